@@ -22,11 +22,12 @@ from node.proxy.forwarding import (
     may_reuse_after,
     request_fields,
     response_fields,
+    without,
 )
 from node.proxy.gate import Visit
 from node.proxy.heads import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
 from node.proxy.routes import Route, Target
-from node.proxy.rules import Care, FieldChanges, cookie_in
+from node.proxy.rules import Care, cookie_in
 from node.proxy.traffic import Traffic
 from node.proxy.tunnel import run_tunnel
 from node.proxy.wires import Wire
@@ -279,7 +280,7 @@ class Exchange:
         )
         if self._care is not None:
             if self._visit.cut:
-                fields = FieldChanges(put=self._visit.fields, cut=self._visit.cut).apply(fields)
+                fields = [*without(fields, self._visit.cut), *self._visit.fields]
             if self._care.request_changes is not None:
                 fields = self._care.request_changes.apply(fields)
         if self.span is not None:

@@ -1,6 +1,7 @@
 """What is sent on, what is cut, and what the proxy says of itself: pure."""
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from node.proxy.heads import Field, Framing, RequestHead, ResponseHead, spelled_plainly
@@ -54,6 +55,12 @@ def may_reuse_after(head: RequestHead) -> bool:
     A program that ignores the body of a GET would take it for the next request.
     """
     return not head.has_body or head.method in BODY_USUAL
+
+
+def without(fields: Iterable[Field], names: Iterable[bytes]) -> list[Field]:
+    """Those of `fields` that no server takes for one of `names`: to CGI and its heirs `X_User` is `X-User`."""
+    cut = {spelled_plainly(name) for name in names}
+    return [field for field in fields if spelled_plainly(field[0]) not in cut]
 
 
 def sane_request_id(head: RequestHead) -> bytes:

@@ -15,7 +15,7 @@ import trio
 
 from node.proxy.demand import Demand
 from node.proxy.faults import MAINTENANCE, RefusedRequestError
-from node.proxy.forwarding import HOP_BY_HOP, SAID_BY_PROXIES
+from node.proxy.forwarding import HOP_BY_HOP, SAID_BY_PROXIES, without
 from node.proxy.heads import Field, RequestHead
 from node.proxy.passwords import Passwords
 from node.proxy.rates import RateLimiter, client_key
@@ -37,7 +37,7 @@ _MAINTENANCE_S: Final = 60.0
 _ASK_TIMEOUT_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 64 * 1024
 _ASKED_MAX: Final = 64
-_UNASKED: Final = HOP_BY_HOP | SAID_BY_PROXIES | {b"host", b"expect"}
+_UNASKED: Final = HOP_BY_HOP | SAID_BY_PROXIES | {b"host", b"expect", b"x-forwarded-method", b"x-forwarded-uri"}
 
 
 class Visit:
@@ -175,7 +175,7 @@ class Gate:
         """Let the service at `ask.url` decide; what it answers instead of yes is the client's answer."""
         parts = urlsplit(ask.url)
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-        fields = [(name, value) for name, value in head.fields if name.lower() not in _UNASKED | set(head.listed)]
+        fields = without(head.fields, (*_UNASKED, *head.listed))
         fields += [
             (b"X-Forwarded-Method", head.method),
             (b"X-Forwarded-Proto", scheme.encode("ascii")),

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from node.proxy.heads import Field, RequestHead
+from node.proxy.paths import segments_of
 from node.proxy.rules import Care, prepare
 from node.proxy.shares import turns_of
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
@@ -215,12 +216,12 @@ class RouteTable:
             names.append(f"*.{parent}")
         trees = [self._domains[name] for name in names if name in self._domains]
         for tree in (*trees, self._any_domain):
-            for route in reversed(_all_along(tree, path[1:].split("/"))):
+            for route in reversed(_all_along(tree, segments_of(path))):
                 yield route if route.branches else msgspec.structs.replace(route, branches=(route,))
 
     def find(self, host: str, path: str) -> Route | None:
         """The same for a `host` that is normalized already."""
-        segments = path[1:].split("/")
+        segments = segments_of(path)
         tree = self._domains.get(host)
         found = None if tree is None else _longest(tree, segments)
         if found is None and self._has_wildcards:
@@ -405,7 +406,7 @@ def _care(service: RoutedService, spec: RouteSpec) -> Care | None:
 
 
 def _insert(tree: _Segment, route: Route) -> None:
-    for segment in route.prefix.split("/")[1:]:
+    for segment in segments_of(route.prefix):
         tree = tree.children.setdefault(segment, _Segment())
     present = tree.route
     if present is None and not (route.methods or route.fields):

@@ -20,6 +20,7 @@ from node.proxy.inside import Doors
 from node.proxy.latency import Latencies
 from node.proxy.limits import ProxyLimits
 from node.proxy.outliers import BREAK_S_MAX, OUT_S_MAX, Outliers, RetryBudget
+from node.proxy.paths import stays_below
 from node.proxy.proofs import ProofBoard
 from node.proxy.queue import RequestQueue
 from node.proxy.routes import Relay, Relays, Route, RouteTable, Target, build_route_table, normalize_host
@@ -170,7 +171,8 @@ class Traffic:
         """Where a request for `host`, normalized, and `path` goes; None without a route, or when it is for nobody."""
         if not self.proofs.is_empty and self.proofs.file(path) is not None:
             return None
-        return self._table.find(host, path)
+        route = self._table.find(host, path)
+        return route if route is not None and stays_below(path, route.prefix) else None
 
     def client_of(self, head: RequestHead, peer: str) -> str:
         """The address of the client behind `peer`: the last one in X-Forwarded-For that is no trusted proxy itself."""
@@ -203,11 +205,13 @@ class Traffic:
         return route is not None and route.care is not None and route.care.rules.ask == ELSEWHERE
 
     def route_for(self, head: RequestHead) -> Route:
-        """Where requests like `head` go now. Raises RefusedRequestError: 404 without a route."""
+        """Where requests like `head` go now. Raises RefusedRequestError: 404 without a route, 400 for two."""
         route = self._table.match(head.host, head.path, head)
         if route is None:
             page = (b"text/html; charset=utf-8", self.not_found_page) if self.not_found_page else None
             raise RefusedRequestError(404, may_keep_alive=not head.has_body, page=page)
+        if not stays_below(head.path, route.prefix):
+            raise RefusedRequestError(400, "This path can be read in two ways. Write it without .., // or needless %.")
         return route
 
     def choose(

@@ -368,3 +368,38 @@ def joined(chunks: bytes) -> bytes:
         size, _, rest = chunks.partition(b"\r\n")
         whole, chunks = whole + rest[: int(size, 16)], rest[int(size, 16) + 2 :]
     return whole
+
+
+async def test_no_spelling_of_a_path_leads_past_the_rules_of_its_route() -> None:
+    shut = RouteRules(deny=("127.0.0.0/8",))
+    routes = (RouteSpec(), RouteSpec(path="/admin", rules=shut), RouteSpec(path="/caf%C3%A9", rules=shut))
+    async with proxy_world() as world:
+        await world_with(world, RouteRules(), routes)
+        for _ in ("the long way", "in the lane"):
+            for path in (b"admin", b"admin/a%2Fb", b"admin;v=1/x", b"caf%C3%A9"):
+                assert await status_of(world, path) == 403, path
+            for path in (
+                *(b"open/../admin", b"open/%2e%2E/admin", b"open/..;/admin", b"open%2F..%2Fadmin", b"a/..%5Cadmin"),
+                *(b"/admin", b"./admin", b"%61dmin", b"admin%2Fusers", b";/admin", b"caf%c3%a9"),
+            ):
+                assert await status_of(world, path) == 400, path
+            assert await status_of(world) == 200
+
+
+async def test_a_path_that_has_one_route_however_it_is_read_arrives_as_it_was_written() -> None:
+    async with proxy_world() as world:
+        upstream = await world.upstream()
+        world.route(upstream.target, routes=(RouteSpec(path="/api"),))
+        for path in (b"api/group%2Fproject", b"api//a", b"api/.well-known", b"api/a...b", b"api/%ff%", b"api?to=../.."):
+            assert await status_of(world, path) == 200
+            assert b"GET /%b HTTP/1.1" % path in upstream.received
+
+
+async def test_a_client_cannot_say_who_it_is_in_another_spelling() -> None:
+    async with proxy_world() as world:
+        judge, upstream = await world.upstream(name="judge"), await world.upstream()
+        ask = AskSpec(url=f"http://127.0.0.1:{judge.port}/", headers=("x-user",))
+        world.route(upstream.target, rules=RouteRules(ask=ask))
+        assert await status_of(world, b"", b"X_User: root", b"X_Forwarded_Uri: /open") == 200
+        assert b"root" not in upstream.received
+        assert b"/open" not in judge.received
