@@ -53,6 +53,9 @@ def run_node(
     configure_logging(config.log_format)
     # What it has in memory are the keys of the cluster: a crash leaves no image of that on disk.
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
+    # systemd and most shells begin with 1,024: five hundred clients would leave none for the log and the mesh.
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     trio.run(_run_until_told, partial(serve_node, config, join=join, restore=restore), announce)
     if succession().has_heir:
         succession().begin_anew()

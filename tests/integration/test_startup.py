@@ -2,6 +2,7 @@
 
 import os
 import socket
+import resource
 import subprocess
 from pathlib import Path
 
@@ -178,3 +179,13 @@ def test_no_node_is_said_with_its_address() -> None:
         done = node.cli("status")
         assert done.code == 5, str(done)
         assert str(node.api) in done.err
+
+
+def test_a_node_takes_as_many_files_as_it_may(tmp_path: Path) -> None:
+    before = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))
+    try:
+        with running_node(tmp_path, "--no-docker") as node:
+            assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE) == (before[1], before[1])
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, before)

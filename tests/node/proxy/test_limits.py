@@ -209,3 +209,10 @@ async def test_one_client_does_not_take_all_connections() -> None:
         await until(lambda: world.proxy.stats().connections == 1)
         await trio.sleep(RECOUNT_S)
         assert (await world.ask(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")).endswith(b"ok")
+
+
+async def test_connections_that_have_ended_do_not_count_however_fast_they_come() -> None:
+    async with proxy_world(ProxyLimits(connections_per_client=8)) as world:
+        await world.serve_by()
+        for _ in range(100):
+            assert (await world.ask(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")).endswith(b"ok")
