@@ -32,6 +32,8 @@ NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_POWER_CUTS": "200",
     "ORCA_KILL_S": "600",
     "ORCA_PARTITION_S": "600",
+    "ORCA_BODY_MB": "10240",
+    "ORCA_SLOW_JUDGES": "1",
     "ORCA_CHURN_S": "1800",
     "ORCA_FUZZ_CASES": "1000000",
     "ORCA_JOIN_KILLS": "50",

@@ -7,7 +7,7 @@ its target leaves the table simply finishes. `balancer` picks the target, the ne
 `outliers` leaves alone; `drain` counts what is in flight for each allocation and knows when a drain is over.
 
 There are two ways through. A connection lives in the `lane`: callbacks of a `reactor`, an edge-triggered epoll that one
-trio task serves, read a plain head in one pass (`plain`), send it over a kept connection and relay the answer
+trio task serves, read a plain head in one pass (`plain`), send it to a copy and relay the answer
 (`carriage`; long bodies are moved by the kernel through `pipes`). Whatever is not plain goes the long way: a task of
 its own with h11 on both sides (`connection`, `exchange`), which is the part to read and to prove. The lane never tries
 again by itself, nor finds words of its own; it hands over, also in the middle of a request. What it takes it sends byte
@@ -19,12 +19,13 @@ framing field, Content-Length beside Transfer-Encoding, Transfer-Encoding in HTT
 `content_length` look-alikes, several Hosts (RFC 9112 §2.2, §3.2, §5, §6.3, §11.2).
 Then h11 must accept the same bytes. What goes out is never copied: h11 writes a new
 head from the parsed fields. Any refusal ends the connection, because after it nobody
-knows where the next request begins.
+knows where the next request begins. A path has one route however a server reads it (`paths`), and only trusted
+balancers say whom a request is from (`origin`).
 
 Bodies (`bodies`) stream with one buffer of at most one read on each side: nothing is
 read before the other side took the last piece, which is the back-pressure. Chunked
-bodies are decoded strictly and encoded anew; extensions are dropped, and so are trailers, but for those of an answer
-to a client that says it takes them (RFC 9112 §7.1.1 and §7.1.2 allow both). A response that breaks off is never
+bodies are decoded strictly and encoded anew; extensions are dropped. Trailers of a request pass where it announces
+them, those of an answer where the client says it takes them (RFC 9112 §7.1.2). A response that breaks off is never
 ended cleanly: the client's connection is reset, so that half a file cannot pass for a
 whole one.
 

@@ -1,4 +1,4 @@
-"""One plain request in the fast lane: to a target over a kept connection, and its answer back, by callbacks."""
+"""One plain request in the fast lane: to a target, and its answer back, by callbacks."""
 
 import enum
 import socket
@@ -13,6 +13,7 @@ from node.proxy.faults import BadBodyError
 from node.proxy.gate import Visit
 from node.proxy.heads import Framing
 from node.proxy.limits import ProxyLimits
+from node.proxy.origin import Origin
 from node.proxy.pipes import Pipe, PipePool
 from node.proxy.plain import PlainReader, PlainRequest, PlainResponse
 from node.proxy.reactor import BROKEN, READABLE, WRITABLE, Reactor
@@ -63,8 +64,8 @@ class Client(Protocol):
         ...
 
     @property
-    def peer(self) -> str:
-        """Its address."""
+    def origin(self) -> Origin:
+        """Whom the request is from."""
         ...
 
     def answered(self, *, is_last: bool) -> None:
@@ -136,7 +137,7 @@ class Carriage:
         self.cookie = b""
 
     def start(self, forwarded: bytes, body: bytes) -> None:
-        """Send the request; `forwarded` are the lines that say who the client is, up to the host's name."""
+        """Send the request; `forwarded` are the lines that say who the client is."""
         traffic = self._tools.traffic
         traffic.counters.requests += 1
         traffic.begin(self._target.allocation, self)
@@ -273,7 +274,7 @@ class Carriage:
 
     def _with_own_lines(self, care: Care, lines: list[bytes]) -> list[bytes]:
         """What the route's rules make of the head of an answer."""
-        by_tls = is_secure(self._client.socket)
+        by_tls = self._client.origin.is_secure
         lines = care.answer_lines(lines, is_secure=by_tls)
         cookie = care.cookie_for(self._target.allocation, self.cookie, is_secure=by_tls)
         return lines if cookie is None else [*lines, b"%b: %b" % cookie]
@@ -461,7 +462,7 @@ class Carriage:
         request, traffic = self._request, self._tools.traffic
         return Served(
             ended_at_ms=traffic.clock.wall(),
-            client=self._client.peer,
+            client=self._client.origin.client,
             scheme="https" if is_secure(self._client.socket) else "http",
             method=request.method,
             host=request.host,

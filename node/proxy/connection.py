@@ -154,7 +154,7 @@ class ClientConnection:
         self._traffic.access_log.add(
             Served(
                 ended_at_ms=self._traffic.clock.wall(),
-                client=self._peer if head is None else self._traffic.client_of(head, self._peer),
+                client=self._peer if exchange is None else exchange.origin.client,
                 scheme=self._wire.scheme,
                 method=b"-" if head is None else head.method,
                 host="" if head is None else head.host,

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 import h11
 import trio
 
-from node.proxy.bodies import LAST_CHUNK, BodyReader, encode_chunk, last_chunk, make_reader
+from node.proxy.bodies import BodyReader, encode_chunk, last_chunk, make_reader
 from node.proxy.carriage import Handover
 from node.proxy.compressing import Gzip, compressed_fields, is_compressible, takes_gzip
 from node.proxy.faults import (
@@ -21,6 +21,7 @@ from node.proxy.forwarding import (
     is_replayable,
     may_reuse_after,
     request_fields,
+    request_trailers,
     response_fields,
     without,
 )
@@ -58,7 +59,7 @@ class Exchange:
         self._client = client
         self._judge = judge
         self._head = head
-        self._peer = peer
+        self.origin = traffic.origin_of(head.fields, peer, client.socket)
         self._request_id = request_id
         self._body: BodyReader = make_reader(head.framing, head.length)
         self._keep_alive = head.wants_keep_alive
@@ -141,7 +142,7 @@ class Exchange:
 
         Raises RefusedRequestError for one that goes elsewhere, or may not pass.
         """
-        if route.to_https and not self._is_secure():
+        if route.to_https and not self.origin.is_secure:
             place = self._traffic.secure_place(self._head)
             if place is not None:
                 raise RefusedRequestError(308, may_keep_alive=not self._head.has_body, location=place)
@@ -152,8 +153,8 @@ class Exchange:
             care,
             route.service,
             self._head,
-            client=self._traffic.client_of(self._head, self._peer),
-            scheme="https" if self._is_secure() else "http",
+            client=self.origin.client,
+            scheme="https" if self.origin.is_secure else "http",
             target=route.forwarded_target(self._head.target),
         )
         self._mind(care, visit)
@@ -175,11 +176,6 @@ class Exchange:
     def leave(self) -> None:
         """The request is over, however it ended."""
         self._visit.leave()
-
-    def _is_secure(self) -> bool:
-        """Whether the client speaks TLS, here or in front of a trusted proxy."""
-        said = self._head.first(b"x-forwarded-proto") if self._traffic.is_trusted(self._peer) else b""
-        return (said or self._client.scheme.encode()) == b"https"
 
     def _choose(self, route: Route, tried: Sequence[AllocationId]) -> Target | None:
         return self._traffic.choose(route, tried, self._cookie, has_waited=self._has_waited)
@@ -223,7 +219,7 @@ class Exchange:
                 return await self._converse(wire, route, target)
             except UpstreamLostError as error:
                 # A kept connection may die at any time; that says nothing about the target.
-                if not error.is_silent or not is_replayable(self._head):
+                if not (wire.was_kept and error.is_silent and is_replayable(self._head)):
                     raise
                 self._traffic.counters.retries += 1
         wire = await self._traffic.pool.connect(target)
@@ -271,12 +267,10 @@ class Exchange:
         is_stripped = route.strip_path and self._head.target != "*"
         fields = request_fields(
             self._head,
-            peer=self._peer,
-            scheme=self._client.scheme,
+            self.origin,
             request_id=self._request_id,
             prefix=route.prefix if is_stripped else "",
             host=f"{address}:{target.host_port}",
-            is_trusted=self._traffic.is_trusted(self._peer),
         )
         if self._care is not None:
             if self._visit.cut:
@@ -294,8 +288,14 @@ class Exchange:
         if self._body.is_over:
             self._is_uploaded = True
             if self._head.framing is Framing.CHUNKED:
-                payload += LAST_CHUNK
+                payload += self._last_chunk()
         return payload
+
+    def _last_chunk(self) -> bytes:
+        """What ends the request's body; no trailer brings back a field that the rules have taken from its head."""
+        changes = None if self._care is None else self._care.request_changes
+        cut = (*self._visit.cut, *(() if changes is None else changes.cut))
+        return last_chunk(without(request_trailers(self._head, self._body.trailers), cut))
 
     def _take_upload(self) -> bytes:
         try:
@@ -360,7 +360,7 @@ class Exchange:
                     break
             else:
                 if self._head.framing is Framing.CHUNKED:
-                    await wire.send(LAST_CHUNK)
+                    await wire.send(self._last_chunk())
                 self._is_uploaded = True
         except UpstreamLostError:
             pass  # It may have answered before it stopped listening: wait as after a whole request.
@@ -451,8 +451,8 @@ class Exchange:
             if takes_gzip(self._head.all(b"accept-encoding"), self._head.method, self._head.minor):
                 self._gzip = Gzip()
             fields = compressed_fields(fields, is_pressed=self._gzip is not None)
-        fields = care.answer_fields(fields, is_secure=self._is_secure())
-        cookie = care.cookie_for(self.copy, self._cookie, is_secure=self._is_secure())
+        fields = care.answer_fields(fields, is_secure=self.origin.is_secure)
+        cookie = care.cookie_for(self.copy, self._cookie, is_secure=self.origin.is_secure)
         return fields if cookie is None else [*fields, cookie]
 
     async def _relay_body(self, wire: Wire, answer: ResponseHead, pending: bytes) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from node.proxy.heads import Field, Framing, RequestHead, ResponseHead, spelled_plainly
+from node.proxy.origin import Origin
 
 HOP_BY_HOP: Final = frozenset(
     {
@@ -39,6 +40,8 @@ SAID_BY_PROXIES: Final = frozenset(
         b"x-request-id",
     }
 )
+_NO_TRAILERS: Final = HOP_BY_HOP | SAID_BY_PROXIES | {b"host", b"expect", b"authorization", b"cookie"}
+"""Some servers merge trailers into the head, after the proxy has judged that."""
 REQUEST_ID: Final = re.compile(rb"[A-Za-z0-9._~+/=-]{1,128}")
 _IDEMPOTENT: Final = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})
 BODY_USUAL: Final = frozenset({b"POST", b"PUT", b"PATCH"})
@@ -69,14 +72,10 @@ def sane_request_id(head: RequestHead) -> bytes:
     return value if REQUEST_ID.fullmatch(value) else b""
 
 
-def request_fields(
-    head: RequestHead, *, peer: str, scheme: str, request_id: bytes, prefix: str, host: str, is_trusted: bool
-) -> list[Field]:
-    """The fields to send to a target.
+def request_fields(head: RequestHead, origin: Origin, *, request_id: bytes, prefix: str, host: str) -> list[Field]:
+    """The fields to send to a target; what the client says about proxies before us is replaced by `origin`.
 
-    `peer` is the client's address. What it says about proxies before us is replaced, or
-    continued when `is_trusted`. `prefix` is what `strip_path` cut off, else empty. `host`
-    stands in where an HTTP/1.0 client named none.
+    `prefix` is what `strip_path` cut off, else empty. `host` stands in where an HTTP/1.0 client named none.
     """
     cut = HOP_BY_HOP | {b"host", b"expect"} | set(head.listed)
     fields: list[Field] = [(b"Host", (head.host or host).encode("ascii"))]
@@ -85,21 +84,14 @@ def request_fields(
         if lower in cut or spelled_plainly(lower) in SAID_BY_PROXIES:
             continue
         fields.append((name, value))
-    chain = peer.encode("ascii")
-    proto, seen_host = scheme.encode("ascii"), (head.host or host).encode("ascii")
-    if is_trusted:
-        earlier = [value for name, value in head.fields if name.lower() == b"x-forwarded-for" and value]
-        chain = b", ".join((*earlier, chain))
-        proto = head.first(b"x-forwarded-proto") or proto
-        seen_host = head.first(b"x-forwarded-host") or seen_host
-    fields.append((b"X-Forwarded-For", chain))
-    fields.append((b"X-Forwarded-Proto", proto))
-    fields.append((b"X-Forwarded-Host", seen_host))
+    fields += origin.fields(fields[0][1])
     if prefix:
         fields.append((b"X-Forwarded-Prefix", prefix.encode("ascii", "ignore")))
     fields.append((b"X-Request-Id", request_id))
     if head.framing is Framing.CHUNKED:
         fields.append((b"Transfer-Encoding", b"chunked"))
+        if announced := _announced_trailers(head):
+            fields.append((b"Trailer", b", ".join(announced)))
     elif head.framing is Framing.LENGTH:
         fields.append((b"Content-Length", b"%d" % head.length))
     if head.expects_continue:
@@ -107,6 +99,18 @@ def request_fields(
     if head.upgrade:
         fields += [(b"Connection", b"Upgrade"), (b"Upgrade", head.upgrade)]
     return fields
+
+
+def _announced_trailers(head: RequestHead) -> list[bytes]:
+    """The names in Trailer that may stand behind a body (RFC 9110 §6.5.1), in lower case."""
+    names = (name.strip(b" \t") for name in b",".join(head.all(b"trailer")).lower().split(b","))
+    return [name for name in names if name and name not in head.listed and spelled_plainly(name) not in _NO_TRAILERS]
+
+
+def request_trailers(head: RequestHead, trailers: Iterable[Field]) -> list[Field]:
+    """Those of `trailers` that are sent on: what `head` has announced, such as a checksum."""
+    announced = set(_announced_trailers(head))
+    return [field for field in trailers if field[0].lower() in announced]
 
 
 def response_fields(head: ResponseHead, request: RequestHead, *, request_id: bytes) -> list[Field]:

@@ -1,7 +1,7 @@
 """The fast lane: plain requests, carried by callbacks without a task of their own.
 
 A connection lives here while it is idle and while its requests are plain: the whole request arrived in one read, a copy
-is ready, a kept connection to it is at hand or it is a module of this process, the route's rules are plain and let it
+is ready, a connection to it is had at once or it is a module of this process, the route's rules are plain and let it
 pass, and the answer has a length or is chunked. Anything else (a head in pieces, a body that streams, Expect, Upgrade,
 an answer that ends with its connection, nobody ready, a refusal) leaves the lane: the socket and all that was read go
 to a task that does it the long way, together with what is on its way to a target already (`Handover`). Afterwards the
@@ -16,7 +16,9 @@ from typing import Final, Protocol
 
 from node.proxy.carriage import Carriage, Handover, Tools
 from node.proxy.faults import ClientGoneError
+from node.proxy.heads import Field
 from node.proxy.inside import InsideWire
+from node.proxy.origin import Origin
 from node.proxy.pipes import PipePool
 from node.proxy.plain import PlainReader, PlainRequest
 from node.proxy.reactor import BROKEN, ENDED, READABLE, WRITABLE, Reactor
@@ -25,7 +27,7 @@ from node.proxy.routes import Route
 from node.proxy.rules import Care, cookie_in
 from node.proxy.tls import TlsSocket
 from node.proxy.traffic import Traffic
-from node.proxy.wires import READ_BYTES, Connected, Wire, is_secure, reset_socket
+from node.proxy.wires import READ_BYTES, Connected, Wire, reset_socket
 
 BODY_BYTES_MAX: Final = 32 * 1024
 """Longer request bodies stream, the long way."""
@@ -104,29 +106,18 @@ class LaneConnection:
     """One client in the lane; `_input` is what it has sent and nobody has answered."""
 
     __slots__ = (
-        *(
-            "_admitted_by",
-            "_carriage",
-            "_consumed",
-            "_forwarded",
-            "_has_ended",
-            "_input",
-            "_is_readable",
-            "_is_trusted",
-            "_lane",
-            "_since",
-        ),
-        *("fd", "peer", "socket"),
+        *("_admitted_by", "_carriage", "_consumed", "_forwarded", "_has_ended", "_heard", "_input", "_is_readable"),
+        *("_lane", "_since", "fd", "origin", "peer", "socket"),
     )
 
     def __init__(self, lane: Lane, connected: Connected, peer: str) -> None:
         self.socket = connected
         self.fd = connected.fileno()
         self.peer = peer
-        self._is_trusted = lane.tools.traffic.is_trusted(peer)
-        scheme = b"https" if is_secure(connected) else b"http"
-        said = b"X-Forwarded-For: %b\r\nX-Forwarded-Proto: %b\r\nX-Forwarded-Host: "
-        self._forwarded = said % (peer.encode("ascii"), scheme)
+        self.origin: Origin
+        """Of the present request. It and the lines that tell it are made anew when other words for it are `_heard`."""
+        self._forwarded = b""
+        self._heard: tuple[bytes, tuple[Field, ...]] | None = None
         self._lane = lane
         self._since = lane.reactor.now
         self._input = b""
@@ -135,7 +126,7 @@ class LaneConnection:
         self._has_ended = False
         self._carriage: Carriage | None = None
         self._admitted_by: Care | None = None
-        """Whose networks the client is known to be in: they may be many, and it does not move."""
+        """Whose networks the client is known to be in: they may be many."""
 
     @property
     def is_idle(self) -> bool:
@@ -189,15 +180,17 @@ class LaneConnection:
         if (tracer := tools.traffic.tracer) is not None and end > 0 and tracer.picks(received[:end], self.fd):
             self._leave()
             return
-        if end < 0 or end + 4 > tools.limits.head_bytes_max or self._is_trusted:
+        if end < 0 or end + 4 > tools.limits.head_bytes_max:
             self._leave()
             return
         request = tools.reader.read_request(received[:end])
         if request is None or request.length > BODY_BYTES_MAX or len(received) < end + 4 + request.length:
             self._leave()
             return
+        if self._heard != (request.host_line, request.hearsay):
+            self._hear_origin(request)
         route = tools.traffic.find(request.host, request.path)
-        if route is None or (route.to_https and not is_secure(self.socket)):
+        if route is None or (route.to_https and not self.origin.is_secure):
             self._leave()
             return
         self._consumed = end + 4 + request.length
@@ -206,19 +199,26 @@ class LaneConnection:
             return
         self._carry(request, route, received[end + 4 : self._consumed])
 
+    def _hear_origin(self, request: PlainRequest) -> None:
+        """Once for most connections; that of a load balancer brings the requests of many clients."""
+        self._heard = (request.host_line, request.hearsay)
+        self.origin = self._lane.tools.traffic.origin_of(request.hearsay, self.peer, self.socket)
+        self._forwarded = b"\r\n".join(map(b": ".join, self.origin.fields(request.host_line)))
+        self._admitted_by = None
+
     def _may_pass(self, care: Care, length: int) -> bool:
         """Whether the rules of a route let a request with so long a body in, and leave nothing but the lane can do."""
         if care is not self._admitted_by:
-            if not care.admits(self.peer):
+            if not care.admits(self.origin.client):
                 return False
             self._admitted_by = care
-        return self._lane.tools.traffic.gate.is_open(care, self.peer, length)
+        return self._lane.tools.traffic.gate.is_open(care, self.origin.client, length)
 
     def _refuse(self, request: PlainRequest, route: Route) -> None:
         """Tell the client that the rules let its request not pass, or leave the lane where there is more to it."""
         try:
             is_told = len(self._input) == self._consumed and refuse(
-                self._lane.tools.traffic, self.socket, self.peer, request, route
+                self._lane.tools.traffic, self.socket, self.origin.client, request, route
             )
         except ClientGoneError:
             self.abort()
@@ -241,7 +241,7 @@ class LaneConnection:
         if door is not None and door.has_room:
             wire: Wire | None = InsideWire(door, tools.reactor, tools.limits.stall_timeout_s)
         else:
-            wire = tools.traffic.pool.take_watched(target)
+            wire = tools.traffic.pool.take_watched(target) or tools.traffic.pool.connect_watched(target)
         if wire is not None and request.length and not wire.is_quiet():
             # A request that may not be sent twice deserves the look.
             tools.traffic.pool.discard(wire)
@@ -254,7 +254,7 @@ class LaneConnection:
             request.request_id = tools.traffic.fresh_request_id()
         self._carriage = carriage = Carriage(tools, self, request, route, target, wire)
         if care is not None:
-            carriage.visit = tools.traffic.gate.count(care, self.peer)
+            carriage.visit = tools.traffic.gate.count(care, self.origin.client)
             carriage.cookie = cookie
         carriage.start(self._forwarded, body)
 

@@ -15,7 +15,7 @@ import msgspec
 
 from node.proxy.faults import BadHeadError
 from node.proxy.forwarding import BODY_USUAL, HOP_BY_HOP, REQUEST_ID, SAID_BY_PROXIES
-from node.proxy.heads import FRAMING_FIELDS, Framing, check_host, parse_field, spelled_plainly
+from node.proxy.heads import FRAMING_FIELDS, Field, Framing, check_host, parse_field, spelled_plainly
 from node.proxy.routes import normalize_host
 
 LINES_KEPT: Final = 2048
@@ -31,6 +31,7 @@ class _Meaning(enum.Enum):
     """What a line is for, when it is not just passed on."""
 
     DROPPED = enum.auto()
+    HEARSAY = enum.auto()
     HOST = enum.auto()
     LENGTH = enum.auto()
     CHUNKED = enum.auto()
@@ -39,12 +40,13 @@ class _Meaning(enum.Enum):
 
 
 class _Line(msgspec.Struct, frozen=True, gc=False):
-    """A line that the reader has to act on; `value` is a host or a request id, `number` a length."""
+    """A line that the reader has to act on; `value` is a host, a request id or what `name` says, `number` a length."""
 
     meaning: _Meaning
     value: bytes = b""
     number: int = 0
     host: str = ""
+    name: bytes = b""
 
 
 _Known: TypeAlias = bytes | _Line
@@ -63,6 +65,8 @@ class PlainRequest(msgspec.Struct, gc=False):
     has_length: bool
     is_last: bool
     request_id: bytes
+    hearsay: tuple[Field, ...]
+    """What it says about proxies before us."""
 
     @property
     def path(self) -> str:
@@ -74,16 +78,15 @@ class PlainRequest(msgspec.Struct, gc=False):
         return [line[len(start) :] for line in self.lines if line[: len(start)].lower() == start]
 
     def forwarded_bytes(self, forwarded: bytes) -> bytes:
-        """The head to send; `forwarded` are the lines that say who the client is, up to the host's name."""
+        """The head to send; `forwarded` are the lines that say who the client is."""
         lines = self.lines
-        return b"%b %b HTTP/1.1\r\nHost: %b\r\n%b%b%b%b\r\nX-Request-Id: %b\r\n%b\r\n" % (
+        return b"%b %b HTTP/1.1\r\nHost: %b\r\n%b%b%b\r\nX-Request-Id: %b\r\n%b\r\n" % (
             self.method,
             self.target.encode("ascii"),
             self.host_line,
             b"\r\n".join(lines),
             b"\r\n" if lines else b"",
             forwarded,
-            self.host_line,
             self.request_id,
             b"Content-Length: %d\r\n" % self.length if self.has_length else b"",
         )
@@ -132,6 +135,7 @@ class PlainReader:
             length is not None,
             found.is_last,
             found.request_id,
+            found.hearsay,
         )
 
     def read_response(self, head: bytes, method: bytes) -> PlainResponse | None:
@@ -169,6 +173,7 @@ class _Sorted(msgspec.Struct, gc=False):
     is_chunked: bool = False
     is_last: bool = False
     request_id: bytes = b""
+    hearsay: tuple[Field, ...] = ()
 
     def take(self, line: _Line) -> bool:
         """Act on `line`; False when it was there before, which only the long way judges."""
@@ -185,6 +190,8 @@ class _Sorted(msgspec.Struct, gc=False):
                 self.is_last = True
             case _Meaning.REQUEST_ID if not self.request_id:
                 self.request_id = line.value
+            case _Meaning.HEARSAY:
+                self.hearsay += ((line.name, line.value),)
             case _:
                 return False
         return True
@@ -237,7 +244,7 @@ def _judge_request_line(line: bytes) -> _Known | None:
     if lower == b"x-request-id":
         return _Line(_Meaning.REQUEST_ID, value=value) if REQUEST_ID.fullmatch(value) else None
     if lower in HOP_BY_HOP or plainly in SAID_BY_PROXIES:
-        return _Line(_Meaning.DROPPED)
+        return _Line(_Meaning.HEARSAY if lower in SAID_BY_PROXIES else _Meaning.DROPPED, name=lower, value=value)
     return name + b": " + value
 
 

@@ -15,10 +15,11 @@ from node.proxy.certificates import build_certificate_table
 from node.proxy.drain import InFlight
 from node.proxy.faults import RefusedRequestError
 from node.proxy.gate import Gate
-from node.proxy.heads import RequestHead
+from node.proxy.heads import Field, RequestHead
 from node.proxy.inside import Doors
 from node.proxy.latency import Latencies
 from node.proxy.limits import ProxyLimits
+from node.proxy.origin import Origin, origin_of
 from node.proxy.outliers import BREAK_S_MAX, OUT_S_MAX, Outliers, RetryBudget
 from node.proxy.paths import stays_below
 from node.proxy.proofs import ProofBoard
@@ -28,6 +29,7 @@ from node.proxy.rules import ELSEWHERE, Network, cookie_of
 from node.proxy.shares import TurnCounter
 from node.proxy.upstream import UpstreamPool
 from node.proxy.uses import Uses
+from node.proxy.wires import Connected, is_secure
 from node.telemetry.spans import Tracer
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant
@@ -174,18 +176,9 @@ class Traffic:
         route = self._table.find(host, path)
         return route if route is not None and stays_below(path, route.prefix) else None
 
-    def client_of(self, head: RequestHead, peer: str) -> str:
-        """The address of the client behind `peer`: the last one in X-Forwarded-For that is no trusted proxy itself."""
-        if not self.is_trusted(peer):
-            return peer
-        for value in reversed(b",".join(head.all(b"x-forwarded-for")).split(b",")):
-            address = _address_in(value)
-            if address is None:
-                break
-            peer = address
-            if not self.is_trusted(peer):
-                break
-        return peer
+    def origin_of(self, fields: Sequence[Field], peer: str, connected: Connected) -> Origin:
+        """Whom a request with `fields` is from, which came from `peer` over `connected`."""
+        return origin_of(fields, peer, b"https" if is_secure(connected) else b"http", self.is_trusted)
 
     def secure_place(self, head: RequestHead) -> str | None:
         """The URL of `head` in HTTPS; None where its host has no certificate, or nothing serves TLS."""
@@ -438,16 +431,3 @@ class Traffic:
         self._in_flight.check_invariants()
         for allocation, exchanges in self._exchanges.items():
             assert len(exchanges) == self._in_flight.count(allocation), f"{allocation}: exchanges and count differ"
-
-
-def _address_in(value: bytes) -> str | None:
-    """The IP address in one member of X-Forwarded-For, which may have a port; None when there is none."""
-    text = value.strip(b" \t").decode("latin-1")
-    if text.startswith("["):
-        text = text[1:].partition("]")[0]
-    elif text.count(":") == 1:
-        text = text.partition(":")[0]
-    try:
-        return str(ip_address(text))
-    except ValueError:
-        return None

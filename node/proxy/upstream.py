@@ -1,9 +1,11 @@
 """Connections to targets: made, kept for the next request, thrown away."""
 
+import socket
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
-from typing import TypeAlias
+from typing import Any, Final, TypeAlias
 
 import trio
 
@@ -17,6 +19,7 @@ from orca.model.units import Instant
 from orca.sources import Clock
 
 _Key: TypeAlias = tuple[AllocationId, str, int, bool]
+_NOT_BLOCKING: Final = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 
 
 def _key(target: Target) -> _Key:
@@ -51,6 +54,8 @@ class UpstreamPool:
         self._clock = clock
         self._limits = limits
         self._idle: dict[_Key, deque[tuple[Instant, Wire]]] = {}
+        self._addresses: dict[_Key, tuple[int, Any]] = {}
+        """Family and address of the targets of this node that took their last connection."""
         self.reactor: Reactor | None = None
         """Watches the kept connections, once there is one."""
         self.dial: Dial = dial_here
@@ -104,18 +109,50 @@ class UpstreamPool:
                 stream = await self.dial(target)
             except OSError as error:
                 raise UpstreamLostError("the target refused the connection", is_unsent=True) from error
-            return Wire(bare_socket(stream), UpstreamLostError, self._limits.stall_timeout_s)
+            connected = bare_socket(stream)
+            if target.node is None and not target.speaks_http2:
+                with suppress(OSError):  # it has been reset already, which its user will hear
+                    self._addresses[_key(target)] = (connected.family, connected.getpeername())
+            return Wire(connected, UpstreamLostError, self._limits.stall_timeout_s)
         raise UpstreamLostError("the target did not accept a connection in time", is_unsent=True)
+
+    def connect_watched(self, target: Target) -> Wire | None:
+        """A new connection for whoever uses the reactor; None where it would have to be waited for, or is refused.
+
+        Within one computer the kernel mostly does the whole handshake inside of `connect`. That keeps copies in the
+        fast lane that close each connection after one answer.
+        """
+        known = self._addresses.pop(_key(target), None)
+        if known is None or self.reactor is None:
+            return None
+        try:
+            connected = socket.socket(known[0], _NOT_BLOCKING)
+        except OSError:
+            return None
+        try:
+            connected.connect_ex(known[1])
+            connected.getpeername()
+            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        except OSError:
+            connected.close()
+            return None
+        self._addresses[_key(target)] = known
+        wire = Wire(connected, UpstreamLostError, self._limits.stall_timeout_s)
+        self.reactor.watch(connected.fileno(), partial(_tell_user, wire))
+        return wire
 
     def put(self, target: Target, wire: Wire) -> None:
         """Keep `wire` for the next request, or close it when there are enough."""
         if not wire.may_be_kept:
             self.discard(wire)
             return
-        kept = self._idle.setdefault(_key(target), deque())
+        kept = self._idle.get(key := _key(target))
+        if kept is None:
+            kept = self._idle[key] = deque()
         if len(kept) >= self._limits.upstream_idle_max:
             self.discard(wire)
             return
+        wire.was_kept = True
         kept.append((self._clock.now(), wire))
         if self.reactor is not None:
             is_new = wire.user is None
@@ -151,6 +188,7 @@ class UpstreamPool:
     def keep_only(self, targets: tuple[Target, ...]) -> None:
         """Close the idle connections of every target that is not among `targets`."""
         wanted = {_key(target) for target in targets}
+        self._addresses = {key: known for key, known in self._addresses.items() if key in wanted}
         for key in [key for key in self._idle if key not in wanted]:
             for _, wire in self._idle.pop(key):
                 self.discard(wire)

@@ -67,7 +67,8 @@ class Wire:
     `partner` is the other side's wire while nobody reads it: when that is reset, waiting
     here is in vain and ends with the partner's failure.
 
-    `user` is called with what epoll says while a reactor watches the wire. It `may_be_kept` for another request.
+    `user` is called with what epoll says while a reactor watches the wire. It `may_be_kept` for another request;
+    one that `was_kept` may have been closed meanwhile by a target that is well.
     """
 
     def __init__(self, connected: Connected, failure: type[WireError], stall_timeout_s: float) -> None:
@@ -77,6 +78,7 @@ class Wire:
         self.partner: Wire | None = None
         self.user: Callable[[int], None] | None = None
         self.may_be_kept = True
+        self.was_kept = False
         self._failure = failure
         self._stall_timeout_s = stall_timeout_s
 

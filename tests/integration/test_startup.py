@@ -1,8 +1,8 @@
 """What keeps a node from starting, and a store that is full: said clearly, and nothing is lost."""
 
 import os
-import socket
 import resource
+import socket
 import subprocess
 from pathlib import Path
 
@@ -181,11 +181,11 @@ def test_no_node_is_said_with_its_address() -> None:
         assert str(node.api) in done.err
 
 
-def test_a_node_takes_as_many_files_as_it_may(tmp_path: Path) -> None:
+def test_a_node_takes_as_many_files_as_it_may() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))
     try:
-        with running_node(tmp_path, "--no-docker") as node:
+        with running_node(needs_docker=False) as node:
             assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE) == (before[1], before[1])
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)

@@ -424,3 +424,40 @@ async def test_a_client_that_ends_its_half_with_its_request_is_answered_and_then
         with trio.fail_after(5):
             assert (await client.rest()).endswith(b"ok")
         await until(lambda: world.proxy.stats().connections == 0)
+
+
+async def test_a_copy_that_closes_each_connection_is_served_in_the_lane(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def once(peer: Peer) -> None:
+        if b"/die" not in await peer.head():
+            await peer.send(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok")
+
+    async with proxy_world() as world:
+        upstream = await world.serve_by(once)
+        for _ in range(3):
+            assert (await world.ask(CLOSING_GET)).endswith(b"ok")
+            monkeypatch.setattr("node.proxy.server.ClientConnection", None)  # whoever leaves the lane dies of it
+        monkeypatch.undo()
+        assert (await world.ask(CLOSING_GET.replace(b"GET /", b"GET /die"))).startswith(b"HTTP/1.1 502 ")
+        assert upstream.received.count(b"/die") == 1, "only a kept connection may die for no reason"
+
+
+async def test_each_client_of_a_balancer_is_judged_by_its_own_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with proxy_world(trusted_networks=("127.0.0.0/8",)) as world:
+        upstream = await world.upstream()
+        world.route(upstream.target, rules=RouteRules(deny=("6.6.6.6",), security_headers=True))
+        balancer = await warm(world)
+        monkeypatch.setattr("node.proxy.server.ClientConnection", None)
+        for said, status, is_secure in (
+            (b"X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-Proto: https", b"200", True),
+            (b"X-Forwarded-For: 9.9.9.9, 6.6.6.6", b"403", False),
+            (b"X-Forwarded-For: 6.6.6.6\r\nForwarded: for=9.9.9.9", b"403", False),
+            (b'Forwarded: for=9.9.9.9;x=", for=6.6.6.6', b"403", False),
+            (b"X-Forwarded-For: 6.6.6.6, 9.9.9.8, 127.0.0.7", b"200", False),
+            (b'Forwarded: for="[2001:db8::1]:80";proto=https;host=b.org', b"200", True),
+        ):
+            await balancer.send(GET[:-2] + said + b"\r\n\r\n")
+            answer = await balancer.answer()
+            assert (answer.split()[1], b"Strict-Transport" in answer) == (status, is_secure), said
+        assert b"\r\nForwarded: for=9.9.9.8;proto=http;" in upstream.received
+        assert b'\r\nForwarded: for="[2001:db8::1]";proto=https;host="b.org"\r\n' in upstream.received
+        assert b"\r\nX-Forwarded-For: 2001:db8::1, 127.0.0.1\r\n" in upstream.received

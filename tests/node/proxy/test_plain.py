@@ -3,13 +3,16 @@
 The judge is the long way itself: a head is read by both, what each would send on is compared byte for byte.
 """
 
+import os
+import random
+from collections.abc import Iterator, Sequence
+
 import h11
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from node.proxy.forwarding import request_fields, response_fields, sane_request_id
-from node.proxy.heads import parse_request_head, parse_response_head
-from node.proxy.plain import LINES_KEPT, PlainReader, PlainRequest
+from node.proxy.heads import Field, parse_request_head, parse_response_head
+from node.proxy.origin import Origin, origin_of
+from node.proxy.plain import LINES_KEPT, PlainReader, PlainRequest, PlainResponse
 from node.proxy.routes import normalize_host
 from node.proxy.rules import Care, prepare
 from orca.model.route_rules import RouteRules
@@ -24,6 +27,8 @@ LINES = (
         b"X-Forwarded-For: 6.6.6.6",
         b"X_Forwarded_Host: b",
         b"Forwarded: for=x",
+        b'Forwarded: for="[::6]:1";proto=https;host=b',
+        b"X-Forwarded-Proto: https",
         b"X-Request-Id: abc",
         b"X-Request-Id: <",
     ),
@@ -59,14 +64,25 @@ CARES = [
         RouteRules(response_headers={"x-content-type-options": ""}, security_headers=True),
     )
 ]
-MUTATIONS = st.lists(st.tuples(st.integers(0, 400), st.binary(max_size=2)), max_size=2)
+CASES = int(os.environ.get("ORCA_FUZZ_CASES", "10000"))
 
 
-def _mutated(raw: bytes, changes: list[tuple[int, bytes]]) -> bytes:
-    for place, new in changes:
-        at = place % (len(raw) + 1)
-        raw = raw[:at] + new + raw[at + 1 :]
-    return raw
+def _heads(firsts: Sequence[bytes], needed: bytes, rng: random.Random) -> Iterator[bytes]:
+    """Near to plain ones, or the lane would take none: mostly one of the four `firsts`, and with the `needed` line."""
+    for _ in range(CASES):
+        lines = rng.choices(LINES, k=rng.randrange(5)) + [needed] * (rng.random() < 0.8)
+        rng.shuffle(lines)
+        head = b"\r\n".join([rng.choice(rng.choice((firsts, firsts[:4]))), *lines])
+        for _ in range(rng.choice((0, 0, 1, 2))):
+            at = rng.randrange(len(head) + 1)
+            head = head[:at] + rng.randbytes(rng.randrange(3)) + head[at + 1 :]
+        if b"\r\n\r\n" not in head + b"\r\n":
+            yield head
+
+
+def _origin(fields: Sequence[Field]) -> Origin:
+    """Behind a balancer, where what a request says about that counts."""
+    return origin_of(fields, "9.9.9.9", b"http", "9.9.9.9".__eq__)
 
 
 def _sent_the_long_way(raw: bytes, request_id: bytes, care: Care | None) -> bytes:
@@ -75,9 +91,7 @@ def _sent_the_long_way(raw: bytes, request_id: bytes, care: Care | None) -> byte
     judge.receive_data(raw)
     judge.next_event()
     head = parse_request_head(raw)
-    fields = request_fields(
-        head, peer="9.9.9.9", scheme="http", request_id=request_id, prefix="", host="", is_trusted=False
-    )
+    fields = request_fields(head, _origin(head.fields), request_id=request_id, prefix="", host="")
     if care is not None and care.request_changes is not None:
         fields = care.request_changes.apply(fields)
     return h11.Connection(h11.CLIENT).send(h11.Request(method=head.method, target=head.target, headers=fields)) or b""
@@ -85,7 +99,7 @@ def _sent_the_long_way(raw: bytes, request_id: bytes, care: Care | None) -> byte
 
 def _sent_in_the_lane(request: PlainRequest, request_id: bytes, care: Care | None) -> bytes:
     request.request_id = request_id
-    head = request.forwarded_bytes(b"X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-Proto: http\r\nX-Forwarded-Host: ")
+    head = request.forwarded_bytes(b"\r\n".join(map(b": ".join, _origin(request.hearsay).fields(request.host_line))))
     changes = None if care is None else care.request_changes
     return head if changes is None else changes.apply_to_head(head)
 
@@ -93,15 +107,16 @@ def _sent_in_the_lane(request: PlainRequest, request_id: bytes, care: Care | Non
 READER = PlainReader(100, 8192)
 
 
-@given(st.sampled_from(REQUEST_LINES), st.lists(st.sampled_from(LINES), max_size=8), MUTATIONS, st.sampled_from(CARES))
-@settings(max_examples=400, deadline=None)
-def test_what_is_taken_of_requests_is_what_the_long_way_sends(
-    line: bytes, fields: list[bytes], changes: list[tuple[int, bytes]], care: Care | None
-) -> None:
-    head = _mutated(b"\r\n".join([line, *fields]), changes)
-    request = READER.read_request(head)
-    if request is None or b"\r\n\r\n" in head + b"\r\n":
-        return
+def test_fuzzed_requests_that_are_taken_are_what_the_long_way_sends() -> None:
+    rng, taken = random.Random(1), 0
+    for head in _heads(REQUEST_LINES, b"Host: a.org", rng):
+        if (request := READER.read_request(head)) is not None:
+            taken += 1
+            _compare_request(head, request, rng.choice(CARES))
+    assert taken > CASES / 20
+
+
+def _compare_request(head: bytes, request: PlainRequest, care: Care | None) -> None:
     raw = head + b"\r\n\r\n"
     long = parse_request_head(raw)
     assert (request.method, request.target, request.length) == (long.method, long.target, long.length)
@@ -113,22 +128,18 @@ def test_what_is_taken_of_requests_is_what_the_long_way_sends(
     assert _sent_in_the_lane(request, b"r-1", care) == _sent_the_long_way(raw, b"r-1", care)
 
 
-@given(
-    st.sampled_from(STATUS_LINES),
-    st.lists(st.sampled_from(LINES), max_size=6),
-    MUTATIONS,
-    st.booleans(),
-    st.sampled_from(CARES),
-)
-@settings(max_examples=400, deadline=None)
-def test_what_is_taken_of_answers_is_what_the_long_way_sends(
-    line: bytes, fields: list[bytes], changes: list[tuple[int, bytes]], is_head: bool, care: Care | None
-) -> None:
-    head = _mutated(b"\r\n".join([line, *fields]), changes)
-    method = b"HEAD" if is_head else b"GET"
-    answer = READER.read_response(head, method)
-    if answer is None or b"\r\n\r\n" in head + b"\r\n":
-        return
+def test_fuzzed_answers_that_are_taken_are_what_the_long_way_sends() -> None:
+    rng, taken = random.Random(2), 0
+    for head in _heads(STATUS_LINES, b"Content-Length: 5", rng):
+        method = rng.choice((b"GET", b"HEAD"))
+        if (answer := READER.read_response(head, method)) is not None:
+            taken += 1
+            _compare_answer(head, method, answer, rng.choice(CARES))
+    assert taken > CASES / 20
+
+
+def _compare_answer(head: bytes, method: bytes, answer: PlainResponse, care: Care | None) -> None:
+    is_head = method == b"HEAD"
     raw = head + b"\r\n\r\n"
     long = parse_response_head(raw, method)
     assert (answer.status, answer.framing, answer.length) == (long.status, long.framing, long.length)

@@ -68,7 +68,7 @@ TABLE = build_route_table(
         ("example.com", "/api/v2", "v2"),
         ("example.com", "/api/v2/y/z", "v2"),
         ("example.com", "/api/v22", "api"),
-        ("example.com", "//api", "web"),
+        ("example.com", "//api", "api"),  # where it is refused: see `paths`
         ("www.example.com", "/", "any"),
         ("[::1]", "/", "six"),
         ("[::1]:8080", "/", "six"),

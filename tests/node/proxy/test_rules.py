@@ -403,3 +403,18 @@ async def test_a_client_cannot_say_who_it_is_in_another_spelling() -> None:
         assert await status_of(world, b"", b"X_User: root", b"X_Forwarded_Uri: /open") == 200
         assert b"root" not in upstream.received
         assert b"/open" not in judge.received
+
+
+async def test_announced_trailers_of_a_request_pass_unless_its_head_could_not_say_them() -> None:
+    async def take(peer: Peer) -> None:
+        await peer.head()
+        await peer.until(b"\r\n\r\n")
+        await peer.send(OK)
+
+    async with proxy_world() as world:
+        upstream = await world.upstream(take)
+        world.route(upstream.target, rules=RouteRules(request_headers={"X-Role": ""}))
+        head = asks(b"", b"Transfer-Encoding: chunked", b"Trailer: Digest, X-Role, X-Forwarded-For")
+        trailers = b"Digest: 1\r\nX-Role: admin\r\nX-Forwarded-For: 6.6.6.6\r\nX-Unannounced: 1\r\n\r\n"
+        assert (await world.ask(head.replace(b"GET", b"PUT") + b"1\r\na\r\n0\r\n" + trailers)).endswith(b"ok")
+        assert upstream.received.endswith(b"\r\n\r\n1\r\na\r\n0\r\nDigest: 1\r\n\r\n")

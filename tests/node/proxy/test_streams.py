@@ -1,5 +1,6 @@
 """Upgrades and large bodies: bytes that the proxy must pass without keeping them."""
 
+import os
 import random
 import resource
 
@@ -16,6 +17,7 @@ pytestmark = pytest.mark.integration
 
 UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: %b\r\n\r\n"
 SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %b\r\n\r\n"
+BODY_MB = int(os.environ.get("ORCA_BODY_MB", "100"))
 BLOCK = random.Random(9).randbytes(64 * 1024)
 
 
@@ -104,8 +106,8 @@ def memory_peak_bytes() -> int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_chunked", [False, True])
-async def test_a_hundred_megabytes_pass_both_ways_in_little_memory(is_chunked: bool) -> None:
-    blocks = 100 * 1024 * 1024 // len(BLOCK)
+async def test_long_bodies_pass_both_ways_in_little_memory(is_chunked: bool) -> None:
+    blocks = BODY_MB * 1024 * 1024 // len(BLOCK)
     size = blocks * len(BLOCK)
     frame = b"%x\r\n%b\r\n" % (len(BLOCK), BLOCK) if is_chunked else BLOCK
     framing = b"Transfer-Encoding: chunked" if is_chunked else b"Content-Length: %d" % size
@@ -130,7 +132,7 @@ async def test_a_hundred_megabytes_pass_both_ways_in_little_memory(is_chunked: b
         with trio.move_on_after(5):
             await peer.stream.receive_some()
 
-    async with proxy_world(time_max_s=120.0) as world:
+    async with proxy_world(time_max_s=120.0 + BODY_MB / 10) as world:
         await world.serve_by(mirror)
         client = await world.client()
         before = memory_peak_bytes()
