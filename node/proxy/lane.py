@@ -14,6 +14,8 @@ so at once (`refusing`), for a client that asks too often must not cost more tha
 from collections.abc import Callable
 from typing import Final, Protocol
 
+import trio
+
 from node.proxy.carriage import Carriage, Handover, Tools
 from node.proxy.faults import ClientGoneError
 from node.proxy.heads import Field
@@ -63,6 +65,7 @@ class Lane:
 
     def adopt(self, connected: Connected, peer: str, received: bytes = b"") -> None:
         """Serve the requests of a client from here on; `received` is what it has sent already."""
+        self.reactor.now = trio.current_time()  # its last batch may be hours ago
         connection = LaneConnection(self, connected, peer)
         self.connections[connection.fd] = connection
         connection.start(received)

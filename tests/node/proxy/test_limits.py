@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from node.proxy.callers import RECOUNT_S
+from node.proxy.carriage import EXPIRE_INTERVAL_S
 from node.proxy.limits import ProxyLimits
 from node.proxy.listening import open_listeners
 from node.proxy.routes import RoutedService, build_route_table
@@ -216,3 +217,12 @@ async def test_connections_that_have_ended_do_not_count_however_fast_they_come()
         await world.serve_by()
         for _ in range(100):
             assert (await world.ask(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")).endswith(b"ok")
+
+
+async def test_the_first_client_after_a_quiet_time_is_not_taken_for_one_that_was_idle_so_long() -> None:
+    async with proxy_world() as world:
+        await world.serve_by()
+        client = await world.client()
+        await trio.sleep(1.2 * EXPIRE_INTERVAL_S)
+        await client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+        assert (await client.answer()).endswith(b"ok")
