@@ -24,6 +24,7 @@ from simulations.bench import (
     proxy,
     schedule,
     shell,
+    smuggling,
     swarm,
     wasm,
 )
@@ -48,6 +49,7 @@ BENCHES: Final[dict[str, Callable[[], list[Line]]]] = {
     "proxy": proxy.main,
     "schedule": schedule.main,
     "shell": shell.main,
+    "smuggling": smuggling.main,
     "swarm": swarm.main,
     "wasm": wasm.measure,
 }

@@ -39,39 +39,34 @@ installed are left out: `apt-get install nginx wrk haproxy caddy`.
 
 import os
 import re
+import resource
 import shutil
-import signal
 import socket
 import statistics
 import subprocess
-import sys
-import tempfile
-import time
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 import msgspec
-import psutil
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from node.trust.authority import encode_key, load_key
-from node.trust.credentials import pem_of
-from node.trust.leaves import make_ingress_authority, make_leaf_request, sign_leaf
-from orca.model.ids import ClusterId
-from orca.model.units import WallMs
-from simulations.bench.proxy_end import DOMAIN, HOST
+from simulations.bench.proxy_end import HOST
+from simulations.bench.proxy_subjects import (
+    OURS,
+    OURS_TWICE,
+    OURS_WITH_ROUTES,
+    Proxy,
+    prepared_folder,
+    running_proxy,
+    running_upstream,
+    yardsticks,
+)
 from simulations.bench.report import Line, say, show
 
 ROUNDS: Final = int(os.environ.get("ORCA_BENCH_ROUNDS", "3"))
 SECONDS: Final = int(os.environ.get("ORCA_BENCH_SECONDS", "3"))
-START_S: Final = 10.0
-BIG_BYTES: Final = 2**20
-OURS: Final = "ours"
-OURS_TWICE: Final = "ours, two"
-"""With two workers, one to a core."""
+SOCKETS: Final = 1000
 
 _WRK: Final = """
 local count = 0
@@ -105,24 +100,28 @@ class _Load(msgspec.Struct, frozen=True, kw_only=True):
     is_tls: bool = False
 
 
-class _Proxy(msgspec.Struct, frozen=True, kw_only=True):
-    """One that is asked: its process, and its ports in the clear and for TLS."""
-
-    pid: int
-    port: int
-    tls_port: int
-
-
 LOADS: Final = (
     _Load(name="8 keep-alive", connections=8),
     _Load(name="64 keep-alive", connections=64),
     _Load(name="64 with rules", connections=64, path="/guarded"),
     _Load(name="16, close", connections=16, closes=True),
+    _Load(name="16, copy closes", connections=16, path="/closing"),
+    _Load(name="1,000 keep-alive", connections=1000),
     _Load(name="1 MB bodies", connections=8, path="/big"),
     _Load(name="64 TLS keep-alive", connections=64, is_tls=True),
     _Load(name="16 TLS, close", connections=16, closes=True, is_tls=True),
     _Load(name="1 MB TLS bodies", connections=8, path="/big", is_tls=True),
 )
+
+
+MAIN: Final = LOADS[1]
+GOALS: Final = {
+    (MAIN.name, "nginx"): 2.0,
+    (MAIN.name, "caddy"): 0.5,
+    ("1 MB bodies", "nginx"): 1.0,
+    ("64 TLS keep-alive", "caddy"): 0.83,
+}
+"""Of that yardstick's processor time."""
 
 
 class _Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -133,157 +132,19 @@ class _Result(msgspec.Struct, frozen=True, kw_only=True):
     cpu_s: float
     p99_ms: float
     rss_mb: float
+    delay_ms: float
 
     @property
     def cpu_us(self) -> float:
         return self.cpu_s / max(1, self.requests) * 1e6
 
 
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind((HOST, 0))
-        return int(probe.getsockname()[1])
-
-
-@contextmanager
-def _process(command: list[str], port: int, environment: Mapping[str, str] | None = None) -> Iterator[int]:
-    """Run `command` until it listens on `port`; its process id."""
-    merged = {**os.environ, **(environment or {})}
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=merged) as process:
-        try:
-            _await_port(port)
-            yield process.pid
-        finally:
-            process.send_signal(signal.SIGTERM)
-            try:
-                process.wait(5)
-            except subprocess.TimeoutExpired:
-                process.kill()
-
-
-def _await_port(port: int) -> None:
-    end = time.monotonic() + START_S
-    while time.monotonic() < end:
-        try:
-            socket.create_connection((HOST, port), 0.2).close()
-        except OSError:
-            time.sleep(0.05)
-        else:
-            return
-    raise SystemExit(f"nothing listens on port {port} after {START_S:g} s")
-
-
-@contextmanager
-def _nginx(folder: Path, name: str, server: str, port: int) -> Iterator[int]:
-    home = folder / name
-    home.mkdir()
-    paths = " ".join(f"{kind}_temp_path {home};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    (home / "nginx.conf").write_text(
-        f"daemon off; master_process off; pid {home}/pid; error_log {home}/error.log;\n"
-        f"events {{ worker_connections 4096; }}\nhttp {{ access_log off; keepalive_requests 100000000; {paths}\n"
-        f"sendfile on; tcp_nodelay on; {server} }}\n"
-    )
-    with _process(["nginx", "-p", str(home), "-c", str(home / "nginx.conf")], port) as pid:
-        yield pid
-
-
-@contextmanager
-def _upstream(folder: Path) -> Iterator[int]:
-    port = _free_port()
-    (folder / "big").write_bytes(os.urandom(BIG_BYTES))
-    body = "x" * 1024
-    server = (
-        f'server {{ listen {HOST}:{port} backlog=4096; location ~ ^/(small|guarded) {{ return 200 "{body}"; }}\n'
-        f"location /big {{ root {folder}; try_files /big =404; }} }}"
-    )
-    with _nginx(folder, "upstream", server, port):
-        yield port
-
-
-def _make_chain(folder: Path) -> None:
-    """A P-256 key and its certificate in one file, and each in one of its own beside it."""
-    at_ms = WallMs(int(time.time() * 1000))
-    keys = [encode_key(ec.generate_private_key(ec.SECP256R1())) for _ in range(2)]
-    authority = make_ingress_authority(ClusterId("bench"), keys[0], serial=1, at_ms=at_ms)
-    leaf = sign_leaf(authority, (DOMAIN, HOST), make_leaf_request(keys[1]), serial=2, at_ms=at_ms)
-    key = load_key(keys[1]).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    (folder / "web.key").write_bytes(key)
-    (folder / "web.crt").write_text(pem_of(leaf))
-    (folder / "web.pem").write_bytes(key + pem_of(leaf).encode())
-
-
-@contextmanager
-def _yardstick(name: str, folder: Path, upstream: int) -> Iterator[_Proxy]:
-    """The proxy called `name`."""
-    port, tls_port = _free_port(), _free_port()
-    match name:
-        case "nginx":
-            server = (
-                f"upstream one {{ server {HOST}:{upstream}; keepalive 128; keepalive_requests 100000000; }}\n"
-                f"server {{ listen {HOST}:{port} backlog=4096; listen {HOST}:{tls_port} ssl backlog=4096;\n"
-                "ssl_protocols TLSv1.2 TLSv1.3; "
-                f"ssl_certificate {folder}/web.crt; ssl_certificate_key {folder}/web.key;\n"
-                "location / { proxy_pass http://one;\n"
-                'proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host;\n'
-                "proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Forwarded-Proto $scheme;\n"
-                "proxy_set_header X-Request-Id $request_id; } }"
-            )
-            with _nginx(folder, "proxy", server, port) as pid:
-                yield _Proxy(pid=pid, port=port, tls_port=tls_port)
-        case "haproxy":
-            config = folder / "haproxy.cfg"
-            config.write_text(
-                "global\n  nbthread 1\n  maxconn 4096\ndefaults\n  mode http\n  timeout connect 5s\n"
-                "  timeout client 60s\n  timeout server 60s\n  option forwardfor\n  http-reuse always\n"
-                f"frontend in\n  bind {HOST}:{port}\n  bind {HOST}:{tls_port} ssl crt {folder}/web.pem\n"
-                "  unique-id-format %{+X}o%ci%rt\n"
-                "  unique-id-header X-Request-Id\n  default_backend out\n"
-                f"backend out\n  server one {HOST}:{upstream}\n"
-            )
-            with _process(["haproxy", "-db", "-f", str(config)], port) as pid:
-                yield _Proxy(pid=pid, port=port, tls_port=tls_port)
-        case "caddy":
-            config = folder / "Caddyfile"
-            config.write_text(
-                "{\n  admin off\n  auto_https off\n}\n"
-                f"http://:{port} {{\n  bind {HOST}\n  reverse_proxy {HOST}:{upstream}\n}}\n"
-                f"https://{DOMAIN}:{tls_port}, https://{HOST}:{tls_port} {{\n  bind {HOST}\n"
-                f"  tls {folder}/web.crt {folder}/web.key\n  reverse_proxy {HOST}:{upstream}\n}}\n"
-            )
-            command = ["caddy", "run", "--config", str(config), "--adapter", "caddyfile"]
-            with _process(command, port, {"GOMAXPROCS": "1", "HOME": str(folder)}) as pid:
-                yield _Proxy(pid=pid, port=port, tls_port=tls_port)
-        case _:
-            words = (str(upstream), "1", str(folder / "web.pem"), "2" if name == OURS_TWICE else "1")
-            command = [sys.executable, "-m", "simulations.bench.proxy_end", *words]
-            with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
-                assert process.stdout is not None
-                try:
-                    ports = process.stdout.readline().split()
-                    yield _Proxy(pid=process.pid, port=int(ports[0]), tls_port=int(ports[1]))
-                finally:
-                    process.kill()
-
-
-def _processes(pid: int) -> list[psutil.Process]:
-    """That one, and those that it has begun."""
-    first = psutil.Process(pid)
-    return [first, *first.children()]
-
-
-def _cpu_s(pid: int) -> float:
-    return sum(sum(one.cpu_times()[:2]) for one in _processes(pid))
-
-
-def _rss_mb(pid: int) -> float:
-    return float(sum(one.memory_info().rss for one in _processes(pid)) / 2**20)
-
-
-def _ask(load: _Load, folder: Path, proxy: _Proxy) -> _Result:
+def _ask(load: _Load, folder: Path, proxy: Proxy) -> _Result:
     script = folder / "load.lua"
     extra = 'wrk.headers["Connection"] = "close"' if load.closes else ""
     script.write_text(_WRK % (extra, load.path))
-    before = _cpu_s(proxy.pid)
+    proxy.loop_delay_ms()
+    before = proxy.cpu_s()
     said = subprocess.run(
         [
             "wrk",
@@ -299,7 +160,7 @@ def _ask(load: _Load, folder: Path, proxy: _Proxy) -> _Result:
         capture_output=True,
         text=True,
     ).stdout
-    cpu_s = _cpu_s(proxy.pid) - before
+    cpu_s = proxy.cpu_s() - before
     for line in said.splitlines():
         if "Socket errors" in line or "Non-2xx" in line:
             say(f"proxy: {load.name}: {line.strip()}")
@@ -309,8 +170,10 @@ def _ask(load: _Load, folder: Path, proxy: _Proxy) -> _Result:
     if requests is None or rate is None or p99 is None:
         raise SystemExit(f"wrk says something new: {said}")
     p99_ms = float(p99[1]) * {"us": 0.001, "ms": 1.0, "s": 1000.0}[p99[2]]
-    rss_mb = _rss_mb(proxy.pid)
-    return _Result(requests=int(requests[1]), rate=float(rate[1]), cpu_s=cpu_s, p99_ms=p99_ms, rss_mb=rss_mb)
+    rss_mb, delay_ms = proxy.rss_mb(), proxy.loop_delay_ms()
+    return _Result(
+        requests=int(requests[1]), rate=float(rate[1]), cpu_s=cpu_s, p99_ms=p99_ms, rss_mb=rss_mb, delay_ms=delay_ms
+    )
 
 
 def _lines(load: _Load, results: Mapping[str, list[_Result]]) -> Iterator[Line]:
@@ -319,39 +182,50 @@ def _lines(load: _Load, results: Mapping[str, list[_Result]]) -> Iterator[Line]:
 
     for name, found in results.items():
         say(
-            f"proxy: {load.name:17} {name:9} {median(name, 'cpu_us'):8.1f} us/req {median(name, 'rate'):9.0f} req/s "
+            f"proxy: {load.name:17} {name:18} {median(name, 'cpu_us'):8.1f} us/req {median(name, 'rate'):9.0f} req/s "
             f"p99 {median(name, 'p99_ms'):6.1f} ms  RSS {max(one.rss_mb for one in found):5.1f} MB"
         )
-    goals = {("64 keep-alive", "nginx"): 2.0, ("64 keep-alive", "caddy"): 0.5, ("64 TLS keep-alive", "caddy"): 1 / 1.2}
-    for name in ("nginx", "caddy", "haproxy"):
-        if name in results:
-            yield Line(
-                bench="proxy",
-                what=f"{load.name}: CPU a request",
-                unit="us",
-                result=median(OURS, "cpu_us"),
-                limit=median(name, "cpu_us"),
-                limit_name=f"({name})",
-                goal=goals.get((load.name, name)),
-            )
-    yield Line(
-        bench="proxy",
-        what=f"{load.name}: requests a second, two workers",
-        unit="",
-        result=median(OURS_TWICE, "rate"),
-        limit=median(OURS, "rate"),
-        limit_name="(one process)",
-    )
-    if "nginx" in results:
-        yield Line(
-            bench="proxy",
-            what=f"{load.name}: p99",
-            unit="ms",
-            result=median(OURS, "p99_ms"),
-            limit=median("nginx", "p99_ms"),
-            limit_name="(nginx)",
-            goal=2.0 if load.name == "64 keep-alive" else None,
+
+    def beside(what: str, unit: str, field: str, ours: str, theirs: str, goal: float | None) -> Line:
+        result, limit = median(ours, field), median(theirs, field)
+        what = f"{load.name}: {what}"
+        return Line(
+            bench="proxy", what=what, unit=unit, result=result, limit=limit, limit_name=f"({theirs})", goal=goal
         )
+
+    for name in yardsticks():
+        yield beside("CPU a request", "us", "cpu_us", OURS, name, GOALS.get((load.name, name)))
+    yield beside("requests a second, two workers", "", "rate", OURS_TWICE, OURS, None)
+    if "nginx" in results:
+        yield beside("p99", "ms", "p99_ms", OURS, "nginx", 2.0 if load is MAIN else None)
+    for name, routes in OURS_WITH_ROUTES.items() if load is MAIN else ():
+        yield beside(f"CPU a request, {routes} routes", "us", "cpu_us", name, OURS, 1.1)
+    yield _alone(f"{load.name}: delay of the loop, p99", "ms", median(OURS, "delay_ms"), 20)
+    if load.connections == SOCKETS:
+        yield _alone(f"{load.name}: resident", "MB", median(OURS, "rss_mb"), 60)
+
+
+def _alone(what: str, unit: str, result: float, goal: float | None) -> Line:
+    return Line(bench="proxy", what=what, unit=unit, result=result, goal=goal, is_goal_of_ratio=False)
+
+
+def _idle_websockets(name: str, folder: Path) -> Line:
+    """What a fresh proxy takes that holds `SOCKETS` of them; this process is both of their ends."""
+    upgrade = b"Connection: Upgrade\r\nUpgrade: websocket\r\n"
+    key = b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
+    accept = b"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"  # the pair of RFC 6455 §1.3
+    with ExitStack() as stack:
+        listener = stack.enter_context(socket.create_server((HOST, 0)))
+        listener.settimeout(10)
+        proxy = stack.enter_context(running_proxy(name, folder, listener.getsockname()[1]))
+        for _ in range(SOCKETS):
+            client = stack.enter_context(socket.create_connection((HOST, proxy.port), 10))
+            client.sendall(b"GET /socket HTTP/1.1\r\nHost: web.example\r\n%b%b\r\n" % (upgrade, key))
+            copy = stack.enter_context(listener.accept()[0])
+            copy.recv(4096)
+            copy.sendall(b"HTTP/1.1 101 Switching Protocols\r\n%b%b\r\n" % (upgrade, accept))
+            assert client.recv(4096).startswith(b"HTTP/1.1 101"), f"{name} does not pass the upgrade on"
+        return _alone(f"1,000 idle WebSockets: resident, {name}", "MB", proxy.rss_mb(), 60 if name == OURS else None)
 
 
 def main() -> list[Line]:
@@ -360,23 +234,20 @@ def main() -> list[Line]:
     if missing:
         say(f"proxy: left out, {' and '.join(missing)} not installed")
         return []
-    only = os.environ.get("ORCA_BENCH_ONLY", "")
-    names = [name for name in ("nginx", "haproxy", "caddy") if shutil.which(name) and name in (only or name)]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    wanted = os.environ.get("ORCA_BENCH_LOAD", "")
     lines: list[Line] = []
-    with tempfile.TemporaryDirectory() as made, ExitStack() as stack:
-        folder = Path(made)
-        folder.chmod(0o755)
-        _make_chain(folder)
-        upstream = stack.enter_context(_upstream(folder))
-        every = (*names, OURS, OURS_TWICE)
-        proxies = {name: stack.enter_context(_yardstick(name, folder, upstream)) for name in every}
-        for load in LOADS:
-            if os.environ.get("ORCA_BENCH_LOAD", "") not in load.name:
-                continue
-            results: dict[str, list[_Result]] = {name: [] for name in proxies}
+    with prepared_folder() as folder, ExitStack() as stack:
+        if wanted in "idle WebSockets":
+            lines += [_idle_websockets(name, folder) for name in (*yardsticks(), OURS) if name != "aiohttp"]
+        upstream = stack.enter_context(running_upstream(folder))
+        every = (*yardsticks(), OURS, OURS_TWICE, *OURS_WITH_ROUTES)
+        proxies = {name: stack.enter_context(running_proxy(name, folder, upstream)) for name in every}
+        for load in (one for one in LOADS if wanted in one.name):
+            results = {name: list[_Result]() for name in every if load is MAIN or name not in OURS_WITH_ROUTES}
             for _ in range(ROUNDS):
-                for name, proxy in proxies.items():
-                    results[name].append(_ask(load, folder, proxy))
+                for name, found in results.items():
+                    found.append(_ask(load, folder, proxies[name]))
             lines += _lines(load, results)
     return lines
 

@@ -1,10 +1,11 @@
 """One process of the proxy bench: our proxy in front of one upstream.
 
 `python -m simulations.bench.proxy_end PORT [ROUTES] [CHAIN] [WORKERS]`, where CHAIN is a file with a key and its
-certificate. With two WORKERS or more as many further processes serve.
+certificate. With two WORKERS or more as many further processes serve. SIGUSR1 asks for the p99 of its loop's delay.
 """
 
 import random
+import signal
 import sys
 import time
 from pathlib import Path
@@ -67,10 +68,24 @@ async def _serve(upstream_port: int, routes: int, chain: bytes, workers: int) ->
     async with trio.open_nursery() as nursery:
         await nursery.start(proxy.serve, listeners, tls_listeners)
         async with await trio.open_tcp_stream(HOST, port) as client:
-            await client.send_all(b"GET /small HTTP/1.1\r\nHost: web.example\r\n\r\n")
+            await client.send_all(b"GET / HTTP/1.1\r\n\r\n")
             await client.receive_some()
         await proxy.wait_unrouted(AllocationId("nobody"))  # so all have begun
-        print(port, tls_port, flush=True)
+        delays_ms: list[float] = []
+        nursery.start_soon(_note_delays, delays_ms)
+        with trio.open_signal_receiver(signal.SIGUSR1) as questions:
+            print(port, tls_port, flush=True)
+            async for _ in questions:
+                print(sorted(delays_ms)[len(delays_ms) * 99 // 100] if delays_ms else 0, flush=True)
+                delays_ms.clear()
+
+
+async def _note_delays(delays_ms: list[float]) -> None:
+    """How late a task is woken: what gossip and the log of a node would feel."""
+    while True:
+        due = trio.current_time() + 0.02
+        await trio.sleep_until(due)
+        delays_ms.append((trio.current_time() - due) * 1000)
 
 
 def main() -> None:

@@ -4,12 +4,13 @@ The computers are namespaces of this one, each with an engine of its own. For ea
 them, used and taken away, and then one of Swarm on the same engines, so both are measured within minutes of each other
 and neither runs beside the other. How each of them is used, and what is spared Swarm, stands in
 `simulations.bench.swarm_clusters`. All of it shares the cores of this computer, where starting a container costs a
-quarter of a second of processor time: what is decided, and how long nobody decides, weighs less in the first three
+quarter of a second of processor time: what is decided, and how long nobody decides, weighs less in the first four
 parts than in the last two.
 
 - `create`: from the request for 10 and for 50 copies until each has answered a user; and beside both, the engines
   alone: until the very containers that Orca asks for have started.
 - `scale`: from 1 to 20, until all have answered.
+- `services`: a hundred of one copy each, created one after the other, until the engines run all.
 - `update`: from the request until ten new copies run and no old one, new ones first; one at a time, which is the
   default of both, and five at a time. Users ask 200 times a second meanwhile (`--rate`), each on a connection of its
   own; a request has failed that has no answer with status 200 within 2 s.
@@ -82,6 +83,7 @@ GOALS: Final = {
     "create 10": 1.0,
     "create 50": 1.0,
     "scale 1 to 20": 1.0,
+    "100 services": 0.5,
     "update 10, 1 at a time": 0.7,
     "update 10, 5 at a time": 0.7,
     "host death, 10 copies answer again": 0.5,
@@ -126,6 +128,14 @@ def scale(cluster: Cluster, _machines: Sequence[Machine], _users: Users) -> Figu
     cluster.put(1, 20)
     _all_answer(cluster, 20)
     return {"scale 1 to 20": time.monotonic() - began}
+
+
+def services(cluster: Cluster, machines: Sequence[Machine], _users: Users) -> Figures:
+    """A hundred, of one copy each."""
+    began = time.monotonic()
+    cluster.put_many(100)
+    until(lambda: versions(machines) == {1: 100}, "100 services run", timeout_s=PATIENCE_S, pause_s=0.5)
+    return {"100 services": time.monotonic() - began}
 
 
 def _asked_by(users: Users, urls: Sequence[str]) -> AbstractContextManager[Load]:
@@ -185,6 +195,7 @@ GOAL_ENGINES: Final = 1.1
 PARTS: Final[dict[str, Callable[[Cluster, Sequence[Machine], Users], Figures]]] = {
     "create": create,
     "scale": scale,
+    "services": services,
     "update": update,
     "host-death": host_death,
     "leader-death": leader_death,

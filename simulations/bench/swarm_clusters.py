@@ -52,9 +52,13 @@ def command(version: int) -> tuple[str, ...]:
 
 
 class Cluster(Protocol):
-    """What a person does with either of them. `NAME` is the only service."""
+    """What a person does with either of them. `NAME` is the service that is meant."""
 
     name: str
+
+    def put_many(self, count: int) -> None:
+        """Create so many other services, of one copy each, by a call for each."""
+        ...
 
     def put(self, version: int, replicas: int, at_once: int = 1) -> None:
         """Create the service, scale it, or replace its copies, `at_once` at a time, new ones first."""
@@ -202,6 +206,13 @@ class OrcaCluster:
         request = DeployRequest(specs=(spec_of(version, replicas, at_once),))
         self._call(alive(self._machines)[0], "POST", "/v1/deploys", msgspec.json.encode(request))
 
+    def put_many(self, count: int) -> None:
+        """Deploys."""
+        for number in range(count):
+            routes = (RouteSpec(path=f"/{number}", strip_path=True),)
+            spec = msgspec.structs.replace(spec_of(1, 1), name=ServiceName(f"{NAME}-{number}"), routes=routes)
+            self._call(self._machines[0], "POST", "/v1/deploys", msgspec.json.encode(DeployRequest(specs=(spec,))))
+
     def remove(self) -> None:
         """`orca rm`."""
         self._call(alive(self._machines)[0], "DELETE", f"/v1/services/default/{NAME}")
@@ -271,19 +282,29 @@ class SwarmCluster:
         are_there = [one.get("ManagerStatus", {}).get("Reachability") == "reachable" for one in nodes]
         return sum(there and one["Status"]["State"] == "ready" for there, one in zip(are_there, nodes, strict=True))
 
-    def put(self, version: int, replicas: int, at_once: int = 1) -> None:
-        """`docker service create` or `docker service update`."""
+    def _body(self, version: int, replicas: int, at_once: int = 1) -> dict[str, Any]:
         task = {
             "ContainerSpec": {"Image": WEB_IMAGE, "Command": list(command(version)), "Init": True},
             "Resources": {"Limits": {"MemoryBytes": int(_MEMORY)}},
         }
-        body = {
+        return {
             "Name": NAME,
             "TaskTemplate": task,
             "Mode": {"Replicated": {"Replicas": replicas}},
             "UpdateConfig": {"Parallelism": at_once, "Order": "start-first"},
             "EndpointSpec": {"Mode": "dnsrr", "Ports": [{"TargetPort": PORT, "PublishMode": "host"}]},
         }
+
+    def put_many(self, count: int) -> None:
+        """`docker service create`."""
+        for number in range(count):
+            engine_of(self._machines[0]).call(
+                "POST", "/services/create", self._body(1, 1) | {"Name": f"{NAME}-{number}"}
+            )
+
+    def put(self, version: int, replicas: int, at_once: int = 1) -> None:
+        """`docker service create` or `docker service update`."""
+        body = self._body(version, replicas, at_once)
         engine = engine_of(alive(self._machines)[0])
         if version == 1 and not engine.call("GET", "/services"):
             engine.call("POST", "/services/create", body)

@@ -17,6 +17,7 @@ from node.proxy.bodies import ChunkedReader
 from node.proxy.faults import BadBodyError, BadHeadError
 from node.proxy.heads import HeadScanner, parse_request_head
 from tests.node.proxy.proxy_world import Peer, length_of, proxy_world
+from tests.node.proxy.smuggling import Recorder, Verdict, cases
 
 pytestmark = pytest.mark.integration
 
@@ -248,6 +249,23 @@ async def test_a_proper_request_arrives_as_exactly_one_with_its_head_written_ane
         assert arrived == body
         assert head.lower().count(b"\r\nhost:") == 1
         assert head.count(b"\r\n") == head.count(b"\n")
+
+
+async def test_no_odd_byte_at_any_joint_gives_a_request_a_second_meaning() -> None:
+    recorder = Recorder()
+    async with proxy_world(time_max_s=200.0) as world:
+        await world.serve_by(recorder.serve)
+        verdicts = {case: await recorder.judge(world.port, case) for case in cases()}
+    assert [case for case, verdict in verdicts.items() if verdict in (Verdict.DIRTY, Verdict.GUESSED)] == []
+    assert list(verdicts.values()).count(Verdict.PASSED) > 50
+
+
+@pytest.mark.parametrize("name", ["CL and TE", "folding", "two Hosts", "a length with a sign", "bare CR in a field"])
+async def test_the_recorder_notices_what_reaches_it_without_a_proxy(name: str) -> None:
+    recorder = Recorder()
+    async with proxy_world() as world:
+        upstream = await world.upstream(recorder.serve)
+        assert await recorder.judge(upstream.port, REFUSED[name][0]) is Verdict.DIRTY
 
 
 def test_every_split_of_a_head_gives_the_same_verdict() -> None:

@@ -1,0 +1,48 @@
+"""Request smuggling, beside nginx, HAProxy, Caddy and aiohttp: `python -m simulations.bench smuggling`.
+
+The cases and what the verdicts mean stand in `tests.node.proxy.smuggling`, the last results in `node.proxy`.
+"""
+
+from collections import Counter
+from pathlib import Path
+
+import trio
+
+from simulations.bench.proxy_end import HOST
+from simulations.bench.proxy_subjects import OURS, prepared_folder, running_proxy, yardsticks
+from simulations.bench.report import Line, say
+from tests.node.proxy.proxy_world import Upstream
+from tests.node.proxy.smuggling import Recorder, Verdict, cases
+
+
+async def _try(name: str, folder: Path) -> Counter[Verdict]:
+    recorder = Recorder()
+    listeners = await trio.open_tcp_listeners(0, host=HOST)
+    upstream = Upstream(name, recorder.serve, listeners[0].socket.getsockname()[1])
+    with running_proxy(name, folder, upstream.port) as proxy:
+        async with trio.open_nursery() as nursery:
+            await nursery.start(trio.serve_listeners, upstream.serve, listeners)
+            verdicts = Counter([await recorder.judge(proxy.port, case) for case in cases()])
+            nursery.cancel_scope.cancel()
+    return verdicts
+
+
+def main() -> list[Line]:
+    """Every case against every proxy that is installed."""
+    lines = []
+    with prepared_folder() as folder:
+        for name in (OURS, *yardsticks()):
+            found = trio.run(_try, name, folder)
+            say(f"smuggling: {name}: " + ", ".join(f"{found[one]} {one.value}" for one in Verdict))
+            lines += [
+                Line(
+                    bench="smuggling",
+                    what=f"{name}: {one.value}, of {found.total()}",
+                    unit="cases",
+                    result=found[one],
+                    goal=0 if name == OURS else None,
+                    is_goal_of_ratio=False,
+                )
+                for one in (Verdict.DIRTY, Verdict.GUESSED)
+            ]
+    return lines
