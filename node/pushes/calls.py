@@ -10,6 +10,8 @@ import msgspec
 
 from orca.errors import UNREADABLE
 
+KEPT_BYTES_MAX: Final = 64 * 1024
+"""Anybody may call, so a call may cost no more memory than its connection does anyway."""
 _SIGNATURES: Final = ("x-hub-signature-256", "x-forgejo-signature", "x-gitea-signature")
 """GitHub's, which others send as well, and the older ones of those."""
 _TOKEN: Final = "x-gitlab-token"  # noqa: S105 - the name of a field
@@ -22,16 +24,39 @@ class _Push(msgspec.Struct, frozen=True):
     ref: str = ""
 
 
-def is_proved(fields: Mapping[str, str], body: bytes, secret: bytes) -> bool:
-    """Whether who sent `body` knows `secret`: by an HMAC with SHA-256 of it, or as GitLab does, who shows it.
+class CallBody:
+    """The body of a call as it comes: all of it counts for the signature, and only a small one is kept."""
 
-    `fields` have their names in lower case. Takes as long for a wrong proof as for a right one.
-    """
-    expected = hmac.new(secret, body, hashlib.sha256).hexdigest().encode()
-    for name in _SIGNATURES:
-        if name in fields:
-            return hmac.compare_digest(fields[name].removeprefix("sha256=").encode(), expected)
-    return hmac.compare_digest(fields.get(_TOKEN, "").encode(), secret)
+    def __init__(self, secret: bytes) -> None:
+        self._secret = secret
+        self._signature = hmac.new(secret, digestmod=hashlib.sha256)
+        self._kept = bytearray()
+        self._size_bytes = 0
+
+    def add(self, piece: bytes) -> None:
+        """Take in the next piece."""
+        self._signature.update(piece)
+        self._size_bytes += len(piece)
+        if self._size_bytes <= KEPT_BYTES_MAX:
+            self._kept += piece
+        else:
+            self._kept.clear()
+
+    @property
+    def kept(self) -> bytes:
+        """All of it; nothing of a large one, which so names no branch and has the node look for itself."""
+        return bytes(self._kept)
+
+    def is_proved(self, fields: Mapping[str, str]) -> bool:
+        """Whether who sent it knows the secret: by an HMAC with SHA-256 of it, or as GitLab does, who shows it.
+
+        `fields` have their names in lower case. Takes as long for a wrong proof as for a right one.
+        """
+        expected = self._signature.hexdigest().encode()
+        for name in _SIGNATURES:
+            if name in fields:
+                return hmac.compare_digest(fields[name].removeprefix("sha256=").encode(), expected)
+        return hmac.compare_digest(fields.get(_TOKEN, "").encode(), self._secret)
 
 
 def changed_branch(fields: Mapping[str, str], body: bytes) -> str | None:

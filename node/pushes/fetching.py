@@ -19,14 +19,15 @@ FETCH_S: Final = 300.0
 WORDS_MAX: Final = 500
 _FETCHED: Final = "refs/heads/fetched"
 _BRANCH: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_./-]{0,200}")
-_ADDRESS: Final = re.compile(r"https?://[^\s@]{1,900}")
+_ADDRESS: Final = re.compile(r"https?://[!-?A-~]{1,900}")
+"""Printable ASCII without `@`."""
 
 
 def check_source(address: str, branch: str) -> None:
     """Raise InvalidRequestError for what cannot be fetched: by HTTP alone, for others lead to the node's own files."""
     if _ADDRESS.fullmatch(address) is None:
         raise InvalidRequestError(
-            f"{address[:200]!r} cannot be fetched; write https://HOST/PATH, without a name or a password in it",
+            f"{address[:200]!r} cannot be fetched; write https://HOST/PATH in ASCII, without a name or a password",
             hint="a password or token belongs into a secret, which --credentials names",
         )
     if _BRANCH.fullmatch(branch) is None or ".." in branch:

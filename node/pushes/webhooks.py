@@ -16,11 +16,11 @@ from consensus.state.webhooks import WebhookRecord
 from node.api.caller import Caller
 from node.changes import raise_refusal
 from node.locks import Log
-from node.pushes.calls import changed_branch, is_proved
+from node.pushes.calls import CallBody, changed_branch
 from node.pushes.desk import PushDesk
-from node.pushes.fetching import Source, check_source
+from node.pushes.fetching import WORDS_MAX, Source, check_source
 from node.webhook_desk import WebhookDesk
-from orca.errors import MethodNotAllowedError, NotFoundError, OrcaError, UnauthorizedError
+from orca.errors import InvalidRequestError, MethodNotAllowedError, NotFoundError, OrcaError, UnauthorizedError
 from orca.http import Request, Response, serve_http
 from orca.model.event import EventKind, Severity
 from orca.model.ids import RequestId, SecretId, WebhookId
@@ -98,12 +98,14 @@ class Webhooks:
             raise NotFoundError("there is no such webhook")
         if request.method != "POST":
             raise MethodNotAllowedError("a git host calls here, with POST")
-        body = await request.read(CALL_BYTES_MAX)
+        body = CallBody(await self._value(hook.secret))
+        async for piece in request.chunks(CALL_BYTES_MAX):
+            body.add(piece)
         fields = dict(request.headers)
-        if not is_proved(fields, body, await self._value(hook.secret)):
+        if not body.is_proved(fields):
             _log.warning("a call for a webhook was not signed with its secret", webhook=webhook)
             raise UnauthorizedError("this is not signed with the webhook's secret (HMAC-SHA256, or GitLab's token)")
-        branch = changed_branch(fields, body)
+        branch = changed_branch(fields, body.kept)
         if branch is None or branch not in {"", hook.branch}:
             return Response(body=f"nothing to do: only pushes to {hook.branch} are deployed\n".encode())
         self.look(webhook)
@@ -127,8 +129,10 @@ class Webhooks:
         source = f"{hook.branch} of {hook.repository}"
         try:
             commit = await self._deploy_change(hook)
-        except OrcaError as error:
-            message = f"{hook.id}: {source} is not deployed to {hook.project}: {error.message}"
+        except* Exception as group:  # noqa: BLE001 - a full disk, or a defect, costs this deploy and not the node
+            if group.split(OrcaError)[1] is not None:
+                _log.exception("the deploy of a webhook failed unexpectedly", webhook=hook.id)
+            message = f"{hook.id}: {source} is not deployed to {hook.project}: {_reason(group)}"
             self._record(EventKind.WEBHOOK_FAILED, message, Severity.ERROR)
         else:
             if commit:
@@ -137,7 +141,7 @@ class Webhooks:
 
     async def _deploy_change(self, hook: WebhookRecord) -> str:
         """The commit that was deployed, empty when the last one was already."""
-        credentials = "" if hook.credentials is None else (await self._value(hook.credentials)).decode().strip()
+        credentials = "" if hook.credentials is None else await self._text_of(hook.credentials)
         source = Source(self._desk, f"webhook.{hook.id}", hook.repository, hook.branch, credentials)
         commit = await _patiently(source.fetch)
         if commit == hook.commit:
@@ -154,6 +158,19 @@ class Webhooks:
         )
         raise_refusal(await self._replica.propose(settle))
         return commit
+
+    async def _text_of(self, secret: SecretId) -> str:
+        value = await self._value(secret)
+        try:
+            return value.decode().strip()
+        except UnicodeDecodeError:
+            raise InvalidRequestError(f"the secret {secret} is not UTF-8") from None  # the cause holds the value
+
+
+def _reason(error: BaseException) -> str:
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error.message if isinstance(error, OrcaError) else f"{type(error).__name__}: {error}"[:WORDS_MAX]
 
 
 async def _patiently(fetch: Callable[[], Awaitable[str]]) -> str:

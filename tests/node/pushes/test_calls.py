@@ -1,16 +1,34 @@
 """Who calls is known by a signature, and what a call is about by what the git hosts document."""
 
+import hmac
 import json
 from urllib.parse import quote
 
 import pytest
 
-from node.pushes.calls import changed_branch, is_proved
+from node.pushes.calls import KEPT_BYTES_MAX, CallBody, changed_branch
 
 SECRET = b"It's a Secret to Everybody"
 BODY = b"Hello, World!"
 SIGNATURE = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
 """The example in GitHub's documentation of webhooks."""
+
+
+def is_proved(fields: dict[str, str], content: bytes, secret: bytes) -> bool:
+    body = CallBody(secret)
+    body.add(content[:5])
+    body.add(content[5:])
+    assert body.kept == content
+    return body.is_proved(fields)
+
+
+def test_a_large_call_is_proved_without_being_kept_and_has_the_node_look() -> None:
+    body, pieces = CallBody(SECRET), [bytes(KEPT_BYTES_MAX), b"x", b'{"ref":"refs/heads/other"}']
+    for piece in pieces:
+        body.add(piece)
+    assert body.is_proved({"x-gitea-signature": hmac.new(SECRET, b"".join(pieces), "sha256").hexdigest()})
+    assert body.kept == b""
+    assert changed_branch({"x-github-event": "push"}, body.kept) == ""
 
 
 @pytest.mark.parametrize(
