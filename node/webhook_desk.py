@@ -2,13 +2,15 @@
 
 from collections.abc import Callable
 
+import trio
+
 from consensus.state.commands import CreateWebhook, RemoveWebhook
 from consensus.state.webhooks import WebhookRecord
 from node import changes
 from node.locks import Log
 from node.upkeep import Observer
-from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.ids import ProjectName, RequestId, WebhookId
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.ids import ProjectName, RequestId, SecretId, WebhookId
 from orca.model.secrets import find_secret
 from orca.model.trust import Author
 from orca.model.webhook_view import (
@@ -22,6 +24,9 @@ from orca.model.webhook_view import (
 )
 from orca.sources import Clock, IdSource
 
+Sees = Callable[[ProjectName], bool]
+"""Whether who asks may know of a project."""
+
 
 class WebhookDesk:
     """`check_source` refuses what cannot be fetched, `look` deploys what has changed; both are set before any use."""
@@ -34,21 +39,22 @@ class WebhookDesk:
         self._clock = clock
         self._ids = ids
         self._observer = observer
+        self.creating = trio.Lock()
+        """Held from `is_new` to the end of `create`, between which the secret is set."""
 
     def list(self) -> WebhooksReply:
         """All, by name."""
         return self._reply(*(one for _, one in sorted(self._replica.state.webhooks.items())))
 
-    def find(self, webhook: WebhookId) -> WebhookRecord:
-        """It; raises NotFoundError."""
-        found = self._replica.state.webhooks.get(webhook)
-        if found is None:
-            present = ", ".join(sorted(self._replica.state.webhooks)) or "none"
-            raise NotFoundError(f"there is no webhook {webhook[:80]!r}; there are: {present}")
-        return found
+    def find(self, webhook: WebhookId, sees: Sees) -> WebhookRecord:
+        """It; raises NotFoundError, also for one of a project that is not seen."""
+        seen = {name: one for name, one in self._replica.state.webhooks.items() if sees(one.project)}
+        if webhook not in seen:
+            raise NotFoundError(f"there is no webhook {webhook[:80]!r}; there are: {', '.join(sorted(seen)) or 'none'}")
+        return seen[webhook]
 
-    def check(self, webhook: WebhookId, request: WebhookRequest) -> None:
-        """Raise InvalidRequestError for what cannot be one."""
+    def check(self, webhook: WebhookId, request: WebhookRequest, sees: Sees) -> None:
+        """Raise InvalidRequestError for what cannot be one; its domain has to be of a project that is seen."""
         if WEBHOOK_NAME.fullmatch(webhook) is None:
             raise InvalidRequestError(
                 f"{webhook[:80]!r} cannot be the name of a webhook; write a-z, 0-9 and '-' inside"
@@ -56,27 +62,43 @@ class WebhookDesk:
         if len(request.secret) < SECRET_CHARACTERS_MIN:
             raise InvalidRequestError(f"the secret is too short; it needs {SECRET_CHARACTERS_MIN} characters")
         self.check_source(request.repository, request.branch)
-        served = {route.domain for one in self._replica.state.services.values() for route in one.spec.routes}
-        wildcard = f"*.{request.domain.partition('.')[2]}"
-        if served.isdisjoint({request.domain, wildcard}):
-            there = ", ".join(sorted(filter(None, served))) or "none"
+        specs = [one.spec for one in self._replica.state.services.values()]
+        served = {route.domain for spec in specs for route in spec.routes}
+        own = {route.domain for spec in specs if sees(spec.project) for route in spec.routes}
+        answering = request.domain if request.domain in served else f"*.{request.domain.partition('.')[2]}"
+        if answering not in own:
+            there = ", ".join(sorted(filter(None, own))) or "none"
             raise InvalidRequestError(
-                f"no service has the domain {request.domain[:200]!r}, so nobody would be answered there in HTTPS; "
-                f"those that are served: {there}"
+                f"no service of yours has the domain {request.domain[:200]!r}, and a git host is answered in HTTPS "
+                f"only on one of theirs: {there}"
             )
+
+    def is_new(self, webhook: WebhookId, request: WebhookRequest) -> bool:
+        """Whether its secret is to be set; not for a request that comes again. Raises ConflictError, NotFoundError."""
+        state = self._replica.state
+        is_repeated = request.request_id in state.requests
+        known = state.webhooks.get(webhook)
+        if known is not None and not (is_repeated and known.project == request.project):
+            raise ConflictError(f"there is a webhook {webhook} already")
+        self._credentials(request)
+        return not is_repeated
+
+    def _credentials(self, request: WebhookRequest) -> SecretId | None:
+        if request.credentials is None:
+            return None
+        found = find_secret(request.project, request.credentials, self._replica.state.secrets.__contains__)
+        if found is None:
+            raise NotFoundError(
+                f"there is no secret {request.credentials[:80]!r} to fetch with",
+                hint=f"orca secrets set {request.project}/{request.credentials}",
+            )
+        return found
 
     async def create(
         self, webhook: WebhookId, request: WebhookRequest, projects: tuple[ProjectName, ...], *, by: Author
     ) -> WebhooksReply:
         """Make it; its secret is there. `projects` are those of who asks. Raises ConflictError, NotFoundError."""
-        credentials = None
-        if request.credentials is not None:
-            credentials = find_secret(request.project, request.credentials, self._replica.state.secrets.__contains__)
-            if credentials is None:
-                raise NotFoundError(
-                    f"there is no secret {request.credentials[:80]!r} to fetch with",
-                    hint=f"orca secrets set {request.project}/{request.credentials}",
-                )
+        credentials = self._credentials(request)
         command = CreateWebhook(
             request_id=self._request_id(request.request_id),
             at_ms=self._clock.wall(),

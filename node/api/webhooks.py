@@ -16,9 +16,7 @@ _WEBHOOK: Final = {"webhook": "the webhook's name"}
 
 def _name(call: Call[Any, Any]) -> WebhookId:
     """The one that is meant, of a project of the caller."""
-    webhook = WebhookId(call.path["webhook"])
-    call.caller.check_project(call.control.webhooks.find(webhook).project)
-    return webhook
+    return call.control.webhooks.find(WebhookId(call.path["webhook"]), call.caller.sees).id
 
 
 async def list_webhooks(call: Call[NoQuery, NoBody]) -> WebhooksReply:
@@ -33,14 +31,17 @@ async def create_webhook(call: Call[NoQuery, WebhookRequest]) -> WebhooksReply:
     """`PUT /v1/webhooks/{webhook}`: its secret is sealed first, so one without is never there."""
     control, request, webhook = call.control, call.body, WebhookId(call.path["webhook"])
     call.caller.check_project(request.project)
-    control.webhooks.check(webhook, request)
+    control.webhooks.check(webhook, request, call.caller.sees)
     reply = await pass_on(call, lambda member: member.about_webhooks.create(webhook, request))
     if reply is not None:
         return reply
     request_id = control.request_id(request.request_id)
     value = {webhook_secret(request.project, webhook): request.secret.encode()}
-    await control.secrets.set(value, request_id=RequestId(f"{request_id}/secret"), by=call.author)
-    return await control.webhooks.create(webhook, request, call.caller.projects, by=call.author)
+    async with control.webhooks.creating:
+        await control.catch_up()  # another node may just have made one of this name, whose secret this would replace
+        if control.webhooks.is_new(webhook, request):
+            await control.secrets.set(value, request_id=RequestId(f"{request_id}/secret"), by=call.author)
+        return await control.webhooks.create(webhook, request, call.caller.projects, by=call.author)
 
 
 async def run_webhook(call: Call[NoQuery, NoBody]) -> WebhooksReply:
