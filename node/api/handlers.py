@@ -22,6 +22,7 @@ from node.api.call import (
     decode_json,
 )
 from node.api.caller import Caller
+from node.api.confinement import check_confined
 from node.api.control import Control
 from node.api.everywhere import gather_stats, open_logs
 from node.api.params import (
@@ -368,9 +369,11 @@ def _load(content: bytes, filename: str, project: ProjectName | None) -> "Loaded
 
 
 def _check_projects(caller: Caller, request: DeployRequest) -> None:
-    """All or none: a deploy that touches one foreign project is refused whole."""
+    """All or none: a deploy that touches one foreign project, or could by way of a node, is refused whole."""
     for project in dict.fromkeys(spec.project for spec in request.specs):
         caller.check_project(project)
+    for spec in request.specs:
+        check_confined(caller, spec)
     check_secrets(caller, request.secrets)
 
 

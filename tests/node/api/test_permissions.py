@@ -281,3 +281,34 @@ async def test_a_linearizable_read_asks_the_group_first_and_says_so_when_it_cann
     answer = await ask(address, "GET", "/v1/status?consistency=linearizable", None, **field)
     assert (answer.status, answer.error()["code"]) == (503, "not_leader")
     assert (await ask(address, "GET", "/v1/status?consistency=perhaps", None, **field)).status == 400
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_confined"),
+    [
+        ("privileged: true", False),
+        ("cap_add: [SYS_ADMIN]", False),
+        ("cap_add: [ALL]", False),
+        ("volumes: ['/srv:/srv:ro']", False),
+        ("cap_drop: [ALL], cap_add: [NET_BIND_SERVICE], tmpfs: [/run]", True),
+    ],
+)
+async def test_power_over_a_node_is_not_for_a_token_of_one_project(
+    address: Address, control: FakeControl, fields: str, *, is_confined: bool
+) -> None:
+    async def deploy(*projects: str) -> Answer:
+        token = control.access.add("ci", ApiRole.DEPLOYER, *projects).text
+        body = f"services: {{new: {{image: 'c:1', {fields}}}}}".encode()
+        return await ask(
+            address,
+            "POST",
+            "/v1/deploys?project=shop",
+            body,
+            authorization=f"Bearer {token}",
+            content_type="application/yaml",
+        )
+
+    answer = await deploy("shop")
+    assert (ServiceId("shop/new") in control.specs) == is_confined
+    assert is_confined or (answer.status == 403 and b"only an admin" in answer.body)
+    assert (await deploy()).status < 300
