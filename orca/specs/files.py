@@ -74,10 +74,11 @@ def _read(
     root: Path,
     is_foreign: bool,
 ) -> FileReading:
+    if is_foreign:
+        check_inside(file, root)
     directory = file.resolve().parent
     if is_foreign:
-        for one in (file, file.parent / ".env"):
-            check_inside(one, root)
+        check_inside(directory / ".env", root)
     shown_name = str(file.relative_to(root)) if root.is_dir() else str(file)
     raw = read_bounded(file, SPEC_BYTES_MAX, "a service file")
     is_compose = file.suffix.lower() in {".yaml", ".yml"}
@@ -97,8 +98,22 @@ def _read(
 
 def check_inside(path: Path, root: Path) -> None:
     """Raise InvalidRequestError when `path` ends outside of the directory `root`, as by `..` or a symbolic link."""
-    if not path.resolve().is_relative_to(root.resolve()):
+    try:
+        is_inside = _is_inside(path, root.resolve())
+    except (OSError, RuntimeError, ValueError):  # too long, a loop of links, a NUL: nobody can tell where it ends
+        is_inside = False
+    if not is_inside:
         raise InvalidRequestError(f"{path} leads out of what was sent; only files in there are used")
+
+
+def _is_inside(path: Path, root: Path) -> bool:
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return path.resolve().is_relative_to(root)  # nothing can be read there; what is missing outside is not told
+    # Unless it is strict, `resolve` stops following links where a path grows beyond PATH_MAX. The kernel goes on.
+    real = path.resolve(strict=True)
+    return real.is_relative_to(root) and real.samefile(path)
 
 
 def _reader_in(directory: Path, fence: Path | None) -> Callable[[str], bytes]:
