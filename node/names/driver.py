@@ -26,6 +26,8 @@ DOMAINS_MAX: Final = 6
 SERVERS_MAX: Final = 3
 """As many of each as a resolver of any system library looks at."""
 READY_S: Final = 15.0
+RETRY_MIN_S: Final = 1.0
+RETRY_MAX_S: Final = 60.0
 Peer = tuple[object, ...]
 
 
@@ -41,7 +43,8 @@ class Names:
         self._upstream = Upstream(self._address)
         self._is_needed = trio.Event()
         self._is_settled = trio.Event()
-        self.problem = Kernel.objection()
+        self._objection = Kernel.objection()
+        self.problem = self._objection
         """Why names lead to copies on this computer only; empty when they lead everywhere."""
 
     def need(self) -> None:
@@ -65,15 +68,25 @@ class Names:
         )
 
     async def run(self) -> None:
-        """Serve as soon as somebody needs it, until cancelled."""
+        """Serve as soon as somebody needs it, until cancelled; what keeps it from that is tried again."""
         await self._is_needed.wait()
-        if not self.problem:
+        if self._objection:
+            self._do_without(self._objection)
+            return
+        pause_s = RETRY_MIN_S
+        while True:
             try:
                 await self._serve()
             except (RuntimeUnavailableError, OSError) as error:
-                self.problem = str(error)
+                if str(error) != self.problem:
+                    self._do_without(str(error))
+            await trio.sleep(pause_s)
+            pause_s = min(pause_s * 2, RETRY_MAX_S)
+
+    def _do_without(self, problem: str) -> None:
+        self.problem = problem
         self._is_settled.set()
-        _log.warning("services find each other by name on this computer only", reason=self.problem)
+        _log.warning("services find each other by name on this computer only", reason=problem)
 
     async def _serve(self) -> None:
         await self._kernel.have_address()
@@ -91,6 +104,7 @@ class Names:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._relay.serve, listener)
                     nursery.start_soon(self._answer, questions)
+                    self.problem = ""
                     self._is_settled.set()
             finally:
                 listener.socket.close()

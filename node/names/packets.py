@@ -9,6 +9,9 @@ from dnslib import dns
 
 TTL_S: Final = 1
 """How long an answer may be kept: a copy that stops is soon asked for nowhere."""
+NAME_BYTES_MAX: Final = 253
+LABEL_BYTES_MAX: Final = 63
+"""RFC 1035 §2.3.4. `dnslib` reads longer ones, and then refuses to write them into the answer."""
 
 
 class Question(NamedTuple):
@@ -29,7 +32,9 @@ def read_question(packet: bytes) -> Question | None:
             return None
         body = dns.DNSQuestion.parse(buffer)
         name = str(body.qname).rstrip(".").lower()
-    except (dns.DNSError, ValueError, LookupError):
+    except (dns.DNSError, ValueError, LookupError, RecursionError):  # the last: pointers that lead in a circle
+        return None
+    if len(body.qname) > NAME_BYTES_MAX or any(len(label) > LABEL_BYTES_MAX for label in body.qname.label):
         return None
     return Question(name, body.qtype == dnslib.QTYPE.A, header, body)
 

@@ -4,9 +4,10 @@ import socket
 import struct
 from ipaddress import IPv4Address
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
+from node.names.naming import asked_for
 from node.names.packets import answer, pass_by, read_question
 from node.names.upstream import domains_in, reachable, servers_in
 from tests.gossip.fuzz import damaged
@@ -53,6 +54,29 @@ def test_damaged_questions_are_answered_or_dropped() -> None:
 def test_bytes_that_are_no_question_are_dropped(packet: bytes) -> None:
     read_question(packet)
     read_question(question("db.x.orca.internal")[:12] + packet)
+
+
+LABELS = st.builds(lambda size, byte: bytes([size, *[byte] * size]), st.integers(1, 191), st.integers(0, 255))
+POINTERS = st.integers(0, 80).map(lambda at: bytes([0xC0, at]))
+
+
+@given(st.lists(LABELS | POINTERS, max_size=8).map(b"".join))
+@example(b"\x40" + b"a" * 64)
+@example(b"\x01a" * 128)
+@example(b"\x01a\xc0\x0c")
+def test_whatever_name_is_read_can_be_answered(name: bytes) -> None:
+    packet = question("orca.internal")
+    asked = read_question(packet[:12] + name + packet[12:])
+    if asked is not None:
+        asked_for(asked.name)
+        read(answer(asked, [IPv4Address("10.0.0.1")]))
+        read(pass_by(asked))
+
+
+def test_the_longest_name_is_answered() -> None:
+    asked = read_question(question(".".join(["a" * 63] * 3 + ["a" * 61])))
+    assert asked is not None
+    read(pass_by(asked))
 
 
 def test_the_resolvers_of_this_computer_are_those_that_it_uses_and_containers_get_those_that_they_reach() -> None:
