@@ -194,9 +194,9 @@ class Recovery:
     async def run(self) -> None:
         """Set this node's log aside whenever it is outranked, and follow the others, until cancelled."""
         while True:
-            await self._is_outranked.wait()
-            self._is_outranked = trio.Event()
-            assert self._outranked_by is not None, "somebody outranks it"
+            while self._outranked_by is None:
+                await self._is_outranked.wait()
+                self._is_outranked = trio.Event()
             await self._give_up(self._outranked_by)
 
     async def _give_up(self, epoch: int) -> None:
@@ -214,6 +214,8 @@ class Recovery:
             except (StoreFullError, ConflictError) as error:
                 _log.error("the log of this node's old group cannot be set aside", reason=error.message)
                 await trio.sleep(RETRY_S)
+        if self._outranked_by == epoch:
+            self._outranked_by = None  # only now: when `run` fails before, the next one has to do it
         self._record(
             EventKind.GROUP_OUTRANKED,
             f"the group of voters was started anew without this node (epoch {epoch_number(epoch)}); what this node had "

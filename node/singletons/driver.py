@@ -19,7 +19,6 @@ from node.singletons.keeper import (
     Acquire,
     Acquired,
     Claim,
-    Effect,
     Ended,
     Event,
     Extend,
@@ -76,6 +75,7 @@ class Singletons:
         self._mine: list[Allocation] = []
         self._alone: list[Allocation] = []
         self._orders: list[Acquire | Renew | Release] = []
+        self._in_flight: list[Acquire | Renew | Release] = []
         self._wake = trio.Event()
 
     # ------------------------------------------------------------------------- plain calls
@@ -108,11 +108,15 @@ class Singletons:
         return Permit(may_stay=found.may_stay, why="the end of its lease cannot be noted on this node")
 
     def _step(self, event: Event) -> None:
-        for effect in self._keeper.step(event, self._clock()):
-            self._perform(effect)
+        effects = self._keeper.step(event, self._clock())
+        # Orders are carried out later in any case. Noted first, none is lost with an effect before it that fails.
+        self._orders += [one for one in effects if not isinstance(one, Extend | Forget)]
         self._wake.set()
+        for effect in effects:
+            if isinstance(effect, Extend | Forget):
+                self._perform(effect)
 
-    def _perform(self, effect: Effect) -> None:
+    def _perform(self, effect: Extend | Forget) -> None:
         match effect:
             case Extend(allocation=allocation, until=until):
                 if allocation in self._guarded:
@@ -120,8 +124,6 @@ class Singletons:
             case Forget(allocation=allocation):
                 self._deadlines.forget(allocation)
                 self._noted.pop(allocation, None)
-            case _:
-                self._orders.append(effect)
 
     def _note(self, allocation: AllocationId, until: Instant) -> None:
         """What is not noted is not started; if it runs, the guard goes by what it knows, which is earlier."""
@@ -136,11 +138,14 @@ class Singletons:
 
     async def run(self) -> None:
         """Keep leases until cancelled; the guard ends what they were for, unless the next daemon goes on."""
+        while self._in_flight:  # of a run that failed: the keeper asks nothing again before it has an answer
+            self._take(_failed(self._in_flight.pop(), "the question was cut off by a defect of this node"))
         async with trio.open_nursery() as nursery:
             while True:
                 self._take(Tick())
                 self._wake = trio.Event()
                 orders, self._orders = self._orders, []
+                self._in_flight += orders
                 for order in orders:
                     nursery.start_soon(self._carry_out, order)
                 deadline = self._keeper.deadline()
@@ -166,6 +171,7 @@ class Singletons:
             # Without an answer a lease would never be asked for again.
             _log.exception("a question about a lease failed by a defect of this node")
             answer = _failed(order, "a defect of this node; its log has the details")
+        self._in_flight.remove(order)
         self._take(answer)
 
     async def _acquire(self, claim: Claim) -> Event:
