@@ -457,6 +457,7 @@ class Agent:
             connect=self._reach,
             record=self._wiring.record,
         )
+        self._wiring.restores = control.volumes.restores
         control.pushes = PushDesk(self._path / "git", self._ids, pack_bytes_max=self._config.api.push_bytes_max)
         control.left_out = self._proxy.left_out
         return control

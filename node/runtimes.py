@@ -31,6 +31,7 @@ def make_volumes(data_path: Path, docker: "DockerRuntime | None") -> dict[Runtim
     """What is in the volumes of each runtime."""
     volumes: dict[RuntimeKind, VolumeData] = {RuntimeKind.WASM: WasmVolumeData(data_path / "volumes")}
     if docker is not None:
+        docker.volume_data.spool_dir = data_path  # temporary files may lie in memory
         volumes[RuntimeKind.DOCKER] = docker.volume_data
     return volumes
 

@@ -13,6 +13,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.replica import AppliedCommand
+from node.backup.restores import Restores
 from node.beliefs import BeliefTable
 from node.bell import Bell
 from node.changes import blobs_of
@@ -63,8 +64,8 @@ RECORD_RETRY_S = 2.0
 class Wiring:
     """Holds the parts of a node together.
 
-    `replica`, `reconciler`, `membership`, `contents`, `recovery`, `secrets`, `farewells`, `singletons`, `isolation` are
-    set by the agent before anything runs: they need this object to be made.
+    `replica`, `reconciler`, `membership`, `contents`, `recovery`, `secrets`, `farewells`, `singletons`, `isolation`,
+    `restores` are set by the agent before anything runs: they need this object to be made.
     """
 
     replica: ReplicaDriver
@@ -76,6 +77,7 @@ class Wiring:
     farewells: Farewells
     singletons: Singletons
     isolation: Isolation
+    restores: Restores
 
     def __init__(  # noqa: PLR0913 - it joins all parts
         self,
@@ -222,6 +224,7 @@ class Wiring:
     async def workload(self, assignment: Assignment) -> Workload:
         """What a runtime needs, with the spec's files written. Raises NotAvailableError."""
         allocation, spec = assignment.allocation, assignment.spec
+        await self.restores.wait_for(spec)
         await self.contents.ensure(blobs_of(spec))
         secrets = await self.secrets.of(allocation.id, spec)
         directory = ""

@@ -5,6 +5,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from node.backup.restores import Restores
 from node.backup.streaming import taken, written
 from node.locks import Log
 from node.runtime.base import ExecRequest, ExecSession, LogStream
@@ -58,6 +59,7 @@ class VolumeDesk:
         self._statuses = statuses
         self._open_exec = open_exec
         self._volumes = volumes
+        self.restores = Restores()
 
     def home(self, project: ProjectName, volume: str, on: str | None) -> NodeId:
         """The node that has it; that called `on` where several have one of that name.
@@ -96,6 +98,7 @@ class VolumeDesk:
                 hint="`orca backup key --new` makes one and shows it; keep it away from these computers",
             )
         data = await self._data(project, volume)
+        self.restores.check_free(project, volume)
         writers = self._writers(project, volume)
         if before:
             await self._run(before, volume, writers)
@@ -119,14 +122,18 @@ class VolumeDesk:
     async def restore(
         self, project: ProjectName, volume: str, pieces: AsyncIterator[bytes], *, overwrite: bool
     ) -> None:
-        """Put the files of a backup into it. Raises ConflictError while copies have it, or files would be lost."""
+        """Put the files of a backup into it; a copy that is placed meanwhile starts afterwards.
+
+        Raises ConflictError while copies or another restore have it, or files would be lost.
+        """
         data = await self._data(project, volume)
         users = self._users(project, volume)
         if users:
             raise ConflictError(
                 f"{_names(users)} has volume {volume}", hint=f"`orca stop {display_name(users[0].service)}` first"
             )
-        await data.write(project, volume, pieces, overwrite=overwrite)
+        with self.restores.holding(project, volume):
+            await data.write(project, volume, pieces, overwrite=overwrite)
 
     async def _data(self, project: ProjectName, volume: str) -> VolumeData:
         """That of the runtime that has it; where both have one of that name, that of the services that use it."""

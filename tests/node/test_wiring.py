@@ -5,7 +5,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import cast
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 import trio
@@ -15,6 +16,7 @@ from consensus.driver import ReplicaDriver
 from consensus.replica import AppliedCommand
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AdmitNode
+from node.backup.restores import Restores
 from node.beliefs import BeliefTable
 from node.endings import EndedJobs
 from node.health.probes import HealthDriver
@@ -41,7 +43,7 @@ from orca.model.allocation import AllocationStatus, Phase
 from orca.model.event import EventKind
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId, SpecRevision
 from orca.model.node import NodeFacts
-from orca.model.spec import RuntimeKind
+from orca.model.spec import MountSpec, RuntimeKind
 from orca.model.units import WallMs
 from tests.consensus.intent import Cluster, make_spec
 from tests.consensus.scheduler.fake_world import make_node
@@ -236,3 +238,13 @@ async def test_an_event_of_the_node_is_in_its_history(tmp_path: Path) -> None:
         parts.wiring.record(EventKind.NODE_STARTED, "one started")
         await eventually(lambda: parts.events.last_sequence == 1)
         nursery.cancel_scope.cancel()
+
+
+async def test_no_copy_is_made_while_its_volume_is_restored(tmp_path: Path) -> None:
+    spec = make_spec(mounts=(MountSpec(target="/data", source="data"),))
+    assignment: Any = SimpleNamespace(allocation=None, spec=spec)
+    async with joined(tmp_path) as parts:
+        parts.wiring.restores = Restores()
+        with parts.wiring.restores.holding(spec.project, "data"), trio.move_on_after(0.01) as waiting:
+            await parts.wiring.workload(assignment)
+    assert waiting.cancelled_caught

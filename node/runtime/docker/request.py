@@ -71,6 +71,14 @@ def owner_labels(cluster: ClusterId, project: ProjectName) -> dict[str, str]:
     return {LABEL_CLUSTER: str(cluster), LABEL_PROJECT: str(project)}
 
 
+def is_own_volume(labels: Mapping[str, str], cluster: ClusterId, project: ProjectName) -> bool:
+    """Whether the labels of a volume name no other owner.
+
+    Its name does not tell: `prod-db` of `shop` is called as `db` of `shop-prod` is.
+    """
+    return all(labels.get(key, own) == own for key, own in owner_labels(cluster, project).items())
+
+
 def instance_filter(cluster: ClusterId, node: NodeId) -> list[str]:
     """The label filter that finds exactly this node's containers."""
     return [f"{LABEL_CLUSTER}={cluster}", f"{LABEL_NODE}={node}", LABEL_ALLOCATION]

@@ -9,14 +9,16 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from io import BytesIO
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import trio
 
 from node.runtime.docker.calls import Calls
 from node.runtime.docker.connection import Engine, deadline
 from node.runtime.docker.refusals import EngineRefusedError, as_error
-from node.runtime.docker.request import LABEL_CLUSTER, volume_name
+from node.runtime.docker.request import is_own_volume, volume_name
+from node.runtime.volume_tar import PIECE_BYTES, spooled
 from orca.errors import ConflictError, NotFoundError
 from orca.model.ids import ClusterId, ProjectName
 
@@ -37,6 +39,8 @@ class DockerVolumeData:
         self._cluster = cluster
         self._engine = engine
         self._calls = calls
+        self.spool_dir: Path | None = None
+        """Where a backup lies until all of it has come; None: with the temporary files."""
 
     async def has(self, project: ProjectName, volume: str) -> bool:
         """Whether it is there."""
@@ -52,13 +56,18 @@ class DockerVolumeData:
     async def write(self, project: ProjectName, volume: str, pieces: AsyncIterator[bytes], *, overwrite: bool) -> None:
         """Put the files of a packed tar into it, and nothing else that it has. With `overwrite` what it held is lost.
 
-        Raises ConflictError for one that holds files or is in use, and what `read` raises.
+        Raises ConflictError for one that holds files or is in use, InvalidRequestError, and what `read` raises.
         """
         name = await self._existing(project, volume)
-        if not await self._is_empty(name):
-            if not overwrite:
-                raise ConflictError(f"volume {volume} has files, and they would be lost", hint="`--overwrite` says so")
-            await self._clear(name)
+        has_files = not await self._is_empty(name)
+        if has_files and not overwrite:
+            raise ConflictError(f"volume {volume} has files, and they would be lost", hint="`--overwrite` says so")
+        async with spooled(pieces, self.spool_dir) as spool, aclosing(_pieces_of(spool)) as checked:
+            if has_files:
+                await self._clear(name)
+            await self._fill(name, checked)
+
+    async def _fill(self, name: str, pieces: AsyncIterator[bytes]) -> None:
         async with self._mounted(name) as container:
             target = self._engine.target(f"/containers/{container}/archive", {"path": "/"})
             headers = (("content-type", "application/x-tar"),)
@@ -75,12 +84,12 @@ class DockerVolumeData:
         name = volume_name(project, volume)
         for candidate in (name, f"{name}-{self._cluster}"):
             try:
-                owner = await self._calls.query("inspect_volume", partial(_owner, candidate))
+                labels = await self._calls.query("inspect_volume", partial(_labels, candidate))
             except EngineRefusedError as refusal:
                 if refusal.status == 404:
                     return None
                 raise as_error(refusal, f"look at volume {candidate}") from refusal
-            if owner in ("", str(self._cluster)):
+            if is_own_volume(labels, self._cluster, project):
                 return candidate
         return None
 
@@ -147,8 +156,13 @@ async def _received(receive: Any, name: str) -> AsyncGenerator[bytes, None]:
         yield piece
 
 
-def _owner(name: str, client: "docker.APIClient") -> str:
-    return str((client.inspect_volume(name).get("Labels") or {}).get(LABEL_CLUSTER, ""))
+async def _pieces_of(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
+    while piece := await trio.to_thread.run_sync(file.read, PIECE_BYTES):
+        yield piece
+
+
+def _labels(name: str, client: "docker.APIClient") -> dict[str, str]:
+    return dict(client.inspect_volume(name).get("Labels") or {})
 
 
 def _mount(name: str, client: Any) -> str:

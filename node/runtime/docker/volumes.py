@@ -1,11 +1,11 @@
-"""The named volumes of projects: kept for ever, and each cluster's own."""
+"""The named volumes of projects: kept for ever, and shared with no other project or cluster."""
 
 from functools import partial
 from typing import TYPE_CHECKING
 
 from node.runtime.docker.calls import Calls
 from node.runtime.docker.refusals import EngineRefusedError, as_error
-from node.runtime.docker.request import LABEL_CLUSTER, owner_labels, volume_name
+from node.runtime.docker.request import is_own_volume, owner_labels, volume_name
 from orca.errors import RuntimeFailedError
 from orca.model.ids import ClusterId
 from orca.model.spec import MountKind, ServiceSpec
@@ -24,7 +24,7 @@ class Volumes:
     async def ensure(self, spec: ServiceSpec) -> dict[str, str]:
         """Have the named volumes of `spec`, and what each is really called.
 
-        A name that belongs to another cluster on the same engine is left alone: the volume is then
+        A name that belongs to another cluster or project on the same engine is left alone: the volume is then
         called after this cluster too. One without our labels was made by a person, for us.
         Nothing is remembered between calls, because people remove volumes.
         """
@@ -36,20 +36,19 @@ class Volumes:
         labels = owner_labels(self._cluster, spec.project)
         for candidate in (name, f"{name}-{self._cluster}"):
             try:
-                owner = await self._calls.change(
+                found = await self._calls.change(
                     "create_volume", f"volume {candidate}", partial(_create, candidate, labels)
                 )
             except EngineRefusedError as refusal:
                 raise as_error(refusal, f"make volume {candidate}") from refusal
-            if owner in ("", str(self._cluster)):
+            if is_own_volume(found, self._cluster, spec.project):
                 return candidate
         raise RuntimeFailedError(
-            f"Docker could not make volume {name}: the name is taken by another cluster",
+            f"Docker could not make volume {name}: the name is taken by another cluster or project",
             hint=f"Look at it (`docker volume inspect {name}`), and name the volume of {spec.id} differently.",
         )
 
 
-def _create(name: str, labels: dict[str, str], client: "docker.APIClient") -> str:
-    """Make the volume `name` unless it is there, and the cluster that its labels name, empty without one."""
-    made = client.create_volume(name, labels=labels)
-    return str((made.get("Labels") or {}).get(LABEL_CLUSTER, ""))
+def _create(name: str, labels: dict[str, str], client: "docker.APIClient") -> dict[str, str]:
+    """Make the volume `name` unless it is there, and the labels that it has."""
+    return dict(client.create_volume(name, labels=labels).get("Labels") or {})

@@ -1,23 +1,20 @@
 """What is in the volumes of Wasm modules, which are directories of the node, as tars out of them and into them."""
 
+import os
 import shutil
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, asynccontextmanager
-from functools import partial
 from io import BytesIO
 from pathlib import Path
-from tempfile import TemporaryFile
-from typing import IO, Final
+from typing import IO
 
 import trio
 
+from node.runtime.volume_tar import FILES, PIECE_BYTES, entries, spooled
 from node.runtime.wasm.mounts import VOLUME_NAME
-from orca.errors import ConflictError, NotFoundError, RuntimeFailedError
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName
-
-FILES: Final = "volume"
-PIECE_BYTES: Final = 64 * 1024
 
 
 class WasmVolumeData:
@@ -41,19 +38,13 @@ class WasmVolumeData:
     async def write(self, project: ProjectName, volume: str, pieces: AsyncIterator[bytes], *, overwrite: bool) -> None:
         """Put the files of a packed tar into it, and nothing else that it has. With `overwrite` what it held is lost.
 
-        Raises ConflictError for one that holds files, NotFoundError, RuntimeFailedError.
+        Raises ConflictError for one that holds files, InvalidRequestError, NotFoundError, RuntimeFailedError.
         """
         directory = await self._existing(project, volume)
         if not overwrite and await trio.to_thread.run_sync(lambda: any(directory.iterdir())):
             raise ConflictError(f"volume {volume} has files, and they would be lost", hint="`--overwrite` says so")
-        with TemporaryFile(dir=self._volumes_dir) as spool:
-            async for piece in pieces:
-                await trio.to_thread.run_sync(spool.write, piece)
-            spool.seek(0)
-            try:
-                await trio.to_thread.run_sync(partial(_replace, directory, spool))
-            except (OSError, tarfile.TarError, EOFError) as error:
-                raise RuntimeFailedError(f"volume {volume} could not be written: {error}") from error
+        async with spooled(pieces, self._volumes_dir) as spool:
+            await trio.to_thread.run_sync(_replace, directory, spool)
 
     async def _existing(self, project: ProjectName, volume: str) -> Path:
         if not await self.has(project, volume):
@@ -104,8 +95,37 @@ def _replace(directory: Path, packed: IO[bytes]) -> None:
     beside.mkdir(mode=0o700)
     try:
         with tarfile.open(fileobj=packed, mode="r:gz") as tar:
-            tar.extractall(beside, filter="data")
-        shutil.rmtree(directory)
-        (beside / FILES).rename(directory)
+            for entry in entries(tar):
+                _unpack(tar, entry, beside)
+        old = directory.with_name(f".{directory.name}.old")
+        shutil.rmtree(old, ignore_errors=True)
+        directory.rename(old)
+        try:
+            (beside / FILES).rename(directory)
+        except OSError:
+            old.rename(directory)
+            raise
+        shutil.rmtree(old, ignore_errors=True)
     finally:
         shutil.rmtree(beside, ignore_errors=True)
+
+
+def _unpack(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
+    """Make one entry, as the node's own; no link is followed, and nothing that is there is replaced.
+
+    Not by `extractall`: its filter is missing before Python 3.11.4, and links get past it (CVE-2025-4517).
+    """
+    path = root / entry.name
+    if entry.isdir():
+        path.mkdir(mode=entry.mode & 0o755 | 0o700)
+    elif entry.issym():
+        path.symlink_to(entry.linkname)  # WASI lets no guest follow it out of the volume
+    elif entry.islnk():
+        os.link(root / entry.linkname, path, follow_symlinks=False)
+    elif (content := tar.extractfile(entry)) is not None:
+        with content, path.open("xb") as file:
+            shutil.copyfileobj(content, file)
+        path.chmod(entry.mode & 0o755 | 0o600)
+        os.utime(path, (entry.mtime, entry.mtime))
+    else:
+        raise InvalidRequestError(f"{entry.name[:200]!r} is a device or a pipe, which a module's volume cannot hold")

@@ -1,11 +1,14 @@
 """Backups of volumes: which node has one, when it may be read and written, and that what comes back is what it held."""
 
+import io
 import os
+import tarfile
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from pathlib import Path
 
 import pytest
+import trio
 
 from consensus.state.commands import ChangeSettings
 from node.runtime.wasm.volume_data import WasmVolumeData
@@ -132,3 +135,75 @@ def test_a_volume_is_where_copies_wrote_to_it_and_who_asks_says_which_of_several
     world.stop_db()
     assert world.volumes.home(DEFAULT, "data", "n-a") == NodeId("n-a")
     assert ServiceId("default/db") in world.state.services
+
+
+Entry = tuple[str, bytes, str]
+TOP: Entry = ("volume", tarfile.DIRTYPE, "")
+OUT = "../../../../outside"
+"""As seen from where a volume is unpacked."""
+
+
+async def tar_of(*entries: Entry) -> AsyncGenerator[bytes, None]:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz") as tar:
+        for name, kind, link in entries:
+            entry = tarfile.TarInfo(name)
+            entry.type, entry.linkname = kind, link
+            tar.addfile(entry)
+    yield packed.getvalue()
+
+
+def beyond_path_max() -> list[Entry]:
+    """CVE-2025-4517: a link that lies too deep to be resolved, and a file that is written through it."""
+    entries, short, long = [TOP], "volume", "d" * 250
+    for _ in range(17):
+        entries += [(f"{short}/{long}", tarfile.DIRTYPE, ""), (f"{short}/s", tarfile.SYMTYPE, long)]
+        short += "/s"
+    entries.append((f"{short}/up", tarfile.SYMTYPE, "../" * 17))
+    return [*entries, (f"{short}/up/{OUT}/file", tarfile.REGTYPE, "")]
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        beyond_path_max(),
+        [("volume.json", tarfile.REGTYPE, "")],
+        [("volume", tarfile.SYMTYPE, ".")],
+        [TOP, (f"volume/{OUT}/file", tarfile.REGTYPE, "")],
+        [TOP, ("volume/a", tarfile.SYMTYPE, OUT), ("volume/a/file", tarfile.REGTYPE, "")],
+        [TOP, ("volume/a", tarfile.SYMTYPE, f"{OUT}/file"), ("volume/a", tarfile.REGTYPE, "")],
+        [TOP, ("volume/a", tarfile.SYMTYPE, OUT), ("volume/b", tarfile.LNKTYPE, "volume/a/file")],
+        [TOP, ("volume/a", tarfile.CHRTYPE, "")],
+    ],
+)
+async def test_a_tar_that_is_no_volume_changes_nothing_inside_or_outside(tmp_path: Path, entries: list[Entry]) -> None:
+    world, outside = Kept(tmp_path), tmp_path / "outside" / "file"
+    outside.parent.mkdir()
+    outside.write_text("kept")
+    with pytest.raises(InvalidRequestError):
+        await world.volumes.restore(DEFAULT, "data", tar_of(*entries), overwrite=True)
+    assert outside.read_text() == "kept"
+    assert (world.data / "same").read_bytes() == BIG
+
+
+async def test_a_restore_has_its_volume_alone_until_it_ends(tmp_path: Path) -> None:
+    world, begun, go_on = Kept(tmp_path), trio.Event(), trio.Event()
+    world.use_key()
+
+    async def slowly() -> AsyncGenerator[bytes, None]:
+        begun.set()
+        await go_on.wait()
+        async for piece in tar_of(TOP):
+            yield piece
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: world.volumes.restore(DEFAULT, "data", slowly(), overwrite=True))
+        await begun.wait()
+        with pytest.raises(ConflictError, match="being restored"):
+            await world.volumes.restore(DEFAULT, "data", tar_of(TOP), overwrite=True)
+        with pytest.raises(ConflictError, match="being restored"):
+            await world.save()
+        go_on.set()
+        await world.volumes.restores.wait_for(make_spec("db", mounts=(MountSpec(target="/data", source="data"),)))
+        assert not list(world.data.iterdir())
+    await world.save()

@@ -173,15 +173,17 @@ async def test_network_name_of_somebody_else_is_left_alone(subject: DockerSubjec
         docker("network", "rm", name)
 
 
-async def test_volume_of_another_cluster_is_left_alone(subject: DockerSubject) -> None:
+@pytest.mark.parametrize("owner", ["orca.cluster=c-other", "orca.project=other"])
+async def test_volume_of_another_cluster_or_project_is_left_alone(subject: DockerSubject, owner: str) -> None:
     name = f"orca-{subject.project}-kept"
     other = f"{name}-{subject.cluster}"
-    docker("volume", "create", "--label", "orca.cluster=c-other", name)
+    docker("volume", "create", "--label", owner, name)
     mounts = (MountSpec(kind=MountKind.VOLUME, source="kept", target="/data"),)
     workload = subject.shell("sleep 60", mounts=mounts)
     runtime = subject.make()
     try:
         async with running(runtime):
+            assert not await runtime.volume_data.has(subject.project, "kept")
             await launch(runtime, workload)
             (entry,) = _inspect(workload)
             assert [mount["Name"] for mount in entry["Mounts"]] == [other]

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from node.runtime.docker import DockerRuntime
-from orca.errors import ConflictError, NotFoundError
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName
 from tests.contracts.runtime import running
 from tests.images import docker, ensure_image, why_no_docker
@@ -44,8 +44,8 @@ async def read(runtime: DockerRuntime, project: ProjectName, volume: str) -> byt
         return b"".join([piece async for piece in pieces])
 
 
-async def packed(tar: bytes) -> AsyncIterator[bytes]:
-    content = gzip.compress(tar)
+async def packed(tar: bytes, end: int | None = None) -> AsyncIterator[bytes]:
+    content = gzip.compress(tar)[:end]
     for start in range(0, len(content), 1000):
         yield content[start : start + 1000]
 
@@ -67,6 +67,8 @@ async def test_files_come_back_with_owners_modes_and_links_and_nothing_else_stay
         data = runtime.volume_data
         with pytest.raises(ConflictError, match="has files"):
             await data.write(subject.project, "to", packed(tar), overwrite=False)
+        with pytest.raises(InvalidRequestError, match="nothing was changed"):
+            await data.write(subject.project, "to", packed(tar, -4), overwrite=True)
         assert look(subject, "to", "cat other") == "older\n"
         await data.write(subject.project, "to", packed(tar), overwrite=True)
         assert look(subject, "to", listing) == look(subject, "from", listing)
