@@ -125,7 +125,8 @@ class Connection:
 
     def open(self, purpose: Purpose, subject: bytes = b"") -> MeshStream:
         """Begin a stream; raises NotAvailableError when the peer takes no more."""
-        self.post(Open(purpose=purpose.value, subject=subject, priority=purpose.priority))
+        gives_way = purpose is Purpose.TUNNEL
+        self.post(Open(purpose=purpose.value, subject=subject, priority=purpose.priority, gives_way=gives_way))
         answer = self._last_opened
         if isinstance(answer, OpenRefused):
             raise error_of(answer.code, f"{self.peer}: {answer.message}")

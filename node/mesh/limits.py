@@ -15,10 +15,10 @@ class TokenBucket:
         self._tokens = burst
         self._filled_at = now
 
-    def take(self, now: Instant) -> bool:
-        """Whether one more is fine."""
+    def take(self, now: Instant, kept: float = 0.0) -> bool:
+        """Whether one more is fine, with the share `kept` of a burst left for others."""
         self._fill(now)
-        if self._tokens < 1:
+        if self._tokens < 1 + kept * self._burst:
             return False
         self._tokens -= 1
         return True

@@ -13,6 +13,8 @@ as much as WINDOW adds. A reader adds what was *taken*, not what came, once it i
 window, so a slow reader slows its own stream only. A second window spans all streams but the
 urgent ones: it is the memory that a peer can fill while nobody reads. Bytes that nobody will read
 (a stream that was reset) are given back to it at once, else it would close bit by bit.
+The windows of all streams together fit into that one, or a few readers that pause would stop all
+others: each begins small, and grows out of what is spare while it is read.
 
 **Whose turn.** What is to be sent is asked for (`Writable`) when the wire takes something, and
 only then decided: control frames, then urgent streams (Raft), then interactive ones, then bulk,
@@ -34,7 +36,7 @@ That is how the worse of two connections goes that both sides dialled at once.
 **Versions.** Both speak the newest version that both know; new fields have defaults; a frame whose kind
 is 128 or more may be left out by who does not know it. A priority that is not known is bulk.
 
-Left out: renegotiation of windows, priorities that change, padding. Nobody needs them here.
+Left out: windows that shrink, priorities that change, padding. Nobody needs them here.
 """
 
 from node.mesh.session.effects import (

@@ -1,15 +1,26 @@
-"""Which streams of the peer are taken."""
+"""Which streams of the peer are taken, and which of ours it would take."""
 
 from typing import Final
 
 from node.mesh.limits import TokenBucket
 from node.mesh.session.framing import Priority
 from node.mesh.session.limits import Limits
+from node.mesh.session.words import Hello
 from orca.errors import PeerProtocolError
 from orca.model.units import Instant
 
 REFUSALS_MAX: Final = 1000
 """A peer that was refused so many streams, faster than it may open them, means harm."""
+KEPT: Final = 1 / 16
+"""Of the streams that a peer takes, at once and in a second: for leases, the log and commands, whatever clients do."""
+
+
+def why_not_taken(theirs: Hello, open_now: int, opens: TokenBucket, now: Instant, *, gives_way: bool) -> str:
+    """Why a peer that greeted with `theirs` takes no more of our streams; "" when it does, which `opens` counts."""
+    kept = KEPT if gives_way else 0.0
+    if open_now >= theirs.streams_max * (1 - kept):
+        return f"{open_now} streams to the peer are open, as many as it takes"
+    return "" if opens.take(now, kept) else f"the peer takes {theirs.opens_per_s} new streams a second"
 
 
 class Admission:

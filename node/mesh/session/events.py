@@ -25,6 +25,8 @@ class Open(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     purpose: str
     subject: bytes = b""
     priority: Priority = Priority.INTERACTIVE
+    gives_way: bool = False
+    """Strangers decide how many such streams are wanted, so the last that the peer takes are not for them."""
 
 
 class Send(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -40,6 +40,7 @@ class Incoming:
         self._limits = limits
         self._allowance = limits.connection_bytes
         self._owed = 0
+        self._spare = limits.spare_bytes
         self._owing: dict[StreamId, None] = {}
 
     @property
@@ -48,7 +49,7 @@ class Incoming:
         return bool(self._owing) or self._owes_session()
 
     def _owes_session(self) -> bool:
-        return self._owed > 0 and self._owed * 2 >= self._limits.connection_bytes
+        return self._owed > 0 and self._owed >= self._allowance
 
     def spend(self, flags: int, size: int) -> None:
         """Bytes came; raises PeerProtocolError when they are more than all streams may have under way."""
@@ -76,8 +77,16 @@ class Incoming:
         self.waste(stream.priority, count)
         if not stream.is_finished:
             stream.owed += count
-            if stream.owed * 2 >= self._limits.stream_bytes:
+            if stream.owed * 2 >= self._limits.stream_bytes + stream.grown:
                 self._owing[stream.id] = None
+
+    def _grow(self, stream: Stream) -> None:
+        """Widen a window that is used: fourfold, but to a part of what is spare at most, so that others get some."""
+        window = self._limits.stream_bytes + stream.grown
+        more = max(0, min(4 * window, self._limits.stream_bytes_max, self._spare // 8) - window)
+        self._spare -= more
+        stream.grown += more
+        stream.owed += more
 
     def forgo(self, stream: Stream) -> None:
         """The peer sends no more on it, so it needs no window."""
@@ -87,7 +96,8 @@ class Incoming:
         """Nobody takes what came for it."""
         self.forgo(stream)
         self.waste(stream.priority, stream.unread)
-        stream.unread = 0
+        self._spare += stream.grown
+        stream.unread = stream.grown = 0
 
     def clear(self) -> None:
         """The session is over."""
@@ -102,6 +112,7 @@ class Incoming:
             self._owed = 0
         for number in self._owing:
             stream = streams[number]
+            self._grow(stream)
             parts.append(encode(Kind.WINDOW, number, stream.owed.to_bytes(4, "big")))
             stream.allowance += stream.owed
             stream.owed = 0
@@ -114,7 +125,8 @@ class Incoming:
             assert stream.allowance >= 0
             unread += stream.unread if stream.priority is not Priority.URGENT else 0
             if not stream.is_released:
-                held, whole = stream.allowance + stream.unread + stream.owed, self._limits.stream_bytes
+                held, whole = stream.allowance + stream.unread + stream.owed, self._limits.stream_bytes + stream.grown
                 assert held == whole or (stream.is_finished and held <= whole), f"{stream.id}: {held} of {whole}"
         assert self._allowance + self._owed + unread == self._limits.connection_bytes
+        assert self._spare + sum(stream.grown for stream in streams.values()) == self._limits.spare_bytes
         assert all(number in streams for number in self._owing)

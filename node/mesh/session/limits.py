@@ -14,10 +14,12 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """One is used; another may be beginning while the first ends."""
     opens_per_s: int = 1000
     """A request costs one stream; as many may come at once."""
-    stream_bytes: int = 2**20
-    """Under way on one stream: at 20 ms it is 50 MB/s."""
-    connection_bytes: int = 4 * 2**20
-    """Under way on all streams: memory that a peer may fill while nobody reads."""
+    stream_bytes: int = 32 * 1024
+    """Under way on a new stream: most say less in all their life."""
+    stream_bytes_max: int = 2**20
+    """Under way on one that is read quickly: at 20 ms it is 50 MB/s."""
+    connection_bytes: int = 80 * 2**20
+    """Under way on all streams: memory that a peer may fill, with every stream open and nobody reading."""
     answers_bytes_max: int = 64 * 1024
     """Of pongs and refusals that a peer provokes and does not read."""
     queue_bytes: int = 512 * 1024
@@ -28,6 +30,11 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """A peer that says nothing for so long, not even to a ping, is gone."""
     linger_s: float = 15.0
     """A released stream has so long to send what waits."""
+
+    @property
+    def spare_bytes(self) -> int:
+        """What windows may grow by together, so that all streams of both sides still have their first one."""
+        return max(0, self.connection_bytes - 2 * self.streams_max * self.stream_bytes)
 
     @property
     def soonest_s(self) -> float:

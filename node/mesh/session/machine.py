@@ -3,7 +3,7 @@
 from typing import Final, assert_never
 
 from node.mesh.limits import TokenBucket
-from node.mesh.session.admission import Admission
+from node.mesh.session.admission import Admission, why_not_taken
 from node.mesh.session.effects import (
     Accepted,
     Broken,
@@ -161,7 +161,7 @@ class Session:
     # ------------------------------------------------------------------ from the user
 
     def _on_open(self, event: Open, now: Instant, effects: list[Effect]) -> None:
-        refusal = self._why_not_open(now)
+        refusal = self._why_not_open(event, now)
         if refusal:
             effects.append(OpenRefused(code="not_available", message=refusal))
             return
@@ -174,16 +174,12 @@ class Session:
         self._out.say(encode(Kind.OPEN, stream.id, payload, event.priority))
         effects.append(Opened(stream=stream.id))
 
-    def _why_not_open(self, now: Instant) -> str:
+    def _why_not_open(self, event: Open, now: Instant) -> str:
         if self._theirs is None:
             return "the peer has not greeted yet"
         if self.is_draining or self._next_id > STREAM_MAX:
             return "the connection is about to be closed"
-        if self._ours_open >= self._theirs.streams_max:
-            return f"{self._ours_open} streams to the peer are open, as many as it takes"
-        if not self._our_opens.take(now):
-            return f"the peer takes {self._theirs.opens_per_s} new streams a second"
-        return ""
+        return why_not_taken(self._theirs, self._ours_open, self._our_opens, now, gives_way=event.gives_way)
 
     def _add(self, number: StreamId, priority: Priority, theirs: Hello) -> Stream:
         stream = Stream(id=number, priority=priority, credit=theirs.stream_bytes, allowance=self._limits.stream_bytes)

@@ -33,6 +33,8 @@ class Stream(msgspec.Struct, kw_only=True, eq=False):
     """Bytes handed to the user, who has not taken them yet."""
     owed: int = 0
     """Bytes taken, of which the peer was not told yet."""
+    grown: int = 0
+    """Bytes by which its window is wider than at first."""
     is_finished: bool = False
     """The peer sent END."""
 

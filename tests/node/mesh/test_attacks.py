@@ -266,7 +266,7 @@ async def test_who_sends_and_never_reads_stops_only_itself(cluster: TrustedClust
                 await one.send(encode(Kind.DATA, StreamId(1), bytes(65_536), 1))
         await still_serves(a)
         status = {one.node: one for one in b.mesh.peers()}[MALLORY]
-        assert status.sent_bytes < 2 * Limits().stream_bytes
+        assert status.sent_bytes < 2 * Limits().stream_bytes_max
 
 
 async def test_handshakes_that_never_end_starve_nobody(cluster: TrustedCluster) -> None:

@@ -30,7 +30,7 @@ from node.mesh.session import (
 from node.mesh.session.framing import DATA_BYTES_MAX, HEAD, SESSION, Kind, encode
 from node.mesh.session.words import Hello, Opening, encode_words, reason
 from orca.model.units import Instant
-from tests.node.mesh.session.pair import TINY, Pair
+from tests.node.mesh.session.pair import TINY, Half, Pair
 from tests.node.mesh.session.pair import End as Side
 
 
@@ -103,7 +103,7 @@ def test_urgent_bytes_do_not_wait_for_the_window_that_bulk_has_used_up() -> None
 
 
 def test_bulk_moves_while_urgent_and_interactive_streams_never_pause() -> None:
-    pair = greeted()
+    pair = greeted(Limits(stream_bytes=2**20))
     streams = [opened(pair.a, priority) for priority in Priority]
     for stream in streams:
         pair.a.do(Send(stream=stream, data=bytes(900_000)))
@@ -114,7 +114,7 @@ def test_bulk_moves_while_urgent_and_interactive_streams_never_pause() -> None:
 
 
 def test_streams_of_one_priority_take_turns() -> None:
-    pair = greeted()
+    pair = greeted(Limits(stream_bytes=2**20))
     streams = [opened(pair.a, Priority.BULK) for _ in range(3)]
     for stream in streams:
         pair.a.do(Send(stream=stream, data=bytes(3 * DATA_BYTES_MAX)))
@@ -398,3 +398,32 @@ def test_consuming_more_than_came_is_a_bug_that_stops_the_node() -> None:
     stream = opened(pair.a)
     with pytest.raises(AssertionError, match="1 bytes were taken of 0"):
         pair.a.do(Consumed(stream=stream, count=1))
+
+
+def test_readers_that_stop_in_the_middle_hold_up_nobody_however_many_they_are() -> None:
+    """Three paused downloads through a tunnel once stopped all that two nodes said to each other."""
+    pair, body = greeted(), bytes(2**20)
+    paused = [opened(pair.a) for _ in range(100)]
+    for is_read in (True, False):
+        for stream in paused:
+            pair.b.streams.get(stream, Half()).received.clear()
+            pair.a.do(Send(stream=stream, data=body))
+            pair.settle(is_read=is_read)
+    assert pair.b.streams[paused[0]].unread > Limits().stream_bytes_max / 2, "its window grew while it was read"
+    quick = opened(pair.a)
+    pair.a.do(Send(stream=quick, data=body))
+    pair.settle(is_read=False)
+    while unread := pair.b.streams[quick].unread:
+        pair.b.consume(quick, unread)
+        pair.settle(is_read=False)
+    assert len(pair.b.streams[quick].received) == len(body)
+
+
+@pytest.mark.parametrize("limits", [Limits(streams_max=32), Limits(opens_per_s=40)])
+def test_a_crowd_of_clients_leaves_streams_for_what_nodes_say_themselves(limits: Limits) -> None:
+    pair = greeted(limits)
+    answers = [pair.a.do(Open(purpose="tunnel", gives_way=True))[0] for _ in range(50)]
+    assert isinstance(answers[-1], OpenRefused)
+    lease = opened(pair.a, Priority.URGENT)
+    pair.settle()
+    assert lease in pair.b.streams

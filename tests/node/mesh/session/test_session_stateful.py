@@ -29,7 +29,7 @@ class TwoSessions(RuleBasedStateMachine):
         self.aborted: set[StreamId] = set()
         self.counter = 0
 
-    @initialize(window=st.integers(1, 9), connection=st.integers(1, 12))
+    @initialize(window=st.integers(1, 9), connection=st.integers(1, 12) | st.integers(80, 200))
     def begin(self, window: int, connection: int) -> None:
         self.pair = Pair(msgspec.structs.replace(TINY, stream_bytes=window, connection_bytes=connection))
         self.pair.settle()
