@@ -1,7 +1,8 @@
 """The histories of all nodes as one, followed for whoever works alerts out all the time.
 
 What was read of a node stays when that node dies; what it told before this began is missing until it answers, and
-`is_blind` says so.
+`is_blind` says so. Only the newest events are held; the nodes are asked again for the older ones that alerts rest on
+before any that came since the last time is let go.
 """
 
 from collections import deque
@@ -10,10 +11,11 @@ from typing import Final
 import structlog
 import trio
 
+from node.alerts.standing import Standing
 from node.api.call import Call, NoBody, call_from_within
 from node.api.caller import Caller
 from node.api.control import Control
-from node.api.event_pages import Repetitions
+from node.api.event_pages import Repetitions, as_one
 from node.api.events import open_news, page_of_all
 from node.api.far import Connector, FarNodes
 from node.api.params import EVENTS_LIMIT_MAX, EventsQuery
@@ -22,7 +24,7 @@ from orca.errors import OrcaError
 from orca.model.event import NodeEvent
 from orca.model.ids import NodeId
 from orca.model.trust import ApiRole
-from orca.model.view import NodeSilence
+from orca.model.view import EventsReply, NodeSilence
 
 HISTORY_MAX: Final = 2 * EVENTS_LIMIT_MAX
 RETRY_S: Final = 2.0
@@ -37,6 +39,7 @@ class AlertFeed:
         self._far = FarNodes(control, connect)
         self._caller = Caller(actor="alerts", origin="local", role=ApiRole.VIEWER)
         self._events: deque[NodeEvent] = deque(maxlen=HISTORY_MAX)
+        self._standing: tuple[NodeEvent, ...] = ()
         self._unread: set[NodeId] = set()
         self.news = Bell()
         self.is_ready = False
@@ -44,7 +47,12 @@ class AlertFeed:
 
     @property
     def events(self) -> tuple[NodeEvent, ...]:
-        """As of now."""
+        """All that alerts are worked out of, as of now."""
+        return as_one((*self._standing, *self._events))
+
+    @property
+    def newest(self) -> tuple[NodeEvent, ...]:
+        """The last that came, in that order."""
         return tuple(self._events)
 
     @property
@@ -62,8 +70,8 @@ class AlertFeed:
             await trio.sleep(RETRY_S)
 
     async def _follow(self) -> None:
-        page = await page_of_all(self._call(EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX)))
-        repetitions = Repetitions()
+        page = await self._read(EVENTS_LIMIT_MAX)
+        repetitions, count = Repetitions(), 0
         self._events.clear()
         self._events.extend(one for one in page.events if repetitions.is_new(one))
         self._unread = {one.node for one in page.silent}
@@ -74,10 +82,23 @@ class AlertFeed:
             async for one in news:
                 if isinstance(one, NodeSilence):
                     continue
-                self._unread.discard(one.node)
+                if one.node in self._unread or count >= EVENTS_LIMIT_MAX:
+                    await self._read(1)
+                    self._unread.discard(one.node)
+                    self.news.ring()
+                    count = 0
                 if repetitions.is_new(one):
                     self._events.append(one)
+                    count += 1
                     self.news.ring()
+
+    async def _read(self, limit: int) -> EventsReply:
+        """A page, and with it what stands. Of a node that does not answer, what was open stays so."""
+        page = await page_of_all(self._call(EventsQuery(everywhere=True, limit=limit, standing=True)))
+        silent, known = {one.node for one in page.silent}, Standing()
+        known.take(self.events if silent else ())
+        self._standing = as_one((*page.standing, *(one for one in known.open if one.node in silent)))
+        return page
 
     def _call(self, query: EventsQuery) -> Call[EventsQuery, NoBody]:
         return call_from_within(self._control, self._caller, query, self._far)

@@ -37,6 +37,7 @@ from node.copies import LocalCopies
 from node.doctor.examine import Doctor
 from node.figures.history import FigureHistory
 from node.group.quorum import Quorum
+from node.history import is_of_present
 from node.locks import Locks
 from node.membership import Membership
 from node.overview import Moment
@@ -54,6 +55,7 @@ from node.webhook_desk import WebhookDesk
 from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.access import AuditView
 from orca.model.doctor import DoctorReply
+from orca.model.event import NodeEvent
 from orca.model.ids import (
     AllocationId,
     BlobDigest,
@@ -447,6 +449,10 @@ class Control:
             # All that did not match has been looked at too, and nobody should wait for it again.
             last = max(last, newest)
         return EventsReply(observation=self.observation(), events=found, last_sequence=last)
+
+    def standing_events(self) -> tuple[NodeEvent, ...]:
+        """The events of this node that alerts rest on, however old."""
+        return tuple(one for one in self._events.standing if is_of_present(self._replica.state, one))
 
     async def wait_event(self, after: int) -> None:
         """Return once there is an event with a higher sequence."""

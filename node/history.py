@@ -27,8 +27,9 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
-from orca.model.event import EventKind, Severity
+from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, ServiceId, SpecRevision, display_name
+from orca.model.own_rule import OWN_PREFIX
 from orca.model.view import ChangeAction, RolloutState, ServiceChange
 
 _KINDS: dict[type[Command], tuple[EventKind, str]] = {
@@ -78,6 +79,15 @@ def happenings(state: ClusterState, applied: AppliedCommand) -> list[Happening]:
         for change in applied.outcome.changes
         if change.action is not ChangeAction.NOTHING
     ]
+
+
+def is_of_present(state: ClusterState, event: NodeEvent) -> bool:
+    """Whether what `event` is about still exists. A node that was away may have no event of its end."""
+    return (
+        (event.service is None or event.service in state.services)
+        and (event.allocation is None or event.allocation in state.allocations)
+        and (not event.figure.startswith(OWN_PREFIX) or event.figure.removeprefix(OWN_PREFIX) in state.own_rules)
+    )
 
 
 def _of_change(kind: EventKind, verb: str, change: ServiceChange, actor: str) -> Happening:

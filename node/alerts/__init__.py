@@ -2,8 +2,9 @@
 
 An alert is a function of events, of what people said, and of now, so nothing else is kept: every node that sees the
 same history names the same alerts, a restart loses none, two halves of a cluster that find together again have no
-duplicates to settle, and a node whose alerts nobody asks for spends nothing on them. The price is the length of the
-history: what happened before the newest thousand events is not looked at, and the answer says so.
+duplicates to settle, and a node whose alerts nobody asks for works none out. Looked at are the newest thousand events,
+and of the older ones those that alerts still rest on, which each node keeps apart (`standing.py`). So an alert outlives
+any number of other events; what was over before the newest thousand may be missing, and the answer says so.
 
 A rule (`rules.py`) names the kinds of event that raise it and those that clear it, how many within which window it
 takes, how long they have to hold, and after how long a calm it is over by itself. It counts for each copy, and

@@ -4,7 +4,7 @@ Events come in the order of time. Before each one that it takes, and at the end 
 moment: holds end, and calms are over. So the answer for a moment does not depend on when anybody asked before.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
@@ -31,7 +31,7 @@ SAME_MS: Final = 10_000
 """Several observers tell of one failure of a member within this."""
 
 
-_Unit: TypeAlias = tuple[AllocationId | None, NodeId | None, str]
+Unit: TypeAlias = tuple[AllocationId | None, NodeId | None, str]
 """What is counted for itself: a copy; of a figure without a copy, that figure on that node; a domain; a webhook."""
 _NAMING: Final = frozenset(
     {
@@ -44,12 +44,25 @@ _NAMING: Final = frozenset(
 """Their messages begin with the domain or webhook: another one's success takes nothing back."""
 
 
-def _unit(event: NodeEvent) -> _Unit:
+def unit_of(event: NodeEvent) -> Unit:
+    """What `event` is counted for."""
     if event.kind in _NAMING:
         return None, None, event.message.partition(":")[0]
     if event.figure:
         return event.allocation, event.node, event.figure
     return event.allocation, None, ""
+
+
+def taken_back(spec: RuleSpec, event: NodeEvent, units: Collection[Unit]) -> list[Unit]:
+    """Those `units` of its subject of which nothing counts any more after `event`."""
+    if event.kind in spec.clears:
+        return list(units)
+    if event.kind not in spec.clears_copy:
+        return []
+    if event.figure or event.kind in _NAMING:
+        return [unit_of(event)] if unit_of(event) in units else []
+    # What goes away itself takes all its figures along.
+    return [one for one in units if one[0] == event.allocation]
 
 
 class _Case:
@@ -62,8 +75,8 @@ class _Case:
         self.service = event.service if is_own or spec.subject is SubjectKind.SERVICE else None
         is_of_node = spec.subject is SubjectKind.NODE or (is_own and event.service is None)
         self.node = event.node if is_of_node else None
-        self.events: dict[_Unit, list[NodeEvent]] = {}
-        self.due_ms: dict[_Unit, int] = {}
+        self.events: dict[Unit, list[NodeEvent]] = {}
+        self.due_ms: dict[Unit, int] = {}
         self.last: list[NodeEvent] = []
         self.since_ms: WallMs | None = None
         self.resolved_at_ms: WallMs | None = None
@@ -98,7 +111,7 @@ class _Case:
             del self.runs[:-RUNS_MAX]
             self.since_ms = self.resolved_at_ms = None
             self.last = []
-        copy = _unit(event)
+        copy = unit_of(event)
         known = self.events.setdefault(copy, [])
         if self.spec.subject is SubjectKind.MEMBER and known and event.at_ms - known[-1].at_ms <= SAME_MS:
             return
@@ -111,17 +124,9 @@ class _Case:
 
     def cleared(self, event: NodeEvent) -> None:
         """What speaks against it."""
-        if event.kind in self.spec.clears:
-            self.events.clear()
-        elif event.kind in self.spec.clears_copy:
-            # What goes away itself takes all its figures along.
-            is_one = event.figure or event.kind in _NAMING
-            gone = [_unit(event)] if is_one else [one for one in self.events if one[0] == event.allocation]
-            for unit in gone:
-                self.events.pop(unit, None)
-                self.due_ms.pop(unit, None)
-        else:
-            return
+        for unit in taken_back(self.spec, event, self.events):
+            del self.events[unit]
+            self.due_ms.pop(unit, None)
         if not self.events:
             self._over(event.at_ms)
 
@@ -149,7 +154,7 @@ class _Case:
             return (ids[self.subject],) if self.subject in ids else ()
         return tuple(sorted({one.node for one in self.last}))
 
-    def _count(self, known: list[NodeEvent], copy: _Unit) -> None:
+    def _count(self, known: list[NodeEvent], copy: Unit) -> None:
         """Forget what is too old to count; what makes it enough, not what came first, begins the hold."""
         spec, newest_ms = self.spec, known[-1].at_ms
         while newest_ms - known[0].at_ms > spec.window_s * 1000:
@@ -177,7 +182,7 @@ def _rules_of() -> dict[EventKind, tuple[RuleSpec, ...]]:
     return {kind: tuple(specs) for kind, specs in found.items()}
 
 
-_RULES_OF: Final = _rules_of()
+RULES_OF: Final = _rules_of()
 """Those that care about a kind of event."""
 
 
@@ -207,8 +212,8 @@ class _Book:
         """The next event."""
         while self.ends and self.ends[0][0] < event.at_ms:
             self.end_next()
-        for spec in _RULES_OF.get(event.kind, ()):
-            subject = _subject(spec, event)
+        for spec in RULES_OF.get(event.kind, ()):
+            subject = subject_of(spec, event)
             if subject is None:
                 continue
             key = f"{spec.rule.value}:{subject}"
@@ -217,7 +222,7 @@ class _Book:
                 case.advance(event.at_ms)
             if event.kind is EventKind.RUNTIME_UP:
                 self.was_up[subject] = None
-            if _raises(spec, event):
+            if raises(spec, event):
                 if event.kind is EventKind.RUNTIME_DOWN and subject not in self.was_up:
                     continue  # a node without Docker is as it was meant to be
                 if case is None:
@@ -311,7 +316,8 @@ def service_of(alert: str) -> ServiceId | None:
     return ServiceId(subject) if is_of_service and "/" in subject else None
 
 
-def _subject(spec: RuleSpec, event: NodeEvent) -> str | None:
+def subject_of(spec: RuleSpec, event: NodeEvent) -> str | None:
+    """What `event` is about, as the rule groups; None: nothing that it knows."""
     match spec.subject:
         case SubjectKind.SERVICE:
             return event.service
@@ -340,7 +346,8 @@ def _member_of(event: NodeEvent) -> str | None:
     return quotable(event.message.partition(" (")[0])
 
 
-def _raises(spec: RuleSpec, event: NodeEvent) -> bool:
+def raises(spec: RuleSpec, event: NodeEvent) -> bool:
+    """Whether `event` counts for the rule."""
     figure, colon, _ = event.figure.partition(":")
     if event.kind not in spec.raised_by or (spec.figures and figure + colon not in spec.figures):
         return False

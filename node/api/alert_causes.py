@@ -9,11 +9,10 @@ from node.alerts.evidence import READ_CHARACTERS_MAX
 from node.alerts.output import LINES_MAX, Line, read_output
 from node.alerts.ranking import ask_causes, by_model, by_words, why_not_asked
 from node.alerts.rules import service_of
-from node.api.alerts import alerts_of
+from node.api.alerts import alerts_of, history_of
 from node.api.call import Call, NoBody, Route
-from node.api.events import page_of_all
 from node.api.everywhere import open_logs
-from node.api.params import EVENTS_LIMIT_MAX, AlertCausesQuery, EventsQuery, LogsQuery
+from node.api.params import AlertCausesQuery, LogsQuery
 from orca.errors import ForbiddenError, NotAvailableError, NotFoundError
 from orca.model.alert import AlertCausesReply, AlertView, CauseRanking, RankedBy
 from orca.model.ids import split_service_id
@@ -37,8 +36,7 @@ async def show_causes(call: Call[AlertCausesQuery, NoBody]) -> AlertCausesReply:
         call.caller.check_project(split_service_id(service)[0])
     elif call.caller.projects:
         raise ForbiddenError(f"{call.caller.actor} is limited to projects, and {name[:80]!r} is of none of them")
-    history = EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX, service=service)
-    found = await alerts_of(call, await page_of_all(_asking(call, history)))
+    found = await alerts_of(call, await history_of(call, service))
     alert = next((one for one in found.alerts if one.id == name), None)
     if alert is None:
         raise NotFoundError(f"there is no alert {name[:80]!r}; `orca alerts` lists those that there are")

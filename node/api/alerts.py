@@ -12,6 +12,7 @@ from node.alerts.rulebook import rule_views
 from node.alerts.rules import evaluate, service_of
 from node.api.call import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, Route
 from node.api.caller import Caller
+from node.api.event_pages import as_one
 from node.api.events import page_of_all
 from node.api.params import EVENTS_LIMIT_MAX, AlertsQuery, EndQuery, EventsQuery, RemediesQuery
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError
@@ -49,7 +50,7 @@ async def list_remedies(call: Call[RemediesQuery, NoBody]) -> RemediesReply:
     service = service_of(named)
     if service is not None:
         call.caller.check_project(split_service_id(service)[0])
-    page = await page_of_all(_asking_events(call, None))
+    page = await history_of(call)
     alert = next((one for one in (await alerts_of(call, page)).alerts if one.id == named), None)
     if alert is None:
         raise NotFoundError(f"there is no alert {named[:80]!r}; `orca alerts` lists those that there are")
@@ -108,24 +109,28 @@ async def end_silence(call: Call[EndQuery, NoBody]) -> SilencesReply:
 
 async def _look(call: Call[Any, Any], service: ServiceId | None = None) -> AlertsReply:
     """All alerts that the caller may see, those that are over, too."""
-    return await alerts_of(call, await page_of_all(_asking_events(call, service)))
+    return await alerts_of(call, await history_of(call, service))
 
 
-def _asking_events(call: Call[Any, Any], service: ServiceId | None) -> Call[EventsQuery, NoBody]:
-    """The same caller's call for the newest events of all nodes."""
-    query = EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX, service=service)
-    return Call(call.control, call.request, call.caller, call.path, query, NoBody(), far=call.far, subject=call.subject)
+async def history_of(call: Call[Any, Any], service: ServiceId | None = None) -> EventsReply:
+    """The newest events of all nodes and the older ones that alerts rest on, as far as the caller may see them."""
+    query = EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX, service=service, standing=True)
+    return await page_of_all(
+        Call(call.control, call.request, call.caller, call.path, query, NoBody(), far=call.far, subject=call.subject)
+    )
 
 
 async def alerts_of(call: Call[Any, Any], page: EventsReply) -> AlertsReply:
-    """The alerts that `page`, the newest events of all nodes, tells of; those that are over, too."""
+    """The alerts that `page`, which is of `history_of`, tells of; those that are over, too."""
     members = call.control.membership.members()
     names = {one.id: one.name for one in members if one.id is not None}
     present = frozenset(one.name for one in members)
     desk, at_ms = call.control.alerts, page.observation.at_ms
     ended = resolutions(desk.marks)
     # In a thread: a thousand events of hundreds of services take longer than the loop may be held up.
-    found = await trio.to_thread.run_sync(evaluate, page.events, at_ms, names, present, ended)
+    found = await trio.to_thread.run_sync(
+        lambda: evaluate(as_one((*page.standing, *page.events)), at_ms, names, present, ended)
+    )
     alerts = handled(found, desk.marks, desk.silences(), at_ms)
     # Channels are of the whole cluster: no business of who is limited to projects.
     told = {} if call.caller.projects else call.control.channels.told()

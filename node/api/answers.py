@@ -9,11 +9,10 @@ from node.answers.answer import answer, unanswered
 from node.answers.facts import NEEDS, Facts, Need
 from node.answers.question import Known, Question, read_question
 from node.answers.services import USED_S
-from node.api.alerts import alerts_of
+from node.api.alerts import alerts_of, history_of
 from node.api.call import Call, NoBody, Route
-from node.api.events import page_of_all
 from node.api.handlers import seen_by
-from node.api.params import EVENTS_LIMIT_MAX, AskQuery, EventsQuery, SeriesOf, SeriesQuery
+from node.api.params import AskQuery, SeriesOf, SeriesQuery
 from node.api.series import list_series
 from orca.errors import NotFoundError
 from orca.model.answer import AnswerReply
@@ -51,7 +50,7 @@ async def answer_question(call: Call[AskQuery, NoBody]) -> AnswerReply:
     question, without = await trio.to_thread.run_sync(read)
     if without is not None:
         return without
-    page = await page_of_all(_asking(call, EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX)))
+    page = await history_of(call)
     alerts = await alerts_of(call, page)
     series, silent = await _series(call, question)
     whys, specs = _of_named(call, question)

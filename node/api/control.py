@@ -24,6 +24,7 @@ from node.webhook_desk import WebhookDesk
 from orca.model.access import AuditView
 from orca.model.alert import AlertProse, AlertView
 from orca.model.doctor import DoctorReply
+from orca.model.event import NodeEvent
 from orca.model.ids import (
     AllocationId,
     BlobDigest,
@@ -413,6 +414,10 @@ class Control(Protocol):
         `last_sequence` of the reply is that of the last event looked at, matching or not,
         and `after` itself when there was none.
         """
+        ...
+
+    def standing_events(self) -> tuple[NodeEvent, ...]:
+        """The events of this node that alerts rest on, however old."""
         ...
 
     async def wait_event(self, after: int) -> None:

@@ -115,6 +115,12 @@ def merge_pages(pages: Iterable[NodePage], cursor: Cursor, limit: int) -> Merged
     return MergedPage(events=tuple(chosen), earlier=before, later=write_cursor(later))
 
 
+def as_one(events: Iterable[NodeEvent]) -> tuple[NodeEvent, ...]:
+    """Parts of histories, which may overlap, in the order of time and with each happening once."""
+    known, repetitions = {_order(one): one for one in events}, Repetitions()
+    return tuple(known[key] for key in sorted(known) if repetitions.is_new(known[key]))
+
+
 def _still_told(told: Iterable[Told | None], lowest: float, oldest_ms: float) -> tuple[Told, ...]:
     """What may come again: entries below `lowest`, and what was seen about `oldest_ms` or before."""
     kept = [

@@ -46,7 +46,8 @@ async def list_events(call: Call[EventsQuery, NoBody]) -> EventsReply | StreamRe
         return sse_response(partial(_follow, call.control, call.caller, query))
     if query.everywhere:
         return await page_of_all(call)
-    return await _page(call.control, call.caller, query, query.after, query.limit)
+    page = await _page(call.control, call.caller, query, query.after, query.limit)
+    return msgspec.structs.replace(page, standing=_standing(call))
 
 
 def _check(query: EventsQuery) -> None:
@@ -101,6 +102,16 @@ async def _page(control: Control, caller: Caller, query: EventsQuery, after: int
     return EventsReply(observation=control.observation(), events=tuple(kept), last_sequence=newest)
 
 
+def _standing(call: Call[EventsQuery, Any]) -> tuple[NodeEvent, ...]:
+    query, caller = call.query, call.caller
+    return tuple(
+        one
+        for one in (call.control.standing_events() if query.standing else ())
+        if query.service in {None, one.service}
+        and (not caller.projects or (one.service is not None and caller.sees_service(one.service)))
+    )
+
+
 async def _has_event(control: Control, after: int) -> bool:
     await control.wait_event(after)
     return True
@@ -125,11 +136,13 @@ async def page_of_all(call: Call[EventsQuery, Any]) -> EventsReply:
     bounds = cursor.places
     pages: dict[NodeId, NodePage] = {}
     silent: list[NodeSilence] = []
+    standing: list[NodeEvent] = []
 
     async def own() -> None:
         mine = msgspec.structs.replace(query, before=bounds.get(observation.observer))
         reply = await _page(call.control, call.caller, mine, None, query.limit)
         pages[observation.observer] = _node_page(observation.observer, reply)
+        standing.extend(_standing(call))
 
     async def other(far: FarNodes, node: NodeId) -> None:
         try:
@@ -141,11 +154,13 @@ async def page_of_all(call: Call[EventsQuery, Any]) -> EventsReply:
                         service=query.service,
                         allocation=query.allocation,
                         is_of_cluster=query.cluster,
+                        has_standing=query.standing,
                     )
         except (OrcaError, trio.TooSlowError) as error:
             silent.append(far.silence(node, error))
         else:
             pages[node] = _node_page(node, reply)
+            standing.extend(reply.standing)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(own)
@@ -160,6 +175,7 @@ async def page_of_all(call: Call[EventsQuery, Any]) -> EventsReply:
         earlier=merged.earlier,
         later=merged.later,
         silent=tuple(sorted(silent, key=lambda one: one.name)),
+        standing=tuple(standing),
     )
 
 

@@ -141,6 +141,7 @@ class EventsQuery(_Params, frozen=True):
     everywhere: Annotated[bool, Meta(description="of all nodes, by time; pages go by `earlier` and `later`")] = False
     earlier: Annotated[str, Meta(max_length=CURSOR_MAX, description="of a reply: the page before it")] = ""
     later: Annotated[str, Meta(max_length=CURSOR_MAX, description="of a reply: follow what comes after it")] = ""
+    standing: Annotated[bool, Meta(description="beside a page, the events that alerts rest on, however old")] = False
 
 
 class AlertsQuery(_Params, frozen=True):

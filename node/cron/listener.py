@@ -94,7 +94,7 @@ class EventListener:
     async def _look(self, record: ServiceRecord, feed: AlertFeed) -> bool:
         """Start the next run of a service, if one is due; whether it was."""
         waiting, now_ms = self._waiting[record.id], self._clock.wall()
-        waiting.hear(record, feed.events, now_ms)
+        waiting.hear(record, feed.newest, now_ms)
         decision = next_run(self._replica.state, self._statuses(), record, waiting, now_ms)
         try:
             await self._runs.carry_out(decision)

@@ -7,8 +7,8 @@ without channels does none of this.
 
 **What is told.** That an alert fires, that it has become worse, that it is over; each of these once for each run of
 the alert. What is silenced is not told, and of what somebody sees to only the end is. What fired and was over between
-two looks is not told. An alert that is gone from the history without an end (its node was removed, its events are too
-old) is told to be over after `GONE_S`, unless some node's history could not be had.
+two looks is not told. An alert that is gone from the history without an end (its node was removed, for
+example) is told to be over after `GONE_S`, unless some node's history could not be had.
 
 **Once, and when not.** A notice is claimed in the log, sent, and settled in the log
 (`consensus.state.applying.notices`). No two nodes send at the same time, and a change of leaders repeats nothing that

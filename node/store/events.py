@@ -17,6 +17,7 @@ import structlog
 import trio
 
 from node.store.environment import Environment
+from node.store.standing import StandingEvents
 from node.store.views import Database, ReadView, WriteView
 from orca.errors import UNREADABLE, InvalidRequestError, OrcaError
 from orca.model.event import CLUSTER_KINDS, EventKind, NodeEvent, Severity
@@ -65,6 +66,12 @@ class EventLog:
         self._appended = trio.Event()
         self._written = trio.Event()
         self._last_sequence = environment.read(_last_sequence)
+        self._standing = StandingEvents(environment, self.read(None, READ_MAX))
+
+    @property
+    def standing(self) -> tuple[NodeEvent, ...]:
+        """The events that alerts rest on, also those that have left the ring."""
+        return self._standing.events
 
     @property
     def last_sequence(self) -> int:
@@ -181,12 +188,15 @@ class EventLog:
             reported, self._unreported = self._unreported, 0
             if reported:
                 batch.insert(0, self._loss(reported, batch[0].at_ms))
+            change = _appending(batch, self._keep, self._bytes_max, self._standing.catching_up())
             try:
-                self._last_sequence = await self._environment.write(_appending(batch, self._keep, self._bytes_max))
+                numbered = await self._environment.write(change)
             except OrcaError as error:
                 self._give_back(batch[1:] if reported else batch, reported)
                 _log.warning("events_not_written", reason=error.message, waiting=len(self._buffer))
                 return False
+            self._last_sequence = numbered[-1].sequence
+            self._standing.written(numbered)
             self._written.set()
             self._written = trio.Event()
         self._appended = trio.Event()
@@ -211,21 +221,26 @@ class EventLog:
         )
 
 
-def _appending(batch: list[NodeEvent], keep: int, bytes_max: int) -> Callable[[WriteView], int]:
-    """A change that numbers and writes `batch`, trims the ring, and gives the last number."""
+def _appending(
+    batch: list[NodeEvent], keep: int, bytes_max: int, beside: Callable[[WriteView], None]
+) -> Callable[[WriteView], list[NodeEvent]]:
+    """A change that does `beside`, numbers and writes `batch`, trims the ring, and gives what it wrote."""
 
-    def change(view: WriteView) -> int:
+    def change(view: WriteView) -> list[NodeEvent]:
+        beside(view)
+        written = []
         sequence = _last_sequence(view)
         for event in batch:
             sequence += 1
             numbered = msgspec.structs.replace(event, sequence=sequence)
+            written.append(numbered)
             view.put(Database.EVENTS, _key(sequence), msgspec.msgpack.encode(numbered))
             for subject in _subjects(event):
                 view.put(Database.EVENT_INDEX, subject + _key(sequence), b"")
         _trim(view, sequence - keep + 1)
         while (count := view.count(Database.EVENTS)) > 1 and view.used_bytes(*_RING) > bytes_max:
             _trim(view, sequence - count + 1 + max(1, count // 16))
-        return sequence
+        return written
 
     return change
 

@@ -269,7 +269,7 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         console.table(columns, rows)
         console.line("`orca alerts show ALERT`: evidence and possible causes", "dim")
     if reply.looked_from_ms is not None:
-        console.line(f"events before {clock_text(reply.looked_from_ms)} were not looked at", "dim")
+        console.line(f"what was over before {clock_text(reply.looked_from_ms)} may be missing", "dim")
     for one in reply.silent:
         console.line(silence(one), "yellow")
 

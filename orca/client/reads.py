@@ -213,6 +213,7 @@ class NodeReads:
         is_of_cluster: bool = False,
         is_everywhere: bool = False,
         earlier: str = "",
+        has_standing: bool = False,
     ) -> EventsReply:
         """One page of events after sequence `after`; None: the newest `limit`. All are below `before`.
 
@@ -227,6 +228,7 @@ class NodeReads:
             ("cluster", is_of_cluster or None),
             ("everywhere", is_everywhere or None),
             ("earlier", earlier or None),
+            ("standing", has_standing or None),
         )
         return await self._get(target_of("/v1/events", query), EventsReply)
 

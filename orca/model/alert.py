@@ -171,7 +171,7 @@ class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
 
 
 class AlertsReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Alerts, firing ones first. `looked_from_ms`: older events were not looked at; None: all that are kept were."""
+    """Alerts, firing ones first. `looked_from_ms`: what was over before may be missing; None: nothing is."""
 
     observation: Observation
     alerts: tuple[AlertView, ...]

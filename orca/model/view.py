@@ -300,6 +300,7 @@ class EventsReply(_View, frozen=True):
     """Events, oldest first; ask again with `after` = `last_sequence`.
 
     Of all nodes: `earlier` gives the page before this one (empty: there is none), `later` what follows.
+    `standing`, where asked for: the events that alerts rest on, however old; some may be in the page, too.
     """
 
     observation: Observation
@@ -308,6 +309,7 @@ class EventsReply(_View, frozen=True):
     earlier: str = ""
     later: str = ""
     silent: tuple[NodeSilence, ...] = ()
+    standing: tuple[NodeEvent, ...] = ()
 
 
 class LogRecord(_View, frozen=True):

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 import msgspec
 import trio
 
+from node.alerts.standing import Standing
 from node.figures.history import FigureHistory
 from node.figures.minutes import Recorder
 from node.runtime.base import ExecRequest
@@ -338,6 +339,12 @@ class FakeControl(FakeBlobs):
         )
         last = looked[-1].sequence if looked else after or 0
         return EventsReply(observation=self.observation(), events=found, last_sequence=last)
+
+    def standing_events(self) -> tuple[NodeEvent, ...]:
+        """The events of this node that alerts rest on, however old."""
+        standing = Standing()
+        standing.take(self.recorded)
+        return standing.events
 
     async def wait_event(self, after: int) -> None:
         async with self._changed:

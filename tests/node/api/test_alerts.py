@@ -4,8 +4,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
+import trio
+import trio.testing
 
 from consensus.state.records import NoticeRecord, NoticeState, notice_key
+from node.alert_feed import HISTORY_MAX, AlertFeed
 from node.api.server import ApiListen
 from orca.client import NodeAddress, NodeClient, open_client
 from orca.errors import InvalidRequestError, NotFoundError
@@ -172,3 +175,38 @@ async def test_rules_of_peoples_own_are_put_listed_and_removed_from_a_file(tmp_p
             addresses.tcp[0], "PUT", "/v1/alerts/own-rules", b'{"rules": []}', authorization=f"Bearer {viewer}"
         )
         assert answer.status == 403
+
+
+def deploy_much(control: FakeControl) -> None:
+    first = len(control.recorded) + 1
+    control.recorded += [event(first + one, PAY, EventKind.ALLOCATION_PLACED) for one in range(HISTORY_MAX + 1)]
+
+
+async def test_an_alert_outlives_other_events_and_stays_hidden_from_other_projects() -> None:
+    control = FakeControl()
+    crashing(control, WEB, COPY)
+    deploy_much(control)
+    token = control.access.add("ci", ApiRole.VIEWER, "bank").text
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        other = await ask(addresses.tcp[0], "GET", "/v1/events?standing=true", None, authorization=f"Bearer {token}")
+        assert (other.status, WEB.encode() in other.body) == (200, False)
+        host, port = addresses.tcp[0]
+        async with open_client(NodeAddress(host=host, port=port)) as client:
+            assert len((await client.events(has_standing=True)).standing) == 3
+            assert [one.id for one in (await client.alerts()).alerts] == [LOOP]
+            await over(control, client)
+
+
+async def test_the_feed_keeps_what_alerts_rest_on_from_before_it_began_and_since(nursery: trio.Nursery) -> None:
+    control = FakeControl()
+    crashing(control, WEB, COPY)
+    deploy_much(control)
+    feed = AlertFeed(control, lambda _node, _subject: pytest.fail("there is no other node"))
+    nursery.start_soon(feed.run)
+    await trio.testing.wait_all_tasks_blocked()
+    crashing(control, PAY, COPY)
+    deploy_much(control)
+    await control.notify()
+    await trio.testing.wait_all_tasks_blocked()
+    assert len(feed.events) == HISTORY_MAX + 6
+    assert [one.service for one in feed.events if one.kind is EventKind.ALLOCATION_RESTARTING] == [WEB] * 3 + [PAY] * 3

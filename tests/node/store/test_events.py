@@ -261,3 +261,20 @@ def fill(environment: Environment) -> None:
 
 def _putting(key: bytes, value: bytes) -> Callable[[WriteView], None]:
     return lambda view: view.put(Database.LOCAL, key, value)
+
+
+async def test_what_an_alert_rests_on_outlives_the_ring_and_restarts(roomy: Environment) -> None:
+    async def live(kind: EventKind, others: int) -> list[EventKind]:
+        log = EventLog(roomy, NODE, keep=600)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(log.run)
+            log.append(kind, "the disk", at_ms=WallMs(0), figure="disk_free_share")
+            for number in range(others):
+                append(log, number, WEB, "a")
+            nursery.cancel_scope.cancel()
+        assert EventLog(roomy, NODE).standing == log.standing
+        return [one.kind for one in log.standing]
+
+    assert await live(EventKind.FIGURE_EXCEEDED, 0) == [EventKind.FIGURE_EXCEEDED]
+    assert await live(EventKind.NODE_STARTED, 1_200) == [EventKind.FIGURE_EXCEEDED]
+    assert await live(EventKind.FIGURE_SETTLED, 1_200) == [EventKind.FIGURE_EXCEEDED, EventKind.FIGURE_SETTLED]
