@@ -23,6 +23,7 @@ from orca.model.alert import AlertView
 from orca.model.event import EventKind, Severity
 from orca.model.ids import NodeId, SecretId
 from orca.model.member_view import MemberView
+from orca.model.quorum_view import QuorumReply
 from orca.model.trust import ApiRole
 from orca.sources import Clock, Rng
 
@@ -47,6 +48,11 @@ class Surroundings:
     def members(self) -> tuple[MemberView, ...]:
         """Who is there, as gossip knows."""
         return self._control.membership.members()
+
+    def lost_quorum(self) -> QuorumReply | None:
+        """The group, when too few of its voters live as far as gossip knows."""
+        quorum = self._control.quorum
+        return quorum.describe(self._control.observation()) if (quorum.to_spare() or 0) < 0 else None
 
     def cluster_name(self) -> str:
         """What the cluster is called in messages."""
@@ -87,6 +93,6 @@ def make_notifier(  # noqa: PLR0913 - it joins them
     record: Record,
     changed: Bell,
 ) -> Notifier:
-    """Tells channels while `node` leads."""
+    """Tells channels while `node` leads, or has survived the quorum."""
     around = Surroundings(control, connect, secrets, record)
     return Notifier(node, clock, rng, replica, control.alerts, around, changed=changed)

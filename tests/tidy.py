@@ -51,6 +51,7 @@ CORES = (
     "node/figures/words.py",
     "node/notices/decide.py",
     "node/notices/errand.py",
+    "node/notices/loss.py",
     "node/notices/pace.py",
     "node/notices/words.py",
     "node/pushes/calls.py",

@@ -17,6 +17,11 @@ that died before it could settle is sent again by the next one after a minute: a
 when a receiver took a message and its answer was lost. Receivers that keep track see the same `X-Orca-Notice` header
 on both (of webhooks: `json`, `xml` and `form` addresses).
 
+**Without a quorum** nobody leads and nothing can be claimed. That one alert is told by the survivor with the lowest id
+(`loss.py`), who writes it down once the log takes it; the next leader tells its end, and all that had to wait. If the
+survivor dies or restarts before, it is told again, with the same header as far as the same history is known. Nodes that
+are cut off cannot know that the others go on, so each such part of a cluster tells it, and says who says so.
+
 **More.** What takes seconds to know, the cause that a program's own words speak for or a model's text, follows once
 with the channel's next message, where it is news (`afterwards.py`).
 

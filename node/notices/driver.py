@@ -1,14 +1,15 @@
-"""Works alerts out while this node leads, and tells channels; on trio."""
+"""Works alerts out while this node leads or has survived the quorum, and tells channels; on trio."""
 
 import math
 from typing import Final, Protocol
 
+import msgspec
 import structlog
 import trio
 
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import ClaimNotices, Command, NoticeEntry, SettleNotices
-from consensus.state.records import ChannelRecord, NoticeState
+from consensus.state.records import ChannelRecord, NoticeState, notice_key
 from node.alert_desk import AlertDesk
 from node.alerts.handling import handled, resolutions
 from node.alerts.rules import look
@@ -16,6 +17,7 @@ from node.bell import Bell
 from node.changes import raise_refusal
 from node.notices.afterwards import Afterwards
 from node.notices.decide import Notice, Vanishing, due, told_of
+from node.notices.loss import QUORUM_ALERT, Handover, is_loss, tellers
 from node.notices.pace import Pace
 from node.notices.words import Message, message_of
 from orca.errors import OrcaError
@@ -23,6 +25,7 @@ from orca.model.alert import AlertView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, SecretId
 from orca.model.member_view import MemberView
+from orca.model.quorum_view import QuorumReply
 from orca.sources import Clock, Rng
 
 PAUSE_S: Final = 0.25
@@ -33,6 +36,9 @@ WAITING_LOOK_S: Final = 2.0
 """While something is still to be told, is being told by another, or has vanished."""
 IDLE_S: Final = 60.0
 SETTLE_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0)
+LOST_S: Final = 5.0
+"""For so long the quorum must be missing: a node that has just started knows nobody yet."""
+WRITE_DOWN_TRIES: Final = 60
 _log = structlog.get_logger("orca.notices")
 
 
@@ -86,6 +92,10 @@ class Surroundings(Protocol):
         """Who is there, as gossip knows."""
         ...
 
+    def lost_quorum(self) -> QuorumReply | None:
+        """The group, when too few of its voters live as far as gossip knows."""
+        ...
+
     def address(self, secret: SecretId) -> str:
         """The value of a secret. Raises NotAvailableError."""
         ...
@@ -133,6 +143,8 @@ class Notifier:
         self._afterwards = Afterwards(around.examine)
         self._sent: dict[tuple[ChannelName, str], NoticeState] = {}
         """What was taken by a channel and could not be settled yet: it is not sent again from here."""
+        self._losses: dict[ChannelName, str] = {}
+        """The identity of the last loss of the quorum that each channel was told from here."""
 
     @property
     def _is_on(self) -> bool:
@@ -143,7 +155,7 @@ class Notifier:
         async with trio.open_nursery() as deliveries:
             while True:
                 heard = self._changed.rings
-                if not self._is_on:
+                if not self._is_on and self._survived() is None:
                     await self._changed.wait(heard, IDLE_S)
                     await trio.sleep(PAUSE_S)  # an idle leader applies little, a busy one much
                     continue
@@ -151,11 +163,60 @@ class Notifier:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(feed.run)
                     nursery.start_soon(self._pass_on, feed.news)
-                    await self._lead(feed, deliveries)
+                    await (self._lead if self._is_on else self._survive)(feed, deliveries)
                     nursery.cancel_scope.cancel()
 
+    def _survived(self) -> QuorumReply | None:
+        """The group, when its quorum is lost and this node may have to say so."""
+        state = self._replica.state
+        quorum = self._around.lost_quorum() if state.channels and not self._replica.is_leader else None
+        return quorum if quorum is not None and self._node in tellers(quorum, state.nodes) else None
+
+    async def _survive(self, feed: Feed, deliveries: trio.Nursery) -> None:
+        """Tell each channel of the loss; no claim can be had, so it is written down afterwards."""
+        told: dict[ChannelName, tuple[Notice, ...]] = {}
+        began = self._clock.now()
+        while (quorum := self._survived()) is not None:
+            heard, state = self._changed.rings, self._replica.state
+            untold = {name: one for name, one in state.channels.items() if name not in told}
+            is_mine = tellers(quorum, state.nodes)[0] == self._node
+            if untold and is_mine and feed.is_ready and self._clock.now() - began >= LOST_S:
+                lost = filter(is_loss, (await self._evaluate(feed))[0])
+                found = due(lost, untold.values(), {}, gone=(), now_ms=self._clock.wall(), node=self._node)
+                for name, notices in found.items():
+                    if await self._tell_loss(untold[name], notices, quorum.term):
+                        told[name] = notices
+            await trio.sleep(PAUSE_S)
+            await self._changed.wait(heard, WAITING_LOOK_S)
+        for name, notices in told.items():
+            deliveries.start_soon(self._write_down, name, notices)
+
+    async def _tell_loss(self, channel: ChannelRecord, notices: tuple[Notice, ...], term: int) -> bool:
+        """Whether the channel took it now. The term tells two losses apart between which the alert was not over."""
+        message = message_of(notices, self._around.cluster_name())
+        message = msgspec.structs.replace(message, identity=f"{message.identity}/{term}")
+        pace = self._paces.setdefault(channel.name, Pace(self._rng))
+        if self._losses.get(channel.name) == message.identity or pace.wait_s(self._clock.now()) > 0:
+            return False
+        if not await self._send(channel, message, pace):
+            return False
+        self._losses[channel.name] = message.identity
+        return True
+
+    async def _write_down(self, channel: ChannelName, notices: tuple[Notice, ...]) -> None:
+        """So that the next leader does not tell it again, and tells its end."""
+        for _ in range(WRITE_DOWN_TRIES):
+            try:
+                await self._claim(channel, notices)
+                await self._settle(channel, notices)
+            except OrcaError as error:
+                _log.info("what was told cannot be written down yet", channel=channel, reason=error.message)
+                await trio.sleep(WAITING_LOOK_S * (0.5 + self._rng.random()))
+            else:
+                return
+
     async def _lead(self, feed: Feed, deliveries: trio.Nursery) -> None:
-        vanishing = Vanishing()
+        vanishing, handover = Vanishing(), Handover()
         while self._is_on:
             heard, began = feed.news.rings, self._clock.now()
             wait_s = IDLE_S
@@ -163,9 +224,11 @@ class Notifier:
                 alerts, wait_s = await self._evaluate(feed)
                 told = told_of(self._replica.state.notices)
                 gone = vanishing.look(told, alerts, self._clock.now(), is_blind=feed.is_blind)
-                is_due = self._tell(alerts, gone, feed.news, deliveries)
+                is_waiting = handover.is_waiting(alerts, self._clock.now())
+                ripe = tuple(one for one in alerts if not (is_waiting and is_loss(one)))
+                is_due = self._tell(ripe, gone, feed.news, deliveries)
                 is_claimed = any(one.claim is not None for one in self._replica.state.notices.values())
-                if is_due or is_claimed or vanishing.is_counting:
+                if is_due or is_waiting or is_claimed or vanishing.is_counting:
                     wait_s = min(wait_s, WAITING_LOOK_S)
             await trio.sleep(max(PAUSE_S, PAUSE_TIMES * (self._clock.now() - began)))
             await feed.news.wait(heard, wait_s)
@@ -176,7 +239,8 @@ class Notifier:
         while True:
             heard, state = self._changed.rings, self._replica.state
             tables = (state.channels, state.silences, state.alert_marks)
-            present = tuple(one for table in tables for one in table.values())
+            losses = (state.notices.get(notice_key(name, QUORUM_ALERT)) for name in state.channels)
+            present = (*(one for table in tables for one in table.values()), *losses)
             if present != known or not self._replica.is_leader:
                 known = present
                 wake.ring()
@@ -227,13 +291,9 @@ class Notifier:
                 if unsent:
                     await self._claim(channel.name, unsent)
                 message = message_of(unsent, self._around.cluster_name(), more)
-                try:
-                    await self._around.send(self._around.address(channel.secret), message)
-                except OrcaError as error:
-                    self._note_failure(channel.name, pace, error)
+                if not await self._send(channel, message, pace):
                     return
                 self._sent |= {(channel.name, one.alert): one.state for one in unsent}
-                self._note_success(channel.name, pace)
             if notices:
                 await self._settle(channel.name, notices)
         except OrcaError as error:
@@ -243,6 +303,16 @@ class Notifier:
         finally:
             self._busy.discard(channel.name)
             wake.ring()
+
+    async def _send(self, channel: ChannelRecord, message: Message, pace: Pace) -> bool:
+        """Whether it was taken."""
+        try:
+            await self._around.send(self._around.address(channel.secret), message)
+        except OrcaError as error:
+            self._note_failure(channel.name, pace, error)
+            return False
+        self._note_success(channel.name, pace)
+        return True
 
     async def _claim(self, channel: ChannelName, notices: tuple[Notice, ...]) -> None:
         entries = tuple(

@@ -21,14 +21,17 @@ from node.alerts.ranking import by_words
 from node.alerts.rules import evaluate
 from node.bell import Bell
 from node.notices.driver import Notifier
+from node.notices.loss import HANDOVER_S, QUORUM_ALERT, tellers
 from node.notices.words import Message
 from orca.errors import NotAvailableError, NotDeliveredError
 from orca.model.alert import AlertView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, RequestId, SecretId, ServiceId
-from orca.model.member_view import MemberView
+from orca.model.member_view import MemberState, MemberView
+from orca.model.quorum_view import QuorumMember, QuorumReply, QuorumRole
 from orca.model.units import Instant, WallMs
 from tests.node.alerts.test_rules import History
+from tests.node.api.control import FakeControl
 from tests.node.scheduling import Admitted
 
 FAILED = "rollout-failed:default/web"
@@ -56,6 +59,7 @@ class World:
         self.refuses: Exception | None = None
         self.refuses_kind: type[Command] | None = None
         self.fails = 0
+        self.lost: QuorumReply | None = None
         self.sent: list[Message] = []
         self.noted: list[EventKind] = []
         self.news = Bell()
@@ -111,6 +115,9 @@ class World:
 
     def members(self) -> tuple[MemberView, ...]:
         return ()
+
+    def lost_quorum(self) -> QuorumReply | None:
+        return self.lost
 
     def address(self, secret: SecretId) -> str:
         return f"address of {secret}"
@@ -318,3 +325,52 @@ async def test_what_is_read_in_the_output_afterwards_follows_once_if_it_is_news(
         await world.until(lambda: len(world.firing) == 2)
         await world.look(40)
         assert len(world.sent) == 3
+
+
+def without_quorum(states: dict[NodeId, MemberState]) -> QuorumReply:
+    members = (QuorumMember(id=node, name=node, role=QuorumRole.VOTER, state=one) for node, one in states.items())
+    return QuorumReply(
+        observation=FakeControl().observation(),
+        term=7,
+        epoch=0,
+        leader=None,
+        commit_index=1,
+        applied_index=1,
+        wanted=5,
+        voters_alive=1,
+        has_quorum=False,
+        members=tuple(members),
+    )
+
+
+async def test_survivors_agree_on_who_tells() -> None:
+    record = next(iter(World().state.nodes.values()))
+    dead, stranger, first, second = (NodeId(f"n-{one}") for one in range(4))
+    quorum = without_quorum({**dict.fromkeys((second, first, stranger), MemberState.ALIVE), dead: MemberState.FAILED})
+    assert tellers(quorum, dict.fromkeys((dead, first, second), record)) == (first, second)
+
+
+async def test_a_survivor_tells_the_loss_of_the_quorum_and_the_next_leader_does_not_repeat_it(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    world.is_leader, world.refuses, world.fails = False, NotAvailableError("no quorum"), 1
+    world.lost = without_quorum({NODE: MemberState.ALIVE})
+    world.history.events.append(
+        NodeEvent(
+            sequence=1,
+            at_ms=WallMs(5),
+            node=NODE,
+            kind=EventKind.FIGURE_EXCEEDED,
+            message="too few",
+            severity=Severity.ERROR,
+            figure="voters_to_spare",
+        )
+    )
+    with notifying(world, nursery):
+        await world.until(lambda: bool(world.sent))
+        await trio.sleep(HANDOVER_S)
+        world.is_leader, world.refuses, world.lost = True, None, None
+        await world.until(lambda: world.firing == [QUORUM_ALERT])
+        await world.look()
+        assert [one.identity for one in world.sent] == [f"{QUORUM_ALERT}/5/firing/error/7"]
