@@ -414,6 +414,7 @@ class Agent:
         control.connect_copy = self._remote.connect
         control.figures = FigureHistory(self._figures.recorder, series)
         control.model = self._llama = Llama(self._config.ai, self._clock, self._rng())
+        control.redactor = self._secrets.values.redactor
         control.writer = Writer(self._config.ai, self._secrets.values.readable_by)
         api = Api(control, gate, self._trail, connect=self._reach, tracer=self._telemetry.tracer)
         control.pushes.serve_as = api.serve_as

@@ -4,7 +4,7 @@ Reads answer at once from this node's copy of intent and from its beliefs, and s
 Writes become one command each and return when it is committed and applied.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 
 from consensus.driver import ReplicaDriver
@@ -25,6 +25,7 @@ from consensus.state.commands import (
 from node import changes
 from node.access import ApiTokens, audit_page
 from node.alert_desk import AlertDesk
+from node.alerts.evidence import Redact
 from node.api.control import ConnectCopy, MetricsControl, ModelControl, WriterControl
 from node.backup.desk import BackupDesk
 from node.backup.volumes import VolumeDesk
@@ -100,8 +101,8 @@ _Simple = StopService | StartService | PromoteService | PauseService | ResumeSer
 class Control:
     """Everything that a request can ask of this node.
 
-    `trust`, `backups`, `volumes`, `pushes`, `metrics`, `figures`, `model`, `writer`, `connect_copy` and `left_out`, the
-    copies that the proxy leaves alone, are set before any of it is asked.
+    `trust`, `backups`, `volumes`, `pushes`, `metrics`, `figures`, `model`, `writer`, `redactor`, `connect_copy` and
+    `left_out`, the copies that the proxy leaves alone, are set before any of it is asked.
     """
 
     trust: TrustControl
@@ -111,6 +112,7 @@ class Control:
     connect_copy: ConnectCopy
     model: ModelControl
     writer: WriterControl
+    redactor: Callable[[AllocationId], Awaitable[Redact]]
     upkeep: Upkeep
     locks: Locks
     quotas: Quotas

@@ -256,6 +256,7 @@ class Wiring:
 
     async def forget_files(self, allocation: AllocationId) -> None:
         """The instance is removed; what was written for it may go."""
+        self.secrets.forget(allocation)
         await trio.to_thread.run_sync(self._files.remove, allocation)
 
     def _put_status(self, status: AllocationStatus) -> None:
@@ -330,6 +331,7 @@ class Wiring:
             main_port=spec.main_port,
             exec_=exec_through(self._runtimes[spec.runtime], effect.allocation),
             publish=self._health_changed,
+            redactor=lambda: self.secrets.redactor(effect.allocation),
         )
 
     def _health_changed(self, allocation: AllocationId, transition: HealthTransition) -> None:

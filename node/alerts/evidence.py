@@ -2,8 +2,8 @@
 
 import re
 import unicodedata
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Final, TypeAlias
 
 QUOTE_CHARACTERS_MAX: Final = 240
 READ_CHARACTERS_MAX: Final = 4_000
@@ -12,6 +12,8 @@ REDACTED: Final = "[redacted]"
 SECRET_CHARACTERS_MIN: Final = 4
 """What is shorter is no secret, and stands in half of all words."""
 _CUT: Final = "…"
+Redact: TypeAlias = Callable[[str], str]
+"""Gives what a copy said without the values of its secrets."""
 
 _COLOURS: Final = re.compile(r"\x1b\[[0-9;?]{0,20}[@-~]")
 _PATTERNS: Final = (

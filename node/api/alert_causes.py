@@ -68,10 +68,10 @@ def _asking(call: Call[Any, Any], query: Q) -> Call[Q, NoBody]:
 
 
 async def _output(call: Call[Any, Any], alert: AlertView) -> list[str]:
-    """The newest lines of the copies that it is about, none when they cannot be had."""
+    """The newest lines of the copies that it is about, without their secrets; none when they cannot be had."""
     if alert.service is None:
         return []
-    query = LogsQuery(service=alert.service, tail=TAIL, since_ms=max(0, alert.since_ms - BEFORE_MS))
+    query = LogsQuery(service=alert.service, tail=TAIL, since_ms=max(0, alert.since_ms - BEFORE_MS), redacted=True)
     until_ms = None if alert.resolved_at_ms is None else alert.last_ms + AFTER_MS
     texts: list[str] = []
     with trio.move_on_after(READ_S):

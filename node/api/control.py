@@ -1,12 +1,13 @@
 """What the API needs of the node: implemented by `node/control.py`, and by a small fake in tests."""
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 import trio
 
 from node.alert_desk import AlertDesk
+from node.alerts.evidence import Redact
 from node.api.belonging import GroupControl, MembershipControl, TokenControl, TrustControl
 from node.api.caller import Caller
 from node.backup.desk import BackupDesk
@@ -239,6 +240,11 @@ class Control(Protocol):
     @property
     def model(self) -> ModelControl:
         """The language model of this node."""
+        ...
+
+    @property
+    def redactor(self) -> Callable[[AllocationId], Awaitable[Redact]]:
+        """Gives what takes its secrets out of the words of a copy of this node."""
         ...
 
     @property

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from node.alerts.evidence import Redact
 from node.api.call import Call
 from node.api.far import ANSWER_S, FarNodes, words_of
 from node.api.params import LogsQuery
@@ -24,6 +25,7 @@ from orca.model.view import LogRecord, NodeSilence, StatsView
 
 BUFFER: Final = 256
 RETRY_S: Final = 2.0
+_REDACTORS_MAX: Final = 1_000
 
 
 def selection_of(call: Call[Any, Any]) -> Selection:
@@ -51,6 +53,8 @@ async def open_logs(call: Call[LogsQuery, Any]) -> AsyncGenerator[AsyncIterator[
     since_ms = None if query.since_ms is None else WallMs(query.since_ms)
     others = _by_node(call, call.control.copies.placed(selection))
     own = call.control.copies.logs(selection, follow=query.follow, tail=query.tail, since_ms=since_ms)
+    if query.redacted:
+        own = _redacted(call, own)
     if call.far is None or not (others or query.follow):
         async with own as records:
             yield records
@@ -73,6 +77,25 @@ async def open_logs(call: Call[LogsQuery, Any]) -> AsyncGenerator[AsyncIterator[
             async with aclosing(merged(readers)) as lines:
                 yield lines
         nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def _redacted(
+    call: Call[Any, Any], own: AbstractAsyncContextManager[AsyncIterator[LogRecord]]
+) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+    """Each node does it for its own copies: no other knows what they were given, and a worker can open nothing else."""
+
+    async def lines(records: AsyncIterator[LogRecord]) -> AsyncGenerator[LogRecord, None]:
+        known: dict[AllocationId, Redact] = {}
+        async for one in records:
+            if one.allocation not in known:
+                if len(known) >= _REDACTORS_MAX:
+                    known.clear()
+                known[one.allocation] = await call.control.redactor(one.allocation)
+            yield msgspec.structs.replace(one, text=known[one.allocation](one.text))
+
+    async with own as records, aclosing(lines(records)) as redacted:
+        yield redacted
 
 
 class _LogGatherer:
@@ -115,6 +138,7 @@ class _LogGatherer:
                         allocation=self._query.allocation,
                         tail=self._query.tail,
                         since_ms=self._since_ms,
+                        is_redacted=self._query.redacted,
                     ) as records,
                 ):
                     while True:
@@ -163,6 +187,7 @@ class _LogGatherer:
                             follow=True,
                             tail=tail,
                             since_ms=since_ms,
+                            is_redacted=self._query.redacted,
                         ) as records,
                     ):
                         tail, since_ms = None, since_ms if tail is None else WallMs(began_ms)

@@ -199,6 +199,7 @@ class LogsQuery(_Params, frozen=True):
     follow: Annotated[bool, Meta(description="go on as lines come")] = False
     tail: Annotated[int, Meta(ge=0, description="only the last so many lines of each copy")] | None = None
     since_ms: Annotated[int, Meta(ge=0, description="only lines since then, milliseconds since 1970")] | None = None
+    redacted: Annotated[bool, Meta(description="without the values of the secrets that each copy was given")] = False
 
 
 class StatsQuery(_Params, frozen=True):

@@ -1,6 +1,7 @@
 """Asks the questions: HTTP, TCP and commands, and one task for each watched allocation."""
 
 import os
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias, assert_never
 
@@ -8,6 +9,7 @@ import h11
 import msgspec
 import trio
 
+from node.alerts.evidence import Redact
 from node.bell import Bell
 from node.health.verdict import HealthMonitor, HealthTransition, ProbeKind
 from node.runtime.base import ExecRequest, Runtime
@@ -30,6 +32,12 @@ class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
 
 
+class _Said(CheckResult, frozen=True, kw_only=True):
+    """An answer with words of the instance itself, which may have its secrets in them."""
+
+    words: str
+
+
 class ExecOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """How a command inside an instance ended; `output` is the end of what it printed."""
 
@@ -39,6 +47,8 @@ class ExecOutcome(msgspec.Struct, frozen=True, kw_only=True):
 
 ExecCall: TypeAlias = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]
 """Runs a command inside one instance; may raise OrcaError."""
+Redactor: TypeAlias = Callable[[], Awaitable[Redact]]
+"""Of one instance; never raises."""
 PublishHealth: TypeAlias = Callable[[AllocationId, HealthTransition], None]
 """Takes one transition; returns at once and never raises."""
 
@@ -55,12 +65,16 @@ def exec_through(runtime: Runtime, allocation: AllocationId) -> ExecCall:
     """An `ExecCall` that runs commands inside `allocation` by `runtime`."""
 
     async def call(command: tuple[str, ...]) -> ExecOutcome:
-        output = bytearray()
+        output, is_cut = bytearray(), False
         async with runtime.exec(allocation, ExecRequest(command=command)) as session:
             while (received := await session.receive()) is not None:
                 output += received[1]
+                is_cut |= len(output) > _OUTPUT_BYTES_MAX
                 del output[:-_OUTPUT_BYTES_MAX]
-            return ExecOutcome(exit_code=await session.exit_code(), output=output.decode("utf-8", "replace"))
+            text = output.decode("utf-8", "replace")
+            if is_cut:
+                text = re.sub(r"^\S+", "", text)  # half a secret would not be known for one
+            return ExecOutcome(exit_code=await session.exit_code(), output=text)
 
     return call
 
@@ -72,8 +86,20 @@ async def run_check(
     main_port: int | None,
     timeout_s: float,
     exec_: ExecCall | None,
+    redactor: Redactor | None = None,
 ) -> CheckResult:
     """Ask once, for at most `timeout_s`; every way of failing is an answer, nothing is raised."""
+    result = await _attempt(check, endpoints, main_port, timeout_s, exec_)
+    if not isinstance(result, _Said):
+        return result
+    # Before it is cut, and before it becomes a reason that gossip spreads and an event that is kept.
+    words = result.words if redactor is None else (await redactor())(result.words)
+    return CheckResult(ok=result.ok, detail=f"{result.detail}: {words[:_DETAIL_CHARACTERS_MAX]}")
+
+
+async def _attempt(
+    check: HealthCheck, endpoints: Sequence[Endpoint], main_port: int | None, timeout_s: float, exec_: ExecCall | None
+) -> CheckResult:
     subject = _subject(check, main_port)
     try:
         with trio.move_on_after(timeout_s):
@@ -84,7 +110,7 @@ async def run_check(
     except trio.BrokenResourceError:
         detail = f"{subject} broke the connection"
     except h11.RemoteProtocolError as error:
-        detail = f"{subject} answered no HTTP: {error}"
+        return _Said(ok=False, detail=f"{subject} answered no HTTP", words=str(error))
     except OrcaError as error:
         detail = error.message
     except Exception as error:  # noqa: BLE001 - a probe of whatever kind must not end the watch over its allocation
@@ -185,8 +211,8 @@ async def _ask_exec(check: ExecCheck, exec_: ExecCall | None) -> CheckResult:
     if outcome.exit_code == 0:
         return CheckResult(ok=True, detail="exit code 0")
     lines = outcome.output.strip().splitlines()
-    said = f": {lines[-1][:_DETAIL_CHARACTERS_MAX]}" if lines else ""
-    return CheckResult(ok=False, detail=f"exit code {outcome.exit_code}{said}")
+    detail = f"exit code {outcome.exit_code}"
+    return _Said(ok=False, detail=detail, words=lines[-1]) if lines else CheckResult(ok=False, detail=detail)
 
 
 class _Watch(msgspec.Struct, frozen=True, kw_only=True):
@@ -198,6 +224,7 @@ class _Watch(msgspec.Struct, frozen=True, kw_only=True):
     main_port: int | None
     exec_: ExecCall | None
     publish: PublishHealth
+    redactor: Redactor | None
     scope: trio.CancelScope
 
 
@@ -230,6 +257,7 @@ class HealthDriver:
         main_port: int | None,
         exec_: ExecCall | None,
         publish: PublishHealth,
+        redactor: Redactor | None = None,
     ) -> None:
         """Watch a run of `allocation` that starts now; an earlier watch of it ends.
 
@@ -245,6 +273,7 @@ class HealthDriver:
             main_port=main_port,
             exec_=exec_,
             publish=publish,
+            redactor=redactor,
             scope=trio.CancelScope(),
         )
         self._watches[allocation] = watch
@@ -282,6 +311,7 @@ class HealthDriver:
                 main_port=watch.main_port,
                 timeout_s=spec.timeout_s,
                 exec_=watch.exec_,
+                redactor=watch.redactor,
             )
         now = self._clock.now()
         self._publish(watch, monitor.on_result(kind, result.ok, result.detail, now) or monitor.explain(now))

@@ -3,7 +3,8 @@
 **Where a value is in clear.** In the request that sets it, until it is sealed; in the process of the node
 that runs a copy which uses it; in that copy's environment (which Docker keeps with the container and shows
 to whoever may ask the engine) or in a file in memory that only the copy sees. Nowhere else: the log, the
-snapshots and every answer of the API have the sealed form or none.
+snapshots and every answer of the API have the sealed form or none. Only what a copy prints itself is shown as it is by
+`orca logs`; alerts and the answers of probes quote it without the values (`SecretValues.redactor`).
 
 **Sealed** means AES-256-GCM under the cluster's data key, bound to the secret's id, so that no two can be exchanged
 (`Vault`). The data key is wrapped for each member. A worker has none: it asks a member over the mesh, and is given the

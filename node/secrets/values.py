@@ -1,9 +1,13 @@
 """The values that a copy needs, opened here or asked of a member."""
 
+import contextlib
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
+import trio
+
 from consensus.state.cluster import ClusterState
+from node.alerts.evidence import Redact, without_secrets
 from node.secrets.vault import Vault
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import AllocationId, SecretId, ServiceId, split_service_id
@@ -11,6 +15,8 @@ from orca.model.secrets import find_secret, missing_secret, named_in, secrets_of
 from orca.model.spec import ServiceSpec
 
 _KEPT_MAX: Final = 256
+_RECALL_S: Final = 1.0
+WITHHELD: Final = "[withheld: its secrets are unknown here]"
 
 
 class AskPeers(Protocol):
@@ -33,6 +39,7 @@ class SecretValues:
         self._vault = vault
         self._peers = peers
         self._of_ingress: dict[SecretId, tuple[int, bytes]] = {}
+        self._given: dict[AllocationId, set[str]] = {}
 
     async def of(self, allocation: AllocationId, spec: ServiceSpec) -> dict[str, bytes]:
         """The value of every secret that `spec` names, by the name that it uses.
@@ -54,7 +61,26 @@ class SecretValues:
         for name, value in spec.env.items():
             for reference in named_in(value):
                 _check_text(ids[reference], opened[ids[reference]], name)
+        self._given.setdefault(allocation, set()).update(one.decode(errors="replace") for one in opened.values())
         return {name: opened[secret] for name, secret in ids.items()}
+
+    async def redactor(self, allocation: AllocationId) -> Redact:
+        """What takes the values that a copy of this node was given out of its words, also those changed since.
+
+        Of a copy from before this node's start the present values are taken; without them nothing is let through.
+        """
+        state = self._state()
+        copy = state.allocations.get(allocation)
+        if copy is not None and allocation not in self._given:
+            with trio.move_on_after(_RECALL_S), contextlib.suppress(OrcaError):
+                if not await self.of(allocation, state.spec_of(copy)):
+                    return lambda text: text
+        values = tuple(self._given.get(allocation, ()))
+        return lambda text: without_secrets(text, values) if values else WITHHELD
+
+    def forget(self, allocation: AllocationId) -> None:
+        """The copy is removed, and says nothing any more."""
+        self._given.pop(allocation, None)
 
     async def of_ingress(self, service: ServiceId, secrets: tuple[SecretId, ...]) -> tuple[bytes, ...]:
         """The values of `secrets`, which belong to the certificate of `service`. Raises NotAvailableError."""

@@ -369,6 +369,7 @@ class NodeClient(NodeReads):
         follow: bool = False,
         tail: int | None = None,
         since_ms: WallMs | None = None,
+        is_redacted: bool = False,
     ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
         """Lines of all copies, by time; with `follow` also those still to come."""
         query: Query = (
@@ -377,6 +378,7 @@ class NodeClient(NodeReads):
             ("follow", follow or None),
             ("tail", tail),
             ("since_ms", since_ms),
+            ("redacted", is_redacted or None),
         )
         async with (
             self._open(target_of("/v1/logs", query), "application/x-ndjson") as stream,

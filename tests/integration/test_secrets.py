@@ -38,6 +38,16 @@ URL = "pg://u:${{secrets.db}}@db"
 [service.files]
 "/run/secrets/token" = {{ secret = "token" }}
 """
+TALKER = f"""[[service]]
+name = "talker"
+project = "shop"
+image = "{WEB_IMAGE}"
+pull = "never"
+command = ["sh", "-c", "exec sleep 600"]
+readiness = {{ exec = ["sh", "-c", "echo nobody takes $WORD; exit 1"], interval = "1s" }}
+[service.env]
+WORD = "${{secrets.db}}"
+"""
 SERVE_KEY = "mkdir -p /tmp/www/compose && cp /run/secrets/key /tmp/www/compose && exec httpd -f -p 8080 -h /tmp/www"
 COMPOSE = f"""name: compose
 services:
@@ -136,6 +146,14 @@ def test_values_are_imported_from_an_env_file(node: Node) -> None:
     path = node.file("more.env", "# two\nONE=first-of-import\nTWO='second-of-import'\n")
     assert "default/ONE set" in node.cli("secrets", "import", path).good().out
     node.cli("secrets", "rm", "ONE", "TWO").good()
+
+
+def test_what_a_failing_probe_prints_is_told_without_the_secret(node: Node) -> None:
+    """The copy stays, so that the next test looks everywhere else."""
+    node.cli("deploy", "--detach", node.file("talker.toml", TALKER)).good()
+    until(lambda: b"nobody takes" in node.get("/v1/allocations").body, "the probe's words are the reason")
+    assert b"nobody takes [redacted]" in node.get("/v1/allocations").body
+    assert "nobody takes [redacted]" in " ".join(node.cli("ask", "why is shop/talker down?").good().out.split())
 
 
 def test_no_value_is_in_clear_anywhere_but_in_the_copies_that_use_it(node: Node, tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 import msgspec
 import trio
 
+from node.alerts.evidence import Redact, without_secrets
 from node.alerts.standing import Standing
 from node.figures.history import FigureHistory
 from node.figures.minutes import Recorder
@@ -339,6 +340,9 @@ class FakeControl(FakeBlobs):
         )
         last = looked[-1].sequence if looked else after or 0
         return EventsReply(observation=self.observation(), events=found, last_sequence=last)
+
+    async def redactor(self, allocation: AllocationId) -> Redact:
+        return lambda text: without_secrets(text, [one.decode() for one in self.secrets.values.values()])
 
     def standing_events(self) -> tuple[NodeEvent, ...]:
         """The events of this node that alerts rest on, however old."""

@@ -5,6 +5,7 @@ import pytest
 from node.api.server import ApiListen
 from orca.client import NodeAddress, open_client
 from orca.errors import NotFoundError
+from orca.model.ids import SecretId
 from orca.model.trust import ApiRole, Author
 from orca.model.view import DeployRequest
 from tests.node.api.control import COPY, WEB, FakeControl, spec
@@ -43,3 +44,15 @@ async def test_what_the_copies_printed_orders_the_causes_and_a_line_can_do_no_mo
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"
     assert all(one.isprintable() and len(one) <= 240 for one in alert.output)
     assert "orca rm web" not in {one.command for one in alert.causes}
+
+
+async def test_no_value_of_a_secret_is_quoted_or_read_by_the_model() -> None:
+    control = FakeControl()
+    await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
+    crashing(control, WEB, COPY)
+    control.secrets.values[SecretId("default/word")] = b"swordfish"
+    control.output, control.model.reason = ["the depot dislikes swordfish"], ""
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        answer = await ask(addresses.tcp[0], "GET", f"/v1/alerts/causes?alert={LOOP}&model=true", None)
+    assert "read “the depot dislikes [redacted]”" in answer.body.decode()
+    assert "swordfish" not in f"{answer.body!r} {control.model.asked}"

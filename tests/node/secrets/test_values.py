@@ -9,6 +9,7 @@ from consensus.state.commands import PutSecrets, SealedEntry
 from node.runtime.base import Workload
 from node.secrets import SecretValues
 from node.secrets.sharing import SECRETS_MAX, SecretAnswer, SecretRequest, check_right
+from node.secrets.values import WITHHELD
 from orca.errors import ForbiddenError, NotAvailableError, StoreCorruptError
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName, SecretId, ServiceId, SpecRevision
@@ -187,3 +188,12 @@ def test_every_node_is_given_what_the_ingress_of_a_service_uses_and_nothing_else
 def test_an_answer_never_shows_its_values() -> None:
     assert "hunter2" not in repr(SecretAnswer(values={DB: b"hunter2"}))
     assert SECRETS_MAX >= 1_000
+
+
+async def test_a_worker_takes_out_of_the_words_of_a_copy_what_it_was_given_and_withholds_them_when_it_cannot() -> None:
+    group = sealed(OneKeyVault(), {DB: b"changed-since", SHARED: b"other"})
+    values = values_of(group, OneKeyVault(is_shut=True), Nobody({DB: b"swordfish", SHARED: b"other"}))
+    await values.of(COPY, SPEC)
+    assert (await values.redactor(COPY))("swordfish is wrong") == "[redacted] is wrong"
+    values.forget(COPY)
+    assert (await values.redactor(COPY))("swordfish is wrong") == WITHHELD
