@@ -3,6 +3,7 @@
 import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from node.control import Control
 from node.copies import LocalCopies
 from node.figures.driver import Figures
 from node.figures.store import SeriesStore
+from node.membership.doubts import Doubts
 from node.proxy.server import ProxyServer
 from node.store.environment import Environment
 from node.store.events import EventLog
@@ -24,6 +26,7 @@ from node.trust.credentials import NodeCredentials
 from orca.errors import OrcaError
 from orca.model.allocation import Allocation
 from orca.model.ids import NodeId
+from orca.model.member_view import GossipReply
 from orca.model.trust import ApiRole
 from orca.model.view import StatsView
 from orca.sources import Clock
@@ -77,9 +80,15 @@ class ComputerFigures:
 
 
 class Company:
-    """Figures of this computer, and of the company that its node is in: voters, and how gossip does."""
+    """Figures of this computer, and of the company that its node is in: voters, and how gossip does.
 
-    def __init__(self, computer: ComputerFigures, control: Control) -> None:
+    Who it finds suspect for long, it notes in `events`.
+    """
+
+    def __init__(self, computer: ComputerFigures, control: Control, events: EventLog, clock: Clock) -> None:
+        self._events = events
+        self._clock = clock
+        self._doubts = Doubts()
         self._computer = computer
         self._control = control
         self._turns = count()
@@ -89,13 +98,21 @@ class Company:
         """Those of the company anew at every fifth time: to look at hundreds of members costs a millisecond."""
         if next(self._turns) % COMPANY_TURNS == 0:
             spare = self._control.quorum.to_spare()
-            self._known = {"gossip_score": float(self._control.membership.health_score)}
+            self._known = self._look_at_gossip()
             if spare is not None:
                 self._known["voters_to_spare"] = float(spare)
             overdue_s = self._control.backups.overdue_s()
             if overdue_s is not None:
                 self._known["backup_overdue_s"] = overdue_s
         return {**self._computer.quick(), **self._known}
+
+    def _look_at_gossip(self) -> dict[str, float]:
+        membership = self._control.membership
+        for kind, message, severity in self._doubts.news(membership.members()):
+            self._events.append(kind, message, at_ms=self._clock.wall(), severity=severity)
+        gossip = membership.describe(partial(GossipReply, observation=self._control.observation()))
+        refutes = self._doubts.refutes_lately(gossip.counts.get("refutes", 0), self._clock.now())
+        return {"gossip_score": float(gossip.health_score), "gossip_refutes": float(refutes)}
 
     def slow(self) -> Mapping[str, float]:
         """Those of the computer."""
@@ -166,7 +183,7 @@ def make_figures(  # noqa: PLR0913 - it joins them
         clock,
         series,
         events,
-        Company(ComputerFigures(data_path, environment, credentials, clock, gpus), control),
+        Company(ComputerFigures(data_path, environment, credentials, clock, gpus), control, events, clock),
         OwnCopies(identity.node, replica, control.copies),
         proxy,
         peer_offset_s=PeerClocks(control, connect, clock).offset_s,

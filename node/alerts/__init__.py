@@ -27,5 +27,5 @@ Figures (memory, disks, errors and latency of services, clocks, certificates) co
 when one of its own has gone too far and when that is over (`node.figures`), with hold and hysteresis where they are
 measured.
 
-Left out: whether anything can be decided at all is judged by `orca doctor` and `orca quorum`.
+Left out: a Serf agent beside a node tells it neither of suspicions nor of refutations, so these two rules are silent.
 """

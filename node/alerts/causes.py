@@ -55,6 +55,14 @@ _COMPANY: Final[dict[AlertRule, tuple[tuple[str, str, str], ...]]] = {
         ("the computer has more to do than it can", "its answers come late", "orca stats --since 1h --nodes"),
         ("its network loses packets", "its answers come late", "orca doctor"),
     ),
+    AlertRule.GOSSIP_FALSE_POSITIVES: (
+        ("its network loses packets", "it was suspected wrongly", "orca doctor"),
+        ("it, or who suspects it, is overloaded", "it was suspected wrongly", "orca stats --since 1h --nodes"),
+    ),
+    AlertRule.NODE_SUSPECT: (
+        ("the network between the nodes is cut", "it is suspected", "orca nodes"),
+        ("the computer or its node is down", "it is suspected", "orca doctor"),
+    ),
     AlertRule.OWN: (("more happens than the rule allows for", "its limit was reached", "orca alerts rules"),),
 }
 """Of what is of no service: the same whatever it is about."""

@@ -339,10 +339,8 @@ def _runtime_of(event: NodeEvent) -> str | None:
     return f"{event.node}/{quotable(event.message.partition(' ')[0])}"
 
 
-def _member_of(event: NodeEvent) -> str | None:
+def _member_of(event: NodeEvent) -> str:
     """Messages of gossip begin with the member's name, then its address in brackets."""
-    if event.kind not in {EventKind.MEMBER_FAILED, EventKind.MEMBER_JOINED, EventKind.MEMBER_LEFT}:
-        return None
     return quotable(event.message.partition(" (")[0])
 
 

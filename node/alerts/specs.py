@@ -168,6 +168,14 @@ _EVENT_RULES: Final = (
         calm_s=60 * _MINUTE,
     ),
     RuleSpec(
+        rule=AlertRule.NODE_SUSPECT,
+        severity=Severity.WARNING,
+        subject=_MEMBER,
+        raised_by=frozenset({_K.MEMBER_SUSPECTED}),
+        clears=frozenset({_K.MEMBER_REFUTED, _K.MEMBER_FAILED, _K.MEMBER_JOINED, _K.MEMBER_LEFT}),
+        calm_s=10 * _MINUTE,
+    ),
+    RuleSpec(
         rule=AlertRule.NODE_FAILED,
         severity=Severity.ERROR,
         subject=_MEMBER,
@@ -215,6 +223,7 @@ _FIGURE_RULES: Final = (
     _of_figures(AlertRule.QUORUM_AT_RISK, SubjectKind.CLUSTER, "voters_to_spare"),
     _of_figures(AlertRule.BACKUP_OVERDUE, SubjectKind.CLUSTER, "backup_overdue_s"),
     _of_figures(AlertRule.GOSSIP_SLOW, _NODE, "gossip_score"),
+    _of_figures(AlertRule.GOSSIP_FALSE_POSITIVES, _NODE, "gossip_refutes"),
 )
 _OWN_RULES: Final = RuleSpec(
     rule=AlertRule.OWN,
@@ -232,6 +241,7 @@ INHIBITED_BY: Final[Mapping[AlertRule, tuple[AlertRule, ...]]] = {
     AlertRule.UNHEALTHY: (AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY),
     AlertRule.MEMORY_PRESSURE: (AlertRule.OUT_OF_MEMORY,),
     AlertRule.ERROR_SURGE: (AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY, AlertRule.START_FAILED),
+    AlertRule.NODE_SUSPECT: (AlertRule.NODE_FAILED,),
     AlertRule.STORE_PRESSURE: (AlertRule.STORE_FULL,),
 }
 """What is not shown of a subject while one of those fires for it: it comes from the same.

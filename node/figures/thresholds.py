@@ -54,6 +54,8 @@ FIGURE_RULES: Final = (
     # Half an hour is enough for a second try and for another node to take over.
     FigureRule(figure="backup_overdue_s", warn=1800.0, error=86_400.0, clear=1.0, hold_s=0.0, calm_s=0.0),
     FigureRule(figure="gossip_score", warn=3.0, clear=1.5, hold_s=30.0),
+    # A restart costs a refutation or two, and so does one hiccup.
+    FigureRule(figure="gossip_refutes", warn=5.0, clear=2.0, hold_s=0.0),
     FigureRule(figure="gpu_heat_share", warn=0.97, error=1.0, clear=0.92, hold_s=30.0),
     # Servers of models take nine tenths on purpose.
     FigureRule(figure="gpu_memory_share", warn=0.97, clear=0.95, hold_s=300.0),

@@ -20,6 +20,7 @@ _SHARES: Final = {
 }
 _NUMBERS: Final = {
     "voters_to_spare": "voters to spare; with less than none nothing can be decided",
+    "gossip_refutes": "wrong suspicions of it in the last ten minutes",
     "gossip_score": "is how slow it takes itself to be; it may suspect others wrongly",
 }
 _SECONDS: Final = {

@@ -54,6 +54,8 @@ class EventKind(enum.Enum):
     GROUP_RECOVERED = "group.recovered"
     GROUP_OUTRANKED = "group.outranked"
     MEMBER_JOINED = "member.joined"
+    MEMBER_SUSPECTED = "member.suspected"
+    MEMBER_REFUTED = "member.refuted"
     MEMBER_FAILED = "member.failed"
     MEMBER_LEFT = "member.left"
     MEMBER_NAME_LOST = "member.name_lost"
@@ -79,6 +81,8 @@ class EventKind(enum.Enum):
 CLUSTER_KINDS = frozenset(
     {
         EventKind.MEMBER_JOINED,
+        EventKind.MEMBER_SUSPECTED,
+        EventKind.MEMBER_REFUTED,
         EventKind.MEMBER_FAILED,
         EventKind.MEMBER_LEFT,
         EventKind.MEMBER_NAME_LOST,
