@@ -25,8 +25,8 @@ are cut off cannot know that the others go on, so each such part of a cluster te
 **More.** What takes seconds to know, the cause that a program's own words speak for or a model's text, follows once
 with the channel's next message, where it is news (`afterwards.py`).
 
-**How.** By apprise, in a process of its own that lives for one message (`sending.py`): it needs 36 MB and a third of
-a second to load, which would be more than the rest of the node and would hold up its loop. The address comes to it by
+**How.** By apprise, in a process of its own that lives for one message (`sending.py`): it needs up to 36 MB and a third
+of a second to load, which is more than the rest of the node and would hold up its loop. The address comes to it by
 its stdin. Several notices that wait for one channel go into one message; after a message the next waits `INTERVAL_S`;
 one that failed is tried again after 5 s, then twice as long each time, up to 5 minutes (`pace.py`, `words.py`; pure).
 """

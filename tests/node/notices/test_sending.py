@@ -1,5 +1,8 @@
 """A message really goes out, by a process of its own, to a real receiver."""
 
+import subprocess
+import sys
+
 import pytest
 
 from node.notices.sending import send_message
@@ -32,9 +35,20 @@ async def test_what_is_not_taken_says_why_and_never_the_address() -> None:
 
 
 def test_the_node_itself_never_loads_what_sends() -> None:
-    import subprocess
-    import sys
-
     code = "import sys, node.agent; print([one for one in sys.modules if one.partition('.')[0] == 'apprise'])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True)
     assert done.stdout.strip() == b"[]"
+
+
+def test_a_usual_address_is_sent_to_without_loading_all_plugins_and_means_the_same() -> None:
+    code = """
+import sys, apprise
+from node.notices.child import Errand, send, usual_target
+assert not send(Errand(address=sys.argv[1], title="t", body="b", kind="info", identity="i")).problem
+assert "apprise.plugins.telegram" not in sys.modules
+for one in ("jsons://u:p@h/x?+A=b", "xml://h", "form://h", "mailtos://u:p@example.com", "slack://T1/B1/C1/#ops"):
+    assert usual_target(one).url() == apprise.Apprise.instantiate(one).url(), one
+assert usual_target("json://") is None
+"""
+    with receiving() as receiver:
+        subprocess.run([sys.executable, "-c", code, receiver.address], check=True)
