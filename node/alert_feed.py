@@ -16,7 +16,7 @@ from node.api.call import Call, NoBody, call_from_within
 from node.api.caller import Caller
 from node.api.control import Control
 from node.api.event_pages import Repetitions, as_one
-from node.api.events import open_news, page_of_all
+from node.api.events import News, open_news, page_of_all
 from node.api.far import Connector, FarNodes
 from node.api.params import EVENTS_LIMIT_MAX, EventsQuery
 from node.bell import Bell
@@ -28,6 +28,8 @@ from orca.model.view import EventsReply, NodeSilence
 
 HISTORY_MAX: Final = 2 * EVENTS_LIMIT_MAX
 RETRY_S: Final = 2.0
+REREAD_S: Final = 60.0
+"""A node whose disk is full sends no events, and has to be asked."""
 _log = structlog.get_logger("orca.alerts")
 
 
@@ -71,7 +73,7 @@ class AlertFeed:
 
     async def _follow(self) -> None:
         page = await self._read(EVENTS_LIMIT_MAX)
-        repetitions, count = Repetitions(), 0
+        repetitions = Repetitions()
         self._events.clear()
         self._events.extend(one for one in page.events if repetitions.is_new(one))
         self._unread = {one.node for one in page.silent}
@@ -79,18 +81,27 @@ class AlertFeed:
         self.news.ring()
         query = EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX, follow=True, later=page.later)
         async with open_news(self._call(query)) as news:
-            async for one in news:
+            while True:
+                speaker = await self._take(news, repetitions)
+                await self._read(1)
+                self._unread -= {speaker}
+                self.news.ring()
+
+    async def _take(self, news: trio.MemoryReceiveChannel[News], repetitions: Repetitions) -> NodeId | None:
+        """Take events until it is time to ask again what stands; the unread node that has spoken, if that is why."""
+        with trio.move_on_after(REREAD_S):
+            count = 0
+            while count < EVENTS_LIMIT_MAX:
+                one = await news.receive()
                 if isinstance(one, NodeSilence):
                     continue
-                if one.node in self._unread or count >= EVENTS_LIMIT_MAX:
-                    await self._read(1)
-                    self._unread.discard(one.node)
-                    self.news.ring()
-                    count = 0
                 if repetitions.is_new(one):
                     self._events.append(one)
-                    count += 1
                     self.news.ring()
+                    count += 1
+                if one.node in self._unread:
+                    return one.node
+        return None
 
     async def _read(self, limit: int) -> EventsReply:
         """A page, and with it what stands. Of a node that does not answer, what was open stays so."""

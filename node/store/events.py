@@ -2,7 +2,7 @@
 
 `append` puts an event into a bounded buffer and returns; `run` writes what has gathered
 there in batches. An event gets its sequence number in the transaction that writes it,
-so numbers have no gaps, never come twice, and whoever sees an event sees one that is on disk.
+so numbers have no gaps, never come twice, and whoever reads an event reads one that is on disk.
 When the store takes nothing, events wait in the buffer; when that is full the oldest
 go, and an event that says how many went follows as soon as the store takes events again.
 """
@@ -67,11 +67,16 @@ class EventLog:
         self._written = trio.Event()
         self._last_sequence = environment.read(_last_sequence)
         self._standing = StandingEvents(environment, self.read(None, READ_MAX))
+        self._unwritten: tuple[NodeEvent, ...] = ()
 
     @property
     def standing(self) -> tuple[NodeEvent, ...]:
-        """The events that alerts rest on, also those that have left the ring."""
-        return self._standing.events
+        """The events that alerts rest on, also those that have left the ring.
+
+        While the store takes nothing, those about the node itself that wait are among them, under the numbers that
+        they are to get: a disk that is full to the last byte could not be told otherwise.
+        """
+        return (*self._standing.events, *self._unwritten)
 
     @property
     def last_sequence(self) -> int:
@@ -193,14 +198,21 @@ class EventLog:
                 numbered = await self._environment.write(change)
             except OrcaError as error:
                 self._give_back(batch[1:] if reported else batch, reported)
+                self._unwritten = self._waiting()
                 _log.warning("events_not_written", reason=error.message, waiting=len(self._buffer))
                 return False
             self._last_sequence = numbered[-1].sequence
             self._standing.written(numbered)
+            self._unwritten = ()
             self._written.set()
             self._written = trio.Event()
         self._appended = trio.Event()
         return True
+
+    def _waiting(self) -> tuple[NodeEvent, ...]:
+        first = self._last_sequence + (2 if self._unreported else 1)
+        own = [(number, one) for number, one in enumerate(self._buffer, first) if one.service is None]
+        return tuple(msgspec.structs.replace(one, sequence=number) for number, one in own[-BATCH_MAX:])
 
     def _give_back(self, batch: list[NodeEvent], reported: int) -> None:
         """Put an unwritten batch before what was appended meanwhile, as far as there is room."""

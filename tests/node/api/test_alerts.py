@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from consensus.state.records import NoticeRecord, NoticeState, notice_key
-from node.alert_feed import HISTORY_MAX, AlertFeed
+from node.alert_feed import HISTORY_MAX, REREAD_S, AlertFeed
 from node.api.server import ApiListen
 from orca.client import NodeAddress, NodeClient, open_client
 from orca.errors import InvalidRequestError, NotFoundError
@@ -210,3 +210,15 @@ async def test_the_feed_keeps_what_alerts_rest_on_from_before_it_began_and_since
     await trio.testing.wait_all_tasks_blocked()
     assert len(feed.events) == HISTORY_MAX + 6
     assert [one.service for one in feed.events if one.kind is EventKind.ALLOCATION_RESTARTING] == [WEB] * 3 + [PAY] * 3
+
+
+async def test_the_feed_asks_for_what_no_stream_brings(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    control = FakeControl()
+    feed = AlertFeed(control, lambda _node, _subject: pytest.fail("there is no other node"))
+    nursery.start_soon(feed.run)
+    await trio.sleep(1)
+    crashing(control, WEB, COPY)
+    await trio.sleep(REREAD_S)
+    assert (len(feed.newest), len(feed.events)) == (0, 3)

@@ -278,3 +278,22 @@ async def test_what_an_alert_rests_on_outlives_the_ring_and_restarts(roomy: Envi
     assert await live(EventKind.FIGURE_EXCEEDED, 0) == [EventKind.FIGURE_EXCEEDED]
     assert await live(EventKind.NODE_STARTED, 1_200) == [EventKind.FIGURE_EXCEEDED]
     assert await live(EventKind.FIGURE_SETTLED, 1_200) == [EventKind.FIGURE_EXCEEDED, EventKind.FIGURE_SETTLED]
+
+
+async def test_that_the_disk_is_full_stands_although_it_cannot_be_written(
+    roomy: Environment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(_: object) -> None:
+        raise StoreFullError("the disk is full")
+
+    log = EventLog(roomy, NODE)
+    monkeypatch.setattr(roomy, "write", refuse)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(log.run)
+        append(log, 1, WEB)
+        log.append(EventKind.FIGURE_EXCEEDED, "the disk", at_ms=WallMs(2), figure="disk_free_share")
+        await trio.testing.wait_all_tasks_blocked()
+        (waiting,) = log.standing
+        monkeypatch.undo()
+        nursery.cancel_scope.cancel()
+    assert log.standing == (waiting,) == tuple(log.read(1, 10))
