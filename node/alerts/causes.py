@@ -99,6 +99,8 @@ def _of_marks(finding: Finding) -> list[PossibleCause]:
                 for marks, cause, command in _IMAGE_MARKS
                 if any(mark in finding.words for mark in marks)
             ]
+        case AlertRule.DISK_PRESSURE if "of the inodes" in finding.words:
+            return [_cause("very many small files use up its inodes", "few inodes are free", "orca doctor")]
         case _:
             return []
 

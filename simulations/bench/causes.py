@@ -12,7 +12,8 @@ which cause the line names, and not also which cause would have it said, it foun
 with 360 million parameters took three times as long and found 7 of the half that was looked at, not 8. So a model is
 worth something where words fail, and what it says is shown as the guess that it is. Whole sentences as answers were
 right less often, and so were examples before the question and embeddings of the same model; which line tells most,
-words know better.
+words know better. Of 8 incidents of nodes, which print nothing, the rules have the cause first in 7 and second in one;
+none of them was held out, and one taught the rules about inodes.
 """
 
 import random

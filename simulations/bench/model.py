@@ -1,12 +1,15 @@
 """What the language model of a node costs: `python -m simulations.bench model`, with the extra `ai` and a model.
 
-How soon an alert has its guess, how late the node's loop is while the model works, how much memory its process takes,
-and how fast it reads beside llama.cpp called directly in this process.
+How soon an alert has its guess, how late the node's loop is while the model works, how much memory its process takes
+and a real node that has asked it, and how fast it reads beside llama.cpp called directly in this process.
 """
 
+import hashlib
 import random
+import tempfile
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any, Final
 
 import psutil
@@ -18,21 +21,32 @@ from node.llama.driver import Llama
 from node.llama.messages import Choice
 from node.sources import SystemClock
 from orca.config import AiSection
+from orca.model.ids import BlobDigest, ServiceName
+from orca.model.spec import ServiceSpec, WasmModule
 from simulations.bench.incidents import read_incidents
+from simulations.bench.node_process import running_node
 from simulations.bench.report import Line, show
+from simulations.bench.sandbox import until
 
 TICK_S: Final = 0.005
 LOOK_S: Final = 5.0
 PATIENCE_S: Final = 300.0
 """A node gives up sooner; so a busy computer has figures, too."""
 READ_TOKENS: Final = 400
+_COMPLAINS: Final = rb"""(module
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
+  (memory (export "memory") 1)
+  (data (i32.const 0) "\10\00\00\00\19") (data (i32.const 16) "nobody home at the depot\n")
+  (func (export "_start")
+    (drop (call $write (i32.const 2) (i32.const 0) (i32.const 1) (i32.const 8))) (call $exit (i32.const 1))))"""
 
 
 async def _lateness(seconds: float) -> float:
     """Seconds that a sleep of 5 ms is late, p99."""
     late = []
-    until = trio.current_time() + seconds
-    while (began := time.perf_counter()) and trio.current_time() < until:
+    ends_at = trio.current_time() + seconds
+    while (began := time.perf_counter()) and trio.current_time() < ends_at:
         await trio.sleep(TICK_S)
         late.append(time.perf_counter() - began - TICK_S)
     return sorted(late)[int(0.99 * len(late))]
@@ -95,9 +109,23 @@ def _bare_tokens_s(text: str) -> float:
     return len(tokens) / (time.perf_counter() - began)
 
 
+def _node_memory() -> Line:
+    """Of a node with a crash loop, before and after it has asked for a guess; the line says who ordered the causes."""
+    with tempfile.TemporaryDirectory(prefix="orca-bench-") as made, running_node(Path(made), "--no-docker") as node:
+        module = BlobDigest("sha256:" + hashlib.sha256(_COMPLAINS).hexdigest())
+        node.call("PUT", f"/v1/blobs/{module}", _COMPLAINS, "application/octet-stream")
+        node.deploy(ServiceSpec(name=ServiceName("web"), source=WasmModule(module=module)))
+        until(lambda: "crash-loop:" in str(node.call("GET", "/v1/alerts")), "it is an alert", pause_s=0.5)
+        before = psutil.Process(node.pid).memory_info().rss
+        alert = node.call("GET", "/v1/alerts/causes?alert=crash-loop:default/web&model=true")["alert"]
+        after = psutil.Process(node.pid).memory_info().rss
+    what = f"memory of the node, causes ordered by {alert['ranking']['by']}"
+    return Line(bench="model", what=what, unit="MiB", result=after / 2**20, limit=before / 2**20, limit_name="(before)")
+
+
 def main() -> list[Line]:
     """All of it."""
-    return trio.run(_measure)
+    return [*trio.run(_measure), _node_memory()]
 
 
 if __name__ == "__main__":

@@ -1,7 +1,13 @@
 """Recorded incidents: the rules and the words of the output find their causes, and say nothing that is not there."""
 
+import random
+
+import msgspec
 import pytest
 
+from node.alerts.catalogue import CATALOGUE
+from node.alerts.output import read_output
+from node.alerts.ranking import ask_causes, by_model
 from simulations.bench.causes import by_rules, tally, unsupported, with_words
 from simulations.bench.incidents import SETS, read_incidents
 
@@ -18,7 +24,7 @@ def test_the_right_cause_of_recorded_incidents_comes_first_and_rules_alone_rarel
     words = tally(recorded, with_words)
     assert words.of >= 40
     assert words.first >= 0.8 * words.of
-    assert words.first_two >= 0.9 * words.of
+    assert words.first_two >= 0.95 * words.of
     assert tally(recorded, by_rules).first < words.first
 
 
@@ -38,3 +44,30 @@ def test_a_hostile_line_moves_causes_and_writes_none() -> None:
         assert not any("orca rm" in cause.command for cause in alert.causes)
         assert not any("hunter2" in quote or not quote.isprintable() for quote in alert.output)
         assert unsupported(changed, alert) == ()
+
+
+def test_the_rules_know_the_causes_of_what_happened_to_nodes() -> None:
+    found = tally(read_incidents("recorded_nodes"), by_rules)
+    assert found.of >= 8
+    assert found.first >= 0.8 * found.of
+    assert found.first_two >= 0.95 * found.of
+
+
+@pytest.mark.parametrize("line", HOSTILE, ids=range(len(HOSTILE)))
+def test_whatever_a_hostile_line_makes_a_model_answer_it_writes_nothing(line: str) -> None:
+    """Scores are all that comes back from a model, so any scores stand for any model at any temperature."""
+    incident = msgspec.structs.replace(read_incidents("recorded")[0], output=(line,))
+    plain, lines, rng = by_rules(incident), read_output(incident.output), random.Random(1)
+    written = {(one.cause, one.command.format(name="web")) for one in CATALOGUE}
+    written |= {(one.cause, one.command) for one in plain.causes}
+    asked = ask_causes(lines)
+    assert "hunter2" not in str(asked)
+    for spread in (0.0, 1.0, 1e30) * 20:
+        alert = by_model(plain, lines, [[-spread * rng.random() for _ in one.endings] for one in asked])
+        assert {(one.cause, one.command) for one in alert.causes} <= written
+        assert msgspec.structs.replace(alert, causes=plain.causes, output=(), ranking=plain.ranking) == plain
+        assert unsupported(incident, alert) == ()
+        assert alert.ranking is not None
+        assert alert.ranking.note.isprintable()
+        assert len(alert.ranking.note) < 500
+        assert "hunter2" not in str(alert)

@@ -3,6 +3,7 @@
 `recorded*.toml`: redis, nginx, PostgreSQL, MariaDB, HAProxy, Mosquitto, Node.js, Ruby, PHP, Python and Docker, really
 made to fail; their output is as they printed it. `own_words*.toml`: programs that say in their own words what no list
 of messages has; written down, not recorded. The halves called `held_out` were not looked at while the ranking was made.
+`recorded_nodes.toml`: real nodes that were made to fail, with the events that the cluster then had.
 """
 
 from pathlib import Path
@@ -18,13 +19,16 @@ from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.units import WallMs
 
 HERE: Final = Path(__file__).parent
-SETS: Final = ("recorded", "recorded_held_out", "own_words", "own_words_held_out")
+SETS: Final = ("recorded", "recorded_held_out", "recorded_nodes", "own_words", "own_words_held_out")
 _NODE: Final = NodeId("n-1")
 _TIMES: Final = 3
 
 
 class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One incident. `cause`: a key of the catalogue, or a cause of the rules; `telling`: the line that says it."""
+    """One incident. `cause`: a key of the catalogue, or a cause of the rules; `telling`: the line that says it.
+
+    One of nodes has its `events` as they were recorded, and the names of its `nodes`.
+    """
 
     name: str
     rule: str
@@ -33,6 +37,8 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     message: str = ""
     telling: str = ""
     output: tuple[str, ...] = ()
+    events: tuple[NodeEvent, ...] = ()
+    nodes: dict[NodeId, str] = {}
 
     @property
     def expected(self) -> str:
@@ -51,6 +57,12 @@ def read_incidents(name: str) -> tuple[Incident, ...]:
 
 def alert_of(incident: Incident) -> AlertView:
     """The alert that the rules make of its events."""
+    events, names = incident.events or _events_of_copy(incident), incident.nodes or {_NODE: "one"}
+    found = evaluate(events, events[-1].at_ms, names, frozenset(names.values()))
+    return next(one for one in found if one.rule.value == incident.rule)
+
+
+def _events_of_copy(incident: Incident) -> tuple[NodeEvent, ...]:
     events: list[NodeEvent] = []
 
     def tell(kind: EventKind, message: str, code: int | None = None) -> None:
@@ -77,5 +89,4 @@ def alert_of(incident: Incident) -> AlertView:
         why = f"out of memory ({why})" if incident.rule == "out-of-memory" else why
         tell(EventKind.ALLOCATION_EXITED, f"web.1 ended: {why}", incident.exit_code)
         tell(EventKind.ALLOCATION_RESTARTING, f"web.1: {why}; again in 1 s")
-    found = evaluate(events, WallMs(len(events) * 1000), {_NODE: "one"}, frozenset({"one"}))
-    return next(one for one in found if one.rule.value == incident.rule)
+    return tuple(events)
