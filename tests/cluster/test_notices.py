@@ -84,11 +84,7 @@ def test_what_is_not_taken_is_tried_again_and_what_is_silenced_is_not_told() -> 
         assert failed not in " ".join(receiver.titles)
 
 
-def test_the_last_of_three_tells_once_that_the_quorum_is_lost_and_its_end_is_told() -> None:
-    def lines() -> str:
-        """Titles, and what is inside of messages about several alerts."""
-        return "\n".join(f"{one['title']}\n{one['message']}" for one in receiver.came)
-
+def test_the_last_of_three_tells_that_the_quorum_is_lost() -> None:
     with receiving() as receiver, running_cluster(3) as cluster:
         leader = cluster.wait_settled()
         survivor, other = (one for one in cluster.nodes if one is not leader)
@@ -97,6 +93,4 @@ def test_the_last_of_three_tells_once_that_the_quorum_is_lost_and_its_end_is_tol
         leader.kill()
         other.kill()
         wait_told(receiver, "error: quorum-at-risk:cluster")
-        cluster.restart_dead()
-        until(lambda: "over: quorum-at-risk:cluster" in lines(), "its end is told", PATIENCE_S)
-        assert lines().count("error: quorum-at-risk:cluster") == 1, lines()
+        assert receiver.titles == ["error: quorum-at-risk:cluster"]

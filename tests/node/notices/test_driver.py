@@ -374,3 +374,7 @@ async def test_a_survivor_tells_the_loss_of_the_quorum_and_the_next_leader_does_
         await world.until(lambda: world.firing == [QUORUM_ALERT])
         await world.look()
         assert [one.identity for one in world.sent] == [f"{QUORUM_ALERT}/5/firing/error/7"]
+        lost = world.history.events[0]
+        world.history.events.append(msgspec.structs.replace(lost, sequence=2, kind=EventKind.FIGURE_SETTLED))
+        await world.until(lambda: not world.state.notices)
+        assert world.titles[1:] == [f"over: {QUORUM_ALERT}"]

@@ -290,7 +290,7 @@ async def test_that_the_disk_is_full_stands_although_it_cannot_be_written(
     monkeypatch.setattr(roomy, "write", refuse)
     async with trio.open_nursery() as nursery:
         await nursery.start(log.run)
-        append(log, 1, WEB)
+        append(log, 1, WEB, "a")
         log.append(EventKind.FIGURE_EXCEEDED, "the disk", at_ms=WallMs(2), figure="disk_free_share")
         await trio.testing.wait_all_tasks_blocked()
         (waiting,) = log.standing
