@@ -78,6 +78,7 @@ CORES = (
     "node/names/naming.py",
     "node/llama/pace.py",
     "node/routing.py",
+    "node/rulebook.py",
     "node/membership/doubts.py",
     "node/membership/facts.py",
     "node/membership/sighting.py",

@@ -8,13 +8,13 @@ import trio
 from node.alert_desk import missing_silence
 from node.alerts.handling import handled, resolutions
 from node.alerts.remedies import remedies_of
-from node.alerts.rulebook import rule_views
 from node.alerts.rules import evaluate, service_of
 from node.api.call import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, Route
 from node.api.caller import Caller
 from node.api.event_pages import as_one
 from node.api.events import page_of_all
 from node.api.params import EVENTS_LIMIT_MAX, AlertsQuery, EndQuery, EventsQuery, RemediesQuery
+from node.rulebook import rule_views
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError
 from orca.model.alert import (
     AcknowledgeRequest,

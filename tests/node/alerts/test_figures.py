@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
-from node.alerts.rulebook import rule_views
 from node.alerts.rules import evaluate, service_of
 from node.alerts.specs import RULES
 from node.figures.thresholds import FIGURE_RULES
+from node.rulebook import rule_views
 from orca.model.alert import AlertRule, AlertState
 from orca.model.event import EventKind, Severity
 from orca.model.ids import NodeId
