@@ -4,7 +4,7 @@ Reads answer at once from this node's copy of intent and from its beliefs, and s
 Writes become one command each and return when it is committed and applied.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 
 from consensus.driver import ReplicaDriver
@@ -25,6 +25,7 @@ from consensus.state.commands import (
 from node import changes
 from node.access import ApiTokens, audit_page
 from node.alert_desk import AlertDesk
+from node.alerts.evidence import Redact
 from node.api.control import ConnectCopy, MetricsControl, ModelControl, WriterControl
 from node.backup.desk import BackupDesk
 from node.backup.volumes import VolumeDesk
@@ -37,6 +38,7 @@ from node.copies import LocalCopies
 from node.doctor.examine import Doctor
 from node.figures.history import FigureHistory
 from node.group.quorum import Quorum
+from node.history import is_of_present
 from node.locks import Locks
 from node.membership import Membership
 from node.overview import Moment
@@ -54,6 +56,7 @@ from node.webhook_desk import WebhookDesk
 from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.access import AuditView
 from orca.model.doctor import DoctorReply
+from orca.model.event import NodeEvent
 from orca.model.ids import (
     AllocationId,
     BlobDigest,
@@ -98,8 +101,8 @@ _Simple = StopService | StartService | PromoteService | PauseService | ResumeSer
 class Control:
     """Everything that a request can ask of this node.
 
-    `trust`, `backups`, `volumes`, `pushes`, `metrics`, `figures`, `model`, `writer`, `connect_copy` and `left_out`, the
-    copies that the proxy leaves alone, are set before any of it is asked.
+    `trust`, `backups`, `volumes`, `pushes`, `metrics`, `figures`, `model`, `writer`, `redactor`, `connect_copy` and
+    `left_out`, the copies that the proxy leaves alone, are set before any of it is asked.
     """
 
     trust: TrustControl
@@ -109,6 +112,7 @@ class Control:
     connect_copy: ConnectCopy
     model: ModelControl
     writer: WriterControl
+    redactor: Callable[[AllocationId], Awaitable[Redact]]
     upkeep: Upkeep
     locks: Locks
     quotas: Quotas
@@ -447,6 +451,10 @@ class Control:
             # All that did not match has been looked at too, and nobody should wait for it again.
             last = max(last, newest)
         return EventsReply(observation=self.observation(), events=found, last_sequence=last)
+
+    def standing_events(self) -> tuple[NodeEvent, ...]:
+        """The events of this node that alerts rest on, however old."""
+        return tuple(one for one in self._events.standing if is_of_present(self._replica.state, one))
 
     async def wait_event(self, after: int) -> None:
         """Return once there is an event with a higher sequence."""

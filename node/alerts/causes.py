@@ -55,6 +55,14 @@ _COMPANY: Final[dict[AlertRule, tuple[tuple[str, str, str], ...]]] = {
         ("the computer has more to do than it can", "its answers come late", "orca stats --since 1h --nodes"),
         ("its network loses packets", "its answers come late", "orca doctor"),
     ),
+    AlertRule.GOSSIP_FALSE_POSITIVES: (
+        ("its network loses packets", "it was suspected wrongly", "orca doctor"),
+        ("it, or who suspects it, is overloaded", "it was suspected wrongly", "orca stats --since 1h --nodes"),
+    ),
+    AlertRule.NODE_SUSPECT: (
+        ("the network between the nodes is cut", "it is suspected", "orca nodes"),
+        ("the computer or its node is down", "it is suspected", "orca doctor"),
+    ),
     AlertRule.OWN: (("more happens than the rule allows for", "its limit was reached", "orca alerts rules"),),
 }
 """Of what is of no service: the same whatever it is about."""
@@ -91,6 +99,8 @@ def _of_marks(finding: Finding) -> list[PossibleCause]:
                 for marks, cause, command in _IMAGE_MARKS
                 if any(mark in finding.words for mark in marks)
             ]
+        case AlertRule.DISK_PRESSURE if "of the inodes" in finding.words:
+            return [_cause("very many small files use up its inodes", "few inodes are free", "orca doctor")]
         case _:
             return []
 

@@ -1,12 +1,13 @@
 """What the API needs of the node: implemented by `node/control.py`, and by a small fake in tests."""
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 import trio
 
 from node.alert_desk import AlertDesk
+from node.alerts.evidence import Redact
 from node.api.belonging import GroupControl, MembershipControl, TokenControl, TrustControl
 from node.api.caller import Caller
 from node.backup.desk import BackupDesk
@@ -24,6 +25,7 @@ from node.webhook_desk import WebhookDesk
 from orca.model.access import AuditView
 from orca.model.alert import AlertProse, AlertView
 from orca.model.doctor import DoctorReply
+from orca.model.event import NodeEvent
 from orca.model.ids import (
     AllocationId,
     BlobDigest,
@@ -241,6 +243,11 @@ class Control(Protocol):
         ...
 
     @property
+    def redactor(self) -> Callable[[AllocationId], Awaitable[Redact]]:
+        """Gives what takes its secrets out of the words of a copy of this node."""
+        ...
+
+    @property
     def writer(self) -> WriterControl:
         """The larger model of the operator's."""
         ...
@@ -413,6 +420,10 @@ class Control(Protocol):
         `last_sequence` of the reply is that of the last event looked at, matching or not,
         and `after` itself when there was none.
         """
+        ...
+
+    def standing_events(self) -> tuple[NodeEvent, ...]:
+        """The events of this node that alerts rest on, however old."""
         ...
 
     async def wait_event(self, after: int) -> None:

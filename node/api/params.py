@@ -141,6 +141,7 @@ class EventsQuery(_Params, frozen=True):
     everywhere: Annotated[bool, Meta(description="of all nodes, by time; pages go by `earlier` and `later`")] = False
     earlier: Annotated[str, Meta(max_length=CURSOR_MAX, description="of a reply: the page before it")] = ""
     later: Annotated[str, Meta(max_length=CURSOR_MAX, description="of a reply: follow what comes after it")] = ""
+    standing: Annotated[bool, Meta(description="beside a page, the events that alerts rest on, however old")] = False
 
 
 class AlertsQuery(_Params, frozen=True):
@@ -198,6 +199,7 @@ class LogsQuery(_Params, frozen=True):
     follow: Annotated[bool, Meta(description="go on as lines come")] = False
     tail: Annotated[int, Meta(ge=0, description="only the last so many lines of each copy")] | None = None
     since_ms: Annotated[int, Meta(ge=0, description="only lines since then, milliseconds since 1970")] | None = None
+    redacted: Annotated[bool, Meta(description="without the values of the secrets that each copy was given")] = False
 
 
 class StatsQuery(_Params, frozen=True):

@@ -21,6 +21,7 @@ class AlertRule(enum.Enum):
     COPY_FAILED = "copy-failed"
     RUNTIME_DOWN = "runtime-down"
     STORE_FULL = "store-full"
+    NODE_SUSPECT = "node-suspect"
     NODE_FAILED = "node-failed"
     NODE_FLAPPING = "node-flapping"
     MEMORY_PRESSURE = "memory-pressure"
@@ -41,6 +42,7 @@ class AlertRule(enum.Enum):
     QUORUM_AT_RISK = "quorum-at-risk"
     BACKUP_OVERDUE = "backup-overdue"
     GOSSIP_SLOW = "gossip-slow"
+    GOSSIP_FALSE_POSITIVES = "gossip-false-positives"
     SCALE_LIMIT = "scale-limit"
     OWN = "own"
     """One that the cluster's people made."""
@@ -171,7 +173,7 @@ class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
 
 
 class AlertsReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Alerts, firing ones first. `looked_from_ms`: older events were not looked at; None: all that are kept were."""
+    """Alerts, firing ones first. `looked_from_ms`: what was over before may be missing; None: nothing is."""
 
     observation: Observation
     alerts: tuple[AlertView, ...]

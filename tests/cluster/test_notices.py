@@ -82,3 +82,15 @@ def test_what_is_not_taken_is_tried_again_and_what_is_silenced_is_not_told() -> 
         cluster.restart_dead()
         until(lambda: failed not in leader.cli("alerts").out, "it is over", PATIENCE_S)
         assert failed not in " ".join(receiver.titles)
+
+
+def test_the_last_of_three_tells_that_the_quorum_is_lost() -> None:
+    with receiving() as receiver, running_cluster(3) as cluster:
+        leader = cluster.wait_settled()
+        survivor, other = (one for one in cluster.nodes if one is not leader)
+        survivor.cli("alerts", "notify", "add", "ops", receiver.address).good()
+        cluster.wait_settled()
+        leader.kill()
+        other.kill()
+        wait_told(receiver, "error: quorum-at-risk:cluster")
+        assert receiver.titles == ["error: quorum-at-risk:cluster"]
