@@ -202,7 +202,7 @@ class World(Cluster):
             for gpu in one.gpus:
                 assert held.setdefault(gpu, one.id) == one.id, f"{gpu} belongs to {held[gpu]} and {one.id}"
                 assert wanted is not None
-                assert wanted.fits(devices[gpu])
+                assert one.node in self.departed or wanted.fits(devices[gpu])
 
     def placed(self) -> tuple[Allocation, ...]:
         command = None if self.plan is None else self.plan.command

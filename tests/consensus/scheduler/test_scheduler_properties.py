@@ -17,8 +17,9 @@ from consensus.state.allocations import AllocationTable
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan
 from consensus.state.records import DrainRecord, NodeRecord
+from orca.model.allocation import DesiredStatus
 from orca.model.gpu import GpuRequest
-from orca.model.ids import NodeId, ServiceId, ServiceName
+from orca.model.ids import AllocationId, NodeId, ServiceId, ServiceName
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.spec import PlacementSpec, PlacementStrategy, PortSpec, Preference, Resources, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
@@ -151,6 +152,81 @@ def test_the_same_facts_in_another_order_make_the_same_plan(
     beliefs = Beliefs(nodes=shuffled(world.beliefs.nodes), statuses=shuffled(world.statuses))
     now = WallMs(world.at_ms)
     assert make_plan(state, beliefs, now, CountingIds()) == make_plan(world.state, world.beliefs, now, CountingIds())
+
+
+def roomy(name: str, labels: dict[str, str]) -> NodeFacts:
+    """A node with room for all that is drawn here."""
+    return make_node(name, cpu=64_000, memory=2**40, labels=labels, gpus=gpus(name, *["A100"] * 8))
+
+
+def at_rest(data: st.DataObject, facts: tuple[NodeFacts, ...]) -> World:
+    """Three drawn services on `facts` and one large node, as far as they fit."""
+    world = World(nodes=(*facts, roomy("large", data.draw(LABELS))))
+    for one in world.nodes:
+        world.state.nodes[one.id] = NodeRecord(id=one.id, name=one.name, admitted_at_ms=WallMs(1))
+    for name in ("db", "web", "api"):
+        world.put(data.draw(specs(name)))
+        world.settle()
+    return world
+
+
+def running(world: World) -> dict[AllocationId, tuple[ServiceId, NodeId]]:
+    """The copies that are to run on the nodes that are there."""
+    there = {node.id for node in world.nodes}
+    wanted = (one for one in world.state.allocations.values() if one.desired is DesiredStatus.RUNNING)
+    return {one.id: (one.service, one.node) for one in wanted if one.node in there}
+
+
+def missing(world: World, service: ServiceId) -> int:
+    """How many copies it has too few; asserts that no node could take one of them, and that none is too many."""
+    record, fleet = world.state.services[service], world.fleet()
+    count = record.replicas - sum(of == service for of, _ in running(world).values())
+    assert count >= 0
+    assert not count or all(refusal(record.spec, site, fleet.usage(site.id), None) for site in fleet.sites)
+    return count
+
+
+@settings(max_examples=30, deadline=None)
+@given(st.data(), nodes(), LABELS)
+def test_a_node_that_joins_moves_nothing(
+    data: st.DataObject, facts: tuple[NodeFacts, ...], labels: dict[str, str]
+) -> None:
+    world = at_rest(data, facts)
+    before, waiting = running(world), sum(missing(world, service) for service in world.state.services)
+    world.nodes += (roomy("new", labels),)
+    world.settle()
+    assert before.items() <= running(world).items()
+    assert len(running(world)) - len(before) <= waiting
+
+
+@settings(max_examples=30, deadline=None)
+@given(st.data(), nodes())
+def test_the_loss_of_a_node_moves_its_copies_and_no_others(data: st.DataObject, facts: tuple[NodeFacts, ...]) -> None:
+    world = at_rest(data, facts)
+    lost = data.draw(st.sampled_from([node for _, node in running(world).values()] or [facts[0].id]))
+    world.nodes = tuple(node for node in world.nodes if node.id != lost)
+    world.departed = {lost: WallMs(world.at_ms)}
+    others = running(world)
+    world.settle()
+    assert others.items() <= running(world).items()
+    for service in world.state.services:
+        missing(world, service)
+
+
+@settings(max_examples=30, deadline=None)
+@given(st.data(), nodes(), st.integers(0, 8))
+def test_scaling_by_some_copies_changes_exactly_so_many(
+    data: st.DataObject, facts: tuple[NodeFacts, ...], replicas: int
+) -> None:
+    """As far as there is room for them; and what waited for room may take what becomes free."""
+    world, web = at_rest(data, facts), ServiceId("default/web")
+    before = running(world)
+    world.scale(web, replicas)
+    world.settle()
+    after = running(world)
+    by = replicas - missing(world, web) - sum(service == web for service, _ in before.values())
+    assert [service for _, (service, _) in before.items() - after.items()] == [web] * max(0, -by)
+    assert sum(service == web for _, (service, _) in after.items() - before.items()) == max(0, by)
 
 
 def test_a_stale_plan_is_refused_as_a_whole() -> None:
