@@ -224,6 +224,12 @@ def unhealthy_copies(view: ServiceView, revision: SpecRevision) -> tuple[Allocat
     return tuple(sorted(bad, key=lambda copy: (copy.desired is not DesiredStatus.RUNNING, copy.slot)))
 
 
+def is_short_of_ready(view: ServiceView) -> bool:
+    """Whether a complete rollout lacks ready copies: its end comes by the log, which may be quicker than gossip."""
+    serves = not (view.is_job or view.is_stopped)
+    return serves and view.rollout.state is RolloutState.COMPLETED and view.ready < view.replicas
+
+
 def serving_revision(view: ServiceView, revision: SpecRevision) -> SpecRevision | None:
     """The newest revision before `revision` with a copy that takes requests."""
     older = [copy.revision for copy in view.allocations if copy.is_ready and copy.revision < revision]

@@ -1,6 +1,7 @@
 """Looks on until goals are reached: the driver of the pure machine in `rollout`."""
 
 import math
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -9,7 +10,7 @@ import trio
 from orca.client import NodeClient
 from orca.commands.names import slot_name
 from orca.commands.progress import Reconnecting, Report, Waiting
-from orca.commands.rollout import Goal, GoalKind, Rollout, ServiceFailure, Verdict
+from orca.commands.rollout import Goal, GoalKind, Rollout, ServiceFailure, Verdict, is_short_of_ready
 from orca.errors import DeployFailedError, NodeUnreachableError, NotAvailableError, OrcaError, Problem
 from orca.model.ids import AllocationId, ServiceId, display_name
 from orca.model.units import format_duration
@@ -62,6 +63,8 @@ async def wait_for(
     with trio.move_on_after(math.inf if timeout_s is None else timeout_s):
         await watcher.run()
     verdict = watcher.verdict or watcher.machine.expire(format_duration(timeout_s or 0.0))
+    if not verdict.failures and any(goal.kind is GoalKind.HEALTHY for goal in goals):
+        await watcher.catch_up()
     return WaitOutcome(
         services=tuple(watcher.seen.values()),
         failures=verdict.failures,
@@ -99,6 +102,17 @@ class _Watcher:
             pause_s = 0.1 if self._last_answer_at > answered_at else min(pause_s * 2, 2.0)
             self._report(Reconnecting(reason=cause.message))
             await trio.sleep(pause_s)
+
+    async def catch_up(self) -> None:
+        """Give the node a moment to hear that copies are ready, which the leader knew when it completed a rollout."""
+        if not any(map(is_short_of_ready, self.seen.values())):
+            return
+        with trio.move_on_after(EVERYWHERE_S), suppress(OrcaError):  # the change is done, whatever is seen of it
+            async with self._client.watch_services(self._names) as replies:
+                async for reply in replies:
+                    self.seen.update({view.id: view for view in reply.services})
+                    if not any(map(is_short_of_ready, reply.services)):
+                        return
 
     async def _follow(self) -> Verdict | None:
         async with self._client.watch_services(self._names) as replies:
