@@ -5,10 +5,13 @@ there in batches. An event gets its sequence number in the transaction that writ
 so numbers have no gaps, never come twice, and whoever sees an event sees one that is on disk.
 When the store takes nothing, events wait in the buffer; when that is full the oldest
 go, and an event that says how many went follows as soon as the store takes events again.
+
+One event is seen before it is on disk: the complaint that the store takes nothing, or the alert of a full disk would
+come when that is over. It has the next number and is written first. A node that ends sooner gives the number again.
 """
 
 import hashlib
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -60,16 +63,19 @@ class EventLog:
         self._keep = keep
         self._bytes_max = environment.map_bytes_max // 4
         self._buffer: deque[NodeEvent] = deque()
+        self._complaint: NodeEvent | None = None
         self._unreported = 0
         self._dropped = 0
+        self.counts = Counter[tuple[str, ...]]()
+        """Events since the node started, by kind and severity."""
         self._appended = trio.Event()
         self._written = trio.Event()
         self._last_sequence = environment.read(_last_sequence)
 
     @property
     def last_sequence(self) -> int:
-        """The number of the newest event on disk, 0 before the first."""
-        return self._last_sequence
+        """The number of the newest event that can be read, 0 before the first."""
+        return self._last_sequence + len(self._unwritten())
 
     @property
     def dropped(self) -> int:
@@ -91,6 +97,7 @@ class EventLog:
         figure: str = "",
     ) -> None:
         """Note that something happened; returns at once and never fails."""
+        self.counts[kind.value, severity.value] += 1
         if len(message) > MESSAGE_CHARACTERS_MAX:
             message = message[: MESSAGE_CHARACTERS_MAX - 1] + "…"
         event = NodeEvent(
@@ -165,11 +172,15 @@ class EventLog:
         start = _key(0 if after is None else after + 1)
         stop = _key(SEQUENCE_MAX if before is None else before)
         rows = _Rows(subject or b"", start, stop, is_newest=after is None)
-        return self._environment.read(lambda view: _read(view, rows, limit, service))
+        found = self._environment.read(lambda view: _read(view, rows, limit, service))
+        if subject is None:
+            newest = found[-1].sequence if found else after or 0
+            found += [one for one in self._unwritten() if newest < one.sequence and _key(one.sequence) < stop]
+        return found[-limit:] if after is None else found[:limit]
 
     async def wait_after(self, sequence: int) -> None:
         """Return when there is an event with a number above `sequence`."""
-        while self._last_sequence <= sequence:
+        while self.last_sequence <= sequence:
             await self._written.wait()
         await trio.lowlevel.checkpoint()
 
@@ -177,20 +188,39 @@ class EventLog:
         """Write the buffer in batches, oldest first; False when the store took no more."""
         while self._buffer:
             # Taken out before the wait: `append` may drop from the left meanwhile.
-            batch = [self._buffer.popleft() for _ in range(min(BATCH_MAX, len(self._buffer)))]
+            taken = [self._buffer.popleft() for _ in range(min(BATCH_MAX, len(self._buffer)))]
             reported, self._unreported = self._unreported, 0
-            if reported:
-                batch.insert(0, self._loss(reported, batch[0].at_ms))
+            batch = [*self._unwritten(), *([self._loss(reported, taken[0].at_ms)] if reported else []), *taken]
             try:
                 self._last_sequence = await self._environment.write(_appending(batch, self._keep, self._bytes_max))
             except OrcaError as error:
-                self._give_back(batch[1:] if reported else batch, reported)
+                self._give_back(taken, reported)
+                self._complain(error, taken[-1].at_ms)
                 _log.warning("events_not_written", reason=error.message, waiting=len(self._buffer))
                 return False
             self._written.set()
             self._written = trio.Event()
         self._appended = trio.Event()
         return True
+
+    def _unwritten(self) -> list[NodeEvent]:
+        """The complaint, as long as it is not on disk."""
+        complaint = self._complaint
+        return [complaint] if complaint is not None and complaint.sequence > self._last_sequence else []
+
+    def _complain(self, error: OrcaError, at_ms: WallMs) -> None:
+        if self._unwritten() or not error.is_definite:  # a write that may still go through would take its number
+            return
+        self._complaint = NodeEvent(
+            sequence=self._last_sequence + 1,
+            at_ms=at_ms,
+            node=self._node,
+            kind=EventKind.STORE_FULL,
+            message=error.message,
+            severity=Severity.ERROR,
+        )
+        self._written.set()
+        self._written = trio.Event()
 
     def _give_back(self, batch: list[NodeEvent], reported: int) -> None:
         """Put an unwritten batch before what was appended meanwhile, as far as there is room."""

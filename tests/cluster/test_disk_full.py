@@ -10,9 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from orca.model.alert import AlertRule
 from tests.cluster.clients import Clients
 from tests.cluster.cluster import SETTLE_S, Cluster, Peer, same_words, show_logs
 from tests.integration.node import until
+from tests.integration.services import HELLO_WAT, module
 
 SEED = int(os.environ.get("ORCA_DISK_SEED", str(time.time_ns() % 1_000_000)))
 SIZE_MIB = 24
@@ -63,6 +65,12 @@ def refusal(node: Peer) -> str:
     return str(node.get("/v1/node").json()["facts"]["refusal"])
 
 
+def has_alert(asked: Peer, about: Peer) -> bool:
+    """Whether `asked` says that the store of `about` takes no writes."""
+    alerts = asked.get("/v1/alerts").json()["alerts"]
+    return any(one["rule"] == AlertRule.STORE_FULL.value and one["node"] == about.id for one in alerts)
+
+
 def test_leader_whose_disk_is_full_or_fails_lets_another_lead_and_comes_back_and_nothing_is_lost() -> None:
     """Clients write and read all the time; what they were told is linearizable."""
     with tempfile.TemporaryDirectory(prefix="orca-cluster-") as made:
@@ -72,6 +80,9 @@ def test_leader_whose_disk_is_full_or_fails_lets_another_lead_and_comes_back_and
                 node.program = ("tests.cluster.failing_disk", str(node.directory / "eio"))
             cluster.start()
             cluster.wait_settled()
+            first = cluster.nodes[0]
+            first.file("hello.wat", HELLO_WAT)
+            first.cli("deploy", first.file("hello.toml", module(replicas=3))).good()
             clients = Clients(cluster, SEED)
             clients.start()
             words: list[str] = []
@@ -100,6 +111,9 @@ def bear(cluster: Cluster, harm: Callable[[Peer], Callable[[], None]], words: li
     assert cluster.wait_leader(other_than=leader) in others
     until(lambda: "takes no write" in refusal(leader), "the node says what is wrong with it", SETTLE_S)
     assert leader.is_running, f"its disk ended the process:\n{leader.log[-2000:]}"
+    until(lambda: has_alert(others[0], leader), "an alert tells of it while it lasts", SETTLE_S)
+    for node in cluster.nodes:
+        assert {node.through_proxy("/hello").text for _ in range(6)} == {"module\n"}, f"{node.name} serves on"
     mend()
     until(same_words(leader, "kept", list(words)), f"{leader.name} has all", SETTLE_S)
     until(lambda: not refusal(leader), "it takes work again", SETTLE_S)

@@ -176,7 +176,7 @@ async def test_events_wait_while_the_store_is_full_and_the_loss_is_told(
         for number in range(BUFFER_MAX + extra):
             append(log, number, WEB)
         await trio.sleep(20)
-        assert log.last_sequence == 0
+        assert log.last_sequence <= 1, "the complaint at most"
         assert log.dropped == extra
         append(log, BUFFER_MAX + extra)
         environment.write_blocking(lambda view: view.delete_range(Database.LOCAL))
@@ -186,6 +186,29 @@ async def test_events_wait_while_the_store_is_full_and_the_loss_is_told(
         nursery.cancel_scope.cancel()
     assert log.dropped == extra + 1
     assert numbers(newest) == list(range(BUFFER_MAX + extra - 99, BUFFER_MAX + extra + 1))
+
+
+async def test_that_the_store_is_full_is_read_while_it_is_and_keeps_its_number(
+    environment: Environment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.store.events.RETRY_S", 0.01)
+    fill(environment)
+    log = EventLog(environment, NODE)
+    with trio.fail_after(30):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(log.run)
+            for number in range(300):
+                append(log, number, WEB)
+            await log.wait_after(0)
+            (complaint,) = log.read(None, 10)
+            assert complaint.kind is EventKind.STORE_FULL
+            assert log.read(0, 10) == [complaint]
+            assert log.read(1, 10) == log.read(None, 10, WEB) == log.read(None, 10, before=1) == []
+            environment.write_blocking(lambda view: view.delete_range(Database.LOCAL))
+            await log.wait_after(300)
+            nursery.cancel_scope.cancel()
+    first, *others = read_all(log)
+    assert (first, numbers(others)) == (complaint, list(range(300)))
 
 
 async def test_cancelling_during_a_write_neither_loses_nor_doubles_events(directory: DataDirectory) -> None:
