@@ -416,6 +416,7 @@ class Agent:
         control.model = self._llama = Llama(self._config.ai, self._clock, self._rng())
         control.writer = Writer(self._config.ai, self._secrets.values.readable_by)
         api = Api(control, gate, self._trail, connect=self._reach, tracer=self._telemetry.tracer)
+        metrics.include(self._wiring.decisions, self._events, self._health, self._reconciler, api, self._llama)
         control.pushes.serve_as = api.serve_as
         sources = self._replica, self._clock, self._ids, control.pushes, control.webhooks
         self._webhooks = Webhooks(*sources, value=self._secrets.values.of_own, record=self._wiring.record)

@@ -27,6 +27,7 @@ from node.isolation.driver import Isolation
 from node.isolation.watch import with_isolation
 from node.linking import OwnCopies, is_final, is_routed_otherwise, verdict_of
 from node.membership import Membership
+from node.metrics.decisions import Decisions
 from node.proxy.farewell import Farewells
 from node.proxy.server import ProxyServer
 from node.reconciler.driver import ReconcilerDriver
@@ -106,6 +107,7 @@ class Wiring:
         self._is_live = False
         self._is_store_full = False
         self._records_send, self._records = trio.open_memory_channel[AllocationStatus | AllocationId](RECORDS_MAX)
+        self.decisions = Decisions()
         self.regrouped = Bell()
         """Rung when another node leads, or others belong to the group."""
         self.decided = Bell()
@@ -136,6 +138,7 @@ class Wiring:
             return
         self._store_took()
         for command in commands:
+            self.decisions.count(command)
             for happening in happenings(self.replica.state, command):
                 self._record(happening, log_index=command.index)
         self._assign()

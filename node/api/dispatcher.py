@@ -1,8 +1,9 @@
 """The way of one request from its head to its answer."""
 
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
@@ -23,6 +24,7 @@ from node.api.call import (
 from node.api.caller import Caller
 from node.api.control import Control
 from node.api.ending import while_entitled
+from node.api.failure import known_error
 from node.api.far import FarNodes
 from node.api.params import Consistency, ReadQuery
 from node.api.permissions import RULES, Rule, authorize, subject_of
@@ -40,6 +42,7 @@ from orca.errors import (
 )
 from orca.http import Reply, Request, Response, StreamResponse, Upgrade, error_response
 
+_Match: TypeAlias = tuple[Route, dict[str, str]]
 _OF_THE_NODE: Final = frozenset({"", "exec"})
 """What a node does by itself, also when its cluster has done without it: to answer, and to show what runs on it."""
 
@@ -54,19 +57,30 @@ class Dispatcher:
         self._control = control
         self._trail = trail
         self._far = far
+        self.counts = Counter[tuple[str, ...]]()
+        """Calls by route and status. What has no route counts as one: callers must not be able to invent labels."""
 
     async def answer(self, entrance: Entrance, request: Request) -> Reply:
         """The route's reply; raises errors of the tree, and whatever a bug raises."""
-        if self._tracer is None:
-            return await self._answer(entrance, request)
-        route = next((one.path for one in ROUTES if one.match(request.segments) is not None), "")
-        is_write = request.method not in {"GET", "HEAD"}
-        return await follow_call(self._tracer, request, route, is_write, partial(self._answer, entrance, request))
-
-    async def _answer(self, entrance: Entrance, request: Request) -> Reply:
-        entrance.check(request)
         fitting = [(route, found) for route in ROUTES if (found := route.match(request.segments)) is not None]
         chosen = next((item for item in fitting if _takes(item[0], request.method)), None)
+        answer = partial(self._answer, entrance, request, fitting, chosen)
+        if self._tracer is not None:
+            path, is_write = fitting[0][0].path if fitting else "", request.method not in {"GET", "HEAD"}
+            answer = partial(follow_call, self._tracer, request, path, is_write, answer)
+        key = "none" if chosen is None else chosen[0].key
+        try:
+            reply = await answer()
+        except Exception as error:
+            self.counts[key, str((known_error(error) or OrcaError).http_status)] += 1
+            raise
+        self.counts[key, "101" if isinstance(reply, Upgrade) else str(reply.status)] += 1
+        return reply
+
+    async def _answer(
+        self, entrance: Entrance, request: Request, fitting: Sequence[_Match], chosen: _Match | None
+    ) -> Reply:
+        entrance.check(request)
         rule = None if chosen is None else RULES.get(chosen[0].key)
         caller = Caller(actor="", origin=str(entrance.peer), role=None)
         if rule is None or rule.role is not None:

@@ -74,6 +74,7 @@ class Api:
         self._dispatcher = Dispatcher(
             control, trail, None if connect is None else FarNodes(control, connect), tracer=tracer
         )
+        self.counts = self._dispatcher.counts
         self._limits = limits or HttpLimits()
         self._connections = 0
 

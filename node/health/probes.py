@@ -1,6 +1,7 @@
 """Asks the questions: HTTP, TCP and commands, and one task for each watched allocation."""
 
 import os
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias, assert_never
 
@@ -209,6 +210,8 @@ class HealthDriver:
         self._nursery: trio.Nursery | None = None
         self._watches: dict[AllocationId, _Watch] = {}
         self._limiter = trio.CapacityLimiter(_PROBES_AT_ONCE)
+        self.counts = Counter[tuple[str, ...]]()
+        """Probes by kind and result."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Hold the tasks of all watches until cancelled."""
@@ -283,6 +286,7 @@ class HealthDriver:
                 timeout_s=spec.timeout_s,
                 exec_=watch.exec_,
             )
+        self.counts[kind.value, "passed" if result.ok else "failed"] += 1
         now = self._clock.now()
         self._publish(watch, monitor.on_result(kind, result.ok, result.detail, now) or monitor.explain(now))
         answered.ring()

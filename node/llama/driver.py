@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -67,6 +68,8 @@ class Llama:
         self._send, self._receive = trio.open_memory_channel[_Asked](WAITING_MAX)
         self.process_id: int | None = None
         """Of the process, while there is one."""
+        self.counts = Counter[tuple[str, ...]]()
+        """Questions by their end."""
 
     def refusal(self) -> str:
         """Why no question can be answered here; empty when nothing speaks against it."""
@@ -84,6 +87,15 @@ class Llama:
 
     async def ask(self, choices: Sequence[Choice]) -> Answer:
         """How likely each ending of each choice is. Raises NotAvailableError, soon, when nobody can say."""
+        try:
+            answer = await self._ask(choices)
+        except NotAvailableError:
+            self.counts["unanswered",] += 1
+            raise
+        self.counts["answered",] += 1
+        return answer
+
+    async def _ask(self, choices: Sequence[Choice]) -> Answer:
         if refusal := self.refusal():
             raise NotAvailableError(refusal)
         asked = _Asked(Question(choices=tuple(choices)), Instant(self._clock.now() + self._answer_s))

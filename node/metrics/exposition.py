@@ -15,6 +15,19 @@ from node.metrics.snapshot import Snapshot
 from node.proxy.latency import BOUNDS_S
 
 MEDIA: Final = CONTENT_TYPE_LATEST
+_COUNTED: Final[Mapping[str, tuple[str, Sequence[str]]]] = {
+    "events": ("Events in this node's history, of which alerts are made.", ("kind", "severity")),
+    "probes": ("Health probes of copies on this node.", ("kind", "result")),
+    "runtime_actions": ("What was done to copies on this node.", ("runtime", "action", "end")),
+    "api_requests": ("Calls of the API, those of other nodes too.", ("route", "code")),
+    "model_questions": ("Questions to the language model on this node.", ("end",)),
+    "cluster_commands": ("Commands of the log, done or refused; plans are commit_plan.", ("kind", "end")),
+    "cluster_scheduled_copies": ("Copies that the scheduler placed, stopped, evicted or moved.", ("action",)),
+    "cluster_lease_changes": ("Commands that acquire, renew, release or expire leases.", ("action",)),
+    "cluster_alert_notices": ("Changes of alerts that were claimed for a channel, and told to it.", ("stage",)),
+    "cluster_cron_runs": ("Runs that a schedule or an event started.", ()),
+}
+"""What each of `Snapshot.counts` is, and its labels."""
 
 
 def expose(snapshot: Snapshot) -> bytes:
@@ -52,6 +65,7 @@ def families(snapshot: Snapshot) -> Iterator[Metric]:
     yield from _proxy(snapshot)
     yield from _mesh(snapshot)
     yield from _gpus(snapshot.gpus)
+    yield from _counted(snapshot)
     wrong = CounterMetricFamily(
         "orca_wrong_tokens",
         "Tokens without a right: refused, or over the limit of their address and not looked at.",
@@ -62,6 +76,15 @@ def families(snapshot: Snapshot) -> Iterator[Metric]:
     yield wrong
     yield _gauge("orca_store_used_bytes", "Bytes that the pages of the store take.", snapshot.store_used_bytes)
     yield _gauge("orca_store_limit_bytes", "Bytes from which on it refuses to grow.", snapshot.store_limit_bytes)
+
+
+def _counted(snapshot: Snapshot) -> Iterator[Metric]:
+    for name, counts in snapshot.counts.items():
+        text, labels = _COUNTED[name]
+        family = CounterMetricFamily(f"orca_{name}", text, labels=labels)
+        for values, count in sorted(counts.items()):
+            family.add_metric(values, count)
+        yield family
 
 
 def _services(snapshot: Snapshot) -> Iterator[Metric]:

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
@@ -9,7 +10,8 @@ from node.beliefs import BeliefTable
 from node.control import Control
 from node.gpu.driver import GpuWatch
 from node.mesh.driver import Mesh
-from node.metrics.snapshot import Guard, Snapshot, Sources, take
+from node.metrics.decisions import Decisions
+from node.metrics.snapshot import Counting, Guard, Snapshot, Sources, take
 from node.proxy.server import ProxyServer
 from node.store.environment import Environment
 from orca.model.member_view import GossipReply, NodesReply
@@ -21,6 +23,24 @@ class NodeMetrics:
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
+
+    def include(
+        self, decided: Decisions, events: Counting, probes: Counting, runtimes: Counting, api: Counting, model: Counting
+    ) -> None:
+        """Tell of these parts too, some of which can only be made after this."""
+        counts = {
+            "events": events.counts,
+            "probes": probes.counts,
+            "runtime_actions": runtimes.counts,
+            "api_requests": api.counts,
+            "model_questions": model.counts,
+            "cluster_commands": decided.commands,
+            "cluster_scheduled_copies": decided.copies,
+            "cluster_lease_changes": decided.leases,
+            "cluster_alert_notices": decided.notices,
+            "cluster_cron_runs": decided.runs,
+        }
+        self._sources = msgspec.structs.replace(self._sources, counts=counts)
 
     async def snapshot(self) -> Snapshot:
         """The numbers of now."""

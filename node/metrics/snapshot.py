@@ -1,7 +1,7 @@
 """What is true of a node at one moment, as numbers."""
 
 from collections.abc import Callable, Mapping
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 import msgspec
 import trio
@@ -20,6 +20,8 @@ from orca.model.member_view import GossipReply, NodesReply
 from orca.model.quorum_view import QuorumReply
 
 SERVICES_A_TURN: Final = 100
+Counts: TypeAlias = Mapping[tuple[str, ...], int]
+"""By the values of their labels."""
 
 
 class ServiceNumbers(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +55,17 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
     gpus: tuple[GpuReading, ...] = ()
     wrong_tokens: Mapping[tuple[str, str], int]
     """By the door that they were shown at, and what became of them."""
+    counts: Mapping[str, Counts]
+    """By the name of their family."""
+
+
+class Counting(Protocol):
+    """A part that counts what it does."""
+
+    @property
+    def counts(self) -> Counts:
+        """Since the node started."""
+        ...
 
 
 class Guard(Protocol):
@@ -78,6 +91,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     environment: Environment
     gpus: Callable[[], tuple[GpuReading, ...]] = tuple
     guards: Mapping[str, Guard]
+    counts: Mapping[str, Counts] = {}
 
 
 async def take(sources: Sources) -> Snapshot:
@@ -113,6 +127,7 @@ async def take(sources: Sources) -> Snapshot:
         store_limit_bytes=store.limit_bytes,
         dropped_messages=replica.dropped_messages,
         gpus=sources.gpus(),
+        counts={name: dict(counts) for name, counts in sources.counts.items()},
         wrong_tokens={
             (door, end): count
             for door, guard in sources.guards.items()

@@ -5,7 +5,7 @@ back to the machine as one `ActionEnded`, never as an exception that ends the no
 """
 
 import math
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
@@ -92,6 +92,8 @@ class ReconcilerDriver:
         self._inbox: deque[Event] = deque()
         self._wake = trio.Event()
         self._scopes: dict[AllocationId, trio.CancelScope] = {}
+        self.counts = Counter[tuple[str, ...]]()
+        """Actions by runtime, kind and end."""
 
     def post(self, event: Event) -> None:
         """Give the machine `event`; returns at once.
@@ -163,6 +165,8 @@ class ReconcilerDriver:
                 f": no end after {deadline_s:g} s" if trio.current_time() >= scope.deadline else ""
             )
             ended = ActionEnded(allocation=order.allocation, action=order.action, error=why)
+        end = "given_up" if scope.cancelled_caught else "failed" if ended.error else "done"
+        self.counts[order.kind.value, order.action.value, end] += 1
         self.post(ended)
 
     async def _attempt(self, order: RunAction) -> ActionEnded:

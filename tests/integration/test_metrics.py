@@ -15,7 +15,7 @@ ASKED = 25
 @pytest.fixture(scope="module")
 def node(wasm_node: Node) -> Node:
     wasm_node.file("hello.wat", HELLO_WAT)
-    wasm_node.cli("deploy", wasm_node.file("hello.toml", module("hello", replicas=2))).good()
+    wasm_node.cli("deploy", wasm_node.file("hello.toml", module("hello", replicas=2, more='health = "/hello"'))).good()
     for _ in range(ASKED):
         assert wasm_node.through_proxy("/hello").text == "module\n"
     assert wasm_node.through_proxy("/nothing").status == 404
@@ -51,6 +51,25 @@ def test_what_the_parts_have_counted_is_there_by_name_and_label(node: Node) -> N
     assert value(found, "orca_raft_has_quorum") == 1
     assert value(found, "orca_members", state="alive") == 1
     assert value(found, "process_resident_memory_bytes") > 2**20
+
+
+def test_scheduler_probes_runtimes_events_and_the_api_are_counted(node: Node) -> None:
+    for path in ("/v1/services/default/nobody", "/made-up", "/made-up-too"):
+        assert node.get(path).status == 404
+    found = scrape(node)
+
+    def total(name: str, **labels: str) -> float:
+        return value(found, f"orca_{name}", f"orca_{name}_total", **labels)
+
+    assert total("cluster_commands", kind="commit_plan", end="done") >= 1
+    assert total("cluster_scheduled_copies", action="placed") == 2
+    assert total("probes", kind="readiness", result="passed") >= 2
+    assert total("runtime_actions", runtime="wasm", action="launch", end="done") == 2
+    assert total("events", kind="service.deployed") == 1
+    assert total("api_requests", route="GET /v1/services/{project}/{name}", code="404") >= 1
+    assert total("api_requests", route="none", code="404") >= 2
+    assert total("cluster_cron_runs") == 0
+    assert {"orca_model_questions", "orca_cluster_lease_changes", "orca_cluster_alert_notices"} <= found.keys()
 
 
 def test_names_and_units_follow_the_rules_and_every_family_says_what_it_is(node: Node) -> None:

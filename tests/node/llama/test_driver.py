@@ -104,6 +104,7 @@ async def test_a_process_killed_between_questions_costs_one_answer(config: AiSec
         os.kill(llama.process_id, signal.SIGKILL)
         with pytest.raises(NotAvailableError, match="SIGKILL"):
             await llama.ask(choice())
+        assert dict(llama.counts) == {("answered",): 1, ("unanswered",): 1}
 
 
 async def test_what_is_missing_is_named_and_starts_nothing(config: AiSection, tmp_path: Path) -> None:
