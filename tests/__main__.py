@@ -37,6 +37,7 @@ NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_JOIN_KILLS": "50",
     "ORCA_WRONG_TOKENS": "20000",
     "ORCA_TRAFFIC_S": "300",
+    "ORCA_BED_ROUNDS": "5",
 }
 """How long the tests are by night that are short by day: the variable that each reads, and its full length."""
 NIGHTLY_TEST_S: Final = 4 * 3600

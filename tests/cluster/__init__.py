@@ -17,7 +17,8 @@ What breaks, and the tests that show what users see then:
   `cluster/test_node_death.py::test_copies_of_a_node_that_dies_run_elsewhere_in_time_and_not_twice_when_it_is_back`
 - The node's own process is killed:
   `cluster/test_bed.py::test_a_node_that_is_killed_leaves_its_containers_which_serve_on`
-- The leader dies or hangs: `cluster/test_bed.py::test_a_deploy_goes_through_while_the_leader_is_paused`
+- The leader dies: `cluster/test_bed.py::test_the_leaders_computer_loses_its_power_and_users_hardly_notice`
+- The leader hangs: `cluster/test_bed.py::test_a_deploy_goes_through_while_the_leader_is_paused`
 - The leader is cut off:
   `cluster/test_partitions.py::test_leader_that_is_cut_off_acknowledges_nothing_and_follows_when_it_is_back`
 - A voter is gone for good:

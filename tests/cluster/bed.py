@@ -1,17 +1,25 @@
 """What people do and see on computers with engines of their own: a service of `COPIES` copies on all of them, the load
-of its users, and what the command line says of it."""
+of its users, and what the command line says of it.
 
+`ORCA_BED_ROUNDS` says how often all scenarios are gone through, each time on new computers.
+"""
+
+import json
+import os
 import time
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from tests.cluster.computers import SETTLE_S, alive
+from tests.cluster.deploys import Deploy, faults
 from tests.cluster.machines import Machine
 from tests.cluster.namespaces import Host
 from tests.images import docker
 from tests.integration.node import until
 from tests.integration.services import container
 
+ROUNDS = range(1, 1 + int(os.environ.get("ORCA_BED_ROUNDS", "1")))
 COPIES = 4
 ROUTED_AROUND_S = 3.0
 MOVED_S = 30.0
@@ -24,7 +32,7 @@ Bed = tuple[Sequence[Machine], Host]
 
 
 def make_whole(found: Sequence[Machine]) -> None:
-    """All computers on, all nodes up and all copies ready, whatever was done before."""
+    """All computers on, all nodes up, all copies ready and no deploy lost, whatever was done before."""
     for one in found:
         one.host.plug()
         one.host.accept_all()
@@ -41,12 +49,32 @@ def make_whole(found: Sequence[Machine]) -> None:
     for one in found:
         until(lambda one=one: alive(one) == names, f"{one.name} lists all", SETTLE_S)  # type: ignore[misc] # bound now
     until(lambda: is_well(found[0]), "all copies are ready", SETTLE_S)
+    check_histories(found)
 
 
-def deploy(one: Machine, say: str, name: str = "web", more: str = MORE) -> None:
-    path = one.directory / f"{name}.toml"
-    path.write_text(container(name, say=say, replicas=COPIES, more=more))
-    one.orca("deploy", str(path)).good()
+def deploy(one: Machine, say: str) -> None:
+    """Have the service answer `say`, and note what `one` tells of that."""
+    path = one.directory / "web.toml"
+    path.write_text(container(say=say, replicas=COPIES, more=MORE))
+    given = Deploy(f"echo {say} ")
+    one.deploys.append(given)
+    (change,) = json.loads(one.orca("deploy", str(path), "--json").good().out)["changes"]
+    given.revision = change["revision"]
+
+
+def check_histories(found: Sequence[Machine]) -> None:
+    """Every node has every deploy that any of them acknowledged, and none that nobody gave."""
+
+    def history(one: Machine) -> dict[int, str]:
+        kept = one.ask("/v1/services/default/web/history?consistency=linearizable").get("revisions", ())
+        return {
+            each["revision"]: str([each["created_at_ms"], *(field.get("after") for field in each.get("fields", ()))])
+            for each in kept
+        }
+
+    histories = {one.name: until(partial(history, one), f"{one.name} has caught up", SETTLE_S) for one in found}
+    wrong = list(faults([given for one in found for given in one.deploys], histories))
+    assert not wrong, f"{wrong} in {histories}"
 
 
 def urls(*found: Machine, name: str = "web") -> list[str]:

@@ -69,9 +69,13 @@ class Computer:
         self.send(signal.SIGKILL)
         self.process.wait(10)
 
+    def environ(self) -> dict[str, str]:
+        """That of a person on this computer."""
+        return {**os.environ, "ORCA_NODE": f"unix:{self.data}/api.sock", "XDG_STATE_HOME": str(self.directory)}
+
     def orca(self, *words: str, stdin: bytes = b"") -> Finished:
         """`orca WORDS` typed on this computer."""
-        env = {**os.environ, "ORCA_NODE": f"unix:{self.data}/api.sock", "COLUMNS": "200"}
+        env = {**self.environ(), "COLUMNS": "200"}
         command = self.inside(sys.executable, "-m", "orca", *words)
         done = subprocess.run(command, cwd=ROOT, input=stdin, capture_output=True, timeout=120, env=env, check=False)
         last_words = f"\n---- the node has ended:\n{self.log[-4000:]}" if done.returncode and self.has_ended else ""

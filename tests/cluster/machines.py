@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.computers import Computer
+from tests.cluster.deploys import Deploy
 from tests.cluster.namespaces import Host, hosts, need_namespaces
 from tests.images import engine_answers, ensure_image, why_no_docker
 from tests.integration.node import until
@@ -42,6 +43,8 @@ class Machine(Computer):
 
     options: tuple[str, ...] = ()
     init: int = 0
+    deploys: list[Deploy] = field(default_factory=list)
+    """Those of the bed's service that were given here."""
     _shell: "subprocess.Popen[bytes] | None" = None
     _engine: "subprocess.Popen[bytes] | None" = field(default=None)
 

@@ -2,15 +2,19 @@
 does to a cluster, and what happens to one, while its users are there. The tests follow each other on one cluster.
 """
 
+import contextlib
+import itertools
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 import pytest
 
 from tests.cluster.bed import (
     COPIES,
     MOVED_S,
+    ROUNDS,
     ROUTED_AROUND_S,
     Bed,
     containers,
@@ -25,14 +29,25 @@ from tests.cluster.computers import SETTLE_S, alive, join_all, state_of
 from tests.cluster.load import constant_load
 from tests.cluster.machines import Machine, machines, need_engines
 from tests.images import docker
+from tests.integration import tour
 from tests.integration.node import Finished, until
+from tests.integration.screen import screen
 from tests.integration.services import worker
 
 pytestmark = [pytest.mark.docker, pytest.mark.integration, pytest.mark.slow]
+WHOLE_TOUR_ROUND = 2
+"""The first that runs by night only."""
+ROLLOUTS = ("deploy orca/", "scale", "restart", "rollback", "stop")
+"""Steps of the tour that take long. By day `test_three_computers.py` has them, with modules."""
+
+
+@pytest.fixture(scope="module", params=ROUNDS, ids="round{}".format)
+def round_number(request: pytest.FixtureRequest) -> int:
+    return int(request.param)
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Bed]:
+def cluster(round_number: int) -> Iterator[Bed]:
     need_engines()
     with machines(3) as (found, client):
         join_all(found)
@@ -206,3 +221,37 @@ def test_a_deploy_goes_through_while_the_leader_is_paused(bed: Bed) -> None:
     assert load.failures(after=began + ROUTED_AROUND_S) == []
     for one in found:
         assert one.request("/web/") == "five\n"
+
+
+def test_the_tour_can_be_taken_on_any_computer(bed: Bed, round_number: int, tmp_path: Path) -> None:
+    """By day the computers take turns. By night each takes all of it, and again when the leader's is dead."""
+    found, _ = bed
+    tour.lay_out(tmp_path, "site")
+    for one in found:
+        docker("build", "-q", "-t", tour.IMAGE, "-", stdin=tour.DOCKERFILE.encode(), host=one.engine)
+    if round_number != WHOLE_TOUR_ROUND:
+        take_turns(found, [step for step in tour.commands() if not step.startswith(ROLLOUTS)], tmp_path, "3 of 3")
+        return
+    for one in found:
+        take_turns([one], tour.commands(), tmp_path, "3 of 3")
+    lost = leader(found)
+    lost.cut_power()
+    for one in found:
+        if one is not lost:
+            take_turns([one], tour.commands(), tmp_path, "2 of 3")
+    make_whole(found)
+
+
+def take_turns(found: Sequence[Machine], steps: Sequence[str], directory: Path, living: str) -> None:
+    """Give `steps` at a prompt, each on the next of the computers."""
+    with contextlib.ExitStack() as stack:
+        screens = [
+            stack.enter_context(
+                screen("shell", environ=one.environ(), rows=80, columns=160, cwd=directory, within=one.host.command())
+            )
+            for one in found
+        ]
+        for shown in screens:
+            shown.wait_for(f"{living} alive", SETTLE_S)
+        for step, shown in zip(steps, itertools.cycle(screens)):
+            tour.take(shown, step, name="site", alive=living)

@@ -12,8 +12,10 @@ import pytest
 from tests.cluster.bed import (
     COPIES,
     MOVED_S,
+    ROUNDS,
     ROUTED_AROUND_S,
     Bed,
+    check_histories,
     containers,
     deploy,
     for_a_while,
@@ -33,7 +35,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.integration, pytest.mark.slow]
 HOUR_S = 3600
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="module", params=ROUNDS, ids="round{}".format)
 def cluster() -> Iterator[Bed]:
     """Three computers that are a cluster; a fourth is there and on."""
     need_engines()
@@ -145,3 +147,4 @@ def test_one_joins_while_a_new_version_goes_out(bed: Bed, cluster: Bed) -> None:
     assert load.failures() == []
     assert len(voters(new)) == 3
     assert {copy["revision"] for copy in heard_of(new)} == {heard_of(found[0])[0]["revision"]}
+    check_histories((*found, new))

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import pytest
@@ -57,14 +57,22 @@ class Screen:
 
 @contextlib.contextmanager
 def screen(
-    *words: str, environ: Mapping[str, str], rows: int = 24, columns: int = 80, cwd: Path = ROOT
+    *words: str,
+    environ: Mapping[str, str],
+    rows: int = 24,
+    columns: int = 80,
+    cwd: Path = ROOT,
+    within: Sequence[str] = (),
 ) -> Iterator[Screen]:
-    """`orca WORDS` on a screen of its own; its end is told there, and killed at the end of the block."""
+    """`orca WORDS` on a screen of its own; its end is told there, and killed at the end of the block.
+
+    `within` is the command that enters another computer.
+    """
     if shutil.which("tmux") is None:
         pytest.skip("tmux is not installed")
     with tempfile.TemporaryDirectory(prefix="orca-screen-") as made:
         shown = Screen(Path(made) / "tmux", environ)
-        command = f"{sys.executable} -m orca {' '.join(words)}; echo ended with $?; exec cat"
+        command = f"{' '.join(within)} {sys.executable} -m orca {' '.join(words)}; echo ended with $?; exec cat"
         shown.call("new-session", "-d", "-c", str(cwd), "-x", str(columns), "-y", str(rows), command)
         try:
             yield shown
