@@ -114,6 +114,7 @@ def service_view(
         is_stopped=record.is_stopped,
         is_job=spec.is_job,
         sleeps=record.sleeps,
+        earlier_revisions=tuple(one.revision for one in record.revisions[:-1]),
         schedule=spec.schedule,
         restarts=sum(one.restarts for one in wanted),
         routes=spec.routes,

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import asyncclick as click
 
-from orca.cli.live_names import complete_service
+from orca.cli.live_names import complete_revision, complete_service
 from orca.cli.program import Session, argument, option, verb
 
 if TYPE_CHECKING:
@@ -172,7 +172,13 @@ async def resume_command(session: Session, name: str, is_detached: bool, timeout
 @verb(
     "rollback",
     argument("name", metavar="SERVICE", shell_complete=complete_service),
-    option("--to", "revision", type=click.IntRange(min=1), help="The revision; the one before without it."),
+    option(
+        "--to",
+        "revision",
+        type=click.IntRange(min=1),
+        help="The revision; the one before without it.",
+        shell_complete=complete_revision,
+    ),
     *wait_options(),
     more="The earlier spec comes back as a new revision. See them with: orca history SERVICE",
 )

@@ -1,4 +1,4 @@
-"""Names of services, copies and nodes that a shell completes, asked of the node while Tab is pressed.
+"""Names of services, copies, nodes, revisions and secrets to complete, asked of the node while Tab is pressed.
 
 `orca shell` knows them already, and hands them in with the context.
 """
@@ -61,6 +61,52 @@ def complete_token(ctx: click.Context, _: click.Parameter, incomplete: str) -> l
     except OrcaError:
         return []
     return sorted(str(one.id) for one in tokens if one.id.startswith(incomplete))
+
+
+def complete_revision(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """The revisions that the service which is named can go back to, newest first."""
+    from orca.cli.program import finished
+    from orca.errors import OrcaError
+    from orca.model.ids import DEFAULT_PROJECT
+
+    known: Known | None = ctx.find_root().obj
+    if known is not None:
+        kept = known.revisions
+    else:
+        try:
+            kept = {one.id: one.earlier_revisions for one in finished(_reads(ctx).services()).services}
+        except OrcaError:
+            return []
+    # An option that lacks its value ends the parsing, and the words before it are left over.
+    name = ctx.params.get("name") or next(iter(ctx.args), "")
+    meant = [one for one in kept if one in {name, f"{DEFAULT_PROJECT}/{name}"}]
+    meant = meant or [one for one in kept if one.endswith(f"/{name}")]
+    numbers = kept[meant[0]] if len(meant) == 1 else ()
+    return [text for text in map(str, reversed(numbers)) if text.startswith(incomplete)]
+
+
+def complete_secret(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """What to do with secrets, and after `set` or `rm` their names, as they are written beside the options given."""
+    from orca.cli.program import finished
+    from orca.errors import OrcaError
+    from orca.model.ids import DEFAULT_PROJECT
+
+    words = tuple(ctx.params.get("words") or ())
+    if not words:
+        return [word for word in ("import", "ls", "rm", "rotate", "set") if word.startswith(incomplete)]
+    if words[0] != "rm" and words != ("set",):
+        return []
+    known: Known | None = ctx.find_root().obj
+    try:
+        ids = [one.id for one in finished(_reads(ctx).secrets()).secrets] if known is None else known.secrets
+    except OrcaError:
+        return []
+    project = "" if ctx.params.get("for_cluster") else ctx.params.get("project")
+    if project is None:
+        names = [one.removeprefix(f"{DEFAULT_PROJECT}/") for one in ids if not one.startswith("/")]
+    else:
+        names = [one.partition("/")[2] for one in ids if one.startswith(f"{project}/")]
+    return sorted(name for name in names if name.startswith(incomplete) and name not in words[1:])
 
 
 def _reads(ctx: click.Context) -> "NodeReads":

@@ -3,6 +3,7 @@
 import sys
 from typing import TYPE_CHECKING, Final
 
+from orca.cli.live_names import complete_secret
 from orca.cli.program import Session, argument, option, verb
 
 if TYPE_CHECKING:
@@ -15,7 +16,7 @@ _ACTIONS: Final = ("ls", "set NAME", "import FILE", "rm NAME...", "rotate")
 
 @verb(
     "secrets",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
+    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]", shell_complete=complete_secret),
     option("--project", metavar="NAME", help="Project of names that have none [default]."),
     option("--cluster", "for_cluster", is_flag=True, help="For the whole cluster: every project may use it."),
     option("--file", "file", metavar="FILE", help="For set: the value, byte by byte."),

@@ -17,9 +17,10 @@ if TYPE_CHECKING:
 ASK_S: Final = 2.0
 _NOT_HERE: Final = frozenset({"shell", "completion"})
 _HOW: Final = """\
-All commands without their first word, completed with Tab as far as names of services, copies and nodes; `?` for help,
+All commands without their first word. Tab completes services, copies, nodes, revisions, secrets; `?` for help,
 Ctrl-R searches the history, `watch status`, `logs web | grep error | tail 5`, `status --json | json services[].name`.
-When the node that it talks to dies, it goes on with another one.
+When the node that it talks to dies, it goes on with another one. One on another computer has to run with
+`--api 0.0.0.0:6880`, and the shell needs $ORCA_TOKEN and $ORCA_CA for it.
 
 Without a terminal it carries out what standard input says, and stops at the first line that fails, with its code.
 """
@@ -36,6 +37,7 @@ def shell_command(session: Session, command: str | None) -> int:
     commands = Commands(
         run=_run,
         ask=lambda address: ask_node(session, address),
+        ask_alerts=lambda address: _ask_alerts(session, address),
         tell=lambda error: tell_error(error, session.console),
         names=tuple(one.name for one in VERBS if one.name not in _NOT_HERE),
         repeatable=only_looks,
@@ -54,9 +56,8 @@ def shell_command(session: Session, command: str | None) -> int:
 def _talk(session: Session, shell: "Shell") -> int:
     from orca.repl.prompt import Prompt
 
-    shell.prober.start()
     prompt = Prompt(shell, complete, history=_history(session))
-    try:
+    with shell.probing():
         while not shell.is_over:
             try:
                 shell.run_text(prompt.ask())
@@ -64,8 +65,6 @@ def _talk(session: Session, shell: "Shell") -> int:
                 continue
             except EOFError:
                 break
-    finally:
-        shell.prober.stop()
     return 0
 
 
@@ -82,6 +81,14 @@ def ask_node(session: Session, address: str) -> "Known":
 
     reads = plain_reads(parse_address(address), timeout_s=ASK_S, credentials=session.credentials())
     known: Known = finished(ask(reads))
+    return known
+
+
+def _ask_alerts(session: Session, address: str) -> "Known":
+    from orca.client import parse_address, plain_reads
+    from orca.repl.known import ask_alerts
+
+    known: Known = finished(ask_alerts(plain_reads(parse_address(address), credentials=session.credentials())))
     return known
 
 

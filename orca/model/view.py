@@ -107,7 +107,7 @@ class RolloutView(_View, frozen=True):
 class ServiceView(_View, frozen=True):
     """One service with its copies. `workload` is the image, or the module's name.
 
-    One that `sleeps` has no copies until somebody asks for it.
+    One that `sleeps` has no copies until somebody asks for it. It can be rolled back to `earlier_revisions`.
     """
 
     id: ServiceId
@@ -129,6 +129,7 @@ class ServiceView(_View, frozen=True):
     schedule: ScheduleSpec | None = None
     lease: LeaseView | None = None
     sleeps: bool = False
+    earlier_revisions: tuple[SpecRevision, ...] = ()
 
 
 class ServicesReply(_View, frozen=True):

@@ -8,4 +8,6 @@ Ctrl-C for itself, and may end as it likes. *session* is the loop around them.
 
 The node that is talked to may die. The prober notices, and says where the API of the others is; the shell moves to the
 first of them that answers and belongs to the same cluster, and says so in one line. A line that was being typed stays.
+*moving* makes sure that who answers is who was meant, and says what is missing where nobody can be talked to. Alerts
+have a prober of their own: they are asked of all nodes, and one that is silent must not make the rest look old.
 """

@@ -1,7 +1,6 @@
 """What the shell knows of the cluster, asked of one node."""
 
 import time
-from collections.abc import Callable
 
 import msgspec
 
@@ -15,7 +14,8 @@ from orca.model.quorum_view import QuorumRole
 class Known(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The cluster at one moment: names for completion, and what the toolbar shows. `error`: why there is nothing new.
 
-    `apis` says where the nodes that live can be talked to, by their names, as far as they tell.
+    `apis` says where the nodes that live can be talked to, by their names, as far as they tell. `revisions`: those
+    that each service can go back to, by its id.
     """
 
     at: float = 0.0
@@ -29,6 +29,8 @@ class Known(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     copies: tuple[str, ...] = ()
     nodes: tuple[str, ...] = ()
     secrets: tuple[str, ...] = ()
+    revisions: dict[str, tuple[int, ...]] = {}
+    alerts: int = 0
     unwell: int = 0
     apis: dict[str, str] = {}
     error: str = ""
@@ -57,23 +59,13 @@ async def ask(reads: NodeReads) -> Known:
         copies=tuple(slot_name(copy) for one in status.services for copy in current_copies(one)),
         nodes=tuple(sorted(one.name for one in members.members)),
         secrets=secrets,
+        revisions={one.id: one.earlier_revisions for one in status.services},
         unwell=sum(one.ready < one.replicas and not one.is_job for one in status.services),
         apis={node.facts.name: node.facts.api or node.api for node in status.nodes if node.facts.api or node.api},
     )
 
 
-def successor(good: Known, address: str, ask: Callable[[str], Known]) -> tuple[str, Known] | None:
-    """Who answers in place of the node at `address`, and where: another one of the cluster that `good` tells of.
-
-    None when nobody does.
-    """
-    for name, api in sorted(good.apis.items()):
-        if api == address or name == good.node:
-            continue
-        try:
-            known = ask(api)
-        except OrcaError:
-            continue
-        if known.cluster == good.cluster:
-            return api, known
-    return None
+async def ask_alerts(reads: NodeReads) -> Known:
+    """How many alerts fire and are not silenced, and nothing else. Slow: the node asks all others."""
+    found = (await reads.alerts()).alerts
+    return Known(at=time.monotonic(), alerts=sum(one.silence is None for one in found))

@@ -19,8 +19,9 @@ _READ_BYTES: Final = 1 << 20
 class Prober:
     """Runs `ask` again and again, in a child process, from `start` until `stop`; `latest` is what came of it."""
 
-    def __init__(self, ask: Callable[[], Known]) -> None:
+    def __init__(self, ask: Callable[[], Known], every_s: float = EVERY_S) -> None:
         self._ask = ask
+        self._every_s = every_s
         self._pid = 0
         self._pipe = -1
         self._held = b""
@@ -34,7 +35,7 @@ class Prober:
         self._pid = os.fork()
         if not self._pid:
             os.close(reading)
-            _serve(self._ask, writing)
+            _serve(self._ask, writing, self._every_s)
         os.close(writing)
         os.set_blocking(reading, False)
         self._pipe, self._held = reading, b""
@@ -70,7 +71,7 @@ class Prober:
         return self._good
 
 
-def _serve(ask: Callable[[], Known], writing: int) -> None:
+def _serve(ask: Callable[[], Known], writing: int, every_s: float) -> None:
     """The child's whole life; it ends with its parent."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     parent = os.getppid()
@@ -81,6 +82,6 @@ def _serve(ask: Callable[[], Known], writing: int) -> None:
             except OrcaError as error:
                 known = Known(at=time.monotonic(), error=error.message)
             os.write(writing, msgspec.json.encode(known) + b"\n")
-            time.sleep(EVERY_S)
+            time.sleep(every_s)
     finally:
         os._exit(0)

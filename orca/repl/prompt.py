@@ -65,7 +65,7 @@ class LineCompleter(Completer):
 
 
 def toolbar(session: Session) -> StyleAndTextTuples:
-    """One line: where we are, who leads, who decides, what is not well, and how old that is."""
+    """One line: where we are, who leads, who decides, what is not well, the alerts, and how old that is."""
     latest, good = session.prober.latest(), session.prober.last_good
     if not good.node:
         return [("", f" {session.address}: {latest.error or 'asking …'}")]
@@ -76,11 +76,18 @@ def toolbar(session: Session) -> StyleAndTextTuples:
         f"{good.voters_alive} of {good.voters} decide",
         f"{good.alive} of {len(good.nodes)} alive",
         f"{len(good.services)} services" + (f", {good.unwell} not well" if good.unwell else ""),
+        _alerts_text(session.alerts.latest()),
     ]
     text = " " + " · ".join(parts)
     if latest.error or age_s > STALE_S:
         return [("", f"{text} · as of {age_s:.0f} s ago")]
     return [("", f"{text} · now")]
+
+
+def _alerts_text(known: Known) -> str:
+    if known.error or not known.at:
+        return "alerts unknown"
+    return "1 alert" if known.alerts == 1 else f"{known.alerts or 'no'} alerts"
 
 
 class Prompt:

@@ -4,19 +4,21 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Final
 
 import msgspec
 
 from orca.errors import InvalidRequestError, NodeUnreachableError, OrcaError
 from orca.repl.filters import HELP as FILTERS
-from orca.repl.known import Known, successor
+from orca.repl.known import Known
+from orca.repl.moving import reach, successor
 from orca.repl.pipeline import Pipeline, is_incomplete, parse
 from orca.repl.prober import Prober
 from orca.repl.running import run_pipeline
 
+ALERTS_S: Final = 5.0
 WATCH_S: Final = 2.0
 WATCH_S_MIN: Final = 0.2
 BUILT_IN: Final = {
@@ -36,6 +38,7 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
 
     run: Callable[[Sequence[str]], int]
     ask: Callable[[str], Known]
+    ask_alerts: Callable[[str], Known]
     tell: Callable[[OrcaError], int]
     names: tuple[str, ...]
     repeatable: Callable[[Sequence[str]], bool]
@@ -49,6 +52,8 @@ class Session:
         self.commands = commands
         self.address = address
         self.prober = Prober(lambda: commands.ask(self.address))
+        self.alerts = Prober(lambda: commands.ask_alerts(self.address), ALERTS_S)
+        self._probing: tuple[Prober, ...] = ()
         self.is_over = False
         self.code = 0
 
@@ -56,6 +61,19 @@ class Session:
         """Learn what there is, once; a node that does not answer says so at the first command."""
         with suppress(OrcaError):
             self.prober.put(self.commands.ask(self.address))
+
+    @contextmanager
+    def probing(self) -> Generator[None, None, None]:
+        """Keep what is known fresh, for a prompt."""
+        self._probing = (self.prober, self.alerts)
+        try:
+            for prober in self._probing:
+                prober.start()
+            yield
+        finally:
+            for prober in self._probing:
+                prober.stop()
+            self._probing = ()
 
     def run_text(self, text: str, *, stops_at_failure: bool = False) -> int:
         """Carry out lines, those that belong together as one; the exit code of the last one that ran."""
@@ -119,21 +137,25 @@ class Session:
         return f"{self.commands.help_of(())}\nIn the shell:\n{own}\n\nBehind a `|`:\n{behind}"
 
     def _use(self, words: Sequence[str]) -> int:
-        apis = self.prober.last_good.apis
+        good = self.prober.last_good
         if not words:
             print(f"talking to {self.address}")  # noqa: T201
-            for name, api in sorted(apis.items()):
+            for name, api in sorted(good.apis.items()):
                 print(f"  {name}  {api}")  # noqa: T201
             return 0
-        address = apis.get(words[0], words[0])
-        known = self.commands.ask(address)
+        if words[0] in good.nodes and words[0] != good.node:
+            address, known = reach(good, words[0], self.commands.ask)
+        else:
+            address = self.address if words[0] == good.node else words[0]
+            known = self.commands.ask(address)
         self._talk_to(address, known)
         print(f"talking to {known.node} at {address}")  # noqa: T201
         return 0
 
     def _talk_to(self, address: str, known: Known) -> None:
         self.address = address
-        self.prober.start()
+        for prober in self._probing:
+            prober.start()
         self.prober.put(known)
 
     def _watch(self, pipeline: Pipeline) -> int:
@@ -190,7 +212,11 @@ class Session:
         else:
             return False
         good = self.prober.last_good
-        found = successor(good, self.address, self.commands.ask)
+        try:
+            found = successor(good, self.commands.ask)
+        except NodeUnreachableError as error:
+            self.commands.tell(error)
+            return False
         if found is None:
             return False
         self._talk_to(*found)

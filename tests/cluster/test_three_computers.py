@@ -15,6 +15,7 @@ from tests.cluster.answers import differences, reading
 from tests.cluster.computers import SETTLE_S, Computer, alive, join_all, state_of, voters
 from tests.cluster.namespaces import hosts, need_namespaces
 from tests.integration.node import until
+from tests.integration.screen import screen
 from tests.integration.services import HELLO_WAT
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -42,6 +43,7 @@ def computers() -> Iterator[Sequence[Computer]]:
             directory = Path(made) / f"n{number}"
             directory.mkdir()
             found.append(Computer(host, directory, f"n{number}"))
+        found[1].options += ("--api", "0.0.0.0:6880")
         try:
             join_all(found)
             yield found
@@ -81,7 +83,8 @@ def say_the_same(computers: Sequence[Computer]) -> None:
     assert len({AGE.sub("", one.orca("logs", "hello").out) for one in computers}) == 1
 
 
-def test_every_command_of_the_tour_gives_the_same_on_every_node(computers: Sequence[Computer]) -> None:
+def test_any_node_takes_changes_and_all_give_the_same_answers(computers: Sequence[Computer]) -> None:
+    """The README's tour, word for word, needs containers: `test_bed.py` takes it."""
     first = computers[0]
     (first.directory / "hello.wat").write_text(HELLO_WAT)
     path = first.directory / "service.toml"
@@ -149,9 +152,63 @@ def test_the_doctor_finds_all_links_open_and_a_closed_one_with_its_line(computer
     assert done.out.count("one way only") == len(closed), "the other way is open"
 
 
-def test_commands_work_on_the_others_while_one_is_dead_and_its_parts_have_an_age(computers: Sequence[Computer]) -> None:
+@pytest.fixture(scope="module")
+def keys(computers: Sequence[Computer]) -> dict[str, str]:
+    """What a shell needs for a node on another computer; of these n2 alone listens for one."""
+    first = computers[0]
+    path = first.directory / "ca.pem"
+    path.write_text("".join(one["certificate"] for one in first.json("ca", "show")["authorities"]))
+    token = first.json("token", "create", "--api", "me", "--role", "viewer")["token"]
+    return {"ORCA_TOKEN": token, "ORCA_CA": str(path)}
+
+
+def test_the_shell_moves_to_another_computer_or_says_what_is_missing(
+    computers: Sequence[Computer], keys: dict[str, str]
+) -> None:
+    first = computers[0]
+    token, authority = ("--token", keys["ORCA_TOKEN"]), ("--ca", keys["ORCA_CA"])
+    for given, name, why in (
+        ((*token, *authority), "n3", "n3 listens on its own computer only, and here n1 answers"),
+        (token, "n2", "certificate verify failed"),
+        (authority, "n2", "a token is needed"),
+    ):
+        refused = first.orca(*given, "shell", "-c", f"use {name}")
+        assert refused.code == 5, refused
+        assert why in refused.err
+        assert "--api 0.0.0.0:6880" in refused.err
+    assert "seen by n2" in first.orca(*token, *authority, "shell", "-c", "use n2 && status").good().out
+
+
+def test_metrics_are_scraped_from_another_computer_with_a_token(
+    computers: Sequence[Computer], keys: dict[str, str]
+) -> None:
+    scrape = ("curl", "-sk", f"https://{computers[1].host.address}:6880/metrics")
+    assert "a token is needed" in computers[0].host.run(*scrape)
+    assert 'node="n2"' in computers[0].host.run(*scrape, "-H", f"authorization: Bearer {keys['ORCA_TOKEN']}")
+
+
+def kill_under_shells(one: Computer, keys: dict[str, str]) -> None:
+    """Kill its node: a shell there that has the keys goes on with n2, and one without says what it lacks."""
+    within = one.host.command()
+    with (
+        screen("shell", environ={**one.environ(), **keys}, rows=60, columns=500, within=within) as able,
+        screen("shell", environ=one.environ(), columns=500, within=within) as unable,
+    ):
+        for shell in (able, unable):
+            shell.wait_for("3 of 3 alive")
+        one.kill()
+        for shell in (able, unable):
+            shell.type("status")
+            shell.press("Enter")
+        assert "talking to n2 now" in able.wait_for("seen by n2")
+        assert "no other node takes over: n1 listens on its own computer only" in unable.wait_for("$ORCA_CA")
+
+
+def test_commands_work_on_the_others_while_one_is_dead_and_its_parts_have_an_age(
+    computers: Sequence[Computer], keys: dict[str, str]
+) -> None:
     first, second, third = computers
-    third.kill()
+    kill_under_shells(third, keys)
     for one in (first, second):
         until(lambda one=one: state_of(one, "n3") == "failed", "the dead node is found", SETTLE_S)  # type: ignore[misc] # bound now
     for one in (first, second):

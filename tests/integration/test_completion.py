@@ -18,6 +18,8 @@ def environ(wasm_node: Node) -> dict[str, str]:
     """With a node that runs `hello`, and with `orca` on the path as users have it."""
     wasm_node.file("hello.wat", HELLO_WAT)
     wasm_node.cli("deploy", wasm_node.file("service.toml", module())).good()
+    wasm_node.cli("restart", "hello").good()
+    wasm_node.cli("secrets", "set", "password", stdin=b"x").good()
     return {**wasm_node.environ(), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 
 
@@ -28,12 +30,12 @@ def need(shell: str) -> None:
 
 def test_bash_completes_verbs_and_live_names(environ: dict[str, str]) -> None:
     script = """source <(orca completion bash)
-    for words in "orca depl" "orca logs hel"; do
+    for words in "orca depl" "orca logs hel" "orca secrets rm pa" "orca rollback hello --to 1"; do
       COMPREPLY=(); COMP_WORDS=($words); COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
       _orca_completion orca; echo "${COMPREPLY[@]}"
     done"""
     done = subprocess.run(["bash", "-c", script], env=environ, capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["deploy", "hello", "hello.1"]
+    assert done.stdout.split() == ["deploy", "hello", "hello.1", "password", "1"]
 
 
 def test_fish_completes_verbs_and_live_names_with_whole_descriptions(environ: dict[str, str]) -> None:

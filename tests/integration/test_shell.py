@@ -1,6 +1,7 @@
 """`orca shell` in a terminal, and as a script; `orca top`."""
 
 import os
+import re
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -8,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster import Cluster, running_cluster
-from tests.integration.node import Node
+from tests.integration.node import Node, until
 from tests.integration.screen import screen
 from tests.integration.services import HELLO_WAT, module
+from tests.integration.slow_link import slow_link
 from tests.integration.terminal import Terminal, terminal
 
 PROMPT = "1 of 1 decide"
@@ -57,6 +59,22 @@ def test_commands_options_and_live_names_are_completed(shell: Terminal) -> None:
     shell.wait_for(PROMPT)
     shell.type("ps --a")
     shell.wait_for("--all")
+
+
+def test_over_a_slow_link_commands_work_and_typing_waits_for_nothing(node: Node, tmp_path: Path) -> None:
+    node.cli("secrets", "set", "password", stdin=b"x").good()
+    with slow_link(node.api, 0.15) as (port, flowing):
+        environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path), "ORCA_NODE": f"127.0.0.1:{port}"}
+        with screen("shell", environ=environ, columns=160) as shell:
+            shell.wait_for(PROMPT)
+            flowing.clear()
+            shell.type("secrets rm pa")
+            shell.wait_for("password")
+            shell.press("C-u")
+            shell.type("ps")
+            shell.press("Enter")
+            flowing.set()
+            assert "does not answer" not in shell.wait_for("ENDPOINT")
 
 
 def test_output_goes_through_filters(shell: Terminal) -> None:
@@ -166,6 +184,14 @@ def test_they_go_on_with_another_node_when_their_own_dies(tmp_path: Path) -> Non
     with running_cluster(3) as cluster:
         cluster.wait_settled()
         _outlive(cluster, tmp_path)
+        with screen(
+            "shell", environ={**cluster.nodes[1].environ(), "XDG_STATE_HOME": str(tmp_path)}, columns=120
+        ) as shell:
+            shell.wait_for("n2>")
+            shell.type("use n3")
+            shell.press("Enter")
+            shell.wait_for(" n3 · ")
+            until(lambda: re.search(r"· \d+ alert", shell.look()), "the toolbar counts the dead node's alert", 60)
 
 
 def _outlive(cluster: Cluster, tmp_path: Path) -> None:

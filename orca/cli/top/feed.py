@@ -21,7 +21,8 @@ from orca.errors import NodeUnreachableError, OrcaError
 from orca.model.event import NodeEvent, Severity
 from orca.model.ids import ServiceId
 from orca.model.view import LogRecord
-from orca.repl.known import Known, successor
+from orca.repl.known import Known
+from orca.repl.moving import successor
 
 MEMBERS_S: Final = 2.0
 NODES_S: Final = 20.0
@@ -128,7 +129,11 @@ class Feed:
         try:
             await trio.to_thread.run_sync(self._ask, self.news.address)
         except NodeUnreachableError as error:
-            found = await trio.to_thread.run_sync(successor, self._known, self.news.address, self._ask)
+            try:
+                found = await trio.to_thread.run_sync(successor, self._known, self._ask)
+            except NodeUnreachableError as nobody:
+                self._put(problem=f"{self._known.node} does not answer, and {nobody.message}")
+                return
             if found is None:
                 self._put(problem=f"{error.message}; nobody else answers")
                 return
