@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias, assert_never
 
@@ -236,6 +237,8 @@ class HealthDriver:
         self._nursery: trio.Nursery | None = None
         self._watches: dict[AllocationId, _Watch] = {}
         self._limiter = trio.CapacityLimiter(_PROBES_AT_ONCE)
+        self.counts = Counter[tuple[str, ...]]()
+        """Probes by kind and result."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Hold the tasks of all watches until cancelled."""
@@ -313,6 +316,7 @@ class HealthDriver:
                 exec_=watch.exec_,
                 redactor=watch.redactor,
             )
+        self.counts[kind.value, "passed" if result.ok else "failed"] += 1
         now = self._clock.now()
         self._publish(watch, monitor.on_result(kind, result.ok, result.detail, now) or monitor.explain(now))
         answered.ring()

@@ -8,7 +8,7 @@ go, and an event that says how many went follows as soon as the store takes even
 """
 
 import hashlib
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -63,6 +63,8 @@ class EventLog:
         self._buffer: deque[NodeEvent] = deque()
         self._unreported = 0
         self._dropped = 0
+        self.counts = Counter[tuple[str, ...]]()
+        """Events since the node started, by kind and severity."""
         self._appended = trio.Event()
         self._written = trio.Event()
         self._last_sequence = environment.read(_last_sequence)
@@ -103,6 +105,7 @@ class EventLog:
         figure: str = "",
     ) -> None:
         """Note that something happened; returns at once and never fails."""
+        self.counts[kind.value, severity.value] += 1
         if len(message) > MESSAGE_CHARACTERS_MAX:
             message = message[: MESSAGE_CHARACTERS_MAX - 1] + "…"
         event = NodeEvent(
