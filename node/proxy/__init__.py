@@ -66,7 +66,7 @@ All of this may run in several processes, one to a core (`workers`).
 
 What may be tried again: a connect that failed, always and on another target; a
 request without a body and with an idempotent method whose connection died before the
-first byte of an answer. Nothing else, since it may have had its effect; and a fifth of all requests at most.
+first byte of an answer, for a fifth of all requests at most. Nothing else, since it may have had its effect.
 
 What a route asks for beside being reached is its `Care` (`rules`), made when the table is built: `gate` says who may
 pass (addresses, `rates`, which nodes hold together by `demand`, `passwords`, a service that is asked), fields are

@@ -118,7 +118,7 @@ class Exchange:
                     break
                 tried.clear()
                 continue
-            if failure is not None and not self._traffic.may_retry():
+            if failure is not None and not self._traffic.may_retry(is_unsent=failure.is_unsent):
                 break
             tried.append(target.allocation)
             self.copy = target.allocation

@@ -100,6 +100,7 @@ class Traffic:
         self.gate = Gate(clock)
         self.outliers = Outliers()
         self._budget = RetryBudget()
+        self._unsent_retries = 0
         self.certificates = build_certificate_table(())
         self.https_port: int | None = None
         """Where TLS is served, None where it is not."""
@@ -274,9 +275,14 @@ class Traffic:
         longest_s = BREAK_S_MAX if allocation in self._guarded else OUT_S_MAX
         self.outliers.failed(allocation, self.clock.now(), has_refused=has_refused, out_s_max=longest_s)
 
-    def may_retry(self) -> bool:
-        """Whether one more request may be tried again; counts it then."""
-        if not self._budget.takes(self.clock.now(), self.counters.requests, self.counters.retries):
+    def may_retry(self, *, is_unsent: bool) -> bool:
+        """Whether one more request may be tried again; counts it then.
+
+        One that `is_unsent` always may: it has burdened no copy, and when a computer dies hundreds fail at once.
+        """
+        self._unsent_retries += is_unsent
+        sent_again = self.counters.retries - self._unsent_retries
+        if not (is_unsent or self._budget.takes(self.clock.now(), self.counters.requests, sent_again)):
             return False
         self.counters.retries += 1
         return True

@@ -5,7 +5,7 @@ import trio
 
 from node.proxy.limits import ProxyLimits
 from node.proxy.routes import Target
-from orca.model.ids import AllocationId
+from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RouteSpec
 from tests.node.proxy.proxy_world import OK, Handler, Peer, length_of, proxy_world, until
 
@@ -411,3 +411,22 @@ async def test_a_client_that_leaves_inside_its_body_ends_the_upload_unfinished()
         client.reset()
         await until(lambda: world.proxy.stats().in_flight == 0)
         assert not upstream.received.endswith(b"0\r\n\r\n")
+
+
+async def test_all_requests_that_waited_for_a_dead_computer_go_elsewhere() -> None:
+    is_known_dead = trio.Event()
+
+    async def dial(_target: Target) -> trio.SocketStream:
+        await is_known_dead.wait()
+        raise OSError("no route to host")
+
+    async with proxy_world(ProxyLimits(connect_timeout_s=30.0)) as world:
+        world.proxy.reach_other_nodes(dial)
+        world.route(Target(allocation=AllocationId("far"), node=NodeId("n-dead"), port=80, host="::1", host_port=1))
+        clients = [await world.client() for _ in range(60)]
+        for client in clients:
+            await client.send(GET)
+        await until(lambda: world.proxy.stats().in_flight == len(clients))
+        await world.serve_by()
+        is_known_dead.set()
+        assert {(await client.answer()).split()[1] for client in clients} == {b"200"}
