@@ -26,8 +26,6 @@ SPLICE_FROM_BYTES: Final = 64 * 1024
 """From this much on the kernel moves a body by itself; below, two more system calls cost more than the copy."""
 EXPIRE_INTERVAL_S: Final = 1.0
 """How often deadlines are looked at."""
-TURNS: Final = 16
-"""Reads of one body before others have their turn."""
 
 
 class Handover(msgspec.Struct, kw_only=True):
@@ -87,6 +85,9 @@ class _State(enum.Enum):
     OVER = enum.auto()
 
 
+_WAITING, _RELAYING, _OVER = _State  # a member costs 0.1 us to look up, a dozen times a request
+
+
 class Carriage:
     """Carries `request` to `target` over `wire`, and what comes back to `client`.
 
@@ -121,7 +122,7 @@ class Carriage:
         self._route = route
         self._target = target
         self._wire = wire
-        self._state = _State.WAITING
+        self._state = _WAITING
         self._since = self._begun = tools.reactor.now
         self._status = self._length = 0
         self._unsent: bytes = b""
@@ -151,9 +152,14 @@ class Carriage:
         if route.care is not None and route.care.request_changes is not None:
             head = route.care.request_changes.apply_to_head(head)
         self._unsent = head + body
-        self._send_request()
+        if request.has_length or not self._wire.may_be_kept:
+            self._send_request()  # what was just seen must still hold: an open connection, or room in a module
+        else:
+            self._tools.reactor.defer(self._send_request)
 
     def _send_request(self) -> None:
+        if self._state is not _WAITING or not self._unsent:
+            return
         try:
             sent = self._wire.socket.send(self._unsent)
         except BlockingIOError:
@@ -167,10 +173,10 @@ class Carriage:
 
     def on_upstream(self, mask: int) -> None:
         """Something about the target's socket has changed."""
-        if self._state is _State.RELAYING:
+        if self._state is _RELAYING:
             if mask & (READABLE | BROKEN):
                 self._relay()
-        elif self._state is _State.WAITING:
+        elif self._state is _WAITING:
             if self._unsent and mask & WRITABLE:
                 self._send_request()
             if mask & (READABLE | BROKEN):
@@ -178,15 +184,15 @@ class Carriage:
 
     def on_client_writable(self) -> None:
         """The client takes bytes again."""
-        if self._state is _State.RELAYING:
+        if self._state is _RELAYING:
             self._relay()
 
     def expire(self, now: float) -> None:
         """Act on a deadline that has passed by `now`, trio's time."""
         waited_s = now - self._since
-        if self._state is _State.WAITING and waited_s > self._response_timeout_s() - EXPIRE_INTERVAL_S:
+        if self._state is _WAITING and waited_s > self._response_timeout_s() - EXPIRE_INTERVAL_S:
             self._give_up(waited_s)  # whoever waits on does so to the moment
-        elif self._state is _State.RELAYING and waited_s > self._tools.limits.stall_timeout_s:
+        elif self._state is _RELAYING and waited_s > self._tools.limits.stall_timeout_s:
             self._break_off()
 
     def _response_timeout_s(self) -> float:
@@ -196,17 +202,17 @@ class Carriage:
 
     def cancel(self) -> None:
         """The target is drained and time is over."""
-        if self._state is _State.WAITING:
+        if self._state is _WAITING:
             self._wire.socket.shutdown(socket.SHUT_RDWR)
             self._give_up()
-        elif self._state is _State.RELAYING:
+        elif self._state is _RELAYING:
             self._break_off()
 
     # ------------------------------------------------------------------ the head of the answer
 
     def _read_answer(self) -> None:
         # Edge-triggered: what is not read now is not told again, so read on until nothing is left.
-        while self._state is _State.WAITING:
+        while self._state is _WAITING:
             try:
                 received = self._wire.socket.recv(READ_BYTES)
             except BlockingIOError:
@@ -259,18 +265,23 @@ class Carriage:
         self._is_reusable = not head.is_last
         self._status, self._length = head.status, head.length
         self._answer = b""
-        self._state, self._since = _State.RELAYING, self._tools.reactor.now
+        self._state, self._since = _RELAYING, self._tools.reactor.now
         if head.framing is Framing.CHUNKED:
             self._chunks = ChunkedReader()
             self._output = b"\r\n".join(lines)
+            self._relay(body)
         else:
             if len(body) > head.length:
                 # What follows an answer belongs to nobody.
                 body, self._is_reusable = body[: head.length], False
             self._left = head.length - len(body)
             self._output = b"\r\n".join(lines) + self._pressed(body)
-            body = b""
-        self._relay(body)
+            self._tools.reactor.defer(self._send_answer)
+
+    def _send_answer(self) -> None:
+        """Its beginning, which is mostly all of it; the books are kept when the others of this batch have sent."""
+        if self._state is _RELAYING and self._output and self._flush():
+            self._tools.reactor.defer(self.on_client_writable)
 
     def _with_own_lines(self, care: Care, lines: list[bytes]) -> list[bytes]:
         """What the route's rules make of the head of an answer."""
@@ -286,12 +297,16 @@ class Carriage:
         try:
             if chunks:
                 self._take_chunks(chunks)
-            for _ in range(TURNS if self._gzip is None else 1):
+            has_moved = False
+            while True:
                 if self._output and not self._flush():
                     return
                 if self._is_answered():
                     self._finish()
                     return
+                if has_moved and not self._tools.reactor.has_time():
+                    break
+                has_moved = True
                 if not self._move_some():
                     if self._gzip is None or not (held := self._gzip.pause()):
                         return
@@ -400,7 +415,7 @@ class Carriage:
     # ------------------------------------------------------------------ the end
 
     def _end(self) -> None:
-        self._state = _State.OVER
+        self._state = _OVER
         if self.visit is not None:
             self.visit.leave()
         self._tools.traffic.end(self._target.allocation, self)

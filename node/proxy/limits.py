@@ -20,7 +20,8 @@ class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
     `tunnel_idle_timeout_s`: without a byte in either direction after a 101.
     `upstream_idle_timeout_s`: a kept connection to a workload; below the 5 s after
     which the shortest-tempered common servers close theirs.
-    `upstream_idle_max`: kept connections to one target.
+    `upstream_idle_max`: kept connections to one target; with fewer than it has clients, ports run out.
+    `tunnels_idle_max`: the same for one on another node, where each takes a stream of the mesh.
     `refused_patience_s`: how long a request waits for news when every copy refuses connections; longer than the
     death of one takes to be known.
     `attempts_max`: targets tried for one request.
@@ -45,7 +46,8 @@ class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
     continue_timeout_s: float = 1.0
     tunnel_idle_timeout_s: float = 3600.0
     upstream_idle_timeout_s: float = 4.0
-    upstream_idle_max: int = 64
+    upstream_idle_max: int = 1024
+    tunnels_idle_max: int = 64
     refused_patience_s: float = 1.0
     attempts_max: int = 3
     connections_max: int = 4096

@@ -39,6 +39,9 @@ class _Meaning(enum.Enum):
     REQUEST_ID = enum.auto()
 
 
+_DROPPED, _HEARSAY, _HOST, _COUNTED, _CHUNKED, _CLOSE, _REQUEST_ID = _Meaning  # members are slow to look up
+
+
 class _Line(msgspec.Struct, frozen=True, gc=False):
     """A line that the reader has to act on; `value` is a host, a request id or what `name` says, `number` a length."""
 
@@ -177,23 +180,21 @@ class _Sorted(msgspec.Struct, gc=False):
 
     def take(self, line: _Line) -> bool:
         """Act on `line`; False when it was there before, which only the long way judges."""
-        match line.meaning:
-            case _Meaning.DROPPED:
-                pass
-            case _Meaning.HOST if self.host is None:
-                self.host = line
-            case _Meaning.LENGTH if self.length is None:
-                self.length = line
-            case _Meaning.CHUNKED if not self.is_chunked:
-                self.is_chunked = True
-            case _Meaning.CLOSE:
-                self.is_last = True
-            case _Meaning.REQUEST_ID if not self.request_id:
-                self.request_id = line.value
-            case _Meaning.HEARSAY:
-                self.hearsay += ((line.name, line.value),)
-            case _:
-                return False
+        meaning = line.meaning
+        if meaning is _HOST and self.host is None:
+            self.host = line
+        elif meaning is _COUNTED and self.length is None:
+            self.length = line
+        elif meaning is _CHUNKED and not self.is_chunked:
+            self.is_chunked = True
+        elif meaning is _CLOSE:
+            self.is_last = True
+        elif meaning is _REQUEST_ID and not self.request_id:
+            self.request_id = line.value
+        elif meaning is _HEARSAY:
+            self.hearsay += ((line.name, line.value),)
+        else:
+            return meaning is _DROPPED
         return True
 
 
@@ -208,8 +209,7 @@ class _KnownLines:
         """All `lines` but the first, sorted, after those in `kept`; None when one of them is not plain."""
         known = self._known
         found = _Sorted(kept)
-        for number in range(1, len(lines)):
-            line = lines[number]
+        for line in lines[1:]:
             meaning = known.get(line)
             if meaning is None:
                 meaning = self._judge(line)

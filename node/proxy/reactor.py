@@ -2,12 +2,16 @@
 
 trio pays for every wait of a task with two system calls and a turn of its scheduler, which for a small request is more
 than all the rest. Here sockets are registered once, edge-triggered, with an epoll of our own, and one task waits for
-that. Batches are bounded and the task gives way after each few, so that everything else on the loop has its turn.
+that. It gives way after `_SLICE_S`, so that everything else on the loop has its turn.
+
+What handlers want to send leaves together at the end of a batch. A send that has to wake its reader costs several times
+as much as one whose reader is still awake from the last, and the kernel pushes the interpreter out of the caches.
 """
 
 import select
 from collections.abc import Callable
 from functools import partial
+from time import perf_counter
 from typing import Final, TypeAlias
 
 import structlog
@@ -23,9 +27,9 @@ ENDED: Final = select.EPOLLRDHUP
 WRITABLE: Final = select.EPOLLOUT
 BROKEN: Final = select.EPOLLERR | select.EPOLLHUP
 _WATCHED: Final = select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLOUT | select.EPOLLET
-_BATCH: Final = 64
-_BATCHES: Final = 4
-"""Batches before the rest of the loop has its turn: at about 30 us an event, a few milliseconds at most."""
+_BATCH: Final = 48
+_SLICE_S: Final = 0.002
+"""No further batch begins after this. A task that is due waits for two or three slices."""
 
 
 class Reactor:
@@ -36,10 +40,12 @@ class Reactor:
 
     def __init__(self, on_bug: Callable[[], None]) -> None:
         self.now = 0.0
+        self._ends_at = 0.0
         self._on_bug = on_bug
         self._epoll = select.epoll()
         self._handlers: dict[int, Handler] = {}
         self._again: list[Callable[[], None]] = []
+        self._deferred: list[Callable[[], None]] | None = None
 
     def watch(self, fd: int, handler: Handler) -> None:
         """Call `handler` when `fd` becomes readable or writable, and at once with what it is already."""
@@ -59,6 +65,13 @@ class Reactor:
         """Go on with `action` after others have had their turn."""
         self._again.append(action)
 
+    def defer(self, action: Callable[[], None]) -> None:
+        """Do `action` at the end of the present batch, after all that was deferred before; at once outside of one."""
+        if self._deferred is None:
+            action()
+        else:
+            self._deferred.append(action)
+
     async def run(self) -> None:
         """Dispatch until cancelled."""
         while True:
@@ -66,9 +79,13 @@ class Reactor:
                 await trio.lowlevel.checkpoint()
             else:
                 await trio.lowlevel.wait_readable(self._epoll.fileno())
-            for _ in range(_BATCHES):
-                if not self._run_batch():
-                    break
+            self._ends_at = perf_counter() + _SLICE_S
+            while self._run_batch() and self.has_time():
+                pass
+
+    def has_time(self) -> bool:
+        """Whether the present slice goes on; who has more to do after it asks to be called again."""
+        return perf_counter() < self._ends_at
 
     def tell(self, handler: Handler, mask: int) -> None:
         """Call `handler` with something that no socket tells of, from outside of any handler."""
@@ -81,11 +98,12 @@ class Reactor:
 
     def _run_batch(self) -> bool:
         self.now = trio.current_time()
-        again, self._again = self._again, []
+        again, self._again = self._again[:_BATCH], self._again[_BATCH:]
         for action in again:
             self.guarded(action)
         events = self._epoll.poll(0, _BATCH)
         handlers = self._handlers
+        deferred = self._deferred = []
         for fd, mask in events:
             handler = handlers.get(fd)
             if handler is None:
@@ -94,6 +112,9 @@ class Reactor:
                 handler(mask)
             except Exception:  # noqa: BLE001 - one connection's bug must not end every other connection
                 self._bug()
+        for action in deferred:  # it may grow meanwhile
+            self.guarded(action)
+        self._deferred = None
         return bool(events)
 
     def guarded(self, action: Callable[[], None]) -> None:

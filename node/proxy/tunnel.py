@@ -20,9 +20,8 @@ async def run_tunnel(client: Wire, upstream: Wire, idle_timeout_s: float) -> boo
             try:
                 while True:
                     if source.buffer:
-                        payload = bytes(source.buffer)
+                        await sink.send(bytes(source.buffer))
                         source.buffer.clear()
-                        await sink.send(payload)
                         idle.deadline = trio.current_time() + idle_timeout_s
                     if not await source.fill(float("inf")):
                         sink.end_sending()
@@ -34,5 +33,5 @@ async def run_tunnel(client: Wire, upstream: Wire, idle_timeout_s: float) -> boo
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(copy, client, upstream)
-            nursery.start_soon(copy, upstream, client)
+            await copy(upstream, client)
     return is_clean and not idle.cancelled_caught

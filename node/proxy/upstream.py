@@ -149,7 +149,7 @@ class UpstreamPool:
         kept = self._idle.get(key := _key(target))
         if kept is None:
             kept = self._idle[key] = deque()
-        if len(kept) >= self._limits.upstream_idle_max:
+        if len(kept) >= (self._limits.upstream_idle_max if target.node is None else self._limits.tunnels_idle_max):
             self.discard(wire)
             return
         wire.was_kept = True

@@ -1,6 +1,7 @@
 """One TCP connection with what it received and nobody used yet."""
 
 import contextlib
+import math
 import select
 import socket
 import struct
@@ -95,7 +96,9 @@ class Wire:
         limit_s = self._stall_timeout_s if timeout_s is None else timeout_s
         await trio.lowlevel.checkpoint_if_cancelled()
         received = self._take()
-        if received is None:
+        if received is None and limit_s == math.inf and self.partner is None:
+            received = await self._wait_and_take()  # thousands of tunnels wait here, and a deadline takes memory
+        elif received is None:
             with trio.move_on_after(limit_s):
                 received = await self._receive()
             if received is None:
