@@ -80,7 +80,10 @@ def test_every_package_that_is_imported_is_declared() -> None:
     """One that only came along with another one would vanish with it."""
     owners = packages_distributions()
     run = {canonicalize_name(Requirement(text).name) for text in [*RUN, *EXTRAS]}
-    dev = {canonicalize_name(Requirement(text).name) for text in [*DEV, *PROJECT["project"]["optional-dependencies"]["bench"]]}
+    dev = {
+        canonicalize_name(Requirement(text).name)
+        for text in [*DEV, *PROJECT["project"]["optional-dependencies"]["bench"]]
+    }
     for module in tidy.read_modules(ROOT):
         is_measuring = module.is_test or module.path.startswith(("simulations/subjects/", "simulations/bench/"))
         allowed = run | dev if is_measuring else run

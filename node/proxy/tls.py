@@ -132,16 +132,16 @@ class TlsSocket:
                 try:
                     count = self.bare.recv_into(_cipher)
                 except BlockingIOError:
-                    if pieces:
-                        break
-                    raise
+                    break
                 if not count:
                     self._has_ended = True
                     break
                 is_dry = count < _RECEIVE_BYTES
                 self._incoming.write(_cipher[:count])
-        if self._outgoing.pending:  # an answer to a change of keys
+        if self._outgoing.pending:  # an answer to a change of keys, or the refusal to renegotiate
             self._push()
+        if not (pieces or self._has_ended):
+            raise BlockingIOError
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def send(self, payload: bytes | memoryview) -> int:

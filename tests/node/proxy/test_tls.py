@@ -411,8 +411,10 @@ async def test_renegotiation_is_refused_and_new_keys_are_taken(
             said += await process.stdout.receive_some()
         said = b""
         await process.stdin.send_all(order)
-        await trio.sleep(0.1)  # it reads its input in lines, as fast as it comes
-        await process.stdin.send_all(CLOSING_GET)
+        if begins:
+            while b"KEYUPDATE" not in said:  # it drops what comes together with an order
+                said += await process.stdout.receive_some()
+            await process.stdin.send_all(CLOSING_GET)
         while received := await process.stdout.receive_some():
             said += received
         await process.wait()
