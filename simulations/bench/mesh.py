@@ -44,7 +44,7 @@ from simulations.bench.authority import CLUSTER, Authority
 from simulations.bench.idle import Usage
 from simulations.bench.join import alive_in
 from simulations.bench.mesh_end import FAR, HOST, NEAR, PIECE_BYTES, READY, mesh_of
-from simulations.bench.node_process import running_node
+from simulations.bench.node_process import NodeProcess, join_cluster, running_node
 from simulations.bench.report import Line, say, show
 from simulations.bench.sandbox import until
 
@@ -190,6 +190,17 @@ def _latencies(what: str, taken: list[float], goal: float | None = None) -> list
     ]
 
 
+def _last_to_join(place: Path, first: NodeProcess) -> Usage:
+    """What most nodes cost: the first one leads, and has a connection to everybody, since all joined through it."""
+    place.mkdir()
+    options = ("--name", place.name, "--no-docker", "--listen", "127.0.0.1")
+    join_cluster(place, first, *options)
+    with running_node(place, *options) as node:
+        until(lambda: alive_in(node) > PEERS, "it knows all")
+        time.sleep(SETTLE_S)
+        return Usage(node.pid)
+
+
 def _crowd(folder: Path) -> list[Line]:
     """A node alone, and the same one with fifty others that do nothing: whole nodes, all in one other process."""
     with running_node(folder, "--no-docker", "--listen", "127.0.0.1") as node:
@@ -204,6 +215,7 @@ def _crowd(folder: Path) -> list[Line]:
             until(lambda: alive_in(node) == PEERS + 1, f"{PEERS} nodes joined", timeout_s=300)
             time.sleep(SETTLE_S)
             crowded = Usage(node.pid)
+            plain = _last_to_join(folder / "last", node)
         finally:
             crowd.kill()
             crowd.wait()
@@ -214,7 +226,8 @@ def _crowd(folder: Path) -> list[Line]:
         )
         for what, unit, result, limit, goal in (
             ("RSS", "MB", crowded.rss_mb, alone.rss_mb, 100.0),
-            ("CPU", "%", crowded.cpu_percent, alone.cpu_percent, 1.0),
+            ("CPU, the leader", "%", crowded.cpu_percent, alone.cpu_percent, 1.0),
+            ("CPU, without a vote", "%", plain.cpu_percent, alone.cpu_percent, 1.0),
         )
     ]  # fmt: skip
 

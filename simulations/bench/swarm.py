@@ -56,7 +56,16 @@ from typing import Final, NamedTuple
 
 from simulations.bench.report import Line, say, show
 from simulations.bench.sandbox import until, why_no_engine
-from simulations.bench.swarm_clusters import ASK_S, Cluster, OrcaCluster, SwarmCluster, clean, start_bare, versions
+from simulations.bench.swarm_clusters import (
+    ASK_S,
+    PROBED,
+    Cluster,
+    OrcaCluster,
+    SwarmCluster,
+    clean,
+    start_bare,
+    versions,
+)
 from tests.cluster.load import Load, constant_load
 from tests.cluster.machines import Machine, machines
 from tests.cluster.namespaces import Host
@@ -86,6 +95,7 @@ GOALS: Final = {
     "100 services": 0.5,
     "update 10, 1 at a time": 0.7,
     "update 10, 5 at a time": 0.7,
+    "update 10, 1 at a time, with a health check": 0.7,
     "host death, 10 copies answer again": 0.5,
     "host death, last request failed": 0.1,
     "leader death, next service accepted": 0.1,
@@ -103,29 +113,31 @@ def _all_answer(cluster: Cluster, wanted: int) -> None:
     until(look, f"{wanted} copies answer", timeout_s=PATIENCE_S, pause_s=0.05)
 
 
-def _all_run(machines: Sequence[Machine], version: int) -> None:
+def _all_run(machines: Sequence[Machine], version: int, copies: int = COPIES) -> None:
     what = f"only copies of version {version} run"
-    until(lambda: versions(machines) == {version: COPIES}, what, timeout_s=PATIENCE_S, pause_s=0.1)
+    until(lambda: versions(machines) == {version: copies}, what, timeout_s=PATIENCE_S, pause_s=0.1)
 
 
-def create(cluster: Cluster, _machines: Sequence[Machine], _users: Users) -> Figures:
+def create(cluster: Cluster, machines: Sequence[Machine], _users: Users) -> Figures:
     """Ten on empty computers, and fifty after them."""
     found = {}
     for replicas in (10, 50):
         began = time.monotonic()
         cluster.put(1, replicas)
+        _all_run(machines, 1, replicas)  # asking before that would only take the cores from the engines
         _all_answer(cluster, replicas)
         found[f"create {replicas}"] = time.monotonic() - began
         cluster.remove()
     return found
 
 
-def scale(cluster: Cluster, _machines: Sequence[Machine], _users: Users) -> Figures:
+def scale(cluster: Cluster, machines: Sequence[Machine], _users: Users) -> Figures:
     """One copy becomes twenty."""
     cluster.put(1, 1)
     _all_answer(cluster, 1)
     began = time.monotonic()
     cluster.put(1, 20)
+    _all_run(machines, 1, 20)
     _all_answer(cluster, 20)
     return {"scale 1 to 20": time.monotonic() - began}
 
@@ -143,12 +155,12 @@ def _asked_by(users: Users, urls: Sequence[str]) -> AbstractContextManager[Load]
 
 
 def update(cluster: Cluster, machines: Sequence[Machine], users: Users) -> Figures:
-    """Two updates under load."""
+    """Three updates under load."""
     cluster.put(1, COPIES)
     _all_answer(cluster, COPIES)
     found = {}
-    for version, at_once in ((2, 1), (3, 5)):
-        what = f"update {COPIES}, {at_once} at a time"
+    for version, at_once in ((2, 1), (3, 5), (PROBED, 1)):
+        what = f"update {COPIES}, {at_once} at a time" + (", with a health check" if version == PROBED else "")
         with cluster.users() as urls, _asked_by(users, urls) as load:
             began = time.monotonic()
             cluster.put(version, COPIES, at_once)

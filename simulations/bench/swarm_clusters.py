@@ -23,7 +23,16 @@ from node.runtime.base import Workload
 from node.runtime.docker.request import create_body
 from orca.model.deploying import DeploySpec
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
-from orca.model.spec import ContainerImage, PortSpec, PullPolicy, Resources, RouteSpec, ServiceSpec
+from orca.model.spec import (
+    ContainerImage,
+    HttpCheck,
+    PortSpec,
+    ProbeSpec,
+    PullPolicy,
+    Resources,
+    RouteSpec,
+    ServiceSpec,
+)
 from orca.model.units import Bytes
 from orca.model.view import DeployRequest
 from simulations.bench.sandbox import EngineSocket, UnixConnection, body_of, until
@@ -35,6 +44,8 @@ NAME: Final = "bench"
 PORT: Final = 8080
 ASK_S: Final = 2.0
 """A user waits no longer for an answer, a person no longer before he tries the next manager."""
+PROBED: Final = 4
+"""The version that Orca is given with a health check. Swarm gets none, which is its quickest."""
 _MEMORY: Final = Bytes(32 * 2**20)
 _GOSSIP_PORT: Final = 7946
 _FOLLOW_S: Final = 0.2
@@ -152,6 +163,7 @@ def spec_of(version: int, replicas: int, at_once: int = 1) -> ServiceSpec:
         routes=(RouteSpec(),),
         resources=Resources(memory_bytes=_MEMORY),
         deploy=DeploySpec(max_surge=at_once),
+        readiness=ProbeSpec(check=HttpCheck(path="/")) if version == PROBED else None,
     )
 
 
