@@ -96,7 +96,6 @@ class Fleet:
         self._columns = None
 
     def _recount(self, state: ClusterState, beliefs: Beliefs, service: ServiceId) -> None:
-        self._forget(service)
         statuses = beliefs.statuses
         numbers: dict[tuple[NodeId, int], int] = {}
         specs: dict[int, ServiceSpec] = {}
@@ -111,9 +110,19 @@ class Fleet:
             numbers[key] = numbers.get(key, 0) + 1
             if one.gpus:
                 gpus[key] = (*gpus.get(key, ()), *one.gpus)
+        wanted = {(node, id(specs[revision]), number) for (node, revision), number in numbers.items()}
+        if not gpus and self._has_counted(service, wanted):
+            return  # a plan has come true, or a status has changed that frees nothing
+        self._forget(service)
         adders = {revision: self.adder(spec) for revision, spec in specs.items()}
         for (node, revision), number in numbers.items():
             adders[revision](node, number, gpus.get((node, revision), ()))
+
+    def _has_counted(self, service: ServiceId, wanted: set[tuple[NodeId, int, int]]) -> bool:
+        """Whether its shares are just those, each a node, the identity of a spec and a number, and have no GPUs."""
+        shares = self._shares.get(service, ())
+        counted = {(one.node, id(one.spec), one.number) for one in shares if not one.gpus}
+        return len(shares) == len(wanted) and counted == wanted
 
     def _forget(self, service: ServiceId) -> None:
         self._seen.pop(service, None)

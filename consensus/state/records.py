@@ -155,7 +155,10 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
 
     def find(self, revision: SpecRevision) -> RevisionRecord | None:
         """The record of `revision`, or None when it is not kept."""
-        return next((record for record in self.revisions if record.revision == revision), None)
+        for record in reversed(self.revisions):  # mostly the newest, twice for each copy that is placed
+            if record.revision == revision:
+                return record
+        return None
 
 
 def _hash_of(template: str) -> str:
