@@ -6,45 +6,34 @@ it inside its leader and does not sync. Then, for ours: what a quiet group costs
 100,000 commands leave in memory, and how fast a follower that missed them catches up.
 
 All kinds are loaded in turns, and the median of three rounds counts, so that what else the computer does hits each.
-The last whole run, on 2 cores (AMD EPYC) that other programs kept busy all the time (load 15); a write and its sync
-took 4.3 ms in the median. etcd through grpcio | by a client that costs nothing; PySyncObj with its journal, not synced.
+On two quiet cores of an AMD EPYC, where a write and its sync took 0.28 ms; etcd through grpcio | by a client that costs
+nothing; PySyncObj with its journal, not synced:
 
 =================  ==============  ====================  ==============  ==============
 in flight, size    ours            etcd                  PySyncObj       goal
 =================  ==============  ====================  ==============  ==============
 commits/s
-64, 100 B                   1,056          376 |  1,211             603  2 x etcd
-1,000, 100 B                2,500          492 |  2,206             669  2 x etcd
-64, 1 KB                      992          379 |    920             662  2 x etcd
-1,000, 1 KB                 1,372          462 |  1,896             793  2 x etcd
+64, 100 B                   7,616        2,870 |  8,097           4,020  2 x etcd
+1,000, 100 B               14,000        2,470 | 15,632           5,128  2 x etcd
+64, 1 KB                    6,720        2,761 |  5,436           3,995  2 x etcd
+1,000, 1 KB                 9,372        2,582 | 10,148           5,042  2 x etcd
 p50, ms
-1, 100 B                       25          9.3 |    6.7             4.6  1.2 x etcd
-1, 1 KB                        24           13 |    7.1             5.4  1.2 x etcd
+1, 100 B                      2.9          1.4 |    1.2             0.6  1.2 x etcd
+1, 1 KB                       3.0          1.9 |    1.3             0.8  1.2 x etcd
 =================  ==============  ====================  ==============  ==============
 
-The goals are for etcd as a Python program has it. With many in flight they are met (2.6 to 5.1 times); with one, a
-change waits 1.9 to 2.7 times as long as etcd's, where 1.2 is wanted. It passes six threads of three processes, and each
-waits for a core that others have. On the same two cores with nothing else to do, 100 B, a sync of 0.4 ms:
-
-======================  ======  =====
-in flight                 ours   etcd
-======================  ======  =====
-1: p50, ms                 2.9    1.9
-64: commits/s            9,700  3,800
-1,000: commits/s        19,600  4,900
-======================  ======  =====
-
-There it is 1.5 times. Of a save that took 1.2 ms on each node the write was 0.6 (medians of a hundred): the way to the
+With many in flight the goal is met against etcd as a Python program has it, where the client is the limit; etcd itself
+does about as many as we do. With one it is missed: a change passes six threads of three processes, and the way to the
 thread that writes, and back, costs as much as the disk. That the loop waits for no disk is worth that.
 
 ==============================================  ======  =====
-                                                  busy   goal
+                                                  ours   goal
 ==============================================  ======  =====
-a quiet leader, % of a core                       0.45    0.5
+a quiet leader, % of a core                       0.60    0.5
 the leader after 100,000 commands, MB               67     60
-100,000 commands behind, by a snapshot, s          3.5     10
-100,000 commands behind, by the log alone, s       9.4     10
-leader killed, next write done, p95, s             1.6    2.0
+100,000 commands behind, by a snapshot, s          2.2     10
+100,000 commands behind, by the log alone, s       2.6     10
+leader killed, next write done, p95, s             1.2    2.0
 ==============================================  ======  =====
 
 A quiet leader of etcd's takes 1.5 to 2.1 %. Of the 67 MB 52 are there before the first command, 21 of them pages of

@@ -6,18 +6,16 @@ a busy computer hits both. Raft messages are stamped, 200 a second, while one st
 What a node costs that has fifty peers, and how long a join takes (`simulations.bench.join`), are
 measured with whole nodes.
 
-Two cores that others kept busy as well (load average 6), 64 KiB on the wire at a time:
+Two quiet cores of an AMD EPYC; ratios of two runs, figures of the second:
 
     what                             mesh       yardstick                   ratio
-    1 KB call, median                354 us     358 us (trio.SSLStream)     0.99    <= 1.5
-    bulk                             186 MB/s   273 MB/s (blocking ssl)     0.68    >= 0.7, missed
-    Raft message alone, p50 | p99    0.47 | 1.2 ms
-    Raft message beside bulk         4.3 | 11.0 ms                                  p99 <= 20 ms
-    node with 50 peers (load 8)      73 MB, 2.0 % of a core (alone: 68 MB, 0.16 %)  <= 100 MB; <= 1 %, missed
-
-Of a busy computer the processor time is a better judge than the clock. For a GB of bulk the busier side of the mesh
-uses 1.65 s and that of bare `ssl` 0.95 s: 0.57, where it was 0.42 before sockets were read without memory between and
-pieces grew. The wire alone, on trio, takes 1.1 s; the rest is the interpreter, once for each piece of 64 KiB.
+    1 KB call, median                270 us     172 us (trio.SSLStream)     1.93, 1.56    <= 1.5, missed
+    bulk                             800 MB/s   940 MB/s (blocking ssl)     0.64, 0.85    >= 0.7
+    Raft message alone, p50 | p99    0.35 | 0.66 ms
+    Raft message beside bulk         0.68 | 2.1 ms                                        p99 <= 20 ms
+    50 peers, a node without a vote  0.83 % of a core (alone: 0.23)                       <= 1 %
+    50 peers, the leader of seven    4.5 %, 75 MB (alone: 70)                             <= 1 %, missed; <= 100 MB
+    node 3 | node 16 joins           1.0 | 1.3 s                                          <= 2 | 3 s
 """
 
 import os

@@ -1,40 +1,32 @@
-"""The proxy beside nginx, HAProxy and Caddy: `python -m simulations.bench proxy`.
+"""The proxy beside nginx, HAProxy, Caddy and aiohttp: `python -m simulations.bench proxy`.
 
 All of them with one worker, in front of the same nginx, asked by the same wrk in turns within one run. Every request
 has another URL and twelve header fields, as browsers send them. The figure is what a request costs in processor time
 (user and system) of the proxy's own process, which other work on the computer disturbs less than it does the rate.
-Two cores that others kept busy as well (load average 20), one go each of two seconds:
+Two quiet cores of an AMD EPYC under KVM, medians of three goes of two seconds; runs differ by a fifth:
 
-    CPU us a request     nginx   HAProxy   Caddy   ours
-    8 keep-alive          32.6      28.7   109.7   60.5
-    64 keep-alive         30.1      29.0   143.2   61.6    >= 2 x Caddy met; >= 0.5 x nginx missed by 2 %
-    16, close             64.0      64.1   190.1  109.8
-    1 MB bodies           1411       993     745    416    cheaper than nginx: met
+    CPU us a request     nginx   HAProxy   Caddy   aiohttp    ours
+    8 keep-alive            50        47     134       364      93
+    64 keep-alive           44        44     161       381      80    at most 2 x nginx, half of Caddy: met, barely
+    64 with rules           56        49     198       530      96    only ours has the rules
+    1,000 keep-alive        74       118     462       990     109    in 49 MB (goal 60)
+    16, close               90        89     198       561     214
+    16, copy closes        152       138     372       945     258
+    1 MB bodies           1780      1153    1031      2031     490    cheaper than nginx: met
+    64 TLS keep-alive       83        72     263       819     147    1.2 x Caddy's rate: met
+    16 TLS, close         5198      5000    1152      6415    6077    all but Caddy shake hands by OpenSSL
+    1 MB TLS bodies       3224      2910    2534      2491    2236
 
-With 64 connections p99 was 59 ms beside nginx's 28 ms (goal twice, missed), which says more about the load than about
-either. Before there was a fast lane, the rows were 516, 610, 697 and 1,933 us.
+With 64 connections p99 was 9.8 ms beside nginx's 4.5 (goal twice: missed). With 100 and 5,000 routes a request cost 87
+and 89 us. The loop was late by 4 to 17 ms at p99, whatever the load (goal 20). A thousand idle WebSockets take 69 MB
+(goal 60: missed; nginx 27, HAProxy 25, Caddy 103).
 
-The row "64 with rules" is a service with address lists, a rate, security headers and one changed field, which the
-others do not have to mind. On a day when a plain request cost 99 us (nginx 39) one of these cost 131 us; the long way,
-which all requests with rules took once, 1,076 us.
-
-In TLS 1.3, P-256 certificates, sessions resumed where wrk resumes them, on another day at load averages of 6 to 8 (five
-goes of two seconds for the first row, two for the others; ours went from 84 to 196 us in it, after what else ran):
-
-    CPU us a request     nginx   HAProxy   Caddy   ours
-    64 TLS keep-alive     38.8      42.2   229.1  124.1    >= 1.2 x Caddy met
-    16 TLS, close          495       559     732   1158    half of it is OpenSSL's handshake
-    1 MB TLS bodies       1539      1839    1114   1828    nothing to splice: encrypted in our own memory
-
-A thousand clients that kept their TLS connections took 17.5 MB, 54 MB with all the rest (goal 60).
-
-The rows "ours, two" are two workers, one to a core, with the processor time and the memory of the node and both. Where
-others keep the cores busy they get more of them than one process does: 4,053 requests a second beside 1,441 with 64
-connections and a load average of 17, of 89 us each. Routes with a rate are served by the node alone, so they gain
-nothing.
+"With rules" is a service with address lists, a rate, security headers and one changed field. "Ours, two" are two
+workers, with the processor time and the memory of the node and both; on two cores, which wrk and the upstream need as
+well, they gain a sixth at 64 connections. All of this is for copies on the same node.
 
 `ORCA_BENCH_LOAD=TLS` measures these alone, `ORCA_BENCH_ONLY=nginx` beside one yardstick. Yardsticks that are not
-installed are left out: `apt-get install nginx wrk haproxy caddy`.
+installed are left out: `apt-get install nginx wrk haproxy caddy`, `pip install aiohttp`.
 """
 
 import os
@@ -139,7 +131,7 @@ class _Result(msgspec.Struct, frozen=True, kw_only=True):
         return self.cpu_s / max(1, self.requests) * 1e6
 
 
-def _ask(load: _Load, folder: Path, proxy: Proxy) -> _Result:
+def _ask(load: _Load, folder: Path, name: str, proxy: Proxy) -> _Result:
     script = folder / "load.lua"
     extra = 'wrk.headers["Connection"] = "close"' if load.closes else ""
     script.write_text(_WRK % (extra, load.path))
@@ -163,7 +155,7 @@ def _ask(load: _Load, folder: Path, proxy: Proxy) -> _Result:
     cpu_s = proxy.cpu_s() - before
     for line in said.splitlines():
         if "Socket errors" in line or "Non-2xx" in line:
-            say(f"proxy: {load.name}: {line.strip()}")
+            say(f"proxy: {load.name}: {name}: {line.strip()}")
     requests = re.search(r"([0-9]+) requests in", said)
     rate = re.search(r"Requests/sec: +([0-9.]+)", said)
     p99 = re.search(r"99% +([0-9.]+)(us|ms|s)", said)
@@ -247,7 +239,7 @@ def main() -> list[Line]:
             results = {name: list[_Result]() for name in every if load is MAIN or name not in OURS_WITH_ROUTES}
             for _ in range(ROUNDS):
                 for name, found in results.items():
-                    found.append(_ask(load, folder, proxies[name]))
+                    found.append(_ask(load, folder, name, proxies[name]))
             lines += _lines(load, results)
     return lines
 

@@ -58,7 +58,7 @@ def _services(port: int, routes: int) -> list[RoutedService]:
 
 
 async def _serve(upstream_port: int, routes: int, chain: bytes, workers: int) -> None:
-    config = NodeConfig(proxy=ProxySection(workers=workers))
+    config = NodeConfig(proxy=ProxySection(workers=workers, connections_per_client=0))  # wrk is all clients
     proxy = make_proxy(config, Path(), _Clock(), random.Random(1))
     listeners, port = await open_listeners(HOST, 0)
     tls_listeners, tls_port = await open_listeners(HOST, 0)

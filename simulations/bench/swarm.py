@@ -18,31 +18,28 @@ parts than in the last two.
   the last request failed of those that go to the proxies of the other two, or to the tasks that Swarm lists.
 - `leader-death`: the one that leads does. Until a survivor accepts a new service; each try is given 2 s.
 
-What it said on two cores that others used as well (load 6 to 13; engine 20.10), in seconds:
+What it said on two quiet cores of an AMD EPYC (engine 20.10), in seconds, one go each:
 
-===================================  =====  =====  =====  =============
-what                                  Orca  Swarm  ratio  engines alone
-===================================  =====  =====  =====  =============
-create 10                              3.2    2.3   1.43
-create 50                             16.1   12.2   1.32
-create 10, under more load             9.3    5.5   1.68   6.8
-create 50, under more load            31.6   20.6   1.54  30.5
-scale 1 to 20                         16.0   11.9   1.34
-update 10, 1 at a time                10.0    7.7   1.29
-update 10, 5 at a time                 6.3    5.2   1.20
-host death, 10 copies answer again     6.5   18.0   0.36
-host death, last request failed        0     12.3   0
-leader death, next service accepted    0.8   18.1   0.05
-===================================  =====  =====  =====  =============
+===========================================  =====  =====  =====  ====  =============
+what                                          Orca  Swarm  ratio  goal  engines alone
+===========================================  =====  =====  =====  ====  =============
+create 10                                      3.4    2.4   1.46     1            2.7
+create 50                                     15.5    9.7   1.60     1           13.0
+scale 1 to 20                                  6.6    4.4   1.50     1
+100 services                                  25.6   21.2   1.21   0.5
+update 10, 1 at a time                        17.3    8.0   2.18   0.7
+update 10, 5 at a time                         6.8    4.2   1.61   0.7
+update 10, 1 at a time, with a health check    7.8    7.3   1.07   0.7
+host death, 10 copies answer again             6.6   15.7   0.42   0.5
+host death, last request failed                  0    9.8      0   0.1
+leader death, next service accepted            1.1   14.1   0.08   0.1
+===========================================  =====  =====  =====  ====  =============
 
-Fifty copies take Orca as long as the engines alone, for the same containers, and ten a third longer; Swarm is faster
-than both. Orca's copies are on a network of their project, where they find each other by name; Swarm's here are on
-none. That costs the engine 0.35 s of processor time a container and not 0.27, and the nodes take 0.07 to 0.12 s.
-
-Updates and the death of a host were measured with 50 requests a second. No update failed one; the death failed none for
-Orca, and 185 of 1000 for Swarm. With 200 a second, and load 17 and more from others, neither part ended within two
-minutes for Orca: 98 of 100 requests had no answer in time. Each is on a connection of its own, to copies that close
-theirs as well, and costs the proxies 2 to 3 ms of processor time. Swarm ended there, and 642 and 758 requests failed.
+Orca is quicker where something dies and slower where containers start. Its copies are on a network of their project,
+where they find each other by name; Swarm's here are on none, and so Swarm is faster even than the engines alone with
+Orca's containers. A copy without a health check has to stay up for a second before it replaces another, which is ten
+of the 17 seconds. No update failed a request; the death of a host failed none for Orca, and 592 of 3,533 for Swarm. In
+another go the leader's death took Orca 2.5 s and Swarm 10.1.
 """
 
 import argparse
