@@ -77,7 +77,7 @@ def latency(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
     last = newest(one)
     text = (
         f"95 of 100 answers of {name} came within {_seconds(point.peak)} at worst {span_text(span_s)}, "
-        f"and within {_seconds(last.mean)} when last measured."
+        f"and within {_seconds(last.mean)} when last measured, on its slowest route."
     )
     return [measured(text, one, point, command)]
 
@@ -92,7 +92,7 @@ def errors(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
         return [known(facts, text, "no figure error_share", command)]
     one, point = found
     share = f"{point.peak * 100:.1f} %" if point.peak else "None"
-    text = f"{share} of the answers of {name} were errors (5xx) at worst {span_text(span_s)}."
+    text = f"{share} of the answers of {name} were errors (5xx) at worst {span_text(span_s)}, on any one route."
     return [measured(text, one, point, command if not point.peak else f"orca logs {name} --tail 50")]
 
 

@@ -24,7 +24,7 @@ class TrafficFigures:
 
     def __init__(self) -> None:
         self._last: dict[ServiceId, int] = {}
-        self._steps: deque[dict[ServiceId, Counts]] = deque(maxlen=_STEPS)
+        self._steps: deque[dict[tuple[ServiceId, str], Counts]] = deque(maxlen=_STEPS)
 
     def rates(self, now: Mapping[ServiceId, ServiceTraffic]) -> dict[ServiceId, float]:
         """Answers since the second before, of those services that were known then."""
@@ -39,19 +39,30 @@ class TrafficFigures:
         return found
 
     def shares(self, now: Mapping[ServiceId, ServiceTraffic]) -> dict[ServiceId, tuple[float, float]]:
-        """Share of errors, and the bound that 95 % of answers stayed below, in the window. For every `STEP_S`."""
-        counts = {service: _counts(traffic) for service, traffic in now.items()}
+        """Share of errors, and the bound that 95 % of answers stayed below, in the window. For every `STEP_S`.
+
+        Each is that of the service's worst route: a checkout that fails must not hide behind a thousand pictures.
+        """
+        counts = {
+            (service, route): _counts(one)
+            for service, whole in now.items()
+            for route, one in (("", whole), *whole.routes.items())
+        }
         oldest = self._steps[0] if self._steps else {}
         self._steps.append(counts)
-        found = {}
-        for service, (answers, errors, buckets) in counts.items():
-            before = oldest.get(service)
+        found: dict[ServiceId, tuple[float, float]] = {}
+        for (service, route), (answers, errors, buckets) in counts.items():
+            before = oldest.get((service, route))
             if before is None or answers < before[0]:
                 before = (0, 0, (0,) * len(buckets)) if len(self._steps) > 1 else (answers, errors, buckets)
             total = answers - before[0]
             if total >= ANSWERS_MIN:
                 taken = [late - early for late, early in zip(buckets, before[2], strict=True)]
-                found[service] = ((errors - before[1]) / total, _percentile(taken, sum(taken)))
+                share, bound_s = found.get(service, (0.0, 0.0))
+                found[service] = (
+                    max(share, (errors - before[1]) / total),
+                    max(bound_s, _percentile(taken, sum(taken))),
+                )
         return found
 
 

@@ -12,7 +12,7 @@ _SHARES: Final = {
     "disk_free_share": "of the disk of its data free",
     "inode_free_share": "of the inodes of its data's disk free",
     "store_share": "of its store in use",
-    "error_share": "of its answers were errors (5xx) in the last minute",
+    "error_share": "of its answers were errors (5xx) in the last minute, on its worst route",
     "queue_share": "of the places for waiting requests taken",
     "gpu_heat_share": "of the heat at which its hottest GPU slows itself down",
     "gpu_memory_share": "of the memory of its fullest GPU in use",
@@ -24,7 +24,7 @@ _NUMBERS: Final = {
     "gossip_score": "is how slow it takes itself to be; it may suspect others wrongly",
 }
 _SECONDS: Final = {
-    "latency_p95_s": "for 95 of 100 answers in the last minute",
+    "latency_p95_s": "for 95 of 100 answers in the last minute, on its worst route",
     "backup_overdue_s": "since a backup was due",
     "clock_offset_s": "between its clock and those of others",
 }

@@ -168,21 +168,22 @@ def _proxy(snapshot: Snapshot) -> Iterator[Metric]:
         yield _counter(f"orca_proxy_{name}" if name != "connections" else "orca_proxy_connections_made", text, count)
     answers = CounterMetricFamily(
         "orca_service_answers",
-        "Answers of a service through this node, by class of status.",
-        labels=["service", "code"],
+        "Answers of a service through this node, by route and class of status.",
+        labels=["service", "route", "code"],
     )
     seconds = HistogramMetricFamily(
-        "orca_service_answer_seconds", "From a request to the head of its answer.", labels=["service"]
+        "orca_service_answer_seconds", "From a request to the head of its answer.", labels=["service", "route"]
     )
-    for service, traffic in sorted(snapshot.traffic.items()):
+    routes = {(service, name): one for service, whole in snapshot.traffic.items() for name, one in whole.routes.items()}
+    for labels, traffic in sorted(routes.items()):
         for number, count in enumerate(traffic.answers):
             if count:
-                answers.add_metric([service, f"{number}xx"], count)
+                answers.add_metric([*labels, f"{number}xx"], count)
         below, sums = 0, []
         for bound, count in zip((*map(str, BOUNDS_S), "+Inf"), traffic.buckets, strict=True):
             below += count
             sums.append((bound, below))
-        seconds.add_metric([service], buckets=sums, sum_value=traffic.seconds)
+        seconds.add_metric(labels, buckets=sums, sum_value=traffic.seconds)
     yield from (answers, seconds)
 
 

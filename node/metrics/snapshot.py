@@ -11,7 +11,7 @@ from consensus.state.cluster import ServiceRecord
 from node.beliefs import BeliefTable
 from node.gpu.session import GpuReading
 from node.mesh.driver import Mesh, MeshCounters, PeerStatus
-from node.proxy.latency import ServiceTraffic
+from node.proxy.latency import NO_TRAFFIC, ServiceTraffic
 from node.proxy.traffic import ProxyStats
 from node.store.environment import Environment
 from orca.model.allocation import DesiredStatus, Phase
@@ -104,9 +104,7 @@ async def take(sources: Sources) -> Snapshot:
             await trio.lowlevel.checkpoint()
     traffic: dict[str, ServiceTraffic] = {}
     for number, (name, one) in enumerate(list(sources.traffic().items()), 1):
-        traffic[display_name(name)] = ServiceTraffic(
-            answers=[*one.answers], buckets=[*one.buckets], seconds=one.seconds
-        )
+        traffic[display_name(name)] = one.plus(NO_TRAFFIC)
         if not number % SERVICES_A_TURN:
             await trio.lowlevel.checkpoint()
     store = sources.environment.usage()

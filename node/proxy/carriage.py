@@ -248,7 +248,7 @@ class Carriage:
         if may_press and takes_gzip(self._request.values(b"accept-encoding: "), self._request.method, 1):
             self._gzip = GzipChunks()
         self._tools.traffic.answered(
-            self._route.service, self._target.allocation, head.status, self._tools.reactor.now - self._since
+            self._route, self._target.allocation, head.status, self._tools.reactor.now - self._since
         )
         lines = head.lines
         if not head.has_request_id:

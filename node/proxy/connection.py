@@ -117,13 +117,13 @@ class ClientConnection:
             if exchange.has_answered:
                 raise UpstreamLostError(f"the request went wrong after its answer began: {error.reason}") from error
             if error.status >= 500:
-                self._traffic.failed(exchange.service)
+                self._traffic.failed(exchange.route)
             return await self._refuse(judge, error, head, request_id)
         except UpstreamLostError as error:
             if exchange.has_answered:
                 raise
             status = 504 if error.is_timeout else 502
-            self._traffic.failed(exchange.service)
+            self._traffic.failed(exchange.route)
             page = RefusedRequestError(status, may_keep_alive=exchange.is_request_read)
             return await self._refuse(judge, page, head, request_id)
 

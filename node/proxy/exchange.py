@@ -70,6 +70,7 @@ class Exchange:
         self._queue_deadline = math.inf
         self._has_waited = False
         self._since = traffic.clock.now()
+        self.route: Route | None = None
         self.service = ServiceId("")
         """Whom it is for; empty as long as that is not known."""
         self.pages: Mapping[str, str] = {}
@@ -107,7 +108,7 @@ class Exchange:
         while len(tried) < self._limits.attempts_max:
             begun = self.handover
             route = begun.route if begun else self._traffic.route_for(self._head)
-            self.service, self.pages = route.service, route.pages
+            self.route, self.service, self.pages = route, route.service, route.pages
             if begun:
                 self._mind(route.care, begun.visit)
             elif route.to_https or route.care is not None:
@@ -243,7 +244,6 @@ class Exchange:
     async def _send_and_relay(self, wire: Wire, route: Route, target: Target) -> bool:
         pilot = h11.Connection(h11.CLIENT)
         self._head_scope, self._watch_scope = trio.CancelScope(), trio.CancelScope()
-        self.service = route.service
         payload = self._request_bytes(pilot, route, target)
         begun, self.handover = self.handover, None
         if begun is not None:
@@ -426,7 +426,8 @@ class Exchange:
             fields = self._own_fields(self._care, answer, fields)
         self.has_answered = True
         self.status = answer.status
-        self._traffic.answered(self.service, self.copy, answer.status, self._traffic.clock.now() - self._since)
+        assert self.route is not None, "an answer came by no route"
+        self._traffic.answered(self.route, self.copy, answer.status, self._traffic.clock.now() - self._since)
         if answer.status == 101:
             switch = h11.InformationalResponse(status_code=101, headers=fields, reason=answer.reason)
             await self._client.send(self._judge.send(switch))

@@ -52,7 +52,7 @@ def refuse(traffic: Traffic, connected: Connected, peer: str, request: PlainRequ
         raise ClientGoneError("the client left before it was refused") from error
     if sent < len(answer):
         raise ClientGoneError("the client does not read that it is refused")
-    traffic.refused(route.service, refusal.status)
+    traffic.refused(route, refusal.status)
     if traffic.access_log is not None:
         traffic.access_log.add(
             Served(

@@ -104,6 +104,8 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 
     service: ServiceId
     prefix: str
+    name: str = ""
+    """Domain and path, under which its answers are counted."""
     strip_path: bool = False
     targets: tuple[Target, ...] = ()
     turns: tuple[SpecRevision, ...] = ()
@@ -370,6 +372,7 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
     return Route(
         service=service.service,
         prefix=normalize_prefix(spec.path),
+        name=(spec.domain or "*") + (normalize_prefix(spec.path) or "/"),
         strip_path=spec.strip_path,
         targets=targets,
         turns=turns,

@@ -140,9 +140,10 @@ class Traffic:
         """Route by `table` from the next try on."""
         self._table = table
         self.pool.keep_only(table.targets())
-        services = frozenset(route.service for route in table.routes())
+        named = {(route.service, route.name) for route in table.routes()}
+        services = frozenset(service for service, _ in named)
         self._turns.keep_only(services)
-        self.latencies.keep_only(services)
+        self.latencies.keep_only(named)
         now = self.clock.now()
         self._routed = {one.allocation: self._routed.get(one.allocation, now) for one in table.targets()}
         self.outliers.keep_only(self._routed)
@@ -343,8 +344,9 @@ class Traffic:
             if emptied is not None:
                 emptied.set()
 
-    def answered(self, service: ServiceId, allocation: AllocationId, status: int, seconds: float) -> None:
+    def answered(self, route: Route, allocation: AllocationId, status: int, seconds: float) -> None:
         """Count a final answer of `allocation`, whose head came so long after its request."""
+        service = route.service
         if status >= 500:
             self._failed(allocation)
         elif allocation in self.outliers.failing:
@@ -353,19 +355,19 @@ class Traffic:
                 self._shut.remove(service)
                 self.breaker_changed(service, False)
         self.counters.responses[status // 100] += 1
-        self.latencies.add(service, status, seconds)
+        self.latencies.add(service, route.name, status, seconds)
 
-    def refused(self, service: ServiceId, status: int) -> None:
-        """Count a request for `service` that was answered with `status` as soon as it came."""
+    def refused(self, route: Route, status: int) -> None:
+        """Count a request on `route` that was answered with `status` as soon as it came."""
         self.counters.requests += 1
         self.counters.responses[status // 100] += 1
         if status >= 500:
-            self.failed(service)
+            self.failed(route)
 
-    def failed(self, service: ServiceId) -> None:
-        """Count an answer of the proxy's own, because `service` gave none."""
-        if service:
-            self.latencies.fail(service)
+    def failed(self, route: Route | None) -> None:
+        """Count an answer of the proxy's own, because the service of `route` gave none."""
+        if route is not None:
+            self.latencies.fail(route.service, route.name)
 
     @property
     def relays(self) -> Relays:

@@ -43,7 +43,7 @@ def test_what_the_parts_have_counted_is_there_by_name_and_label(node: Node) -> N
     assert value(found, "orca_service_copies_ready", service="hello") == 2
     assert value(found, "orca_service_rollout", service="hello", state="completed") == 1
     assert value(found, "orca_service_answers", "orca_service_answers_total", service="hello", code="2xx") == ASKED
-    assert value(found, "orca_service_answer_seconds", "orca_service_answer_seconds_count", service="hello") == ASKED
+    assert value(found, "orca_service_answer_seconds", "orca_service_answer_seconds_count", route="*/hello") == ASKED
     assert value(found, "orca_service_answer_seconds", "orca_service_answer_seconds_bucket", le="+Inf") == ASKED
     assert value(found, "orca_proxy_responses", "orca_proxy_responses_total", code="4xx") >= 1
     assert value(found, "orca_wrong_tokens", "orca_wrong_tokens_total", door="api", end="limited") == 0

@@ -15,7 +15,7 @@ import trio
 
 from node.acme.flow import Proof
 from node.proxy.certificates import CertificateTable, Chain
-from node.proxy.latency import ServiceTraffic
+from node.proxy.latency import NO_TRAFFIC, ServiceTraffic
 from node.proxy.routes import RoutedService, RouteTable, Target
 from node.proxy.server import ProxyServer
 from node.proxy.traffic import ProxyStats
@@ -408,11 +408,5 @@ def _sum_services(every: Iterable[Mapping[ServiceId, ServiceTraffic]]) -> dict[S
     found: dict[ServiceId, ServiceTraffic] = {}
     for services in every:
         for name, one in services.items():
-            sum_ = found.get(name, ServiceTraffic())
-            found[name] = ServiceTraffic(
-                answers=[a + b for a, b in zip(sum_.answers, one.answers, strict=True)],
-                buckets=[a + b for a, b in zip(sum_.buckets, one.buckets, strict=True)],
-                seconds=sum_.seconds + one.seconds,
-                failed=sum_.failed + one.failed,
-            )
+            found[name] = found.get(name, NO_TRAFFIC).plus(one)
     return found

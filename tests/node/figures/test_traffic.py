@@ -1,7 +1,7 @@
 """From counters to rates and shares."""
 
 from node.figures.traffic import ANSWERS_MIN, STEP_S, WINDOW_S, TrafficFigures
-from node.proxy.latency import ServiceTraffic
+from node.proxy.latency import Latencies, ServiceTraffic
 from orca.model.ids import ServiceId
 
 WEB = ServiceId("default/web")
@@ -55,3 +55,13 @@ def test_the_percentile_is_the_bound_that_most_stayed_below() -> None:
     assert figures.shares({WEB: traffic})[WEB][1] == 0.0025
     answer(traffic, 100, seconds=60.0)
     assert figures.shares({WEB: traffic})[WEB][1] > 10.0
+
+
+def test_a_route_that_fails_does_not_hide_behind_a_busy_one() -> None:
+    figures, counted = TrafficFigures(), Latencies()
+    figures.shares(counted.all())
+    for _ in range(1000):
+        counted.add(WEB, "shop.example/", 200, 0.001)
+    for _ in range(ANSWERS_MIN):
+        counted.add(WEB, "shop.example/checkout", 500, 3.0)
+    assert figures.shares(counted.all()) == {WEB: (1.0, 5.0)}
