@@ -33,6 +33,8 @@ from node.proxy.wires import READ_BYTES, Connected, Wire, reset_socket
 
 BODY_BYTES_MAX: Final = 32 * 1024
 """Longer request bodies stream, the long way."""
+ON_ITS_WAY_S: Final = 0.5
+"""A client that has just connected, or just been answered, may have sent a request that is not here yet."""
 
 
 class GiveWay(Protocol):
@@ -84,9 +86,9 @@ class Lane:
         return False
 
     def is_idle(self, fd: int) -> bool:
-        """Whether that socket is here, between two requests."""
+        """Whether that socket is here, between two requests for so long that none is likely on its way."""
         found = self.connections.get(fd)
-        return found is not None and found.is_idle
+        return found is not None and found.idle_s(trio.current_time()) > ON_ITS_WAY_S
 
     def expire(self, now: float) -> None:
         """End what has waited too long; to be called about once a second with trio's time."""
@@ -135,6 +137,10 @@ class LaneConnection:
     def is_idle(self) -> bool:
         """Whether it is between two requests."""
         return self._carriage is None
+
+    def idle_s(self, now: float) -> float:
+        """For how long it has been between two requests; 0 while it is not."""
+        return now - self._since if self.is_idle else 0.0
 
     def start(self, received: bytes) -> None:
         """Begin to serve."""

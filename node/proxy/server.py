@@ -278,6 +278,7 @@ class ProxyServer:
         for listening in self._listening:
             keep(listening)
         self._accepting.cancel()
+        await trio.sleep(_LOOK_S)  # who was woken already accepts once more
         with trio.move_on_after(_LAST_REQUESTS_S):
             await self._wait_idle(self._callers.connected())
         while self._lane.evict_idle():

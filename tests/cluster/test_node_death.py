@@ -150,5 +150,5 @@ def test_nothing_that_people_do_to_a_cluster_costs_a_request(cluster: Cluster) -
             do_all(cluster)
     print(said, len(load.asked))  # noqa: T201
     assert not load.failures()
-    assert [len(lines) for lines in said] == [1, 1, 1], "wrk complains of nothing"
+    assert [len(lines) for lines in said] == [1, 1, 1], f"wrk complains: {said}"
     assert load.asked

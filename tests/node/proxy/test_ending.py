@@ -66,3 +66,14 @@ async def test_a_client_that_never_ends_holds_the_end_up_for_its_time_only() -> 
         assert len(kept) == 2
         for one in kept:
             one.close()
+
+
+async def test_who_was_accepted_last_and_has_not_spoken_yet_is_answered() -> None:
+    async with proxy_world() as world:
+        await world.serve_by()
+        client = await world.client()
+        await until(lambda: world.proxy.stats().connections == 1)
+        world.nursery.start_soon(world.proxy.accept_no_more, lambda _listening: None)
+        await trio.sleep(0.05)
+        await client.send(GET)
+        assert (await client.answer()).endswith(b"ok")
