@@ -83,4 +83,21 @@ costs the lane three stores.
 instances of other nodes through the mesh, `traffic` is what all connections share,
 `server` accepts, `callers` counts who has how many connections. Left out: caching, certificates of clients, request
 buffering; CONNECT and TRACE (answered 405).
+
+What judges that others wrote said last (`python -m tests --nightly -k test_judges`):
+
+    h2spec, in TLS                      146 of 146
+    Autobahn 25.10.1                    310 OK and 3 informational of 313, as without the proxy
+    testssl: protocols, ciphers, holes  nothing of severity low or above
+    requests in h11 0.16's tests        11 passed as they were meant, 11 refused
+    Chromium, hey, h2load               every answer
+    uNetworking's h1spec, run apart     33 of 33
+
+Request smuggling (`python -m simulations.bench smuggling`), 1,305 cases of ours, the others as Debian 12 or pip has
+them. *Dirty*: what reached the upstream was not RFC 9112, or not what was sent; that need not be exploitable.
+*Guessed*: a malformed request was passed on as a sound one.
+
+               ours   nginx   HAProxy   Caddy   aiohttp
+    dirty         0      35        97       0         0
+    guessed       0     223       114     176         6
 """
