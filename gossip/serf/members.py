@@ -19,6 +19,8 @@ MEMBERS_MAX: Final = 32_768
 """Above it new names are ignored: three times the largest cluster that is simulated, and what a push/pull carries."""
 INTENTS_MAX: Final = 4096
 """Intents kept for members that are not known yet; the oldest makes room."""
+LEAVING_S_MAX: Final = 30.0
+"""Who still answers SWIM so long after its intent to leave, which takes seconds to carry out, is staying."""
 
 
 class MemberStatus(enum.IntEnum):
@@ -174,6 +176,16 @@ class Members:
             )
         )
         return IntentVerdict(is_news=True, member=member)
+
+    def keep_stayers(self, now: Instant, own: str) -> None:
+        """Take others for alive again that have been leaving for too long.
+
+        A peer that has not heard of a return tells of the leave before it, under the very time that the return has.
+        Where that comes first no intent ever ends it; a Serf agent shows such a member as leaving for good.
+        """
+        for member in self.in_status(MemberStatus.LEAVING):
+            if member.node != own and member.changed_at + LEAVING_S_MAX <= now:
+                self._put(msgspec.structs.replace(member, status=MemberStatus.ALIVE, changed_at=now))
 
     def erase(self, node: str) -> SerfMember | None:
         """Forget the member; returns it when it was there."""

@@ -185,6 +185,7 @@ class Membership:
         """Forget, dial, and tell what was held back."""
         if now >= self._reap_at:
             self._reap_at = Instant(now + self._config.reap_interval_s)
+            self.members.keep_stayers(now, self._own.node)
             config = self._config
             for member in self.members.reap(now, config.failed_keep_s, config.left_keep_s, config.intent_keep_s):
                 self._tell(StatusChange.REAPED, member, now)  # a failed one is dialled all the same

@@ -71,6 +71,8 @@ class Churn:
         self._nursery = nursery
         self._key = rng.randbytes(32)
         self._said: list[Said] = []
+        self._held_leaving: set[str] = set()
+        """Whom a real agent shows as leaving after a return, as it may for good: see `Members.keep_stayers`."""
         kinds: Sequence[type[Slot]] = (RealSlot, OwnSlot)
         self._slots = [
             kind(f"{name}{number}", nursery, self.sightings.append)
@@ -181,6 +183,8 @@ class Churn:
     def _has_seen_end(self, observer: Slot, sight: str, who: str, since: float) -> bool:
         """An agent that missed the intent to leave, which Serf's `local` profile lets happen, calls it a failure."""
         words = {sight, "failed"} if isinstance(observer, RealSlot) else {sight}
+        if who in self._held_leaving:
+            words.add("left")
         return any(self._has_seen(observer, (word, who), since) for word in words)
 
     def _has_seen(self, observer: Slot, sight: Sight, since: float) -> bool:
@@ -192,8 +196,13 @@ class Churn:
 
     async def _differences(self) -> list[str]:
         expected = dict.fromkeys((slot.name for slot in self._slots), "alive")
-        views = [(slot.name, await slot.statuses()) for slot in self._slots]
-        return [f"{name} sees {view}" for name, view in views if view != expected]
+        views = [(slot, await slot.statuses()) for slot in self._slots]
+        self._held_leaving.clear()
+        for slot, view in views:
+            held = [name for name, status in view.items() if status == "leaving" and isinstance(slot, RealSlot)]
+            self._held_leaving.update(held)
+            view.update(dict.fromkeys(held, "alive"))
+        return [f"{slot.name} sees {view}" for slot, view in views if view != expected]
 
     async def _check_events(self) -> None:
         """An event is heard by whoever was there all the time that it may take."""

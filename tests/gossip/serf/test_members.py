@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.messages import MEMBERLIST_VERSION, Address, JoinIntent, LeaveIntent
-from gossip.serf.members import INTENTS_MAX, IntentVerdict, Members, MemberStatus, StatusChange
+from gossip.serf.members import INTENTS_MAX, LEAVING_S_MAX, IntentVerdict, Members, MemberStatus, StatusChange
 from orca.model.units import Instant
 
 ALIVE, LEAVING, LEFT, FAILED = MemberStatus.ALIVE, MemberStatus.LEAVING, MemberStatus.LEFT, MemberStatus.FAILED
@@ -130,3 +130,14 @@ def test_whoever_comes_back_is_alive_and_keeps_its_time() -> None:
         assert member is not None
         assert member.status is ALIVE
         assert member.status_ltime >= 5
+
+
+def test_old_news_of_a_leave_does_not_keep_who_has_returned_leaving_for_ever() -> None:
+    members = member_in(LEFT, 5)
+    members.join("a", HOME, {}, MEMBERLIST_VERSION, NOW)
+    apply(members, LeaveIntent(ltime=7, node="a"))  # what a push/pull makes of the leave at 6
+    apply(members, JoinIntent(ltime=7, node="a"))
+    members.keep_stayers(Instant(LEAVING_S_MAX - 1), "us")
+    assert members.count(LEAVING) == 1
+    members.keep_stayers(Instant(LEAVING_S_MAX), "us")
+    assert members.count(ALIVE) == 1
