@@ -38,9 +38,9 @@ SnapshotSaysLess               1  raft       state machine safety
 AppliesTwice                   1  raft       linearizability
 CarriesOutRetries              1  raft       durability
 KeepsStateOnRestore            1  raft       state machine safety
-SaysNoToUnknown               3  elections  linearizability
-AnswersAnyEntry               2  raft       durability
-SnapshotForgets               1  raft       durability
+SaysNoToUnknown              115  elections  linearizability
+AnswersAnyEntry                1  raft       durability
+SnapshotForgets                1  raft       durability
 KeepsTheDead                   1  subgroup   seats
 IgnoresZones                   5  subgroup   seats
 SeatsWorkers                   5  subgroup   seats
@@ -52,7 +52,7 @@ NeverBuries                    1  gossip     completeness
 BuriesAtOnce                   1  stalls     accuracy
 BelievesOldNews                1  gossip     traffic
 ProbesNobody                   1  gossip     completeness
-ProbesTheFirst                 1  stalls     completeness
+ProbesTheFirst                 1  splits     completeness
 ForgetsTheLost                 1  gossip     convergence
 SpreadsForEver                 1  gossip     traffic
 NeverReconciles                1  gossip     convergence
@@ -60,10 +60,10 @@ StopsOldFirst                  1  services   replacement
 LeavesTheLost                  1  services   progress
 FillsOneNode                   1  services   capacity
 BelievesInHealth               1  services   routes
-StopsWithoutGoodbye            1  rollouts   routes
+StopsWithoutGoodbye            1  services   routes
 KeepsWhatItHas                 1  services   settled
 SaysGoodbyeAtOnce              1  slow       routes
-AnswersTooSoon                 5  slow       acknowledged
+AnswersTooSoon                 1  rights     acknowledged
 TakesLeasesAway                2  rights     singletons
 ForgetsQuotas                  1  services   quotas
 PutsNobodyOut                  1  rights     precedence

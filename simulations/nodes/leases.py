@@ -213,7 +213,7 @@ class LeaseShell:
         def done(outcome: Outcome | OrcaError) -> None:
             if isinstance(outcome, OrcaError):
                 end(LeaseRefused(error=to_body(outcome)))
-            elif outcome.error:
+            elif outcome.error or (isinstance(question, LeaseWanted) and not outcome.leases):  # by a planted bug
                 end(LeaseRefused(error=to_body(NotLeaderError(outcome.message))))
             else:
                 end(answer_of(question, outcome))

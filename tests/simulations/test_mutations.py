@@ -45,6 +45,7 @@ FAST = {
     "StopsWithoutGoodbye": 2,
     "KeepsWhatItHas": 2,
     "SaysGoodbyeAtOnce": 2,
+    "AnswersTooSoon": 2,
     "TakesLeasesAway": 3,
     "ForgetsQuotas": 3,
     "PutsNobodyOut": 3,
