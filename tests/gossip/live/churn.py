@@ -232,7 +232,13 @@ class Churn:
     def _check_deaths(self) -> None:
         deaths = [one for one in self.sightings if one.sight[0] == "failed"]
         false = false_deaths(deaths, {slot.name: slot.lives for slot in self._slots})
-        assert not false, f"{len(false)} of {len(deaths)} deaths are false: {false}"
+        near = [
+            (slot.name, life)
+            for slot in self._slots
+            for life in slot.lives
+            if any(abs(one.at - life.ended_at) < 2 * FOUND_S for one in false)
+        ]
+        assert not false, f"{len(false)} of {len(deaths)} deaths are false: {false}; lives that ended near: {near}"
         self.counts["sightings of deaths"] = len(deaths)
 
     async def _check_keys(self) -> None:
