@@ -28,9 +28,11 @@ def test_every_command_of_the_tour_is_a_step_here() -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("_image")
 def test_the_tour_can_be_taken_at_the_prompt(node: Node, tmp_path: Path) -> None:
-    lay_out(node.directory)
-    environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path)}
-    with screen("shell", environ=environ, rows=50, columns=160, cwd=node.directory) as shown:
+    for left_by_a_first_try in ("web", "hello"):
+        node.cli("rm", "--yes", left_by_a_first_try)
+    lay_out(tmp_path)
+    environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path / "state")}
+    with screen("shell", environ=environ, rows=50, columns=160, cwd=tmp_path) as shown:
         shown.wait_for(PROMPT)
         for command in commands():
             take(shown, command)

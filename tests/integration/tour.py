@@ -70,10 +70,18 @@ def lay_out(directory: Path, name: str = "web") -> None:
 def take(shown: Screen, command: str, *, name: str = "web", alive: str = "1 of 1") -> None:
     """Type `command` on an empty screen, see what it shows and that it ends well, and come back to the prompt."""
     expected = SHOWN[command].replace("web", name).format(alive=alive)
-    shown.press("C-l")
-    until(lambda: not any(text in shown.look() for text in (expected, _WENT_WELL)), "the screen is empty")
-    shown.type(f"orca {command.replace('web', name)} && help exit")
-    shown.press("Enter")
+
+    def give() -> bool:
+        shown.press("C-l")
+        until(lambda: not any(text in shown.look() for text in (expected, _WENT_WELL)), "the screen is empty")
+        shown.type(f"orca {command.replace('web', name)} && help exit")
+        shown.press("Enter")
+        if "--since" not in command or expected in shown.wait_for(_WENT_WELL, wait_s=60):
+            return True
+        shown.wait_for(PROMPT)
+        return False
+
+    until(give, "a first figure of the copies is noted, which takes longer than typing does here", 60)
     shown.wait_for(expected, wait_s=60)
     keys = LEAVE.get(command, ())
     shown.press(*keys)
