@@ -2,9 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.images import WEB_IMAGE
 from tests.integration.node import Node, running_node, until
 
+pytestmark = pytest.mark.docker
 SERVICE = f"""
 [[service]]
 name = "ledger"
