@@ -39,6 +39,7 @@ burst of joins settles in a second; a loop that stalled accuses nobody before it
 what waited; a claim that fits no packet is refused instead of queued for ever; in every
 profile a claim is sent at least four times log n, since at two an epidemic sometimes dies;
 `coordinate_every` leaves coordinates out of most acks, which pays for probing twice as often.
+A suspicion waits for no confirmation by the dead, so a crash that follows others is found as fast.
 Everything is bounded: members, suspicions' accusers, relays, exchanges.
 
 Left out: memberlist's per-member protocol versions below 2, and its user-level

@@ -1,5 +1,6 @@
 """Which claim overrides which (WIRE.md §4.3; SWIM §4.2), suspicion and refutation."""
 
+from itertools import islice
 from typing import Final
 
 from gossip.effects import NoteLevel
@@ -186,13 +187,11 @@ class Claims:
 
     def _suspect(self, member: Member, claim: Suspect, now: Instant) -> None:
         core, config = self._core, self._core.config
-        members = len(core.members)
-        expected = config.confirmations_max if members - 2 >= config.confirmations_max else 0
-        minimum_s = suspicion_min_s(config.suspicion_multiplier, members, config.probe_interval_s)
+        minimum_s = suspicion_min_s(config.suspicion_multiplier, len(core.members), config.probe_interval_s)
         suspicion = Suspicion(
             incarnation=claim.incarnation,
             started_at=now,
-            expected=expected,
+            expected=self._confirmations_expected(),
             minimum_s=minimum_s,
             maximum_s=config.suspicion_max_multiplier * minimum_s,
             accusers=[claim.accuser],
@@ -203,6 +202,14 @@ class Claims:
         core.counts["suspected"] += 1
         core.timers.set(("suspicion", member.node), suspicion.ends_at)
         core.changed(ChangeKind.SUSPECTED, member)
+
+    def _confirmations_expected(self) -> int:
+        """None in a small group, and no more than there are members up beside the suspect and its accuser."""
+        members, most = self._core.members, self._core.config.confirmations_max
+        if len(members) < most + 2:
+            return 0
+        up = sum(islice((1 for member in members if member.is_up), most + 2))
+        return max(0, up - 2)
 
     def on_suspicion_over(self, node: str, now: Instant) -> None:
         """Nobody refuted in time."""

@@ -16,7 +16,7 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     `suspicion_multiplier`: the least wait of a suspicion is this x max(1, log10 n) x interval.
     `suspicion_max_multiplier`: without confirmations it waits so many times longer.
     `confirmations_max`: confirmations that bring the wait down to the least; 0 in groups too
-    small to give them.
+    small to give them, and fewer while too few are up.
     `awareness_max`: a slow member stretches its probes up to so many times.
     `has_buddy_system`: whoever pings a suspect tells it of the suspicion first.
     `gossip_interval_s`, `gossip_nodes`: so many random members get news each interval.

@@ -86,6 +86,18 @@ def test_a_crash_is_found_in_time_by_everybody(config: SwimConfig, count: int, b
     assert false_deaths(peers, {peer.name for peer in peers[:-1]}) == []
 
 
+@pytest.mark.parametrize(("config", "bound_s"), [(LAN, 10.0), (ORCA, 5.0)])
+def test_a_crash_soon_after_others_is_found_as_fast_as_the_first(config: SwimConfig, bound_s: float) -> None:
+    """The dead are remembered for a while, and confirm nothing: the last of these took 15 s on `orca`."""
+    world = World(seed=3, config=config)
+    peers = world.group(6)
+    for victim in peers[:1:-1]:
+        world.kill(victim)
+        world.run(bound_s)
+        assert believed(peers, victim.name) == {MemberState.DEAD}
+    assert false_deaths(peers, {"m0", "m1"}) == []
+
+
 def test_a_graceful_leave_is_no_failure() -> None:
     world = World()
     peers = world.group(5)

@@ -8,7 +8,7 @@ import pytest
 
 from gossip.codec.frames import decode_message
 from gossip.events import StreamReplied, Tick
-from gossip.messages import Ack, Address, Alive, IndirectPing, Nack, Ping, Suspect
+from gossip.messages import Ack, Address, Alive, Dead, IndirectPing, Nack, Ping, Suspect
 from gossip.swim import LAN, JoinRequested, LeaveRequested, MemberState, OpenStream, PacketReceived, SendPacket, Swim
 from gossip.swim.suspicion import Suspicion, suspicion_min_s, suspicion_timeout_s
 from orca.model.units import Instant
@@ -195,6 +195,19 @@ def test_only_others_confirm_each_once_and_nobody_more_than_are_expected() -> No
     assert suspicion.ends_at == 124.0
     assert [suspicion.confirm(name) for name in ("a", "b", "b", "c", "d")] == [False, True, False, True, False]
     assert suspicion.ends_at == 104.0
+
+
+@pytest.mark.parametrize(("accusation", "wait_s"), [(Dead, 4.0), (Suspect, 24.0)])
+def test_suspects_are_waited_for_to_confirm_and_the_dead_are_not(
+    accusation: type[Dead | Suspect], wait_s: float
+) -> None:
+    """Who is deaf suspects everybody, and must not get quicker by that."""
+    one = One(count=4)
+    one.hear("m0", *(accusation(incarnation=1, node=name, accuser="me") for name in ("m1", "m2", "m3")))
+    one.hear("m0", Suspect(incarnation=1, node="m0", accuser="me"))
+    while one.state("m0") is MemberState.SUSPECT:
+        one.tick()
+    assert one.now == wait_s
 
 
 def test_a_group_too_small_to_confirm_waits_the_least_time() -> None:
