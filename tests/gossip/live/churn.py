@@ -188,7 +188,9 @@ class Churn:
         return any(self._has_seen(observer, (word, who), since) for word in words)
 
     def _has_seen(self, observer: Slot, sight: Sight, since: float) -> bool:
-        return any(one.at >= since and (one.observer, one.sight) == (observer.name, sight) for one in self.sightings)
+        """Looks at the latest only: ours share this loop, and would stand still while half an hour's are searched."""
+        latest = itertools.takewhile(lambda one: one.at >= since, reversed(self.sightings))
+        return any((one.observer, one.sight) == (observer.name, sight) for one in latest)
 
     async def _settle(self) -> None:
         """All are there, and all see that."""
