@@ -1,10 +1,12 @@
 """Which claim overrides which (WIRE.md §4.3; SWIM §4.2), suspicion and refutation."""
 
+from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
+from gossip.codec.frames import encode_message
 from gossip.effects import NoteLevel
-from gossip.messages import Alive, Dead, Suspect
+from gossip.messages import Address, Alive, Dead, PacketMessage, Suspect
 from gossip.swim.core import Core
 from gossip.swim.effects import ChangeKind
 from gossip.swim.members import Member, MemberState
@@ -268,6 +270,30 @@ class Claims:
         core.awareness.add(1)
         core.counts["refutes"] += 1
         core.broadcast(core.own_claim())
+
+    def correct(self, messages: Sequence[PacketMessage], source: Address) -> None:
+        """Tell who sent an accusation that was refuted: it has missed that, and its suspicion runs on.
+
+        Call it before the messages are taken in. One packet gets one answer at most, for its source may be forged.
+        """
+        core = self._core
+        for message in messages:
+            if not isinstance(message, (Suspect, Dead)):
+                continue
+            member = core.members.get(message.node)
+            if member is None or member.state is not MemberState.ALIVE or member.incarnation <= message.incarnation:
+                continue
+            claim = Alive(
+                incarnation=member.incarnation,
+                node=member.node,
+                address=member.address,
+                meta=member.meta,
+                version=member.version,
+            )
+            if core.fits_packet(len(encode_message(claim))):
+                core.counts["corrections"] += 1
+                core.send(source, (claim,), with_news=False)
+            return
 
     def check_invariants(self) -> None:
         """Raise AssertionError when tables do not fit each other."""

@@ -112,6 +112,8 @@ class Swim:
             case Tick():
                 self._on_tick(now)
             case PacketReceived(source=source, messages=messages):
+                if self._core.config.has_corrections:
+                    self._claims.correct(messages, source)
                 for message in messages:
                     self._on_message(message, source, now)
             case StreamReceived(stream=stream, source=source, message=message):

@@ -19,10 +19,11 @@ RTT_WEIGHT: Final = 0.2
 
 
 class _Probe(msgspec.Struct):
-    """The probe that is running. `nacks` are those still expected."""
+    """The probe that is running. `incarnation`: the member's when it was pinged; silence says nothing of a later."""
 
     sequence: int
     node: str
+    incarnation: int
     started_at: Instant
     ends_at: Instant
     nacks_expected: int = 0
@@ -86,7 +87,13 @@ class Probing:
     def _start(self, member: Member, now: Instant) -> None:
         core, config = self._core, self._core.config
         ends_at = Instant(now + core.awareness.stretch(config.probe_interval_s))
-        probe = _Probe(sequence=core.next_sequence(), node=member.node, started_at=now, ends_at=ends_at)
+        probe = _Probe(
+            sequence=core.next_sequence(),
+            node=member.node,
+            incarnation=member.incarnation,
+            started_at=now,
+            ends_at=ends_at,
+        )
         self._probe = probe
         core.counts["probes"] += 1
         ping = self._ping(probe.sequence, member.node)
@@ -158,7 +165,7 @@ class Probing:
         missing = probe.nacks_expected - probe.nacks
         core.awareness.add(missing if probe.nacks_expected else 1)
         core.counts["probes_failed"] += 1
-        self._claims.on_suspect(Suspect(incarnation=member.incarnation, node=member.node, accuser=core.node), now)
+        self._claims.on_suspect(Suspect(incarnation=probe.incarnation, node=member.node, accuser=core.node), now)
 
     def _catch_up(self, probe: _Probe, now: Instant) -> None:
         """A probe that took longer than its turn makes the next one due at once."""

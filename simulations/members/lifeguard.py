@@ -26,6 +26,7 @@ SWIM: Final = msgspec.structs.replace(
     confirmations_max=0,
     awareness_max=1,
     has_buddy_system=False,
+    has_corrections=False,
 )
 LHA_PROBE: Final = msgspec.structs.replace(SWIM, awareness_max=8)
 LHA_SUSPICION: Final = msgspec.structs.replace(SWIM, suspicion_max_multiplier=6.0, confirmations_max=3)

@@ -27,9 +27,11 @@ class One:
         self.streams: list[OpenStream] = []
         self.sent: list[tuple[str, Any]] = []
         self.swim = Swim(config, "me", Address("10.0.0.1", 1), random.Random(1), Upper(), self.now)
-        for name, address in self.addresses.items():
-            claim = Alive(incarnation=1, node=name, address=address, meta=b"", version=VERSION)
-            self.hear(name, claim)
+        for name in self.addresses:
+            self.hear(name, self.claim_of(name, 1))
+
+    def claim_of(self, name: str, incarnation: int) -> Alive:
+        return Alive(incarnation=incarnation, node=name, address=self.addresses[name], meta=b"", version=VERSION)
 
     def _step(self, event: Any) -> None:
         names = {address: name for name, address in self.addresses.items()}
@@ -103,6 +105,36 @@ def test_a_member_that_takes_itself_for_slow_waits_longer_and_is_well_again_by_a
         name, ping = late if score == 5 else one.until(Ping)
         one.hear(name, Ack(sequence=ping.sequence, payload=b""))
         assert one.swim.awareness_score == score
+
+
+def test_who_came_back_while_it_was_probed_is_not_accused_of_its_silence_before() -> None:
+    """A slow member's probe outlasted a restart, and real agents buried the new life on its word."""
+    one = One()
+    target, _, helpers = one.until_asks_others()
+    one.hear(helpers[0], Dead(incarnation=1, node=target, accuser=helpers[0]))
+    one.hear(target, one.claim_of(target, 2))
+    one.until(Ping)
+    assert one.swim.counts["probes_failed"] == 1
+    assert one.state(target) is MemberState.ALIVE
+
+
+@pytest.mark.parametrize("accusation", [Suspect, Dead])
+def test_who_repeats_what_was_refuted_is_told_the_refutation(accusation: type[Dead | Suspect]) -> None:
+    one = One()
+    one.hear("m1", one.claim_of("m1", 2), one.claim_of("m2", 2))
+    one.hear("m0", *(accusation(incarnation=1, node=name, accuser="m5") for name in ("m1", "m2")))
+    assert one.sent == [("m0", one.claim_of("m1", 2))], "one answer to a packet, whose source may be forged"
+    for incarnation in (2, 1):
+        one.hear("m0", accusation(incarnation=incarnation, node="m1", accuser="m5"))
+        assert one.sent == [], "we do not vouch for whom we doubt"
+
+
+def test_who_missed_our_refutation_hears_it_when_it_pings_us() -> None:
+    """It would bury a member that answers its pings."""
+    one = One()
+    one.hear("m1", Suspect(incarnation=1, node="me", accuser="m1"))
+    one.hear("m0", Suspect(incarnation=1, node="me", accuser="m0"))
+    assert [(to, type(said), said.node, said.incarnation) for to, said in one.sent] == [("m0", Alive, "me", 2)]
 
 
 def test_slowness_is_bounded() -> None:
