@@ -40,7 +40,9 @@ what waited; a claim that fits no packet is refused instead of queued for ever; 
 profile a claim is sent at least four times log n, since at two an epidemic sometimes dies;
 `coordinate_every` leaves coordinates out of most acks, which pays for probing twice as often.
 A suspicion waits for no confirmation by the dead, so a crash that follows others is found as fast.
-Who still spreads an accusation that was refuted is answered with the refutation.
+Who still spreads an accusation that was refuted is answered with the refutation; and a round trip
+before it buries somebody a member repeats the accusation to the suspect and two others (*last call*),
+so that a refutation which passed it by is not fatal.
 Everything is bounded: members, suspicions' accusers, relays, exchanges.
 
 Left out: memberlist's per-member protocol versions below 2, and its user-level

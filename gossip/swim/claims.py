@@ -16,7 +16,8 @@ from orca.model.units import Instant
 NAME_BYTES_MAX: Final = 256
 INCARNATION_MAX: Final = (1 << 32) - 2
 """Claims above it could never be refuted: nobody counts that far but a liar."""
-_OLDEST_PROTOCOL: Final = 2
+LAST_CALLED: Final = 2
+"""Asked beside the suspect, which may stand still just then, or be a real agent that corrects nobody."""
 
 
 class Claims:
@@ -176,7 +177,7 @@ class Claims:
         if suspicion is not None:
             if suspicion.confirm(claim.accuser):
                 core.broadcast(claim)
-                core.timers.set(("suspicion", claim.node), max(now, suspicion.ends_at))
+                self._time(claim.node, suspicion, now)
             return
         if member.state is not MemberState.ALIVE:
             return
@@ -202,7 +203,7 @@ class Claims:
         member.incarnation = claim.incarnation
         member.state, member.changed_at = MemberState.SUSPECT, now
         core.counts["suspected"] += 1
-        core.timers.set(("suspicion", member.node), suspicion.ends_at)
+        self._time(member.node, suspicion, now)
         core.changed(ChangeKind.SUSPECTED, member)
 
     def _confirmations_expected(self) -> int:
@@ -213,12 +214,28 @@ class Claims:
         up = sum(islice((1 for member in members if member.is_up), most + 2))
         return max(0, up - 2)
 
+    def _time(self, node: str, suspicion: Suspicion, now: Instant) -> None:
+        """Wake for the last call, a round trip before the end; once it is made, nothing shortens the wait."""
+        config = self._core.config
+        if not suspicion.is_last_call_made:
+            lead_s = config.probe_timeout_s if config.has_corrections else 0.0
+            self._core.timers.set(("suspicion", node), Instant(max(now, suspicion.ends_at - lead_s)))
+
     def on_suspicion_over(self, node: str, now: Instant) -> None:
-        """Nobody refuted in time."""
-        suspicion = self._suspicions.get(node)
-        if suspicion is None:
+        """No refutation has come: ask whether we missed one, and bury when that was done already."""
+        core, suspicion = self._core, self._suspicions.get(node)
+        member = core.members.get(node)
+        if suspicion is None or member is None:
             return
-        self.on_dead(Dead(incarnation=suspicion.incarnation, node=node, accuser=self._core.node), now)
+        if suspicion.is_last_call_made or not core.config.has_corrections:
+            self.on_dead(Dead(incarnation=suspicion.incarnation, node=node, accuser=core.node), now)
+            return
+        suspicion.is_last_call_made = True
+        core.timers.set(("suspicion", node), Instant(now + core.config.probe_timeout_s))
+        # In the name of the first accuser: in ours it would count as a confirmation, which it is not.
+        claim = Suspect(incarnation=suspicion.incarnation, node=node, accuser=suspicion.accusers[0])
+        for asked in (member, *core.members.sample(LAST_CALLED, core.is_alive_other)):
+            core.send_to(asked, (claim,), with_news=False)
 
     def allow_refutations(self, until: Instant) -> None:
         """No suspicion ends before `until`: what refutes it may lie unread in our socket."""
@@ -274,7 +291,8 @@ class Claims:
     def correct(self, messages: Sequence[PacketMessage], source: Address) -> None:
         """Tell who sent an accusation that was refuted: it has missed that, and its suspicion runs on.
 
-        Call it before the messages are taken in. One packet gets one answer at most, for its source may be forged.
+        Call it after the messages were taken in, so that a refutation of ours leaves at once.
+        One packet gets one answer at most, for its source may be forged.
         """
         core = self._core
         for message in messages:

@@ -19,7 +19,8 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     small to give them, and fewer while too few are up.
     `awareness_max`: a slow member stretches its probes up to so many times.
     `has_buddy_system`: whoever pings a suspect tells it of the suspicion first.
-    `has_corrections`: who missed a refutation is told it; neither SWIM nor Lifeguard has that.
+    `has_corrections`: who missed a refutation is told it, and asks before it buries; neither SWIM nor Lifeguard
+    has that.
     `gossip_interval_s`, `gossip_nodes`: so many random members get news each interval.
     `gossip_to_dead_s`: for how long the dead get news too, and are remembered.
     `retransmit_multiplier`: a claim is sent this x ceil(log10(n + 1)) times by each member.

@@ -112,10 +112,10 @@ class Swim:
             case Tick():
                 self._on_tick(now)
             case PacketReceived(source=source, messages=messages):
-                if self._core.config.has_corrections:
-                    self._claims.correct(messages, source)
                 for message in messages:
                     self._on_message(message, source, now)
+                if self._core.config.has_corrections:
+                    self._claims.correct(messages, source)
             case StreamReceived(stream=stream, source=source, message=message):
                 self._exchanges.on_stream(stream, source, message, now)
             case StreamReplied(exchange=exchange, message=message):

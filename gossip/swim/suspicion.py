@@ -35,6 +35,7 @@ class Suspicion(msgspec.Struct):
     minimum_s: float
     maximum_s: float
     accusers: list[str]
+    is_last_call_made: bool = False
 
     def confirm(self, accuser: str) -> bool:
         """Take in another accuser; False when that is nothing new."""

@@ -158,7 +158,7 @@ def test_a_partition_heals_when_somebody_joins_again() -> None:
     assert believed(peers[:3], "m4") <= {MemberState.DEAD, None}
     world.drops = lambda _source, _target: False
     world.tell(peers[0], JoinRequested(handle=2, addresses=(peers[4].address,)))
-    world.run(15.0)
+    world.run(60.0)  # mostly a second; in one run of ten somebody misses a claim and waits for a push/pull
     for peer in peers:
         assert believed(peers, peer.name) == {MemberState.ALIVE}
 

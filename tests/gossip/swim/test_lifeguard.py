@@ -129,12 +129,31 @@ def test_who_repeats_what_was_refuted_is_told_the_refutation(accusation: type[De
         assert one.sent == [], "we do not vouch for whom we doubt"
 
 
-def test_who_missed_our_refutation_hears_it_when_it_pings_us() -> None:
-    """It would bury a member that answers its pings."""
+def test_whoever_accuses_us_hears_the_refutation_at_once() -> None:
+    """The first, since we may stand still before the next gossip; the second, since it has missed that."""
     one = One()
-    one.hear("m1", Suspect(incarnation=1, node="me", accuser="m1"))
-    one.hear("m0", Suspect(incarnation=1, node="me", accuser="m0"))
-    assert [(to, type(said), said.node, said.incarnation) for to, said in one.sent] == [("m0", Alive, "me", 2)]
+    for name in ("m1", "m0"):
+        one.hear(name, Suspect(incarnation=1, node="me", accuser=name))
+        assert [(to, type(said), said.node, said.incarnation) for to, said in one.sent] == [(name, Alive, "me", 2)]
+
+
+@pytest.mark.parametrize("is_confirmed_late", [False, True])
+def test_nobody_is_buried_before_it_and_others_were_asked_once_more(is_confirmed_late: bool) -> None:
+    one = One(probe_interval_s=100.0, suspicion_multiplier=0.01)  # 1.1 to 6.7 s, in which it probes nobody
+    accusation = Suspect(incarnation=1, node="m1", accuser="m5")
+    one.hear("m0", accusation)
+    while one.swim.counts["claims_queued"]:
+        one.tick()
+    if is_confirmed_late:
+        one.now = Instant(5.0)
+        one.hear("m0", *(Suspect(incarnation=1, node="m1", accuser=name) for name in ("m6", "m7")))
+    one.tick()
+    asked, asked_at = {name for name, said in one.sent if said == accusation}, one.now
+    assert len(asked) == 3
+    assert "m1" in asked
+    while one.state("m1") is MemberState.SUSPECT:
+        one.tick()
+    assert one.now - asked_at == pytest.approx(LAN.probe_timeout_s)
 
 
 def test_slowness_is_bounded() -> None:
