@@ -2,7 +2,7 @@
 
 import enum
 import socket
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -41,6 +41,10 @@ class Handover(msgspec.Struct, kw_only=True):
     visit: Visit | None = None
     unsent: bytes = b""
     waited_s: float = 0.0
+
+
+HeadStart: TypeAlias = Handover | Target | None
+"""How far a request came in the lane: on its way, with a target that is yet to be connected to, or neither."""
 
 
 class Tools(msgspec.Struct, frozen=True, kw_only=True):

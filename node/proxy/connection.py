@@ -6,7 +6,7 @@ import h11
 import trio
 
 from node.proxy.access_lines import CLIENT_LEFT, Served
-from node.proxy.carriage import Handover
+from node.proxy.carriage import Handover, HeadStart
 from node.proxy.exchange import Exchange
 from node.proxy.faults import (
     BadHeadError,
@@ -26,19 +26,18 @@ from orca.model.ids import AllocationId, ServiceId, display_name
 class ClientConnection:
     """Has one request of a client answered, the long way. `received` is what the client has sent already.
 
-    With `handover` the first request in it is on its way to a target.
+    `handover` is what the lane has done for the first request in it.
     """
 
-    def __init__(
-        self, traffic: Traffic, connected: Connected, peer: str, received: bytes, handover: Handover | None
-    ) -> None:
+    def __init__(self, traffic: Traffic, connected: Connected, peer: str, received: bytes, handover: HeadStart) -> None:
         self._traffic = traffic
         self._limits = traffic.limits
         self._wire = Wire(connected, ClientGoneError, traffic.limits.stall_timeout_s)
         self._wire.buffer += received
         self._peer = peer
         self._number = connected.fileno()
-        self._handover = handover
+        self._handover = handover if isinstance(handover, Handover) else None
+        self._drawn = None if isinstance(handover, Handover) else handover
         self._exchange: Exchange | None = None
         self._refused = self._page_bytes = 0
         self._raw = b""
@@ -95,7 +94,7 @@ class ClientConnection:
         begun = self._handover
         request_id = begun.request_id if begun else sane_request_id(head) or self._traffic.fresh_request_id()
         exchange = Exchange(self._traffic, self._wire, judge, head, peer=self._peer, request_id=request_id)
-        exchange.handover = begun
+        exchange.handover, exchange.drawn = begun, self._drawn
         if self._traffic.tracer is not None:
             exchange.span = self._traffic.tracer.begin(head.first(b"traceparent"), self._number)
         self._exchange = exchange

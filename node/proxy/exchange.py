@@ -54,6 +54,8 @@ class Exchange:
         """Set when somebody follows the request; the target sees it as its parent."""
         self.handover: Handover | None = None
         """Set when the request is on its way already: where it went."""
+        self.drawn: Target | None = None
+        """Set when the lane has chosen already, and had no connection."""
         self._traffic = traffic
         self._limits = traffic.limits
         self._client = client
@@ -179,7 +181,8 @@ class Exchange:
         self._visit.leave()
 
     def _choose(self, route: Route, tried: Sequence[AllocationId]) -> Target | None:
-        return self._traffic.choose(route, tried, self._cookie, has_waited=self._has_waited)
+        drawn, self.drawn = self.drawn, None
+        return self._traffic.choose(route, tried, self._cookie, has_waited=self._has_waited, drawn=drawn)
 
     async def _wait_for_copy(self, route: Route, *, has_tried: bool) -> bool:
         """Wait for a copy that may take the request; False when there is none in time.

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 import trio
 
-from node.proxy.carriage import Carriage, Handover, Tools
+from node.proxy.carriage import Carriage, Handover, HeadStart, Tools
 from node.proxy.faults import ClientGoneError
 from node.proxy.heads import Field
 from node.proxy.inside import InsideWire
@@ -40,7 +40,7 @@ ON_ITS_WAY_S: Final = 0.5
 class GiveWay(Protocol):
     """How a request leaves the lane."""
 
-    def __call__(self, connected: Connected, peer: str, received: bytes, handover: Handover | None, /) -> None:
+    def __call__(self, connected: Connected, peer: str, received: bytes, handover: HeadStart, /) -> None:
         """Serve the next request of a client, of which `received` is here, in a task of its own."""
         ...
 
@@ -257,7 +257,7 @@ class LaneConnection:
             wire = None
         if wire is None:
             tools.traffic.not_sent(route, target, cookie)
-            self._leave()
+            self._leave(target)
             return
         if not request.request_id:
             request.request_id = tools.traffic.fresh_request_id()
@@ -267,7 +267,7 @@ class LaneConnection:
             carriage.cookie = cookie
         carriage.start(self._forwarded, body)
 
-    def _leave(self, handover: Handover | None = None) -> None:
+    def _leave(self, handover: HeadStart = None) -> None:
         """Have the next request served the long way."""
         self._lane.forget(self)
         self._lane.give_way(self.socket, self.peer, self._input, handover)

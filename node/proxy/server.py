@@ -15,7 +15,7 @@ import trio
 
 from node.proxy.access_log import AccessLog
 from node.proxy.callers import Callers
-from node.proxy.carriage import EXPIRE_INTERVAL_S, Handover
+from node.proxy.carriage import EXPIRE_INTERVAL_S, HeadStart
 from node.proxy.certificates import CertificateTable
 from node.proxy.connection import ClientConnection
 from node.proxy.datagrams import Datagrams
@@ -443,12 +443,12 @@ class ProxyServer:
     def _evict_idle(self) -> None:
         self._traffic.counters.evicted += self._lane.evict_idle()
 
-    def _leave_lane(self, connected: Connected, peer: str, received: bytes, handover: Handover | None) -> None:
+    def _leave_lane(self, connected: Connected, peer: str, received: bytes, handover: HeadStart) -> None:
         assert self._nursery is not None, "a request came before the proxy was started"
         self._served_slowly += 1
         self._nursery.start_soon(self._serve_slowly, connected, peer, received, handover)
 
-    async def _serve_slowly(self, connected: Connected, peer: str, received: bytes, handover: Handover | None) -> None:
+    async def _serve_slowly(self, connected: Connected, peer: str, received: bytes, handover: HeadStart) -> None:
         """One request outside the fast lane; no error of it gets past here."""
         rest: bytes | None = None
         try:

@@ -210,11 +210,19 @@ class Traffic:
         return route
 
     def choose(
-        self, route: Route, tried: Sequence[AllocationId], cookie: bytes = b"", *, has_waited: bool = False
+        self,
+        route: Route,
+        tried: Sequence[AllocationId],
+        cookie: bytes = b"",
+        *,
+        has_waited: bool = False,
+        drawn: Target | None = None,
     ) -> Target | None:
         """Who gets the next request on `route`; None when nobody is ready and has room, or all were tried.
 
         A copy that `cookie` stands for is preferred. Room is first for those who have waited for it.
+        `drawn` was chosen for this request before (`not_sent`), and stays chosen unless it has become the busier one:
+        else a copy without an open connection would have to win twice.
         """
         if route.copy_max and not has_waited and self.queue.is_waited_for(route.service):
             return None
@@ -223,10 +231,14 @@ class Traffic:
                 if cookie_of(target.allocation) == cookie and target.allocation not in tried:
                     return target
         # Once its revision had its turn anybody who answers will do.
-        return self._pick(route, route.targets if tried else None, tried)
+        return self._pick(route, route.targets if tried else None, tried, drawn)
 
     def _pick(
-        self, route: Route, among: Sequence[Target] | None = None, tried: Sequence[AllocationId] = ()
+        self,
+        route: Route,
+        among: Sequence[Target] | None = None,
+        tried: Sequence[AllocationId] = (),
+        drawn: Target | None = None,
     ) -> Target | None:
         """Who gets the next request on `route`, of those `among` which to choose; None: of those whose turn it is."""
         targets = route.targets if among is None else among
@@ -236,6 +248,10 @@ class Traffic:
             targets = self._open_of(route, targets) or (self._open_of(route, route.targets) if route.turns else ())
         pick = pick_near if route.is_spread else pick_target
         chosen = pick(targets, self._in_flight.count, self.rng, tried)
+        if drawn is not None and chosen is not None and drawn in targets:
+            count = self._in_flight.count
+            if count(drawn.allocation) <= count(chosen.allocation):
+                return drawn
         if route.slow_start_s and chosen is not None and self._is_warming(chosen, route.slow_start_s):
             return pick(targets, self._in_flight.count, self.rng, (*tried, chosen.allocation)) or chosen
         return chosen

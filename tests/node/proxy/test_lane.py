@@ -415,6 +415,18 @@ async def test_any_hundred_requests_are_shared_out_exactly_as_the_weights_say() 
         assert all(sum(taken[start : start + 100]) == 7 for start in range(31)), taken
 
 
+async def test_a_copy_that_was_never_connected_to_gets_its_share() -> None:
+    """Drawn in the lane and once more outside of it, it had one chance in 30 x 30, not in 30."""
+    async with proxy_world() as world:
+        copies = [await world.upstream(name=f"copy{number}") for number in range(30)]
+        world.route(*(one.target for one in copies))
+        client = await world.client()
+        for _ in range(500):
+            await client.send(GET)
+            assert (await client.answer()).endswith(b"ok")
+        assert [one.target.allocation for one in copies if not one.received] == []
+
+
 async def test_a_client_that_ends_its_half_with_its_request_is_answered_and_then_closed() -> None:
     async with proxy_world() as world:
         await world.serve_by()
