@@ -3,6 +3,7 @@
 import enum
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar
 
 import msgspec
@@ -187,7 +188,7 @@ def decode_query(request: Request, kind: type[Q]) -> Q:
     Raises `InvalidRequestError` for an unknown parameter, one that is missing or comes
     twice, and a value that does not fit.
     """
-    fields = {field.encode_name: field for field in msgspec.structs.fields(kind)}
+    fields = _parameters_of(kind)
     values: dict[str, str | list[str]] = {}
     for name, value in request.query:
         field = fields.get(name)
@@ -208,6 +209,11 @@ def decode_query(request: Request, kind: type[Q]) -> Q:
         return msgspec.convert(values, kind, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequestError(f"a query parameter is wrong: {_placed(str(error))}") from error
+
+
+@cache
+def _parameters_of(kind: type[msgspec.Struct]) -> Mapping[str, msgspec.structs.FieldInfo]:
+    return {field.encode_name: field for field in msgspec.structs.fields(kind)}
 
 
 def is_repeatable(field: msgspec.structs.FieldInfo) -> bool:

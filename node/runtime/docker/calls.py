@@ -206,7 +206,9 @@ class Calls:
         with self._lock:
             if self._idle:
                 return self._idle.pop()
-        return docker.APIClient(base_url=self._url, version=self.api_version, timeout=int(QUERY_TIMEOUT_S))
+        client = docker.APIClient(base_url=self._url, version=self.api_version, timeout=int(QUERY_TIMEOUT_S))
+        client.trust_env = False  # the engine is here: looking for a proxy and a .netrc was a fifth of each call
+        return client
 
 
 @asynccontextmanager
