@@ -1,9 +1,9 @@
 """Containers, run by a Docker Engine on this computer.
 
-How it talks. Calls with one answer (create, start, stop, remove, inspect, networks,
-stats) go through the `docker` SDK in worker threads; the SDK is imported by the first of
-them, so a node that runs no containers never pays for it. Whatever streams or is
-hijacked (events, logs, exec, pull, build) and the liveness question itself are spoken
+How it talks. Calls with one answer (create, start, stop, remove, inspect, networks)
+go through the `docker` SDK in worker threads; the SDK is imported by the first of
+them, so a node that runs no containers never pays for it. Whatever streams, waits or is
+hijacked (events, logs, stats, exec, pull, build) and the liveness question itself are spoken
 with h11 on trio sockets: such a stream ends the moment its scope is cancelled, a slow
 reader slows the engine instead of filling memory, and no thread can be left behind.
 

@@ -93,13 +93,6 @@ def reconnect(client: "docker.APIClient", container: str, networks: tuple[str, .
         client.connect_container_to_network(container, network, aliases=[str(service)])
 
 
-def measure(client: "docker.APIClient", container: str) -> dict[str, Any]:
-    """One sample of its statistics, without the second one that the engine would wait a second for."""
-    can_one_shot = tuple(map(int, client.api_version.split("."))) >= (1, 41)
-    reply: dict[str, Any] = client.stats(container, stream=False, one_shot=True if can_one_shot else None)
-    return reply
-
-
 def _post(client: Any, body: dict[str, Any], name: str | None) -> dict[str, Any]:
     reply: dict[str, Any] = client.create_container_from_config(body, name)
     return reply

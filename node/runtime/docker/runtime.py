@@ -44,6 +44,7 @@ from node.runtime.docker.reading import (
 from node.runtime.docker.records import Record
 from node.runtime.docker.refusals import EngineRefusedError, as_error
 from node.runtime.docker.request import create_body, instance_filter, networks_of, resolver_body
+from node.runtime.docker.samples import Samples
 from node.runtime.docker.volume_data import DockerVolumeData
 from node.runtime.docker.volumes import Volumes
 from node.runtime.docker.watch import CONNECT_TIMEOUT_S, PING_TIMEOUT_S, EngineLostError, EngineWatch
@@ -106,6 +107,7 @@ class DockerRuntime:
         self._images = Images(self._engine, self.calls)
         self.movable_images = MovableImages(self._engine, self.calls)
         self.volume_data = DockerVolumeData(cluster, self._engine, self.calls)
+        self._samples = Samples(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
         self._records: dict[AllocationId, Record] = {}
         self.neighbours = DockerNeighbours(cluster, self._records.values)
@@ -466,7 +468,8 @@ class DockerRuntime:
         """One measurement."""
         record = self._require(allocation)
         try:
-            reply = await self.calls.query("stats", lambda client: containers.measure(client, record.container))
+            async with self.calls.interruptible():
+                reply = await self._samples.take(record.container)
         except EngineRefusedError as refusal:
             raise self._refused(record, "measure", refusal) from refusal
         return read_stats(allocation, self._clock.wall(), reply)

@@ -1,4 +1,4 @@
-"""When an engine counts as hung: on virtual time, over streams in memory."""
+"""When an engine counts as hung, and how one that is slow is asked: on virtual time, over streams in memory."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -7,9 +7,12 @@ import pytest
 import trio
 import trio.testing
 
+from node.copies import STATS_DEADLINE_S
 from node.runtime.docker.connection import Engine, engine_address
 from node.runtime.docker.reading import EngineEvent, Listed
+from node.runtime.docker.samples import Samples
 from node.runtime.docker.watch import EngineLostError, EngineWatch
+from orca.errors import InstanceNotFoundError
 
 DETECTION_S = 5.0
 """What is promised between the last word of an engine and its loss."""
@@ -41,6 +44,11 @@ class MemoryEngine(Engine):
                 while True:
                     await trio.sleep(self.event_s)
                     await self._say(stream, EVENT)
+            if path.endswith(b"/stats"):
+                await trio.sleep(self.answer_s)
+                await self._say(stream, b"HTTP/1.1 200 OK\r\n\r\n" + (b"" if b"/removed/" in path else b"{}"))
+                await stream.aclose()
+                return
             if path == b"/_ping":
                 await trio.sleep(self.answer_s)
             body = b"[]" if path == b"/containers/json" else b"OK"
@@ -120,3 +128,21 @@ async def test_an_engine_that_takes_two_seconds_for_a_ping_is_not_lost(autojump_
         with trio.move_on_after(3600.0) as hour:
             await follow()
         assert hour.cancelled_caught
+
+
+async def test_hundreds_of_containers_are_measured_in_time_by_an_engine_that_samples_once_a_second(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    """Eight at a time, `orca stats` had no answer for 19 of 50."""
+    async with following() as (engine, _, _):
+        engine.answer_s, samples = 1.0, Samples(engine)
+        async with trio.open_nursery() as nursery:
+            for number in range(400):
+                nursery.start_soon(samples.take, f"c{number}")
+        assert trio.current_time() < STATS_DEADLINE_S
+
+
+async def test_a_container_that_is_removed_while_its_sample_is_waited_for_is_not_found() -> None:
+    async with following() as (engine, _, _):
+        with pytest.raises(InstanceNotFoundError):
+            await Samples(engine).take("removed")
