@@ -8,6 +8,15 @@ answered a GET: once on an overlay network of its own made within the time, so t
 services find each other by name as they do with the other two, and once without any,
 which spares the engine one more start of itself a container for the name server.
 Orca's time ends when every replica has answered through the proxy.
+
+Medians of one run on two cores, in seconds; rounds of the same differ by up to a fifth:
+
+    replicas   Orca    raw   Swarm   Swarm, no network
+           1   0.54   0.61    1.19    0.49
+          10   2.69   2.23    3.50    2.12
+          50   10.7    9.8    12.7    10.1
+
+Missed: 1.15 x raw at 10 (1.21), and Swarm without a network at each size, which is about as fast as raw or faster.
 """
 
 import http.client
