@@ -4,7 +4,7 @@ Two kinds of stalls. *short*: processes stand still for 1.5 of 2 seconds, which 
 bury somebody. *deaf*: messages are stuck for 16 of 17 seconds while timers go on, so the stalled accuse the healthy.
 Between lies what no tuning can change: who detects a crash in four seconds takes a silence of five for one.
 In a group of 8 `orca` waits only 1.75 s, and *short* comes close to that: it buries a stalling member about once in a
-member's hour, where `lan` does not. Among 16 and 32 it does not either.
+member's hour, where `lan` does not. Among 16 and 32 `orca` buried none.
 """
 
 from collections.abc import Callable, Sequence
