@@ -112,7 +112,7 @@ def static_stages() -> tuple[Stage, ...]:
               "mend with: python -m ruff format ."),
         Stage("lint", "ruff check: house rules that a linter knows", (python, "-m", "ruff", "check", "--quiet", "."),
               "some of it mends itself with: python -m ruff check --fix ."),
-        Stage("types", "mypy --strict: all packages", (python, "-m", "mypy")),
+        Stage("types", "mypy --strict: the source packages", (python, "-m", "mypy")),
         Stage("imports", "import-linter: who may import whom", (lint_imports, "--no-logo")),
     )  # fmt: skip
 

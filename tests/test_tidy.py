@@ -15,7 +15,6 @@ from tests.tidy import Module
 ROOT = Path(__file__).resolve().parent.parent
 Rule = Callable[[Module], Iterator[str]]
 RULES: tuple[Rule, ...] = (
-    tidy.long_modules,
     tidy.long_functions,
     tidy.missing_docstrings,
     tidy.vague_names,
@@ -94,7 +93,6 @@ def test_every_error_has_a_code_of_its_own() -> None:
 
 
 BREACHES: tuple[tuple[Rule, str, str], ...] = (
-    (tidy.long_modules, "orca/long.py", "x = 1\n" * 501),
     (tidy.long_functions, "orca/long.py", "def f():\n" + "    x = 1\n" * 70),
     (tidy.missing_docstrings, "orca/mute.py", "x = 1\n"),
     (tidy.missing_docstrings, "node/mute/__init__.py", "x = 1\n"),

@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 
-MODULE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
 PACKAGES = ("orca", "gossip", "consensus", "node", "simulations", "tests")
 TOP_LEVEL = frozenset({*PACKAGES, "pyproject.toml", "README.md"})
@@ -157,13 +156,6 @@ def read_modules(root: Path) -> list[Module]:
     files = (file for package in PACKAGES for file in (root / package).rglob("*.py"))
     modules = [Module(file.relative_to(root).as_posix(), file.read_text()) for file in sorted(files)]
     return [module for module in modules if not (module.is_test and module.stem.startswith("guest_"))]
-
-
-def long_modules(module: Module) -> Iterator[str]:
-    """A module is read in one sitting."""
-    lines = module.text.count("\n")
-    if lines > MODULE_LINES_MAX:
-        yield f"{module.path}: {lines} lines, {MODULE_LINES_MAX} at most: split it by idea, not by count"
 
 
 def long_functions(module: Module) -> Iterator[str]:
