@@ -25,13 +25,24 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import base
 from consensus.state.commands.base import CommandStruct
+from consensus.state.commands.services import PutServices
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
+from orca.model.spec import ContainerImage, ServiceSpec
+
+
+def schema_of_spec(spec: ServiceSpec) -> int:
+    """The oldest schema that has every field that `spec` uses."""
+    source = spec.source
+    is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes)
+    return 2 if is_resolved else 1
 
 
 def schema_of(command: CommandStruct) -> int:
     """The schema that must be in force for `command`."""
     needed = command.since
+    if isinstance(command, PutServices):
+        needed = max([needed, *(schema_of_spec(entry.spec) for entry in command.entries)])
     if not command.fields_since:
         return needed
     for field in msgspec.structs.fields(command):

@@ -87,6 +87,8 @@ async def deploy_services(
             specs=given.specs, prune=options.prune, note=options.note, secrets=given.secrets, lock=options.lock
         )
     )
+    for warning in reply.warnings:
+        report(SpecWarning(text=warning))
     return await finish(
         client,
         reply.changes,

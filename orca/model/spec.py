@@ -123,6 +123,9 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     `command` and `entrypoint` are argument vectors and None keeps the image's own.
     `init` puts a small PID 1 in front, so that a program without a SIGTERM handler
     stops at once instead of after `stop_timeout_s`.
+
+    The cluster fills in `digest` and `volumes` when it resolves `image`: the content identity that every
+    replica of the revision runs, and the paths that the image declares with `VOLUME`.
     """
 
     image: str
@@ -141,6 +144,8 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     shm_bytes: Bytes | None = None
     extra_hosts: tuple[str, ...] = ()
     stop_signal: str | None = None
+    digest: str = ""
+    volumes: tuple[str, ...] = ()
 
 
 class WasmModule(_Value, frozen=True, tag="wasm"):

@@ -230,6 +230,7 @@ class ChangeReply(_View, frozen=True):
 
     observation: Observation
     changes: tuple[ServiceChange, ...]
+    warnings: tuple[str, ...] = ()
 
 
 class FieldChange(_View, frozen=True):

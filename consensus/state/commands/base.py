@@ -7,7 +7,7 @@ import msgspec
 from orca.model.ids import RequestId
 from orca.model.units import WallMs
 
-SCHEMA: Final = 1
+SCHEMA: Final = 2
 """The newest schema that this release knows; `consensus.state.schema` has the rules."""
 
 
