@@ -29,6 +29,7 @@ from node.isolation.watch import with_isolation
 from node.linking import OwnCopies, is_final, is_routed_otherwise, verdict_of
 from node.membership import Membership
 from node.metrics.decisions import Decisions
+from node.names.driver import Names
 from node.proxy.farewell import Farewells
 from node.proxy.server import ProxyServer
 from node.reconciler.driver import ReconcilerDriver
@@ -79,6 +80,8 @@ class Wiring:
     singletons: Singletons
     isolation: Isolation
     restores: Restores
+    names: Names | None = None
+    """None on a node without Docker."""
 
     def __init__(  # noqa: PLR0913 - it joins all parts
         self,
@@ -254,6 +257,8 @@ class Wiring:
         self.route()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.farewells.ask_all, assignment.allocation.id, timeout_s)
+            if self.names is not None:
+                nursery.start_soon(self.names.drain, assignment.allocation.id, timeout_s)
             cut_off = await self._proxy.drain(assignment.allocation.id, timeout_s)
         if cut_off:
             allocation = assignment.allocation

@@ -75,6 +75,7 @@ CORES = (
     "node/names/choosing.py",
     "node/names/directory.py",
     "node/names/naming.py",
+    "node/names/rules.py",
     "node/llama/pace.py",
     "node/routing.py",
     "node/rulebook.py",

@@ -1,7 +1,7 @@
 """Which copies take the connections of other services. Pure."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 import msgspec
 
@@ -29,14 +29,16 @@ def ready_copies(
     statuses: Mapping[AllocationId, AllocationStatus],
     own: NodeId,
     alive: Mapping[NodeId, NodeFacts],
+    presumed: Container[AllocationId] = (),
 ) -> tuple[Copy, ...]:
-    """The copies that are wanted and ready; those of silent nodes only where there are no others."""
+    """The wanted replicas that are ready or `presumed` so; those of silent nodes only if there are no others."""
     heard: list[Copy] = []
     silent: list[Copy] = []
     home = zone_of(state, alive, own)
     for allocation in state.copies.of_service(record.id).values():
         status = statuses.get(allocation.id)
-        if allocation.desired is not DesiredStatus.RUNNING or status is None or not status.is_ready:
+        is_ready = status is not None and (status.is_ready or allocation.id in presumed)
+        if allocation.desired is not DesiredStatus.RUNNING or not is_ready:
             continue
         is_own = allocation.node == own
         is_near = home != "" and zone_of(state, alive, allocation.node) == home
@@ -51,7 +53,7 @@ def in_turn(record: ServiceRecord, copies: Sequence[Copy], rng: Rng) -> list[Cop
     A revision that is tried out gets its part of the connections, and one that is to take none stays out.
     """
     weights = weights_of(record, Counter(copy.revision for copy in copies))
-    taking = [copy for copy in copies if not weights or weights.get(copy.revision, 0) > 0]
+    taking = taking_traffic(record, copies)
     revisions = sorted({copy.revision for copy in taking})
     shares = sum(weights.get(revision, 0) for revision in revisions)
     first: SpecRevision | None = None
@@ -65,6 +67,14 @@ def in_turn(record: ServiceRecord, copies: Sequence[Copy], rng: Rng) -> list[Cop
     return sorted(taking, key=lambda copy: (copy.revision != first, copy.distance, rng.random()))
 
 
-def has_stages(record: ServiceRecord, copies: Sequence[Copy]) -> bool:
-    """Whether it matters which copy a connection goes to."""
-    return bool(weights_of(record, Counter(copy.revision for copy in copies)))
+def taking_traffic(record: ServiceRecord, copies: Sequence[Copy]) -> list[Copy]:
+    """The replicas whose revision gets any traffic."""
+    weights = weights_of(record, Counter(copy.revision for copy in copies))
+    return [copy for copy in copies if not weights or weights.get(copy.revision, 0) > 0]
+
+
+def needs_relay(record: ServiceRecord, copies: Sequence[Copy]) -> bool:
+    """Whether the daemon must see each connection: to count it for scale-to-zero, or to split it between revisions."""
+    weights = weights_of(record, Counter(copy.revision for copy in copies))
+    may_sleep = record.spec.scale is not None and record.spec.scale.may_sleep
+    return may_sleep or sum(weight > 0 for weight in weights.values()) > 1

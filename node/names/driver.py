@@ -9,6 +9,7 @@ import structlog
 import trio
 
 from node.names.directory import Directory
+from node.names.forwarding import Forwarding
 from node.names.kernel import Kernel
 from node.names.naming import asked_for, is_ours, search_domain
 from node.names.neighbours import Neighbours
@@ -16,7 +17,7 @@ from node.names.relay import Relay
 from node.names.upstream import BEHIND_STUB, RESOLV_CONF, Upstream, domains_in, reachable, read_text, servers_in
 from node.runtime.base import Resolving
 from orca.errors import RuntimeUnavailableError
-from orca.model.ids import ProjectName
+from orca.model.ids import AllocationId, ProjectName
 
 _log = structlog.get_logger("orca.names")
 DNS_PORT: Final = 53
@@ -34,16 +35,19 @@ Peer = tuple[object, ...]
 class Names:
     """`neighbours` are who asks; `relay` carries what is sent to virtual addresses."""
 
-    def __init__(self, directory: Directory, neighbours: Neighbours, relay: Relay) -> None:
+    def __init__(
+        self, directory: Directory, neighbours: Neighbours, relay: Relay, kernel: Kernel, forwarding: Forwarding
+    ) -> None:
         self._directory = directory
         self._neighbours = neighbours
         self._relay = relay
         self._address = str(directory.node_address)
-        self._kernel = Kernel(directory.range, directory.node_address)
+        self._kernel = kernel
+        self._forwarding = forwarding
         self._upstream = Upstream(self._address)
         self._is_needed = trio.Event()
         self._is_settled = trio.Event()
-        self._objection = Kernel.objection()
+        self._objection = kernel.objection()
         self.problem = self._objection
         """Why names lead to copies on this computer only; empty when they lead everywhere."""
 
@@ -66,6 +70,11 @@ class Names:
             servers=(self._address, *behind)[:SERVERS_MAX],
             domains=(*own_domains, *domains_in(text))[:DOMAINS_MAX],
         )
+
+    async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
+        """Take a stopping replica out of its service address; see `Forwarding.drain`."""
+        if self._is_settled.is_set() and not self.problem:
+            await self._forwarding.drain(allocation, timeout_s)
 
     async def run(self) -> None:
         """Serve as soon as somebody needs it, until cancelled; what keeps it from that is tried again."""
@@ -100,8 +109,9 @@ class Names:
                 ) from error
             (listener,) = await trio.open_tcp_listeners(0, host=self._address)
             try:
-                await self._kernel.hand_over(listener.socket.getsockname()[1])
+                await self._forwarding.install(listener.socket.getsockname()[1])
                 async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._forwarding.run)
                     nursery.start_soon(self._relay.serve, listener)
                     nursery.start_soon(self._answer, questions)
                     self.problem = ""
@@ -121,7 +131,7 @@ class Names:
                 if question is None:
                     continue
                 if is_ours(question.name):
-                    await _send(questions, packets.answer(question, self.addresses(question.name)), peer)
+                    await _send(questions, packets.answer(question, self.addresses(question.name, peer[0])), peer)
                 elif len(nursery.child_tasks) < PASSED_ON_MAX:
                     nursery.start_soon(self._pass_on, questions, packet, peer, packets.pass_by(question))
                 else:
@@ -130,18 +140,19 @@ class Names:
     async def _pass_on(self, questions: trio.socket.SocketType, packet: bytes, peer: Peer, otherwise: bytes) -> None:
         await _send(questions, await self._upstream.ask(packet) or otherwise, peer)
 
-    def addresses(self, name: str) -> list[IPv4Address] | None:
-        """Where a name of ours leads; None: there is nothing of that name."""
+    def addresses(self, name: str, client: str) -> list[IPv4Address] | None:
+        """Resolve a name for the container with the address `client`; None if there is no such name."""
         asked = asked_for(name)
         record = None if asked is None else self._directory.find(asked)
         if asked is None or record is None:
             return None
-        found = (
-            self._neighbours.address(copy.allocation, asked.project, asked.network)
-            for copy in self._directory.beside(record)
-        )
-        here = [IPv4Address(address) for address in found if address]
-        return self._directory.shuffled(here) or [self._directory.address_of(record)]
+        local = [copy.allocation for copy in self._directory.beside(record)]
+        if len(local) == 1 and any(one.address == client for one in self._neighbours.attachments().get(local[0], ())):
+            # Some servers bind to their own name. A container's own address is valid for as long as it can cache it.
+            own = self._neighbours.address(local[0], asked.project, asked.network)
+            if own is not None:
+                return [IPv4Address(own)]
+        return [self._directory.address_of(record)]
 
 
 async def _send(questions: trio.socket.SocketType, packet: bytes, peer: Peer) -> None:

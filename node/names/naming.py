@@ -4,7 +4,7 @@ The addresses are of 198.18.0.0/15, which RFC 2544 sets aside for tests between 
 """
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
@@ -76,17 +76,28 @@ def _names_of(record: ServiceRecord) -> list[str]:
     return [str(record.spec.name), *(alias.lower() for alias in record.spec.aliases)]
 
 
-class AddressBook:
-    """Which address of `own` stands for which service.
+class Reservation(msgspec.Struct, frozen=True):
+    """The address of a service whose hashed address was taken."""
 
-    An address is worked out from the service and the moment in which it was made, so that every node finds the same
-    one, also after a restart. Where two services would have the same, whoever is asked for later has the next free one.
+    address: IPv4Address
+    service: ServiceId
+    created_at_ms: WallMs
+
+
+class AddressBook:
+    """Assigns each service an address in `own` for as long as the service exists.
+
+    The address is a hash of the service and its creation time. Running containers have cached it, so the hash must
+    never change. On a collision the younger service gets the next free address, which only a reservation can restore.
     """
 
-    def __init__(self, own: IPv4Network) -> None:
+    def __init__(self, own: IPv4Network, reservations: Iterable[Reservation] = ()) -> None:
         self._own = own
+        self._first = own.network_address + _OWN_PLACES
         self._places = own.num_addresses - _OWN_PLACES - 1
-        self._holders: dict[int, tuple[ServiceId, WallMs]] = {}
+        self._reservations = tuple(reservations)
+        self._addresses = {(one.service, one.created_at_ms): one.address for one in self._reservations}
+        self._holders = {address: key for key, address in self._addresses.items()}
 
     @property
     def node(self) -> IPv4Address:
@@ -96,25 +107,38 @@ class AddressBook:
     def address_of(self, services: Mapping[ServiceId, ServiceRecord], record: ServiceRecord) -> IPv4Address:
         """The virtual address of `record`, which is one of `services`."""
         key = (record.id, record.created_at_ms)
-        digest = hashlib.blake2b(f"{record.id} {record.created_at_ms}".encode(), digest_size=8).digest()
-        place = int.from_bytes(digest) % self._places
-        for _ in range(self._places):
-            holder = self._holders.get(place)
-            if holder is None or holder == key or not _is_there(services, holder):
-                break
-            place = (place + 1) % self._places
-        self._holders[place] = key
-        return self._own.network_address + _OWN_PLACES + place
+        if key not in self._addresses:
+            self._assign(services)
+        return self._addresses[key]
 
     def service_at(self, services: Mapping[ServiceId, ServiceRecord], address: IPv4Address) -> ServiceRecord | None:
-        """Whom `address` stands for, also when nobody asked for its name since this node started."""
-        place = int(address) - int(self._own.network_address) - _OWN_PLACES
-        holder = self._holders.get(place)
+        """The service at `address`, even if its name was not looked up since this node started."""
+        holder = self._holders.get(address)
         if holder is None or not _is_there(services, holder):
-            for record in sorted(services.values(), key=lambda one: (one.created_at_ms, one.id)):
-                self.address_of(services, record)
-            holder = self._holders.get(place)
-        return services[holder[0]] if holder is not None and _is_there(services, holder) else None
+            self._assign(services)
+            holder = self._holders.get(address)
+        return None if holder is None else services[holder[0]]
+
+    def reservations(self, services: Mapping[ServiceId, ServiceRecord]) -> tuple[Reservation, ...]:
+        """The assignments that the next daemon could not compute."""
+        self._assign(services)
+        return self._reservations
+
+    def _assign(self, services: Mapping[ServiceId, ServiceRecord]) -> None:
+        keys = {(record.id, record.created_at_ms) for record in services.values()}
+        if keys == self._addresses.keys():
+            return
+        self._addresses = {key: address for key, address in self._addresses.items() if key in keys}
+        self._holders = {address: key for key, address in self._addresses.items()}
+        self._reservations = tuple(one for one in self._reservations if (one.service, one.created_at_ms) in keys)
+        for key in sorted(keys - self._addresses.keys(), key=lambda one: (one[1], one[0])):
+            place = int.from_bytes(hashlib.blake2b(f"{key[0]} {key[1]}".encode(), digest_size=8).digest())
+            hashed = self._first + place % self._places
+            following = (self._first + (place + step) % self._places for step in range(self._places))
+            address = next((one for one in following if one not in self._holders), hashed)
+            self._addresses[key], self._holders[address] = address, key
+            if address != hashed:
+                self._reservations += (Reservation(address, *key),)
 
 
 def _is_there(services: Mapping[ServiceId, ServiceRecord], holder: tuple[ServiceId, WallMs]) -> bool:

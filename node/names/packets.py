@@ -8,7 +8,7 @@ import dnslib
 from dnslib import dns
 
 TTL_S: Final = 1
-"""How long an answer may be kept: a copy that stops is soon asked for nowhere."""
+"""Short, because an alias can move to another service."""
 NAME_BYTES_MAX: Final = 253
 LABEL_BYTES_MAX: Final = 63
 """RFC 1035 §2.3.4. `dnslib` reads longer ones, and then refuses to write them into the answer."""

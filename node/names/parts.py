@@ -7,6 +7,8 @@ from node.beliefs import BeliefTable
 from node.making import Ground
 from node.names.directory import Directory
 from node.names.driver import Names
+from node.names.forwarding import Forwarding
+from node.names.kernel import Kernel
 from node.names.relay import Relay
 from node.proxy.remote import FindEndpoint, RemoteInstances
 from node.proxy.uses import Uses
@@ -41,6 +43,8 @@ def make_names(
     if docker is None:
         return None
     directory = Directory(ground.identity.node, ground.config.port_offset, lambda: replica.state, beliefs, ground.rng())
-    names = Names(directory, docker.neighbours, Relay(directory, remote, docker.neighbours, uses))
+    kernel = Kernel(directory.range, directory.node_address)
+    forwarding = Forwarding(directory, docker.neighbours, kernel, beliefs, ground.clock)
+    names = Names(directory, docker.neighbours, Relay(directory, remote, docker.neighbours, uses), kernel, forwarding)
     docker.name_by(names)
     return names

@@ -5,6 +5,7 @@ from typing import Any, Final, Protocol
 
 import trio
 
+from node.runtime.attachment import Attachment
 from node.runtime.base import Resolving
 from node.runtime.docker.records import Record
 from node.runtime.docker.request import network_name
@@ -39,7 +40,7 @@ class DockerNeighbours:
         with trio.move_on_after(PATIENCE_S):
             while True:
                 for record in self._records():
-                    if record.is_running and address in record.addresses.values():
+                    if record.is_running and any(one.address == address for one in record.addresses.values()):
                         return record.allocation
                 await trio.sleep(LOOK_AGAIN_S)
         return None
@@ -50,22 +51,33 @@ class DockerNeighbours:
         names = (wanted, f"{wanted}-{self._cluster}".lower())
         for record in self._records():
             if record.allocation == allocation and record.is_running:
-                for name, address in record.addresses.items():
+                for name, attachment in record.addresses.items():
                     if name.lower().replace(".", "-") in names:
-                        return address
+                        return attachment.address
         return None
 
     def host(self, allocation: AllocationId) -> str | None:
         """Where this computer reaches a running container, whatever the port."""
         found = next((record for record in self._records() if record.allocation == allocation), None)
-        return next(iter(found.addresses.values()), None) if found is not None and found.is_running else None
+        if found is None or not found.is_running:
+            return None
+        return next((one.address for one in found.addresses.values()), None)
+
+    def attachments(self) -> dict[AllocationId, tuple[Attachment, ...]]:
+        """The networks of each container that had any when it was last inspected."""
+        return {record.allocation: tuple(record.addresses.values()) for record in self._records() if record.addresses}
 
     def any_left(self) -> bool:
         """Whether any container of this node is there."""
         return any(True for _ in self._records())
 
 
-def read_addresses(reply: Mapping[str, Any]) -> dict[str, str]:
+def read_addresses(reply: Mapping[str, Any]) -> dict[str, Attachment]:
     """The IPv4 address of an inspected container in each of its networks."""
-    joined = reply["NetworkSettings"].get("Networks") or {}
-    return {name: entry["IPAddress"] for name, entry in joined.items() if entry.get("IPAddress")}
+    settings = reply["NetworkSettings"]
+    namespace = settings.get("SandboxKey", "")
+    return {
+        name: Attachment(bridge=f"br-{entry['NetworkID'][:12]}", address=entry["IPAddress"], namespace=namespace)
+        for name, entry in (settings.get("Networks") or {}).items()
+        if entry.get("IPAddress")
+    }

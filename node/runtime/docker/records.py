@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from node.runtime.attachment import Attachment
 from node.runtime.base import Workload
 from orca.model.ids import AllocationId
 
@@ -25,7 +26,7 @@ class Record:
     is_ending: bool = False
     is_oom_killed: bool = False
     workload: Workload | None = None
-    addresses: dict[str, str] = field(default_factory=dict)
+    addresses: dict[str, Attachment] = field(default_factory=dict)
     changed: trio.Event = field(default_factory=trio.Event)
 
     def notify(self) -> None:

@@ -4,6 +4,7 @@ import random
 from ipaddress import IPv4Address
 from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -11,6 +12,8 @@ from hypothesis import strategies as st
 from node.believed import Believed
 from node.names.directory import Directory
 from node.names.naming import AddressBook, asked_for, range_of, search_domain
+from node.names.rules import Chains, Inherited, Table
+from node.runtime.attachment import Attachment
 from orca.model.allocation import Phase
 from orca.model.deploying import DeployStrategy
 from orca.model.ids import NodeId, ProjectName, ServiceId
@@ -43,6 +46,10 @@ class Seen:
         assert asked is not None
         found = self.directory.find(asked)
         return None if found is None else found.id
+
+    def table(self) -> Table:
+        attachment = Attachment(bridge="br-1", address="172.18.0.2", namespace="")
+        return self.directory.table(dict.fromkeys(self.world.state.allocations, (attachment,)))
 
     def nodes_tried(self, service: str = "default/web") -> list[NodeId]:
         record = self.world.state.services[ServiceId(service)]
@@ -87,7 +94,10 @@ def test_a_revision_that_is_tried_out_gets_its_part_and_one_that_waits_gets_noth
         seen.world.settle()
         seen.look()
         record = seen.world.state.services[ServiceId("default/web")]
-        assert seen.directory.beside(record) == [], "it matters which copy a connection goes to"
+        (local,) = seen.table().services
+        assert local.relays_tcp is (strategy is DeployStrategy.CANARY), "only the relay splits by weight"
+        revisions = {seen.world.state.allocations[one.allocation].revision for one in local.replicas}
+        assert local.relays_tcp or record.current.revision not in revisions
         firsts = [seen.directory.candidates(record)[0].revision for _ in range(2000)]
         assert least <= firsts.count(record.current.revision) / len(firsts) <= most
 
@@ -130,8 +140,45 @@ def test_every_service_has_an_address_of_its_own_that_leads_back_to_it_also_afte
         record = book.service_at(services, address)
         assert record is not None
         assert record.id == name
-    same = sum(again.service_at(services, address) is services[name] for name, address in found.items())
-    assert same >= count * 0.8, "but for those few that would share one"
+    assert all(again.service_at(services, address) is services[name] for name, address in found.items())
+
+
+def test_a_displaced_service_keeps_its_address_after_the_other_is_removed_and_the_daemon_restarts() -> None:
+    world = World()
+    world.put(*(make_spec(f"s{number}") for number in range(150)))
+    book = AddressBook(range_of(1))
+    displaced = book.reservations(world.state.services)
+    assert displaced
+    left = {one.service: world.state.services[one.service] for one in displaced}
+    chains = Chains(range_of(1), book.node)
+    rules = chains.local_rules(Table(reservations=book.reservations(left)), filters_bridges=True)
+    inherited = chains.inherited(chains.relay_rules(1, WallMs(0)) + rules, WallMs(5))
+    for each in (book, AddressBook(range_of(1), inherited.reservations)):
+        assert [each.address_of(left, left[one.service]) for one in displaced] == [one.address for one in displaced]
+
+
+def test_the_address_is_the_one_that_the_first_release_computes() -> None:
+    world = World()
+    world.at_ms = WallMs(1000)
+    world.put(make_spec("db"))
+    (record,) = world.state.services.values()
+    assert str(AddressBook(range_of(0)).address_of(world.state.services, record)) == "198.18.221.206"
+
+
+def test_an_adopted_replica_keeps_its_traffic_until_a_probe_fails() -> None:
+    seen = Seen(make_spec(replicas=2))
+    (near,) = (one.id for one in seen.world.copies() if one.node == HERE)
+    adopted = msgspec.structs.replace(seen.world.statuses[near], is_ready=False, ready_since_ms=WallMs(1))
+    seen.believed.put_status(adopted)
+    assert not seen.table().services, "it had no traffic before"
+    seen.believed.drop_status(near)
+    seen.directory.inherit(Inherited(replicas=frozenset({near})))
+    assert seen.directory.is_adopting()
+    seen.believed.put_status(adopted)
+    assert not seen.directory.is_adopting()
+    assert seen.table().services
+    seen.believed.put_status(msgspec.structs.replace(adopted, reason="HTTP 503"))
+    assert not seen.table().services
 
 
 def test_the_address_of_a_removed_service_leads_nowhere_and_never_to_its_namesake() -> None:

@@ -19,9 +19,9 @@ async def test_a_start_that_fails_is_tried_again_ever_more_slowly(
     class BusyKernel:
         objection = str
 
-        def __init__(self, *addresses: object) -> None: ...
+        async def install(self, port: int) -> None: ...
 
-        async def hand_over(self, port: int) -> None: ...
+        async def run(self) -> None: ...
 
         async def have_address(self) -> None:
             tries.append((trio.current_time(), names.problem))
@@ -31,10 +31,9 @@ async def test_a_start_that_fails_is_tried_again_ever_more_slowly(
     async def serve(listener: trio.SocketListener) -> None:
         serving.set()
 
-    monkeypatch.setattr(driver, "Kernel", BusyKernel)
     monkeypatch.setattr(driver, "DNS_PORT", 0)
     around: Any = SimpleNamespace(node_address=IPv4Address("127.0.0.1"), range=None, any_left=lambda: True, serve=serve)
-    names = driver.Names(around, around, around)
+    names = driver.Names(around, around, around, BusyKernel(), BusyKernel())
     names.need()
     nursery.start_soon(names.run)
     await trio.sleep(4)

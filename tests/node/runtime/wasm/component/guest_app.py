@@ -1,4 +1,4 @@
-# ruff: noqa: ANN001, T201, PTH110 - runs inside the guest, against generated bindings
+# ruff: noqa: T201, PTH110 - runs inside the guest, against generated bindings
 # mypy: ignore-errors
 """A wasi:http component in Python: says what it was asked. Built by `test_python_component`."""
 

@@ -1,0 +1,11 @@
+"""The attachment of a container to a bridge network."""
+
+import msgspec
+
+
+class Attachment(msgspec.Struct, frozen=True, kw_only=True):
+    """`bridge` is an interface of the host. `namespace` is the container's network namespace file, new for each run."""
+
+    bridge: str
+    address: str
+    namespace: str
