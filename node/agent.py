@@ -183,7 +183,7 @@ class Agent:
         self._membership.members_changed = self._wiring.decided.ring
         endpoint = endpoint_of(self._wiring.endpoint, self._docker)
         self._remote = RemoteInstances(self._mesh, endpoint)
-        self._names = make_names(
+        self._names = self._wiring.names = make_names(
             self._ground, self._docker, self._replica, self._beliefs, self._remote, self._proxy.uses
         )
         self._waking = Waking(self._replica, self._clock)
