@@ -337,7 +337,9 @@ class Wiring:
 
         self._health.start(
             effect.allocation,
-            ProbeSet(startup=spec.startup, readiness=spec.readiness, liveness=spec.liveness),
+            ProbeSet(
+                startup=spec.startup, readiness=spec.readiness, liveness=spec.liveness, boot_s=spec.deploy.deadline_s
+            ),
             endpoints=where,
             main_port=spec.main_port,
             exec_=exec_through(self._runtimes[spec.runtime], effect.allocation),

@@ -8,9 +8,9 @@ as soon as its startup passed, or at once.
 Before the first success a startup or readiness question is asked quickly, after 50 ms,
 100, 200 and so on up to its interval, so that a deploy waits for the workload and not for
 the interval. Those extra questions are free: a failure counts towards the threshold at most once
-an interval, so a slow starter has `failure_threshold` intervals whatever the pace. The first
-liveness question comes one interval after the start, since what has just begun cannot
-hang yet.
+an interval, so a slow starter has `failure_threshold` intervals whatever the pace. Liveness
+begins one interval after the first readiness, or after the deploy deadline if the instance is
+still not ready: an application must not be killed while it boots.
 
 `probes` asks (HTTP, TCP, a command inside the instance) and never raises: every way of
 failing is an answer in words. `HealthDriver` keeps one task a watched allocation.

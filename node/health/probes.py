@@ -55,11 +55,12 @@ PublishHealth: TypeAlias = Callable[[AllocationId, HealthTransition], None]
 
 
 class ProbeSet(msgspec.Struct, frozen=True, kw_only=True):
-    """The probes of one instance."""
+    """The probes of one instance. Liveness waits up to `boot_s` for the first readiness."""
 
     startup: ProbeSpec | None = None
     readiness: ProbeSpec | None = None
     liveness: ProbeSpec | None = None
+    boot_s: float = 0.0
 
 
 def exec_through(runtime: Runtime, allocation: AllocationId) -> ExecCall:
@@ -295,7 +296,7 @@ class HealthDriver:
     async def _watch(self, watch: _Watch) -> None:
         with watch.scope:
             probes = watch.probes
-            monitor = HealthMonitor(probes.startup, probes.readiness, probes.liveness, self._clock.now())
+            monitor = HealthMonitor(probes.startup, probes.readiness, probes.liveness, self._clock.now(), probes.boot_s)
             self._publish(watch, monitor.on_started())
             answered = Bell()
             async with trio.open_nursery() as nursery:

@@ -130,6 +130,8 @@ class HealthMonitor:
     `on_started` must be called first and gives what is true at once. Then: `deadline`
     says when to call `due`, `due` what to ask, and every asked question must come back
     through `on_result`.
+
+    Liveness waits for the first readiness, but for `boot_s` at most.
     """
 
     def __init__(
@@ -138,7 +140,9 @@ class HealthMonitor:
         readiness: ProbeSpec | None,
         liveness: ProbeSpec | None,
         started_at: Instant,
+        boot_s: float = 0.0,
     ) -> None:
+        self._boot_ends_at = Instant(started_at + boot_s)
         self.is_ready = False
         self.has_failed = False
         self.reason = ""
@@ -201,6 +205,8 @@ class HealthMonitor:
             case ProbeKind.READINESS:
                 was_ready, self.is_ready = self.is_ready, changed
                 if changed:
+                    if not self._was_ever_ready and self._is_booting(now):
+                        self._begin(ProbeKind.LIVENESS, now)
                     self._was_ever_ready = True
                     return [BecameReady()]
                 return [BecameUnready(reason=detail)] if was_ready else []
@@ -219,13 +225,20 @@ class HealthMonitor:
         startup = self._probes.get(ProbeKind.STARTUP)
         if startup is not None:
             startup.end()
-        for kind, probe in self._probes.items():
-            if kind is not ProbeKind.STARTUP:
-                probe.begin(now)
+        self._begin(ProbeKind.READINESS, now)
+        self._begin(ProbeKind.LIVENESS, self._boot_ends_at if self._is_booting(now) else now)
         if ProbeKind.READINESS in self._probes:
             return []
         self.is_ready = self._was_ever_ready = True
         return [BecameReady()]
+
+    def _is_booting(self, now: Instant) -> bool:
+        """Whether a readiness probe will show when the instance has booted, and there is still time for that."""
+        return ProbeKind.READINESS in self._probes and now < self._boot_ends_at
+
+    def _begin(self, kind: ProbeKind, at: Instant) -> None:
+        if kind in self._probes:
+            self._probes[kind].begin(at)
 
     def _fail(self, transition: StartupFailed | LivenessFailed) -> list[HealthTransition]:
         self.has_failed = True

@@ -36,7 +36,7 @@ class Prober:
     def start(self, allocation: AllocationId, spec: ServiceSpec) -> None:
         """Watch a run that starts now; an earlier watch ends. What is true at once is told in the next turn."""
         self.stop(allocation)
-        monitor = HealthMonitor(spec.startup, spec.readiness, spec.liveness, self._clock.now())
+        monitor = HealthMonitor(spec.startup, spec.readiness, spec.liveness, self._clock.now(), spec.deploy.deadline_s)
         self._watched[allocation] = monitor
         self._life.after(0.0, lambda: self._begin(allocation, monitor))
 

@@ -270,3 +270,17 @@ def test_what_is_not_ready_after_a_second_says_why_and_each_reason_once() -> Non
         assert monitor.on_result(ProbeKind.READINESS, False, answer, now) == []
         told += monitor.explain(now)
     assert told == [BecameUnready(reason="status 404")]
+
+
+def test_liveness_waits_for_the_first_readiness_and_applies_from_then_on() -> None:
+    monitor = HealthMonitor(None, probe(), probe(), START, boot_s=120)
+    monitor.on_started()
+    assert play(monitor, 22, dict.fromkeys(ProbeKind, False)) == []
+    assert play(monitor, 26, dict.fromkeys(ProbeKind, True)) == [(25, BecameReady())]
+    assert play(monitor, 60, dict.fromkeys(ProbeKind, False))[-1] == (40, LivenessFailed(reason="refused"))
+
+
+def test_an_instance_that_never_becomes_ready_is_restarted_after_the_deploy_deadline() -> None:
+    monitor = HealthMonitor(None, probe(), probe(), START, boot_s=120)
+    monitor.on_started()
+    assert play(monitor, 200, dict.fromkeys(ProbeKind, False)) == [(135, LivenessFailed(reason="refused"))]
