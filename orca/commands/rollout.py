@@ -11,13 +11,18 @@ was not healthy, and what serves instead.
 """
 
 import enum
+import math
 from collections.abc import Iterable
+from typing import Final
 
 import msgspec
 
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus, Phase, PrepareProgress
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.view import AllocationView, ChangeAction, RolloutState, ServiceChange, ServiceView
+
+RECOVERY_S: Final = 5.0
+"""How long a service that crashed after its rollout completed must stay up before the wait counts it as healthy."""
 
 
 class GoalKind(enum.Enum):
@@ -112,15 +117,23 @@ class Rollout:
         self.goals = goals
         self._seen: dict[ServiceId, ServiceView] = {}
         self._copies: dict[AllocationId, CopyChanged] = {}
+        self._crashes: dict[AllocationId, AllocationView] = {}
+        self._recovers_at: dict[ServiceId, float] = {}
         self._latest: tuple[ServiceProgress, ...] = tuple(ServiceProgress(goal=goal, view=None) for goal in goals)
 
-    def observe(self, services: Iterable[ServiceView]) -> RolloutStep:
-        """Take one look; `services` that no goal names are passed over."""
+    def observe(self, services: Iterable[ServiceView], now_s: float = 0.0) -> RolloutStep:
+        """Take one look at the time `now_s`; `services` that no goal names are passed over."""
         now = {service.id: service for service in services}
-        self._latest = tuple(self._judge(goal, now.get(goal.service)) for goal in self.goals)
+        for view in now.values():
+            self._crashes.update({copy.id: copy for copy in view.allocations if _is_restarting(copy)})
+        self._latest = tuple(self._confirm(self._judge(goal, now.get(goal.service)), now_s) for goal in self.goals)
         changes = self._changes(now)
         self._seen.update({goal.service: now[goal.service] for goal in self.goals if goal.service in now})
         return RolloutStep(services=self._latest, changes=changes, verdict=self._verdict())
+
+    def deadline(self) -> float:
+        """When to look again even if nothing changes; may be infinite."""
+        return min(self._recovers_at.values(), default=math.inf)
 
     def expire(self, waited: str) -> Verdict:
         """The verdict when the caller's patience ends after `waited`: what is open counts as failed."""
@@ -132,8 +145,36 @@ class Rollout:
                 why = f": {progress.message}" if progress.message else ""
                 wanted = {GoalKind.HEALTHY: "healthy", GoalKind.STOPPED: "stopped", GoalKind.GONE: "gone"}
                 message = f"is not {wanted[progress.goal.kind]} after {waited}{why}; it goes on without us"
-                failures.append(_failure(progress.goal, progress.view, message))
+                failures.append(self._with_crashes(_failure(progress.goal, progress.view, message), progress.view))
         return Verdict(failures=tuple(failures))
+
+    def _confirm(self, progress: ServiceProgress, now_s: float) -> ServiceProgress:
+        """Correct one look by the earlier ones: a replica in a crash loop looks healthy between two crashes."""
+        service, view = progress.goal.service, progress.view
+        is_completed = view is not None and view.rollout.state is RolloutState.COMPLETED
+        if progress.failure is not None:
+            if is_completed or service in self._recovers_at:
+                self._recovers_at[service] = math.inf
+            return msgspec.structs.replace(progress, failure=self._with_crashes(progress.failure, view))
+        if service not in self._recovers_at:
+            return progress
+        if not progress.is_done:
+            self._recovers_at[service] = math.inf
+            return progress
+        self._recovers_at[service] = min(self._recovers_at[service], now_s + RECOVERY_S)
+        if now_s < self._recovers_at[service]:
+            return ServiceProgress(goal=progress.goal, view=view, message="restarted; checking that it stays up")
+        del self._recovers_at[service]
+        return progress
+
+    def _with_crashes(self, failure: ServiceFailure, view: ServiceView | None) -> ServiceFailure:
+        """Show a replica that is running again, and so has no reason, as it was after its last crash."""
+        unhealthy = {copy.id: copy for copy in failure.unhealthy}
+        for copy in view.allocations if view is not None else ():
+            is_running_again = copy.id in self._crashes and copy.phase is Phase.RUNNING and not copy.reason
+            if is_running_again and copy.revision == failure.revision:
+                unhealthy[copy.id] = self._crashes[copy.id]
+        return msgspec.structs.replace(failure, unhealthy=tuple(unhealthy.values()))
 
     def _judge(self, goal: Goal, view: ServiceView | None) -> ServiceProgress:
         match goal.kind:
@@ -160,6 +201,9 @@ class Rollout:
             return ServiceProgress(goal=goal, view=view)
         left = len(_alive(view))
         message = "" if not left else f"{left} {'copy' if left == 1 else 'copies'} left"
+        silent = sorted({copy.node_name or copy.node for copy in _alive(view) if copy.silent_ms is not None})
+        if silent:
+            message += f"; no response from {', '.join(silent)} (see `orca nodes`)"
         return ServiceProgress(goal=goal, view=view, is_done=not left, message=message)
 
     def _judge_healthy(self, goal: Goal, view: ServiceView | None) -> ServiceProgress:
@@ -205,6 +249,10 @@ class Rollout:
             blocked = tuple(_failure(progress.goal, progress.view, progress.message) for progress in still_open)
             return Verdict(failures=failures + blocked)
         return None
+
+
+def _is_restarting(copy: AllocationView) -> bool:
+    return bool(copy.restarts and copy.reason) and copy.phase in (Phase.BACKOFF, Phase.PREPARING, Phase.STARTING)
 
 
 def _waits_for(progress: ServiceProgress) -> ServiceId | None:
@@ -255,6 +303,11 @@ def _judge_rollout(goal: Goal, view: ServiceView) -> ServiceProgress:
 def _judge_completed(goal: Goal, view: ServiceView) -> ServiceProgress:
     """A rollout that the cluster calls complete, looked at again: its copies may have died since."""
     bad = [copy for copy in unhealthy_copies(view, goal.revision) if copy.desired is DesiredStatus.RUNNING]
+    wanted = [copy for copy in view.allocations if copy.desired is DesiredStatus.RUNNING]
+    if sum(copy.is_ready and copy.silent_ms is None for copy in wanted) >= max(1, view.replicas):
+        # The replicas of a dead node stay listed next to their replacements: as last reported, or as pending if the
+        # observer has restarted since.
+        bad = [copy for copy in bad if copy.silent_ms is None and copy.phase is not Phase.PENDING]
     if view.is_job or not bad:
         return ServiceProgress(goal=goal, view=view, is_done=True, message=view.rollout.message)
     dead = next((copy for copy in bad if copy.phase in (Phase.BACKOFF, Phase.FAILED)), None)

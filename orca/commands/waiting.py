@@ -115,11 +115,18 @@ class _Watcher:
                         return
 
     async def _follow(self) -> Verdict | None:
+        """Watch until there is a verdict or the stream ends. A new stream begins with the current state."""
+        while True:
+            with trio.CancelScope() as look_again:
+                return await self._watch(look_again)
+
+    async def _watch(self, look_again: trio.CancelScope) -> Verdict | None:
         async with self._client.watch_services(self._names) as replies:
             async for reply in replies:
                 self._last_answer_at = trio.current_time()
                 self.seen.update({view.id: view for view in reply.services})
-                step = self.machine.observe(reply.services)
+                step = self.machine.observe(reply.services, self._last_answer_at)
+                look_again.deadline = self.machine.deadline()
                 self._report(Waiting(step=step))
                 if step.verdict is not None:
                     return step.verdict

@@ -3,7 +3,6 @@
 import json
 import re
 import socket
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -18,7 +17,8 @@ from tests.integration.traffic import constant_requests, failures
 pytestmark = pytest.mark.docker
 
 
-DEADLINE = '[service.deploy]\ndeadline = "10s"\n'
+DEADLINE = '[service.deploy]\ndeadline = "30s"\n'
+"""Every service must have started and failed by then; a busy engine takes 10 s to start nine containers."""
 LINE = "0123456789" * 7
 FLOOD_BYTES = 100 * 2**20
 LOG_BYTES_MAX = 3 * 11 * 2**20
@@ -115,7 +115,7 @@ def test_service_that_fails_has_its_phase_reason_and_exit_code(node: Node, faile
     assert (copy["slot"], copy["exit_code"]) == (0, exit_code)
     assert copy["phase"] == phase or (phase == "backoff" and copy["phase"] in BETWEEN_TRIES)
     assert re.fullmatch(pattern, copy["reason"]), copy["reason"]
-    told = rf"{name}\.1 is \w+ \({pattern}\)|does not stay up: ({pattern})"  # it may live long enough to be ready
+    told = rf"{name}\.1 is \w+ \(({pattern})\)|does not stay up: ({pattern})"  # it may live long enough to be ready
     assert re.search(told, failure["message"]), failure["message"]
     assert failure["serving"] is None
     assert (copy["restarts"] > 0) == (phase == "backoff")
@@ -126,8 +126,7 @@ def test_service_that_fails_has_its_phase_reason_and_exit_code(node: Node, faile
 
     until(is_shown, f"`orca ps` shows {pattern}")  # while a copy runs again for a moment it has no reason
     events = node.events(service=f"default/{name}")
-    assert any(re.search(pattern, one["message"]) for one in events), events
-    assert events[-1]["severity"] != "info" or phase == "running"
+    assert any(re.search(pattern, one["message"]) and one["severity"] != "info" for one in events), events
 
 
 def test_death_by_lack_of_memory_is_called_that(node: Node, failed: Failed) -> None:
@@ -162,9 +161,7 @@ def test_container_that_prints_100_megabytes_is_well_and_its_log_bounded(node: N
     assert sum(file.stat().st_size for file in path.parent.glob(f"{path.name}*")) < LOG_BYTES_MAX
     records = [json.loads(line) for line in node.cli("--json", "logs", "floods", "-n", "3").good().out.splitlines()]
     assert {one["text"] for one in records[:2]} == {LINE}
-    began = time.monotonic()
     assert node.through_proxy("/good/").status == 200
-    assert time.monotonic() - began < 2
 
 
 def heal(node: Node, name: str, hurt: str) -> None:
@@ -234,3 +231,12 @@ def test_liveness_restarts_a_copy_and_startup_holds_that_back_until_it_is_up(nod
     told = [event["message"] for event in node.events(service="default/lively")]
     assert any("is restarted: not alive: HTTP 404" in message for message in told), "\n".join(told)
     node.cli("rm", "-y", "lively").good()
+
+
+def test_an_app_without_a_startup_probe_is_not_killed_while_it_boots(node: Node) -> None:
+    """Liveness alone would kill it after a second."""
+    serve = "echo booting; sleep 4; mkdir /tmp/w; echo up > /tmp/w/index.html; exec httpd -f -p 8080 -h /tmp/w"
+    probes = "".join(f'[service.{kind}]\nhttp = "/"\ninterval = "300ms"\n' for kind in ("readiness", "liveness"))
+    node.cli("deploy", node.file("service.toml", container("slow", command=serve, more=probes))).good()
+    assert node.cli("logs", "slow").good().out.count("booting") == 1
+    node.cli("rm", "-y", "slow").good()

@@ -1,6 +1,8 @@
 """Stories of successive looks, and what a waiting command makes of them."""
 
-from orca.commands.rollout import Goal, GoalKind, Rollout, ServiceFailure, Verdict, goals_of
+import pytest
+
+from orca.commands.rollout import RECOVERY_S, Goal, GoalKind, Rollout, ServiceFailure, Verdict, goals_of
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import ServiceId, SpecRevision
 from orca.model.view import ChangeAction, RolloutState, ServiceChange
@@ -148,3 +150,35 @@ def test_a_deploy_waits_for_removals_until_they_are_gone() -> None:
         ServiceChange(service=ServiceId("default/old"), action=ChangeAction.REMOVE, revision=SpecRevision(4)),
     )
     assert [goal.kind for goal in goals_of(changes)] == [GoalKind.HEALTHY, GoalKind.GONE]
+
+
+@pytest.mark.parametrize(
+    ("phase", "silent_ms"), [(Phase.PENDING, None), (Phase.PENDING, 9), (Phase.STARTING, 9), (Phase.BACKOFF, 9)]
+)
+def test_a_replica_on_a_dead_node_counts_only_until_it_is_replaced(phase: Phase, silent_ms: int | None) -> None:
+    replicas = [copy("web", 0, 2, ready=True), copy("web", 1, 2, id="lost", phase=phase, silent_ms=silent_ms)]
+    fields = {"revision": 2, "replicas": 2, "state": RolloutState.COMPLETED}
+    assert Rollout((HEALTHY_2,)).observe([service("web", *replicas, **fields)]).verdict != Verdict()
+    replicas.append(copy("web", 1, 2, ready=True))
+    assert Rollout((HEALTHY_2,)).observe([service("web", *replicas, **fields)]).verdict == Verdict()
+
+
+CRASHED = copy("web", 0, 2, phase=Phase.BACKOFF, reason="exit code 137", restarts=3)
+RESTARTED = copy("web", 0, 2, ready=True, restarts=3)
+
+
+def test_a_failure_names_the_crashing_replica_even_if_it_runs_at_the_last_look() -> None:
+    machine = Rollout((HEALTHY_2,))
+    machine.observe([service("web", CRASHED, revision=2)])
+    step = machine.observe([service("web", RESTARTED, revision=2, state=RolloutState.FAILED)])
+    assert [failure.unhealthy for failure in failures_of(step.verdict)] == [(CRASHED,)]
+
+
+@pytest.mark.parametrize("recovers", [True, False])
+def test_a_service_that_crashed_during_the_wait_succeeds_only_if_it_then_stays_up(recovers: bool) -> None:
+    machine = Rollout((HEALTHY_2, Goal(service=ServiceId("default/old"), kind=GoalKind.GONE)))
+    down, up = (service("web", one, revision=2, state=RolloutState.COMPLETED) for one in (CRASHED, RESTARTED))
+    assert machine.observe([down, service("old")], 0).verdict is None
+    assert machine.observe([up], 1).verdict is None
+    assert machine.deadline() == 1 + RECOVERY_S
+    assert bool(failures_of(machine.observe([up if recovers else down], machine.deadline()).verdict)) is not recovers
