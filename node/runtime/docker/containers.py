@@ -8,6 +8,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from node.runtime.base import Workload
+from node.runtime.docker.networks import ensure_network
 from node.runtime.docker.request import (
     LABEL_ALLOCATION,
     LABEL_PROJECT,
@@ -76,21 +77,22 @@ def remove(client: "docker.APIClient", known: str | None, labels: list[str]) -> 
 
 
 def reconnect(client: "docker.APIClient", container: str, networks: tuple[str, ...], cluster: ClusterId) -> None:
-    """Make removed networks of a stopped container again, and connect it to them."""
+    """Repair the removed or duplicated networks of a stopped container, and connect it to them."""
     import docker.errors
 
-    labels = client.inspect_container(container)["Config"]["Labels"]
+    inspected = client.inspect_container(container)
+    labels, joined = inspected["Config"]["Labels"], inspected["NetworkSettings"].get("Networks") or {}
     project = ProjectName(labels.get(LABEL_PROJECT, ""))
     _, service = split_service_id(ServiceId(labels.get(LABEL_SERVICE, "")))
+    aliases = sorted({str(service), *(alias for one in joined.values() for alias in one.get("Aliases") or ())})
     for network in networks:
-        if not [found for found in client.networks(names=[network]) if found.get("Name") == network]:
-            client.create_network(network, driver="bridge", check_duplicate=True, labels=owner_labels(cluster, project))
+        ensure_network(client, network, owner_labels(cluster, project))
         try:
             client.disconnect_container_from_network(container, network, force=True)
         except docker.errors.APIError as error:
             if error.status_code not in (403, 404, 500):
                 raise
-        client.connect_container_to_network(container, network, aliases=[str(service)])
+        client.connect_container_to_network(container, network, aliases=aliases)
 
 
 def _post(client: Any, body: dict[str, Any], name: str | None) -> dict[str, Any]:

@@ -1,16 +1,20 @@
-"""The networks of projects: made when first needed, removed with their last container."""
+"""The networks of projects: made when first needed, removed with their last container.
+
+Before version 25, Docker lets simultaneous requests create several networks of one name, and then rejects every use of
+that name as ambiguous. So each node checks after creating one, and all nodes choose the same one to keep.
+"""
 
 from collections import Counter
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from node.runtime.docker.calls import Calls
 from node.runtime.docker.refusals import EngineRefusedError, as_error
-from node.runtime.docker.request import owner_labels
+from node.runtime.docker.request import LABEL_CLUSTER, owner_labels
 from orca.errors import OrcaError, RuntimeFailedError
 from orca.model.ids import ClusterId, ProjectName
 
@@ -45,6 +49,7 @@ class Networks:
         try:
             yield
         except OrcaError:
+            self.forget()
             self.users.subtract(names)
             await self.remove_unused(names)
             raise
@@ -69,7 +74,6 @@ class Networks:
         labels = owner_labels(self._cluster, project)
         for candidate in (name, f"{name}-{self._cluster}"):
             for _ in range(ATTEMPTS_MAX):
-                # Creations of one name take turns here; between nodes the engine's refusal decides.
                 owner = await self._create(candidate, labels)
                 if owner == labels:
                     return candidate
@@ -84,18 +88,15 @@ class Networks:
         """The owner labels of the network `name`, made if it was not there; None if it went away meanwhile."""
 
         def call(client: "docker.APIClient") -> dict[str, str] | None:
-            for network in client.networks(names=[name]):
-                if network.get("Name") == name:
-                    found = network.get("Labels") or {}
-                    return {key: found[key] for key in labels if key in found}
-            client.create_network(name, driver="bridge", check_duplicate=True, labels=labels)
-            return labels
+            own, foreign = ensure_network(client, name, labels)
+            if foreign:
+                _remove_idle(client, own)
+                return _owner(foreign[0], labels)
+            return labels if own else None
 
         try:
             return await self._calls.change("create_network", f"network {name}", call)
         except EngineRefusedError as refusal:
-            if refusal.is_name_conflict():
-                return None
             raise as_error(refusal, f"make network {name}") from refusal
 
     async def remove_unused(self, names: tuple[str, ...]) -> None:
@@ -111,7 +112,7 @@ class Networks:
         del self.users[name]
         self._known = {base: real for base, real in self._known.items() if real != name}
         try:
-            await self._calls.end("remove_network", f"network {name}", partial(_remove, name))
+            await self._calls.end("remove_network", f"network {name}", partial(_remove, name, self._cluster))
         except EngineRefusedError as refusal:
             # Another node's containers are on it, or it is gone: both are as they should be.
             return not refusal.is_network_in_use()
@@ -120,7 +121,55 @@ class Networks:
         return True
 
 
-def _remove(name: str, client: "docker.APIClient") -> None:
+def ensure_network(
+    client: "docker.APIClient", name: str, labels: dict[str, str]
+) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
+    """Create the network `name` if there is none, and remove idle duplicates that have the owner `labels`.
+
+    Returns the networks of that name with this owner, and those with another. Blocks.
+    """
+    import docker.errors
+
+    found = _named(client, name)
+    if not found:
+        try:
+            client.create_network(name, driver="bridge", check_duplicate=True, labels=labels)
+        except docker.errors.APIError as error:
+            if "already exists" not in str(error.explanation):
+                raise
+        found = _named(client, name)
+    own = [network for network in found if _owner(network, labels) == labels]
+    _remove_idle(client, own[1:])
+    return own, [network for network in found if network not in own]
+
+
+def _named(client: "docker.APIClient", name: str) -> list[dict[str, Any]]:
+    """The networks called `name`: those with running containers first, then the oldest."""
+    import docker.errors
+
+    found = []
+    for listed in client.networks(names=[name]):
+        if listed.get("Name") == name:
+            with suppress(docker.errors.NotFound):
+                found.append(client.inspect_network(listed["Id"]))  # a listing omits the containers
+    return sorted(found, key=lambda network: (not network.get("Containers"), network["Created"], network["Id"]))
+
+
+def _owner(network: dict[str, Any], labels: dict[str, str]) -> dict[str, str]:
+    return {key: value for key, value in (network.get("Labels") or {}).items() if key in labels}
+
+
+def _remove_idle(client: "docker.APIClient", networks: list[dict[str, Any]]) -> None:
+    import docker.errors
+
+    for network in networks:
+        with suppress(docker.errors.APIError):  # it is in use, or another node is removing it
+            client.remove_network(network["Id"])
+
+
+def _remove(name: str, cluster: ClusterId, client: "docker.APIClient") -> None:
     # The engine would remove a network under a stopped container, which then could not start again.
     if not client.containers(quiet=True, all=True, filters={"network": [name]}):
-        client.remove_network(name)
+        for network in client.networks(names=[name], filters={"label": f"{LABEL_CLUSTER}={cluster}"}):
+            if network.get("Name") == name:
+                client.remove_network(network["Id"])

@@ -18,7 +18,7 @@ _PORT_TAKEN: Final = re.compile(
 )
 _BIND: Final = re.compile(r"(?:Bind for|listen \w+|exposing port \w+) ([0-9a-f.:\[\]]+:\d+)", re.IGNORECASE)
 _NO_POOL: Final = re.compile(r"non-overlapping IPv4 address pool", re.IGNORECASE)
-_NETWORK_GONE: Final = re.compile(r"network \S+ not found", re.IGNORECASE)
+_NETWORK_GONE: Final = re.compile(r"network \S+ (not found|is ambiguous)", re.IGNORECASE)
 
 
 class EngineRefusedError(Exception):
@@ -46,7 +46,7 @@ class EngineRefusedError(Exception):
         return self.status == 409 and ("already in use by" in self.message or "already exists" in self.message)
 
     def is_missing_network(self) -> bool:
-        """Whether a network that the container needs is gone."""
+        """Whether the engine cannot find a network of the container: it is gone, or two have its name."""
         return _NETWORK_GONE.search(self.message) is not None
 
     def is_network_in_use(self) -> bool:
