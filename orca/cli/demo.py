@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import asyncclick as click
 
-from orca.cli.program import Session, option, tell_error, verb
+from orca.cli.program import Session, option, single, tell_error, verb
 
 if TYPE_CHECKING:
     from orca.cli.demo_story import Demo
@@ -101,8 +101,8 @@ async def _show_cluster(session: Session, count: int, port: int | None, *, is_ke
             render.status(status, console)
             console.line("")
             show_nodes(nodes, console)
-    except OrcaError as error:
-        tell_error(error, console)
+    except* OrcaError as errors:  # nodes start concurrently, so their errors arrive in a group
+        tell_error(single(errors), console)
         for node in demo.nodes:
             for line in node.last_log_lines():
                 console.problem(f"  {node.name} | {line}")

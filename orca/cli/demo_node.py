@@ -2,10 +2,8 @@
 
 import http.client
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -14,6 +12,7 @@ from typing import Final
 
 import trio
 
+from orca.cli.demo_ports import free_port
 from orca.client import NodeAddress, open_client
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
 
@@ -22,8 +21,6 @@ STOP_S_MAX: Final = 20.0
 LOG_LINES: Final = 15
 _POLL_S: Final = 0.1
 _REQUEST_S_MAX: Final = 5.0
-_PORTS: Final = range(20_000, 32_000)
-"""Below those that outgoing connections get: a node that comes back finds its own still free."""
 
 
 class DemoNode:
@@ -87,7 +84,9 @@ class DemoNode:
                         await trio.sleep(_POLL_S)
         code = self.process.poll()
         how = f"did not answer within {UP_S_MAX:g} s" if code is None else f"ended at once with exit code {code}"
-        raise NotAvailableError(f"the node {self.name} {how}")
+        lines = self.last_log_lines()
+        reasons = [line.removeprefix("error: ") for line in lines if line.startswith("error: ")] or lines
+        raise NotAvailableError(f"the node {self.name} {how}: {reasons[-1] if reasons else 'it logged nothing'}")
 
     async def kill(self) -> None:
         """As a power cut would end it."""
@@ -147,19 +146,6 @@ class DemoNode:
                     why = error.message
                     await trio.sleep(0.02)
         raise NotAvailableError(f"http://{host}{path} is not answered after {deadline_s:g} s: {why}")
-
-
-def free_port() -> int:
-    """A TCP and UDP port of the loopback address that nobody uses now."""
-    while True:
-        port = random.choice(_PORTS)
-        try:
-            with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-                tcp.bind(("127.0.0.1", port))
-                udp.bind(("127.0.0.1", port))
-        except OSError:
-            continue
-        return port
 
 
 def docker_kill(allocation: str) -> str:

@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from orca.cli.demo_node import free_port
+from orca.cli.demo_ports import free_port
 from orca.cli.demo_story import docker_refusal
 from orca.cli.tiny_hog import make_hog
 from orca.cli.tiny_server import make_server
-from orca.errors import InvalidRequestError
+from orca.errors import AddressInUseError, InvalidRequestError
 from tests.orca.commands.views import status
 
 ROOT = Path(__file__).parents[3]
@@ -196,8 +196,34 @@ def test_a_port_that_is_taken_ends_the_demonstration_with_the_nodes_own_words() 
             taken.listen()
             done = run_demo("--port", str(taken.getsockname()[1]), TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
         assert done.returncode == 1
-        assert "error: " in done.stderr
+        assert "exit code 6: the proxy cannot listen on 127.0.0.1" in done.stderr
         assert "node | " in done.stderr
         assert list(Path(home).iterdir()) == []
     finally:
         shutil.rmtree(home)
+
+
+def test_a_port_that_is_not_bound_yet_is_not_chosen_twice() -> None:
+    port = free_port()
+    with pytest.raises(AddressInUseError):
+        free_port(ports=range(port, port + 1))
+
+
+@pytest.mark.integration
+@pytest.mark.slow
+def test_a_joining_node_that_cannot_start_is_shown_with_its_reason_and_log() -> None:
+    script = """
+import runpy
+from orca.cli.demo_node import DemoNode
+join = DemoNode.join
+def join_on_a_taken_port(node, peer, token):
+    node.http_port = peer.http_port
+    join(node, peer, token)
+DemoNode.join = join_on_a_taken_port
+runpy.run_module("orca", run_name="__main__")
+"""
+    command = [sys.executable, "-c", script, "demo", "--nodes", "2"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=180, cwd=ROOT, check=False)
+    assert done.returncode == 1
+    assert "the node n2 ended at once with exit code 6: the proxy cannot listen" in done.stderr
+    assert "n2 | " in done.stderr
