@@ -15,24 +15,19 @@ from pathlib import Path
 import pytest
 
 from tests.images import engine_answers, why_no_docker
+from tests.integration.node import WaitTimeoutError
 from tests.llama_model import why_no_model
 from tests.pebble import why_no_pebble
 from tests.serf_agent import why_no_serf
 
 HERE = Path(__file__).parent
 INTEGRATION = HERE / "integration"
-REAL_TIME = (
-    INTEGRATION,
-    HERE / "cluster",
-    HERE / "gossip" / "live",
-    HERE / "gossip" / "rpc",
-    HERE / "node" / "llama",
-    HERE / "node" / "runtime" / "test_docker.py",
-    HERE / "orca" / "cli" / "test_demo.py",
-)
-"""What judges processes by the clock on the wall: a computer that stands still for seconds can fail it."""
 NO_ENGINE = "no Docker engine answers"
 NEEDS = ("docker", "serf", "pebble", "model")
+
+
+class SetupTimeoutError(Exception):
+    """A fixture timed out before the test began. No other failure is retried."""
 
 
 @functools.cache
@@ -54,14 +49,29 @@ def pytest_configure() -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Everything below `tests/integration`, and everything with Docker or Serf, is an integration test.
 
-    What runs in real time has a second try, which the end of the run tells with the failure of the first.
+    One whose set-up times out gets a second try, which the summary reports with the first failure.
     """
     may_rerun = config.pluginmanager.hasplugin("rerunfailures")
     for item in items:
-        if may_rerun and any(place in (item.path, *item.path.parents) for place in REAL_TIME):
-            item.add_marker(pytest.mark.flaky(reruns=1))
         if INTEGRATION in item.path.parents or any(map(item.get_closest_marker, NEEDS)):
             item.add_marker(pytest.mark.integration)
+        if may_rerun and item.get_closest_marker("integration"):
+            item.add_marker(pytest.mark.flaky(reruns=1, only_rerun=[SetupTimeoutError]))
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_runtest_setup")
+def pytest_flag_setup_timeout() -> Generator[None, None, None]:
+    """Distinguish a timeout in a fixture from one in the test."""
+    try:
+        return (yield)
+    except WaitTimeoutError as error:
+        raise SetupTimeoutError(str(error)) from error
+
+
+@pytest.hookimpl(tryfirst=True, optionalhook=True)
+def pytest_handlecrashitem() -> bool:
+    """Keep pytest-rerunfailures from retrying a test that hung or crashed its xdist worker."""
+    return True
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -49,15 +49,29 @@ def test_in_ci_a_docker_test_that_is_skipped_has_failed(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_a_second_try_is_told_with_what_failed_in_the_first(tmp_path: Path) -> None:
-    text = (
-        "import pytest\n\ntried = []\n\n@pytest.mark.flaky(reruns=1)\ndef test_it():\n"
-        "    tried.append(1)\n    assert len(tried) == 2, 'too slow once'\n"
-    )
+@pytest.mark.parametrize(
+    ("setup", "body", "is_retried"),
+    [("wait()", "pass", True), ("pass", "wait()", False), ("assert len(tries) > 1, 'slow once'", "pass", False)],
+)
+def test_only_a_timeout_during_setup_is_retried(tmp_path: Path, setup: str, body: str, is_retried: bool) -> None:
+    text = f"""
+import pytest
+from tests.integration.node import until
+tries = []
+def wait():
+    until(lambda: len(tries) > 1, "slow once", 0)
+@pytest.fixture(scope="module")
+def cluster():
+    tries.append(1)
+    {setup}
+@pytest.mark.integration
+def test_it(cluster):
+    {body}
+"""
     ended = run_pytest(tmp_path, text)
-    assert ended.returncode == 0, ended.stdout
-    assert "first try of test_one.py::test_it" in ended.stdout
-    assert "too slow once" in ended.stdout
+    assert ended.returncode == (0 if is_retried else 1), ended.stdout
+    assert ("first try of test_one.py::test_it" in ended.stdout) is is_retried
+    assert "slow once" in ended.stdout
 
 
 @pytest.mark.integration

@@ -29,6 +29,10 @@ PATIENCE_S = 30.0
 _never = threading.Event()
 
 
+class WaitTimeoutError(AssertionError):
+    """`until` ran out of time."""
+
+
 def pause(seconds: float) -> None:
     """Let real time pass: between two looks at a process that no virtual clock reaches."""
     _never.wait(seconds)
@@ -41,7 +45,8 @@ def until(look: Callable[[], T | None], what: str, timeout_s: float = PATIENCE_S
         found = look()
         if found:
             return found
-        assert time.monotonic() < deadline, f"not within {timeout_s:g} s: {what}"
+        if time.monotonic() >= deadline:
+            raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}")
         pause(0.05)
 
 
