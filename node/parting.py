@@ -37,7 +37,8 @@ async def part_after(stop: trio.Event, wiring: Wiring, proxy: ProxyServer) -> No
         with trio.CancelScope(deadline=ends_at):
             await wiring.farewells.ask_all(copies[0], proxy.limits.stop_timeout_s, copies[1:])
     told_s = trio.current_time() - began_at
-    await proxy.let_go(ends_at - trio.current_time(), succession().leave)
+    # A connection that never ends, such as a WebSocket from another node, has used up all the time.
+    await proxy.let_go(max(0.0, ends_at - trio.current_time()), succession().leave)
     _log.info(
         "parted with its clients",
         others_s=round(told_s, 2),
