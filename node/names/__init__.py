@@ -7,7 +7,8 @@ but this node answers. The response is the service's *virtual address* (`naming.
 client may cache it forever. No port has to be declared. Traffic to that address takes one of two paths:
 
 * If this node has ready replicas, the kernel translates the address to one of them (`rules`, kept current by
-  `forwarding`). That works for any protocol and does not depend on the daemon.
+  `forwarding`). That works for any protocol and does not depend on the daemon. While the first replica is starting
+  here, TCP handshakes are delayed so that they take this path too.
 * Otherwise the kernel hands TCP connections to `relay`, which waits for a ready replica (`choosing`) and reaches it
   through the mesh. The relay also takes connections that must be counted (scale-to-zero) or weighted (canary).
 

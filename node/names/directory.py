@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from ipaddress import IPv4Address
+from typing import Final
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.believed import Believed
@@ -11,9 +12,12 @@ from node.names.rules import Container, Inherited, LocalService, Table
 from node.runtime.attachment import Attachment
 from orca.model.allocation import Phase
 from orca.model.ids import AllocationId, NodeId
+from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
 from orca.sources import Rng
 
+STARTING_MS: Final = 20_000
+"""How long a replica that has just changed state is expected to be ready soon."""
 Attachments = Mapping[AllocationId, tuple[Attachment, ...]]
 
 
@@ -81,7 +85,7 @@ class Directory:
         """The replicas on this node that take traffic."""
         return [copy for copy in taking_traffic(record, self._ready(record)) if copy.distance == 0]
 
-    def table(self, containers: Attachments) -> Table:
+    def table(self, containers: Attachments, now_ms: WallMs) -> Table:
         """The traffic that the kernel should forward now."""
         state = self._state()
         running = self._running(containers)
@@ -96,6 +100,7 @@ class Directory:
                 services.append(LocalService(address=self.address_of(record), replicas=replicas, relays_tcp=relays_tcp))
         return Table(
             services=tuple(services),
+            starting=self._starting(now_ms),
             multihomed=tuple(one for one in running.values() if len(one.attachments) > 1),
             reservations=self._book.reservations(state.services),
         )
@@ -125,6 +130,24 @@ class Directory:
         """Whom to try for one connection, in this order."""
         now = self._state().services.get(record.id, record)
         return in_turn(now, self._ready(now), self._rng)
+
+    def _starting(self, now_ms: WallMs) -> tuple[IPv4Address, ...]:
+        """The services with no ready replica that will probably have one on this node soon.
+
+        If the relay accepted their connections, those would depend on the daemon for as long as they last.
+        """
+        state, recent = self._state(), set()
+        for one in state.copies.of_node(self._own).values():
+            status = self._believed.statuses.get(one.id)
+            if status is None or (status.restarts <= 1 and now_ms - status.since_ms < STARTING_MS):
+                recent.add(one.service)
+        return tuple(
+            self.address_of(record)
+            for name in sorted(recent)
+            if (record := state.services.get(name)) is not None
+            and record.spec.runtime is RuntimeKind.DOCKER
+            and not (self._ready(record) or self.is_given_up(record) or needs_relay(record, ()))
+        )
 
     def _service_of(self, allocation: AllocationId) -> ServiceRecord | None:
         placed = self._state().allocations.get(allocation)

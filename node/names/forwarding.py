@@ -99,7 +99,7 @@ class Forwarding:
                 if verify and not await self._kernel.is_installed():
                     self._written = None
                     await self._kernel.install(self._relay_port, self._directory.upgraded_at_ms)
-                await self._write(self._directory.table(self._neighbours.attachments()))
+                await self._write(self._directory.table(self._neighbours.attachments(), self._clock.wall()))
             except RuntimeUnavailableError as error:
                 if error.message != self._failure:
                     _log.error("cannot update iptables; the daemon relays same-host TCP", reason=error.message)

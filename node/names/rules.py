@@ -42,9 +42,14 @@ class LocalService(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Table(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything the kernel forwards by itself. `multihomed` are the containers on more than one network."""
+    """Everything the kernel forwards by itself.
+
+    `multihomed` are the containers on more than one network. TCP handshakes with `starting` addresses are dropped, so
+    the client's kernel retries them until a replica is ready.
+    """
 
     services: tuple[LocalService, ...] = ()
+    starting: tuple[IPv4Address, ...] = ()
     multihomed: tuple[Container, ...] = ()
     reservations: tuple[Reservation, ...] = ()
 
@@ -95,6 +100,7 @@ class Chains:
         """Forward `table`. `filters_bridges` says whether bridged packets pass through iptables."""
         translated = f"-m conntrack --ctstate DNAT --ctorigdst {self._own}"
         local = [rule for service in table.services for rule in _service_rules(service, table.multihomed)]
+        local += [f"-d {address} -j ACCEPT" for address in table.starting]  # untranslated, and dropped below
         local += [_comment(f"reserved {one.address} {one.service} {one.created_at_ms}") for one in table.reservations]
         # A response must pass through the host's NAT again. It would not from a replica to itself, nor over an
         # unfiltered bridge. Docker itself masquerades from one bridge to another.
@@ -103,6 +109,7 @@ class Chains:
         source = [f"{match} {translated} -j MASQUERADE" for match in masqueraded]
         crossings = sorted({pair for client in table.multihomed for pair in permutations(client.addresses, 2)})
         forward = [f"-i {first} -o {second} {translated} -j ACCEPT" for first, second in crossings]
+        forward.append(f"-i {BRIDGES} -d {self._own} -p tcp -j DROP")
         # Otherwise a datagram with no replica leaves by the default route, and its flow keeps going there.
         forward.append(f"-i {BRIDGES} -d {self._own} -j REJECT")
         return _section("filter", {self.forward: forward}) + _section("nat", {self.local: local, self.source: source})

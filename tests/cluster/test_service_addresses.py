@@ -144,6 +144,16 @@ def test_same_host_connections_do_not_need_the_daemon(host: Machine, client: Cli
     assert client.resolve("db") == address
 
 
+def test_a_connection_opened_before_the_replica_is_ready_does_not_need_the_daemon(
+    host: Machine, client: Client
+) -> None:
+    deploy(host, echo("late").replace("exec busybox", "sleep 2; exec busybox"), "--detach")
+    until(lambda: container_ids(host, "late"), "it has started")
+    with client.session(client.resolve("late")) as (connection, _):
+        host.kill()
+        assert echoes(connection)
+
+
 def test_a_udp_socket_follows_a_redeploy_and_keeps_its_source_address(host: Machine, client: Client) -> None:
     deploy(host, echo("stats", replicas=0))
     target = (client.resolve("stats"), PORT)

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.believed import Believed
-from node.names.directory import Directory
+from node.names.directory import STARTING_MS, Directory
 from node.names.naming import AddressBook, asked_for, range_of, search_domain
 from node.names.rules import Chains, Inherited, Table
 from node.runtime.attachment import Attachment
@@ -47,9 +47,9 @@ class Seen:
         found = self.directory.find(asked)
         return None if found is None else found.id
 
-    def table(self) -> Table:
+    def table(self, now_ms: int = 0) -> Table:
         attachment = Attachment(bridge="br-1", address="172.18.0.2", namespace="")
-        return self.directory.table(dict.fromkeys(self.world.state.allocations, (attachment,)))
+        return self.directory.table(dict.fromkeys(self.world.state.allocations, (attachment,)), WallMs(now_ms))
 
     def nodes_tried(self, service: str = "default/web") -> list[NodeId]:
         record = self.world.state.services[ServiceId(service)]
@@ -197,3 +197,13 @@ def test_the_address_of_a_removed_service_leads_nowhere_and_never_to_its_namesak
 @pytest.mark.parametrize(("offset", "first"), [(0, "198.18.0.1"), (1, "198.19.4.1"), (64, "198.19.0.1")])
 def test_nodes_of_one_computer_have_addresses_of_their_own(offset: int, first: str) -> None:
     assert AddressBook(range_of(offset)).node == IPv4Address(first)
+
+
+def test_handshakes_are_delayed_only_briefly_and_only_while_no_replica_is_ready() -> None:
+    seen = Seen(make_spec(replicas=2))
+    for one in sorted(seen.world.copies(), key=lambda one: one.node):
+        assert not seen.table().starting
+        seen.world.report(one.id, Phase.RUNNING, is_ready=False)
+        seen.look()
+    assert seen.table().starting
+    assert not seen.table(seen.world.at_ms + STARTING_MS).starting
