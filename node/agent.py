@@ -21,7 +21,6 @@ from node.api.audit import AuditTrail
 from node.api.authentication import Gate
 from node.api.server import Api, ApiAddresses, ApiListen
 from node.beliefs import BeliefTable
-from node.building import SpooledBuilder
 from node.certificates import Certificates
 from node.control import Control
 from node.cron.keeper import CronKeeper
@@ -42,6 +41,7 @@ from node.group.images import share_images
 from node.group.quorum import Quorum
 from node.group.transport import RaftTransport
 from node.health.probes import HealthDriver
+from node.images.service import ImageService
 from node.introducing import introduce
 from node.isolation.driver import Isolation
 from node.llama.driver import Llama
@@ -168,6 +168,10 @@ class Agent:
     def _rng(self) -> random.Random:
         return random.Random(self._seeds.getrandbits(64))
 
+    def _make_images(self) -> ImageService:
+        parts = (self._identity.node, self._clock, self._replica, self._mesh, self._secrets, self._docker)
+        return ImageService(*parts, others=self._other_nodes, alive=lambda: self._beliefs.nodes)
+
     def _connect_trust(self, environment: Environment) -> None:
         """Trust, and what rests on it: secrets, and the doctor."""
         self._trust.connect(
@@ -271,6 +275,7 @@ class Agent:
                 "GPUs": self._gpus.run,
                 "telemetry": self._telemetry.run,
                 "language model": self._llama.run,
+                **self._images.tasks(self._wiring.decided, self._config.store.unused_images_kept_s),
             }
             uphold(nursery, self._wiring.record, parts)
             nursery.start_soon(stop_when_left, self._membership.left, self._stop)
@@ -288,6 +293,7 @@ class Agent:
         handlers: dict[Purpose, Handler] = {
             Purpose.INTENT: self._feed.serve,
             Purpose.CONTENT: self._contents.serve,
+            Purpose.PINNED_IMAGE: self._images.peers.serve,
             Purpose.STANDING: self._recovery.serve,
             Purpose.TRUST: self._trust.service.serve,
             Purpose.SECRETS: self._secrets.sharing.serve,
@@ -428,6 +434,7 @@ class Agent:
         return self._mesh.connect_stream(node, Purpose.API, subject=subject)
 
     def _make_control(self) -> Control:
+        self._images = self._make_images()
         control = Control(
             cluster=self._identity.cluster,
             node=self._identity.node,
@@ -443,7 +450,7 @@ class Agent:
             secrets=self._secrets.control,
             doctor=self._doctor,
             age_s=self._feed.age_s,
-            builder=None if self._docker is None else SpooledBuilder(self._docker),
+            images=self._images,
             describe_node=self._describe,
         )
         control.trust = self._trust.control(control.observation, lambda: self._node_addresses.mesh, self._stop.set)

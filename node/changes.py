@@ -6,6 +6,8 @@ Pure: times and ids are given. What is refused here changes nothing.
 import hashlib
 from collections.abc import Callable, Collection, Iterator
 
+import msgspec
+
 from consensus.scheduler.fleet import Fleet
 from consensus.scheduler.plan import preview
 from consensus.scheduler.reconcile import Statuses
@@ -17,6 +19,7 @@ from consensus.state.applying.scaling import as_scaled
 from consensus.state.applying.services import claims_of_put, pruned_by
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
+from consensus.state.records import RevisionRecord
 from node.differences import field_changes
 from orca.errors import (
     ConflictError,
@@ -29,6 +32,8 @@ from orca.errors import (
     error_classes,
 )
 from orca.model.ids import BlobDigest, RequestId, SecretId, ServiceId, SpecRevision, display_name
+from orca.model.image_pin import UNBUILT, image_of, pin_of, with_image, without_alias, without_pin
+from orca.model.image_reference import parse_reference
 from orca.model.plan_view import PlacementPreview, ServicePlan
 from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secrets_of, split_secret_id
 from orca.model.spec import ServiceSpec, WasmModule, template_of
@@ -44,6 +49,28 @@ SERVICES_MAX = 1000
 def template_hash(spec: ServiceSpec) -> str:
     """What a running copy of `spec` depends on, in 16 hex digits."""
     return hashlib.sha256(template_of(spec)).hexdigest()[:TEMPLATE_DIGITS]
+
+
+def template_for(record: ServiceRecord | None, spec: ServiceSpec) -> str:
+    """Return the template hash that `spec` has in this service.
+
+    A revision that was pinned after its deploy keeps the hash that it had without the pin, and so does every spec
+    that asks for the same containers.
+    """
+    digest = pin_of(spec).digest
+    for one in reversed(record.revisions) if record is not None and digest else ():
+        if pin_of(one.spec).digest == digest and _pinned_template(one.spec) == _pinned_template(spec):
+            return one.template.partition("+")[0]
+    return template_hash(spec)
+
+
+def _pinned_template(spec: ServiceSpec) -> bytes:
+    return template_of(with_image(spec, parse_reference(without_alias(image_of(spec))).name))
+
+
+def without_pins(request: DeployRequest) -> DeployRequest:
+    """Drop the pins that a client sent: they may be stale, or belong to another project's image."""
+    return msgspec.structs.replace(request, specs=tuple(map(without_pin, request.specs)))
 
 
 def existing(state: ClusterState, service: ServiceId) -> ServiceRecord:
@@ -124,9 +151,12 @@ def check_locks(state: ClusterState, request: DeployRequest, now_ms: WallMs) -> 
         raise ConflictError(refused)
 
 
-def put_command(request: DeployRequest, request_id: RequestId, by: Author, at_ms: WallMs) -> PutServices:
-    """The command for a deploy."""
-    entries = tuple(SpecEntry(spec=spec, template=template_hash(spec)) for spec in request.specs)
+def put_command(
+    request: DeployRequest, request_id: RequestId, by: Author, at_ms: WallMs, state: ClusterState | None = None
+) -> PutServices:
+    """The command for a deploy onto `state`."""
+    services = {} if state is None else state.services
+    entries = tuple(SpecEntry(spec=spec, template=template_for(services.get(spec.id), spec)) for spec in request.specs)
     projects = tuple(sorted({spec.project for spec in request.specs})) if request.prune else ()
     return PutServices(
         request_id=request_id,
@@ -150,7 +180,7 @@ def rollback_command(
     """
     to = request.revision
     if to is None:
-        earlier = (one.revision for one in reversed(record.revisions[:-1]) if one.spec != record.spec)
+        earlier = (one.revision for one in reversed(record.revisions[:-1]) if _differs(one, record.current))
         to = next(earlier, None)
         if to is None:
             raise NotFoundError(f"{display_name(record.id)} has no earlier revision to go back to")
@@ -164,6 +194,12 @@ def rollback_command(
     )
 
 
+def _differs(one: RevisionRecord, other: RevisionRecord) -> bool:
+    """Whether two revisions ask for different things. A pin that only one of them was given later does not count."""
+    digests = {pin_of(one.spec).digest, pin_of(other.spec).digest} - {""}
+    return len(digests) > 1 or without_pin(one.spec) != without_pin(other.spec)
+
+
 def plan_services(
     state: ClusterState, fleet: Fleet, request: DeployRequest, statuses: Statuses | None = None
 ) -> tuple[ServicePlan, ...]:
@@ -173,13 +209,18 @@ def plan_services(
     def look(spec: ServiceSpec, copies: int) -> tuple[PlacementPreview, ...]:
         return preview(state, fleet, spec, copies, statuses, arriving)
 
-    plans = [_plan_one(state, fleet, spec, look) for spec in request.specs]
+    plans = [_with_digest(_plan_one(state, fleet, spec, look), spec) for spec in request.specs]
     if request.prune:
         plans += [
             ServicePlan(service=name, action=ChangeAction.REMOVE, fields=field_changes(state.services[name].spec, None))
             for name in sorted(_pruned(state, request))
         ]
     return tuple(plans)
+
+
+def _with_digest(plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
+    digest = pin_of(spec).digest
+    return plan if digest == UNBUILT else msgspec.structs.replace(plan, image_digest=digest)
 
 
 def _pruned(state: ClusterState, request: DeployRequest) -> list[ServiceId]:
@@ -206,7 +247,7 @@ def _plan_one(
         )
     if is_settled_by(record, spec):
         return ServicePlan(service=spec.id, action=ChangeAction.NOTHING)
-    is_other = record.current.template.partition("+")[0] != template_hash(spec)
+    is_other = record.current.template.partition("+")[0] != template_for(record, spec)
     replaces = (is_other or record.rollout.state is RolloutState.FAILED) and not record.is_stopped
     running = 0 if replaces else record.replicas
     if replaces or spec.is_global:

@@ -7,6 +7,9 @@ Writes become one command each and return when it is committed and applied.
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 
+import msgspec
+import trio
+
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import (
@@ -30,7 +33,6 @@ from node.api.control import ConnectCopy, MetricsControl, ModelControl, WriterCo
 from node.backup.desk import BackupDesk
 from node.backup.volumes import VolumeDesk
 from node.beliefs import BeliefTable
-from node.building import ImageBuilder
 from node.certificates.desk import CertificateDesk, check_public
 from node.certificates.pairs import check_pairs
 from node.channel_desk import ChannelDesk
@@ -39,6 +41,8 @@ from node.doctor.examine import Doctor
 from node.figures.history import FigureHistory
 from node.group.quorum import Quorum
 from node.history import is_of_present
+from node.images.resolver import CLUSTER, Deployer
+from node.images.service import ImageService
 from node.locks import Locks
 from node.membership import Membership
 from node.overview import Moment
@@ -69,6 +73,7 @@ from orca.model.ids import (
     ServiceId,
     StateRevision,
 )
+from orca.model.image_pin import without_pin
 from orca.model.plan_view import PlanReply
 from orca.model.route_view import MaintenanceRequest, RoutesReply
 from orca.model.spec import RuntimeKind
@@ -141,7 +146,7 @@ class Control:
         secrets: SecretControl,
         doctor: Doctor,
         age_s: Callable[[], float],
-        builder: ImageBuilder | None,
+        images: ImageService,
         describe_node: Callable[[], NodeView],
     ) -> None:
         self._cluster = cluster
@@ -159,7 +164,8 @@ class Control:
         self.secrets = secrets
         self._doctor = doctor
         self._age_s = age_s
-        self._builder = builder
+        self._images = images
+        self.registries = images.logins
         self._describe_node = describe_node
         self._caught_up_at: Instant | None = None
         self.upkeep = Upkeep(replica, clock, ids, self)
@@ -258,7 +264,7 @@ class Control:
     def service(self, service: ServiceId) -> ServiceReply:
         """One service. Raises NotFoundError."""
         record = changes.existing(self._replica.state, service)
-        return ServiceReply(observation=self.observation(), service=self._view(record), spec=record.spec)
+        return ServiceReply(observation=self.observation(), service=self._view(record), spec=without_pin(record.spec))
 
     def history(self, service: ServiceId) -> HistoryReply:
         """The revisions of one service, newest first. Raises NotFoundError."""
@@ -274,15 +280,18 @@ class Control:
         observation = self.observation()
         return AllocationsReply(observation=observation, allocations=await self._moment().allocations(chosen))
 
-    def plan(self, request: DeployRequest) -> PlanReply:
+    async def plan(self, request: DeployRequest, *, deployer: Deployer = CLUSTER) -> PlanReply:
         """What `deploy` would do now. Changes nothing. Raises InvalidSpecError."""
-        state = self._replica.state
-        changes.check_specs(state, request.specs, lambda _: True, request.secrets)
+        request = changes.without_pins(request)
+        changes.check_specs(self._replica.state, request.specs, lambda _: True, request.secrets)
         self._check_certificates(request)
+        request, warnings = await self._images.resolve(request, deployer, is_plan=True)
+        state = self._replica.state
         return PlanReply(
             observation=self.observation(),
             services=changes.plan_services(state, self._replica.fleet(), request, self._beliefs.statuses),
             refusal=changes.quota_refused(state, request),
+            warnings=warnings,
         )
 
     def change_count(self) -> int:
@@ -295,19 +304,24 @@ class Control:
 
     # ------------------------------------------------------------------- writes
 
-    async def deploy(self, request: DeployRequest, *, by: Author) -> ChangeReply:
+    async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
         """Put all specs or none. Raises InvalidSpecError, ConflictError, NotAvailableError.
 
         Secrets that come with them are set before; they stay set when the specs are refused after all.
         """
+        began_at, request = trio.current_time(), changes.without_pins(request)
         changes.check_specs(self._replica.state, request.specs, self._blobs.has, request.secrets)
         self._check_certificates(request)
         changes.check_locks(self._replica.state, request, self._clock.wall())
+        request, warnings = await self._images.resolve(request, deployer, is_plan=False)
         changes.check_quotas(self._replica.state, request)
         request_id = self.request_id(request.request_id)
         if request.secrets:
             await self.secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
-        return await self._change(changes.put_command(request, request_id, by, self._clock.wall()))
+        command = changes.put_command(request, request_id, by, self._clock.wall(), self._replica.state)
+        reply = await self._change(command)
+        late = await self._images.complete(request, reply, began_at)
+        return msgspec.structs.replace(reply, warnings=(*warnings, *reply.warnings, *late))
 
     def _check_certificates(self, request: DeployRequest) -> None:
         """Raise InvalidSpecError for a certificate that could not be shown, as far as its secrets open here."""
@@ -366,7 +380,7 @@ class Control:
                 actor=by.actor,
                 origin=by.origin,
                 service=service,
-                template=f"{changes.template_hash(record.spec)}+{self._ids.fresh()}",
+                template=f"{changes.template_for(record, record.spec)}+{self._ids.fresh()}",
             )
         )
 
@@ -477,6 +491,6 @@ class Control:
 
     def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AbstractAsyncContextManager[AsyncIterator[str]]:
         """Build an image on this node. Raises NotAvailableError without Docker."""
-        if self._builder is None:
+        if self._images.builder is None:
             raise NotAvailableError("Docker is switched off on this node; images cannot be built here")
-        return self._builder.build(tar, request)
+        return self._images.builder.build(tar, request)

@@ -35,6 +35,7 @@ def field_changes(before: ServiceSpec | None, after: ServiceSpec | None) -> tupl
 def _flatten(spec: ServiceSpec) -> dict[str, str]:
     found: dict[str, str] = {}
     plain = canonical(spec)
+    plain["source"].pop("origin", None)
     _walk("", plain, found)
     for key in ("name", "project"):
         found.pop(key, None)

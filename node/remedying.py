@@ -89,7 +89,8 @@ class Remedying:
                 spec = control.service(service).spec
                 resources = msgspec.structs.replace(spec.resources, memory_bytes=remedy.memory_bytes)
                 changed = msgspec.structs.replace(spec, resources=resources)
-                await control.deploy(DeployRequest(specs=(changed,), note=f"by itself: {remedy.text}"), by=author)
+                request = DeployRequest(specs=(changed,), note=f"by itself: {remedy.text}", keep_images=True)
+                await control.deploy(request, by=author)
             case _:
                 assert_never(remedy.action)
 

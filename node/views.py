@@ -10,6 +10,7 @@ from node.differences import field_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.holding import LeaseView
 from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ServiceId, singleton_lease
+from orca.model.image_pin import pin_of
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.spec import ServiceSpec, WasmModule
 from orca.model.view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
@@ -108,6 +109,8 @@ def service_view(
         name=spec.name,
         runtime=spec.runtime,
         workload=workload_name(spec),
+        image_digest=pin_of(spec).digest,
+        image_volumes=pin_of(spec).volumes,
         revision=record.current.revision,
         replicas=record.replicas,
         ready=sum(one.is_ready or one.phase is Phase.COMPLETED for one in wanted),
@@ -146,6 +149,7 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
                 created_at_ms=one.at_ms,
                 cause=f"{one.cause}: {one.note}" if one.note else one.cause,
                 workload=workload_name(one.spec),
+                image_digest=pin_of(one.spec).digest,
                 replicas=one.spec.replicas,
                 is_current=one is record.current,
                 fields=() if before is None else field_changes(before, one.spec),

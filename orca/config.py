@@ -98,6 +98,10 @@ class StoreConfig(_Section, frozen=True):
     log_entries_kept: int = 5_000
     """Entries applied since the last snapshot after which the log is compacted."""
 
+    unused_images_kept_s: float = 3600.0
+    """How long an image that Orca built or pulled stays after no revision needs it. It must cover the time from a
+    build to its deploy. `inf` keeps every image."""
+
 
 class AutoRemediateSection(_Section, frozen=True):
     """What is done about alerts while nobody looks. The leader's own settings count: give all voters the same."""

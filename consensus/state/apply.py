@@ -8,6 +8,7 @@ from consensus.state.applying.auditing import apply_deed, note
 from consensus.state.applying.authorities import apply_authority
 from consensus.state.applying.backups import apply_backup
 from consensus.state.applying.group import apply_group
+from consensus.state.applying.images import pin_image
 from consensus.state.applying.leases import apply_lease
 from consensus.state.applying.locks import apply_lock
 from consensus.state.applying.nodes import apply_node
@@ -46,6 +47,7 @@ from consensus.state.commands import (
     NodeCommand,
     NoticeCommand,
     OrderCommand,
+    PinImage,
     QuotaCommand,
     SecretCommand,
     ServiceCommand,
@@ -68,6 +70,7 @@ def _handlers() -> dict[type, _Handler]:
         (ServiceCommand, apply_service),
         (CommitPlan, apply_plan),
         (AdjustCopies, adjust_copies),
+        (PinImage, pin_image),
         (NodeCommand, apply_node),
         (TokenCommand, apply_token),
         (AuthorityCommand, apply_authority),

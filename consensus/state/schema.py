@@ -34,7 +34,7 @@ from orca.model.spec import ContainerImage, ServiceSpec
 def schema_of_spec(spec: ServiceSpec) -> int:
     """The oldest schema that has every field that `spec` uses."""
     source = spec.source
-    is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes)
+    is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes or source.origin)
     return 2 if is_resolved else 1
 
 

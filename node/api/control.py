@@ -15,6 +15,8 @@ from node.backup.volumes import VolumeDesk
 from node.certificates.desk import CertificateDesk
 from node.channel_desk import ChannelDesk
 from node.figures.history import FigureHistory
+from node.images.logins import RegistryLogins
+from node.images.resolver import CLUSTER, Deployer
 from node.llama.messages import Answer, Choice
 from node.locks import Locks
 from node.quotas import Quotas
@@ -262,6 +264,11 @@ class Control(Protocol):
         """Secrets, sealed."""
         ...
 
+    @property
+    def registries(self) -> RegistryLogins:
+        """Registry logins."""
+        ...
+
     def request_id(self, given: RequestId | None) -> RequestId:
         """The id of a change: the caller's, or a new one."""
         ...
@@ -345,11 +352,11 @@ class Control(Protocol):
         """Copies of `service`, None: of all."""
         ...
 
-    def plan(self, request: DeployRequest) -> PlanReply:
+    async def plan(self, request: DeployRequest, *, deployer: Deployer = CLUSTER) -> PlanReply:
         """What `deploy` would do; changes nothing."""
         ...
 
-    async def deploy(self, request: DeployRequest, *, by: Author) -> ChangeReply:
+    async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
         """Put specs, all or none; returns when that is committed."""
         ...
 

@@ -1,5 +1,6 @@
 """One function a route: takes the checked call, asks the node, gives its answer."""
 
+import base64
 import contextlib
 import re
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -36,15 +37,18 @@ from node.api.params import (
     SpecsQuery,
     StatsQuery,
 )
+from node.api.registries import store_login
 from node.api.secrets import check_secrets
 from node.api.silences import known_nodes, mark_copies, mark_services
 from node.api.sse import error_line, lines_response
+from node.images.resolver import Deployer
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
 from orca.http import Response, StreamResponse
 from orca.model.doctor import DoctorReply
 from orca.model.ids import BlobDigest, ProjectName, ServiceId, ServiceName, display_name, service_id
 from orca.model.plan_view import PlanReply
 from orca.model.quorum_view import QuorumReply, RecoverRequest
+from orca.model.registry import BUILD_LOGINS_HEADER, RegistryCredentials
 from orca.model.route_view import MaintenanceRequest
 from orca.model.view import (
     AllocationsReply,
@@ -167,14 +171,15 @@ async def deploy(call: Call[SpecsQuery, NoBody]) -> ChangeReply:
     for digest, content in blobs.items():
         if not call.control.has_blob(digest):
             await call.control.put_blob(digest, _Once(content))
-    return await call.control.deploy(request, by=call.author)
+    deployer = Deployer(call.caller.projects, partial(store_login, call))
+    return await call.control.deploy(request, by=call.author, deployer=deployer)
 
 
 async def plan(call: Call[SpecsQuery, NoBody]) -> PlanReply:
     """`POST /v1/plan`: stores nothing."""
     request, _ = await _read_specs(call)
     _check_projects(call.caller, request)
-    return call.control.plan(request)
+    return await call.control.plan(request, deployer=Deployer(call.caller.projects))
 
 
 async def scale(call: Call[NoQuery, ScaleRequest]) -> ChangeReply:
@@ -257,7 +262,11 @@ async def build_image(call: Call[BuildQuery, NoBody]) -> StreamResponse:
     check_content_type(call.request, ("application/x-tar",))
     query = call.query
     order = ImageBuild(
-        tag=query.tag, dockerfile=query.dockerfile, target=query.target, args=dict(map(_argument, query.arg))
+        tag=query.tag,
+        dockerfile=query.dockerfile,
+        target=query.target,
+        args=dict(map(_argument, query.arg)),
+        logins=_build_logins(call),
     )
     return lines_response(_build(call, order))
 
@@ -333,6 +342,16 @@ def _digest(call: Call[Any, Any]) -> BlobDigest:
     if _DIGEST.fullmatch(text) is None:
         raise InvalidRequestError(f"{text[:80]!r} is no digest; it must be sha256: and 64 lower-case hex digits")
     return BlobDigest(text)
+
+
+def _build_logins(call: Call[Any, Any]) -> dict[str, RegistryCredentials]:
+    header = call.request.header(BUILD_LOGINS_HEADER)
+    try:
+        return msgspec.json.decode(base64.b64decode(header), type=dict[str, RegistryCredentials]) if header else {}
+    except (ValueError, msgspec.DecodeError):
+        raise InvalidRequestError(
+            f"invalid header {BUILD_LOGINS_HEADER}: must be base64 of a JSON object of credentials by registry"
+        ) from None
 
 
 def _argument(text: str) -> tuple[str, str]:

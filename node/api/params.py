@@ -98,6 +98,13 @@ class SecretsQuery(_Params, frozen=True):
     project: _Project | None = None
 
 
+class RegistryLogoutQuery(_Params, frozen=True):
+    """Of `DELETE /v1/registries/{registry}`; without `project`, the login of the whole cluster."""
+
+    project: _Project | None = None
+    request_id: RequestId | None = None
+
+
 class SecretQuery(_Params, frozen=True):
     """Of `DELETE /v1/secrets`."""
 

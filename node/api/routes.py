@@ -52,6 +52,7 @@ from node.api.ports import open_port
 from node.api.pushes import PUSH_ROUTES
 from node.api.quotas import QUOTA_ROUTES
 from node.api.readiness import READY_ROUTES
+from node.api.registries import REGISTRY_ROUTES
 from node.api.secrets import SECRET_ROUTES
 from node.api.series import SERIES_ROUTES
 from node.api.trust import TRUST_ROUTES
@@ -449,6 +450,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *PUSH_ROUTES,
     *WEBHOOK_ROUTES,
     *SECRET_ROUTES,
+    *REGISTRY_ROUTES,
     *SERIES_ROUTES,
     *_ALLOCATIONS,
     *ACCESS_ROUTES,

@@ -2,10 +2,12 @@
 
 A node that is to run a copy and cannot have its image asks the others, and takes the first that is for its own
 platform. It is given only what a copy that it is to run uses. An image in a registry is pulled from there first.
+
+This protocol goes by name and serves revisions without a pin; `node.images.peers` copies pinned images.
 """
 
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol
 
@@ -27,7 +29,6 @@ from orca.model.spec import ContainerImage
 _log = structlog.get_logger("orca.group")
 PIECE_TIMEOUT_S: Final = 150.0
 """The engine may be silent for two minutes."""
-FRAME_BYTES: Final = 256 * 1024
 GIVEN_AT_ONCE: Final = 2
 NAME_BYTES_MAX: Final = 1024
 
@@ -86,17 +87,8 @@ class ImageSharing:
         if platform is None or await frames.receive_some() == []:
             return  # the peer has no use for it
         async with self._limiter, self._images.save(image) as pieces:
-            async for piece in pieces:
-                await self._send(frames, peer, piece)
-        await self._send(frames, peer, b"")
+            await send_archive(frames, peer, pieces)
         _log.info("an image was given to a peer", image=image, peer=peer)
-
-    @staticmethod
-    async def _send(frames: FrameStream, peer: NodeId, piece: bytes) -> None:
-        with trio.move_on_after(PIECE_TIMEOUT_S):
-            await frames.send((piece,))
-            return
-        raise NodeUnreachableError(f"{peer} takes nothing any more")
 
     async def borrow(self, image: str, progress: Progress) -> str | None:
         """Have `image` from another node: None when it is here now, else why not (empty: there is no other node)."""
@@ -115,24 +107,40 @@ class ImageSharing:
         own = await self._images.platform()
         async with self._mesh.connect(node, Purpose.IMAGE) as frames:
             await frames.send((image.encode(),))
-            platform = read_found(await self._piece(frames, node), node).platform
+            platform = read_found(await _receive(frames, node), node).platform
             if platform != own:
                 raise NotFoundError(f"its image is for {platform}, not {own}" if platform else "it does not have it")
             await frames.send((b"go",))
-            await self._images.load(image, self._pieces(frames, node, progress))
+            await self._images.load(image, receive_archive(frames, node, progress))
 
-    async def _pieces(self, frames: FrameStream, node: NodeId, progress: Progress) -> AsyncIterator[bytes]:
-        size = 0
-        while piece := await self._piece(frames, node):
-            size += len(piece)
-            progress(PrepareProgress(step=f"copying from {node}", current=size))
-            yield piece
 
-    @staticmethod
-    async def _piece(frames: FrameStream, node: NodeId) -> bytes:
-        with trio.move_on_after(PIECE_TIMEOUT_S):
-            return await frames.receive()
-        raise NodeUnreachableError(f"{node} stopped in the middle")
+async def send_archive(frames: FrameStream, peer: NodeId, chunks: AsyncIterator[bytes]) -> None:
+    """Send an image's tar, then an empty frame. Raises NodeUnreachableError."""
+    async for chunk in chunks:
+        await _send(frames, peer, chunk)
+    await _send(frames, peer, b"")
+
+
+async def receive_archive(frames: FrameStream, node: NodeId, progress: Progress) -> AsyncGenerator[bytes, None]:
+    """Yield what `send_archive` sends. Raises NodeUnreachableError."""
+    size = 0
+    while chunk := await _receive(frames, node):
+        size += len(chunk)
+        progress(PrepareProgress(step=f"copying from {node}", current=size))
+        yield chunk
+
+
+async def _send(frames: FrameStream, peer: NodeId, chunk: bytes) -> None:
+    with trio.move_on_after(PIECE_TIMEOUT_S):
+        await frames.send((chunk,))
+        return
+    raise NodeUnreachableError(f"{peer} takes nothing any more")
+
+
+async def _receive(frames: FrameStream, node: NodeId) -> bytes:
+    with trio.move_on_after(PIECE_TIMEOUT_S):
+        return await frames.receive()
+    raise NodeUnreachableError(f"{node} stopped in the middle")
 
 
 def check_right(state: ClusterState, peer: NodeId, image: str) -> None:

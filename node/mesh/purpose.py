@@ -13,6 +13,7 @@ class Purpose(enum.Enum):
     INTENT = "intent"
     CONTENT = "content"
     IMAGE = "image"
+    PINNED_IMAGE = "pinned_image"
     STANDING = "standing"
     API = "api"
     TUNNEL = "tunnel"
@@ -36,4 +37,5 @@ _PRIORITIES: Final = {
     Purpose.LEASES: Priority.URGENT,
     Purpose.CONTENT: Priority.BULK,
     Purpose.IMAGE: Priority.BULK,
+    Purpose.PINNED_IMAGE: Priority.BULK,
 }

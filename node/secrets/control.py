@@ -70,6 +70,12 @@ class SecretControl:
         a secret, NotAvailableError on a node without the data key and without a quorum.
         """
         _check(values)
+        return await self.store(values, request_id=request_id, by=by)
+
+    async def store(
+        self, values: Mapping[SecretId, bytes], *, request_id: RequestId, by: Author
+    ) -> tuple[tuple[SecretId, ...], tuple[ServiceChange, ...]]:
+        """Like `set`, but also for the cluster's own secrets: the caller has checked the IDs."""
         changed = {secret: value for secret, value in values.items() if not self._has(secret, value)}
         if not changed:
             return (), ()
@@ -94,6 +100,10 @@ class SecretControl:
         """Forget secrets, all or none. Raises NotFoundError, ConflictError for one that a service uses."""
         for secret in filter(is_own, secrets):
             raise NotFoundError(f"there is no secret {secret}")
+        await self.delete(secrets, request_id=request_id, by=by)
+
+    async def delete(self, secrets: tuple[SecretId, ...], *, request_id: RequestId, by: Author) -> None:
+        """Like `remove`, but also for the cluster's own secrets."""
         await self._propose(
             DeleteSecrets(
                 request_id=request_id, at_ms=self._clock.wall(), actor=by.actor, origin=by.origin, secrets=secrets

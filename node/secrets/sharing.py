@@ -25,6 +25,9 @@ from orca.errors import (
 )
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId
+from orca.model.image_pin import image_of
+from orca.model.image_reference import parse_reference
+from orca.model.registry import split_login_secret
 from orca.model.secrets import certificate_secret, find_secret, ingress_secrets_of, secrets_of
 from orca.model.spec import ServiceSpec
 
@@ -69,6 +72,7 @@ def check_right(state: ClusterState, peer: NodeId, request: SecretRequest) -> No
     if not request.allocation:
         foreign = set(request.secrets) - {certificate_secret(domain) for domain in state.orders}
         foreign -= {secret for hook in state.webhooks.values() for secret in (hook.secret, hook.credentials) if secret}
+        foreign = {secret for secret in foreign if not _may_use_login(state, peer, secret)}
         if foreign:
             raise ForbiddenError(f"{min(foreign)} is no certificate and of no webhook, so {peer} does not get it")
         return
@@ -77,6 +81,16 @@ def check_right(state: ClusterState, peer: NodeId, request: SecretRequest) -> No
         raise ForbiddenError(f"{peer} is not to run {request.allocation}, so it gets no secrets for it")
     own = state.spec_of(allocation)
     _check_used(state, peer, request, own, secrets_of(own))
+
+
+def _may_use_login(state: ClusterState, peer: NodeId, secret: SecretId) -> bool:
+    """Every node gets the cluster's registry logins, and a project's while it is to run an image that needs it."""
+    login = split_login_secret(secret)
+    if login is None:
+        return False
+    own = (state.spec_of(one) for one in state.copies.of_node(peer).values() if one.desired is DesiredStatus.RUNNING)
+    needed = ((parse_reference(image_of(spec)).registry, spec.project) for spec in own if image_of(spec))
+    return login[1] is None or any(login == one for one in needed)
 
 
 def _check_used(

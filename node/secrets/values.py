@@ -109,7 +109,7 @@ class SecretValues:
         return kept[1]
 
     async def of_own(self, secret: SecretId) -> bytes:
-        """The value of what every node needs: of a public certificate, or of a webhook. Raises NotAvailableError."""
+        """A value that any node may need: a public certificate, webhook or registry login. Raises NotAvailableError."""
         try:
             return self.open(secret)
         except NotAvailableError:

@@ -15,6 +15,7 @@ import trio
 from orca.cli.demo_ports import free_port
 from orca.client import NodeAddress, open_client
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
+from orca.model.image_reference import HOLD_REGISTRY
 
 UP_S_MAX: Final = 30.0
 STOP_S_MAX: Final = 20.0
@@ -178,7 +179,10 @@ def docker_clean(cluster: str, image: str) -> list[str]:
         for network in engine.networks.list(filters=label):
             network.remove()
         if engine.images.list(name=image):
-            engine.images.remove(image, force=True)
+            # The hold tags would keep the image after its name is gone.
+            holds = [tag for tag in engine.images.get(image).tags if tag.startswith(f"{HOLD_REGISTRY}/")]
+            for tag in (*holds, image):
+                engine.images.remove(tag, force=True)
     except (docker.errors.DockerException, OSError) as error:
         left.append(f"Docker: {error}")
     return left

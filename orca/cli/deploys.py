@@ -40,6 +40,7 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any]) 
     import trio
 
     from orca.cli.files import FileOptions, read_environment
+    from orca.commands.registry_logins import with_docker_logins
     from orca.model.ids import ProjectName
 
     environment = await trio.to_thread.run_sync(
@@ -50,7 +51,7 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any]) 
         profiles=frozenset(values["profiles"]),
         environment=environment,
     )
-    return await load_given(client, values["paths"], options)
+    return await with_docker_logins(await load_given(client, values["paths"], options))
 
 
 async def load_given(client: "NodeClient", paths: "Sequence[str]", options: "FileOptions") -> "DeployInput":

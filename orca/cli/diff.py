@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 from orca.cli.text import Cell, clean, wrap
 from orca.model.ids import display_name
+from orca.model.image_pin import short_digest
 from orca.model.view import ChangeAction
 
 if TYPE_CHECKING:
@@ -43,6 +44,8 @@ def plan(reply: "PlanReply", console: "Console") -> None:
 def _service(one: "ServicePlan", console: "Console") -> None:
     mark = MARKS[one.action]
     console.line(f"{mark.text} {display_name(one.service)} {WORDS[one.action]}", mark.style)
+    if one.image_digest and all(change.key != "source.digest" for change in one.fields):
+        console.line(f"    image {clean(short_digest(one.image_digest))}", "dim")
     if one.action is ChangeAction.NOTHING:
         return
     for change in one.fields:

@@ -9,6 +9,7 @@ from orca.commands.names import current_copies, slot_name
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.event import Severity
 from orca.model.ids import display_name
+from orca.model.image_pin import short_digest
 from orca.model.node import NodeAvailability
 from orca.model.units import format_bytes, format_cpu, format_duration
 from orca.model.view import RolloutState
@@ -343,13 +344,15 @@ def stats(reply: "StatsReply", console: "Console") -> None:
 
 
 def history(reply: "HistoryReply", console: "Console") -> None:
-    """REV AGE COPIES WORKLOAD CAUSE CHANGED; the current revision is marked."""
+    """REV AGE COPIES WORKLOAD DIGEST CAUSE CHANGED; the current revision is marked."""
+    is_pinned = any(one.image_digest for one in reply.revisions)
     now_ms = reply.observation.at_ms
     columns = (
         Column("REV", is_number=True),
         Column("AGE", is_number=True),
         Column("COPIES", is_number=True),
         Column("WORKLOAD", shrinks_to=16),
+        *([Column("DIGEST")] if is_pinned else []),
         Column("CAUSE", shrinks_to=12),
         Column("CHANGED", shrinks_to=12),
     )
@@ -359,6 +362,7 @@ def history(reply: "HistoryReply", console: "Console") -> None:
             age(one.created_at_ms, now_ms),
             str(one.replicas),
             one.workload,
+            *([short_digest(one.image_digest) or "-"] if is_pinned else []),
             one.cause,
             ", ".join(change.key for change in one.fields),
         ]

@@ -1,5 +1,6 @@
 """One method an endpoint."""
 
+import base64
 import contextlib
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
@@ -17,9 +18,11 @@ from orca.client.credentials import NO_CREDENTIALS, Credentials
 from orca.client.discover import NodeAddress
 from orca.client.flow import Guarded, build_lines, events, log_records, sse_items
 from orca.client.reads import NodeReads, Query, service_path, target_of
+from orca.client.registries import RegistryCalls
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
 from orca.client.wire import Caller
+from orca.errors import InvalidRequestError
 from orca.http import Connect, Headers, HttpStream
 from orca.model.access import ApiTokenView, CreateApiTokenRequest
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
@@ -33,6 +36,7 @@ from orca.model.plan_view import PlanReply
 from orca.model.quorum_view import QuorumReply, RecoverRequest
 from orca.model.quota_view import QuotaRequest, QuotasReply
 from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
+from orca.model.registry import BUILD_LOGINS_HEADER
 from orca.model.route_view import MaintenanceRequest
 from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SetSecretsRequest
 from orca.model.trust_view import (
@@ -57,6 +61,7 @@ from orca.model.view import (
 )
 
 T = TypeVar("T")
+R = TypeVar("R", ChangeReply, PlanReply)
 
 ERROR_BYTES_MAX: Final = 2**20
 BLOB_TIMEOUT_S: Final = 300.0
@@ -111,6 +116,7 @@ class NodeClient(NodeReads):
         self._new_request_id = new_request_id
         self.about_alerts = AlertCalls(self._caller, self._new_request_id)
         self.about_webhooks = WebhookCalls(self._caller, self._new_request_id)
+        self.about_registries = RegistryCalls(self._caller, self._new_request_id)
         self.about_backups = BackupCalls(address, self._caller, self._new_request_id)
         self.about_volumes = VolumeCalls(address, self._caller)
 
@@ -124,11 +130,11 @@ class NodeClient(NodeReads):
         """Put specs; a missing `request_id` is filled in."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._post("/v1/deploys", request, ChangeReply)
+        return await self._post_specs("/v1/deploys", request, ChangeReply)
 
     async def plan(self, request: DeployRequest) -> PlanReply:
         """What `deploy` would do; changes nothing."""
-        return await self._post("/v1/plan", request, PlanReply)
+        return await self._post_specs("/v1/plan", request, PlanReply)
 
     async def scale(self, service: ServiceId, replicas: int) -> ChangeReply:
         """Want `replicas` copies."""
@@ -396,6 +402,8 @@ class NodeClient(NodeReads):
             *(("arg", f"{key}={value}") for key, value in request.args.items()),
         )
         headers: Headers = (("content-type", "application/x-tar"),)
+        if request.logins:
+            headers = (*headers, (BUILD_LOGINS_HEADER, base64.b64encode(msgspec.json.encode(request.logins)).decode()))
         async with (
             self._open(
                 target_of("/v1/builds", query), "application/x-ndjson", method="POST", headers=headers, body=tar
@@ -439,6 +447,20 @@ class NodeClient(NodeReads):
         return open_exec(self.address, target, connect=self._connect, headers=self._headers)
 
     # How
+
+    async def _post_specs(self, target: str, request: DeployRequest, reply: type[R]) -> R:
+        """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""
+        try:
+            return await self._post(target, request, reply)
+        except InvalidRequestError as error:
+            plain = msgspec.structs.replace(request, logins={}, builds={}, keep_images=False)
+            if plain == request or "unknown field" not in error.message:
+                raise
+        warning = (
+            "this node runs an older release, which ignores a changed image under the same name and this host's "
+            "docker login; upgrade it, or deploy through an upgraded node"
+        )
+        return msgspec.structs.replace(await self._post(target, plain, reply), warnings=(warning,))
 
     async def _post(self, target: str, body: msgspec.Struct, reply: type[T], *, timeout_s: float | None = None) -> T:
         return await self._send("POST", target, body, reply, timeout_s=timeout_s)

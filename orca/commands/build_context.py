@@ -9,12 +9,16 @@ import stat
 import tarfile
 from collections.abc import AsyncIterator
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
 import trio
 
+from orca.build_source import read_source
 from orca.commands.ignore_rules import IgnoreRules
 from orca.errors import InvalidRequestError, Problem
+from orca.model.build import BuildSpec
+from orca.model.view import ImageBuild
 
 _PIECE_BYTES: Final = 1 << 18
 _BLOCK_BYTES: Final = 512
@@ -57,7 +61,7 @@ def list_context(root: Path, dockerfile: str) -> list[tuple[str, os.stat_result]
 def _read_rules(root: Path) -> IgnoreRules:
     path = root / ".dockerignore"
     try:
-        return IgnoreRules(path.read_text(encoding="utf-8"))
+        return IgnoreRules(path.read_text(encoding="utf-8-sig"))
     except FileNotFoundError:
         return IgnoreRules("")
     except (OSError, ValueError) as error:
@@ -107,6 +111,16 @@ async def context_chunks(root: Path, dockerfile: str) -> AsyncIterator[bytes]:
             yield bytes(pending)
             pending.clear()
     yield bytes(pending) + bytes(2 * _BLOCK_BYTES)
+
+
+async def source_digest(build: BuildSpec) -> str:
+    """Hash the source of `build` as the node would; raises as `context_chunks`."""
+    request = ImageBuild(tag=build.image, dockerfile=build.dockerfile, target=build.target, args=build.args)
+    with TemporaryFile(prefix="orca-plan-") as spool:
+        async for chunk in context_chunks(Path(build.context), build.dockerfile):
+            await trio.to_thread.run_sync(spool.write, chunk)
+        spool.seek(0)
+        return (await trio.to_thread.run_sync(read_source, spool, request)).digest
 
 
 def _open(path: Path) -> BinaryIO:

@@ -14,6 +14,7 @@ from orca.commands.rollout import goals_of
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem
 from orca.model.build import BuildSpec
 from orca.model.ids import BlobDigest, SecretId, ServiceId
+from orca.model.registry import RegistryCredentials
 from orca.model.spec import ServiceSpec
 from orca.model.view import DeployRequest, ImageBuild
 
@@ -28,12 +29,13 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     secrets: dict[SecretId, bytes] = {}
     builds: tuple[BuildSpec, ...] = ()
     warnings: tuple[str, ...] = ()
+    logins: dict[str, RegistryCredentials] = {}
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     """How to deploy: `timeout_s` bounds only our waiting, each spec has a deadline of its own.
 
-    `lock` is the id of the deploy lock that it is done under.
+    `lock` is the id of the deploy lock that it is done under. `keep_images`: see `DeployRequest`.
     """
 
     prune: bool = False
@@ -41,6 +43,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     is_detached: bool = False
     timeout_s: float | None = None
     lock: str = ""
+    keep_images: bool = False
 
 
 def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
@@ -62,6 +65,7 @@ def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
         secrets={name: value for one in inputs for name, value in one.secrets.items()},
         builds=tuple(build for one in inputs for build in one.builds),
         warnings=tuple(warning for one in inputs for warning in one.warnings),
+        logins={registry: login for one in inputs for registry, login in one.logins.items()},
     )
 
 
@@ -81,10 +85,19 @@ async def deploy_services(
         report(SpecWarning(text=warning))
     await upload_blobs(client, given.blobs, report)
     for build in given.builds:
-        await _build(client, build, report)
+        await _build(client, build, given.logins, report)
     reply = await client.deploy(
         DeployRequest(
-            specs=given.specs, prune=options.prune, note=options.note, secrets=given.secrets, lock=options.lock
+            specs=given.specs,
+            prune=options.prune,
+            note=options.note,
+            secrets=given.secrets,
+            lock=options.lock,
+            logins=given.logins,
+            builds={
+                build.image: "" for build in given.builds
+            },  # lets the client warn about a node that ignores rebuilds
+            keep_images=options.keep_images,
         )
     )
     for warning in reply.warnings:
@@ -108,9 +121,11 @@ async def upload_blobs(client: NodeClient, blobs: dict[BlobDigest, bytes], repor
         report(BlobUploaded(digest=digest, bytes_total=len(content), is_new=is_new))
 
 
-async def _build(client: NodeClient, build: BuildSpec, report: Report) -> None:
+async def _build(client: NodeClient, build: BuildSpec, logins: dict[str, RegistryCredentials], report: Report) -> None:
     report(BuildStarted(tag=build.image, context=build.context))
-    request = ImageBuild(tag=build.image, dockerfile=build.dockerfile, target=build.target, args=build.args)
+    request = ImageBuild(
+        tag=build.image, dockerfile=build.dockerfile, target=build.target, args=build.args, logins=logins
+    )
     last: list[str] = []
     try:
         async with client.build(context_chunks(Path(build.context), build.dockerfile), request) as lines:

@@ -38,7 +38,7 @@ async def carry_out_remedy(client: NodeClient, alert: str, remedy: Remedy, repor
             spec = (await client.service(remedy.service)).spec
             resources = msgspec.structs.replace(spec.resources, memory_bytes=remedy.memory_bytes)
             given = DeployInput(specs=(msgspec.structs.replace(spec, resources=resources),))
-            return await deploy_services(client, given, report, DeployOptions(note=note))
+            return await deploy_services(client, given, report, DeployOptions(note=note, keep_images=True))
         case _:
             assert_never(remedy.action)
     return await finish(client, changes, goals_of(changes), report)

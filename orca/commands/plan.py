@@ -1,6 +1,7 @@
 """`orca plan`: what a deploy would change."""
 
 from orca.client import NodeClient
+from orca.commands.build_context import source_digest
 from orca.commands.deploy import DeployInput
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
@@ -18,7 +19,18 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
     for warning in given.warnings:
         report(SpecWarning(text=warning))
     names = dict.fromkeys(given.secrets, b"")  # the values are of no use to a plan, so they stay here
-    return await client.plan(DeployRequest(specs=given.specs, prune=prune, secrets=names))
+    builds = {}
+    for build in given.builds:
+        try:
+            builds[build.image] = await source_digest(build)
+        except InvalidRequestError as error:
+            builds[build.image] = "unreadable"
+            report(SpecWarning(text=f"image {build.image} could not be built: {error.message}"))
+    request = DeployRequest(specs=given.specs, prune=prune, secrets=names, logins=given.logins, builds=builds)
+    reply = await client.plan(request)
+    for warning in reply.warnings:
+        report(SpecWarning(text=warning))
+    return reply
 
 
 def has_changes(reply: PlanReply) -> bool:

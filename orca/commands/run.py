@@ -16,14 +16,16 @@ import trio
 
 from orca.client import NodeClient
 from orca.client.api import fresh_request_id
+from orca.commands.deploy import DeployInput
 from orca.commands.names import resolve_service
-from orca.commands.progress import Accepted, Report
+from orca.commands.progress import Accepted, Report, SpecWarning
+from orca.commands.registry_logins import with_docker_logins
 from orca.commands.rollout import Goal, GoalKind
 from orca.commands.waiting import WaitOutcome, wait_for
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.allocation import TERMINAL_PHASES
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
-from orca.model.job import ONE_OFF, job_of, with_command
+from orca.model.job import ONE_OFF, job_of, run_stem, with_command
 from orca.model.spec import (
     ContainerImage,
     Resources,
@@ -38,7 +40,6 @@ from orca.model.view import DeployRequest, LogRecord, RolloutState, ServiceView
 
 RUNS_KEPT: Final = 10
 _NAME: Final = re.compile(r".*-run-[0-9a-f]{6}")
-_STEM_MAX: Final = 63 - len("-run-123456")
 _POLL_S: Final = 0.2
 _REMOVAL_S: Final = 10.0
 _LAST_LINES_S: Final = 10.0
@@ -86,7 +87,7 @@ def run_of(base: ServiceSpec, target: str, command: tuple[str, ...], options: Ru
     """The job that a run of `command` in `base` is; it is never started a second time."""
     if isinstance(base.source, WasmModule) and base.source.world is WasmWorld.HTTP:
         raise InvalidRequestError(f"{target} answers requests and has no command to run")
-    stem = base.name[:_STEM_MAX].rstrip("-")
+    stem = run_stem(base.name)
     given, job = options.resources, job_of(base, ServiceName(f"{stem}-run-{suffix}"), {ONE_OFF: target})
     return msgspec.structs.replace(
         job,
@@ -105,7 +106,10 @@ def run_of(base: ServiceSpec, target: str, command: tuple[str, ...], options: Ru
 
 async def start_run(client: NodeClient, spec: ServiceSpec, report: Report) -> Goal:
     """Put the job; what to wait for."""
-    reply = await client.deploy(DeployRequest(specs=(spec,), note="orca run"))
+    given = await with_docker_logins(DeployInput(specs=(spec,)))
+    reply = await client.deploy(DeployRequest(specs=(spec,), note="orca run", logins=given.logins))
+    for warning in (*given.warnings, *reply.warnings):
+        report(SpecWarning(text=warning))
     report(Accepted(changes=reply.changes))
     return Goal(service=spec.id, kind=GoalKind.HEALTHY, revision=reply.changes[0].revision)
 

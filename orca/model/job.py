@@ -38,6 +38,11 @@ def is_run(spec: ServiceSpec) -> bool:
     return spec.is_job and any(label in spec.labels for label in (SCHEDULED, ONE_OFF, DEPLOY_JOB))
 
 
+def run_stem(name: str) -> str:
+    """Shorten a service's name so that `-run-` and six digits fit after it."""
+    return name[: 63 - len("-run-123456")].rstrip("-")
+
+
 def with_command(source: WorkloadSource, command: tuple[str, ...]) -> WorkloadSource:
     """`source`, run as a command: `command`, or its own when that is empty."""
     if isinstance(source, WasmModule):

@@ -19,6 +19,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """What a deploy would do to one service; `replaces_copies` says that new copies are needed.
 
     `job_before` and `job_after`: the jobs that would run before the first new copy, and once all is done.
+    `image_digest` identifies the image that would run; it is empty if the image is yet to be built or was not found.
     """
 
     service: ServiceId
@@ -28,6 +29,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     placements: tuple[PlacementPreview, ...] = ()
     job_before: ServiceId | None = None
     job_after: ServiceId | None = None
+    image_digest: str = ""
 
 
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,3 +38,4 @@ class PlanReply(msgspec.Struct, frozen=True, kw_only=True):
     observation: Observation
     services: tuple[ServicePlan, ...]
     refusal: str = ""
+    warnings: tuple[str, ...] = ()

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from orca.model.ids import ProjectName, SecretId, display_name
+from orca.model.registry import LOGIN_PREFIX
 from orca.model.spec import ServiceSpec
 
 SECRET_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
@@ -31,7 +32,7 @@ def certificate_secret(domain: str) -> SecretId:
 
 def is_own(secret: SecretId) -> bool:
     """Whether it is the cluster's own, which people neither see nor set."""
-    return secret.startswith(f"{OWN_PROJECT}/")
+    return secret.startswith((f"{OWN_PROJECT}/", LOGIN_PREFIX))
 
 
 def split_secret_id(secret: SecretId) -> tuple[ProjectName | None, str]:

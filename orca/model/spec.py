@@ -15,6 +15,7 @@ from orca.model.gpu import GpuRequest
 from orca.model.ids import (
     DEFAULT_PROJECT,
     BlobDigest,
+    NodeId,
     ProjectName,
     ServiceId,
     ServiceName,
@@ -117,6 +118,19 @@ class Ulimit(_Value, frozen=True):
     hard: int
 
 
+class ImageOrigin(_Value, frozen=True):
+    """How a pinned image was obtained. It has no effect on what runs.
+
+    `fingerprint` hashes the layers and configuration for one platform. `node` had the image under its name; it is None
+    if a registry resolved the name. A built image has the hash of its `source` and the fingerprints of its `bases`.
+    """
+
+    fingerprint: str
+    node: NodeId | None = None
+    source: str = ""
+    bases: dict[str, str] = {}
+
+
 class ContainerImage(_Value, frozen=True, tag="container"):
     """A container, run by Docker.
 
@@ -125,7 +139,8 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     stops at once instead of after `stop_timeout_s`.
 
     The cluster fills in `digest` and `volumes` when it resolves `image`: the content identity that every
-    replica of the revision runs, and the paths that the image declares with `VOLUME`.
+    replica of the revision runs, and the paths that the image declares with `VOLUME`. It also fills in
+    `origin`. The API omits all three from responses and ignores them in requests.
     """
 
     image: str
@@ -146,6 +161,7 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     stop_signal: str | None = None
     digest: str = ""
     volumes: tuple[str, ...] = ()
+    origin: ImageOrigin | None = None
 
 
 class WasmModule(_Value, frozen=True, tag="wasm"):
@@ -487,4 +503,5 @@ def template_of(spec: ServiceSpec) -> bytes:
     plain = canonical(spec)
     for key in _NOT_IN_TEMPLATE:
         plain.pop(key, None)
+    plain["source"].pop("origin", None)
     return msgspec.json.encode(plain, order="deterministic")

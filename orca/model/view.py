@@ -25,6 +25,7 @@ from orca.model.ids import (
     StateRevision,
 )
 from orca.model.node import NodeAvailability, NodeFacts
+from orca.model.registry import RegistryCredentials
 from orca.model.spec import RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
 
@@ -108,6 +109,7 @@ class ServiceView(_View, frozen=True):
     """One service with its copies. `workload` is the image, or the module's name.
 
     One that `sleeps` has no copies until somebody asks for it. It can be rolled back to `earlier_revisions`.
+    `image_digest` identifies the pinned image, if there is one, and `image_volumes` are its `VOLUME` paths.
     """
 
     id: ServiceId
@@ -130,6 +132,8 @@ class ServiceView(_View, frozen=True):
     lease: LeaseView | None = None
     sleeps: bool = False
     earlier_revisions: tuple[SpecRevision, ...] = ()
+    image_digest: str = ""
+    image_volumes: tuple[str, ...] = ()
 
 
 class ServicesReply(_View, frozen=True):
@@ -187,7 +191,7 @@ class StatusReply(_View, frozen=True):
     locks: tuple[LockView, ...] = ()
 
 
-class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """Specs to put, all or none.
 
     A spec that equals the running one changes nothing. `request_id` makes a retry safe.
@@ -195,6 +199,10 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     With `prune` the services of the named projects that are not in `specs` are removed.
     `secrets` (base64 of the values, by `<project>/<name>`) are set before the specs are put; a plan
     looks at their names only. `lock` is the id of the deploy lock that this is done under.
+
+    `logins` are the caller's credentials by registry. A deploy stores one for a project only if an image cannot be
+    pulled without it. `builds` tells a plan which images would be built first: the hash of their source by name.
+    With `keep_images`, a service whose image name is unchanged keeps its pinned image.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -203,6 +211,9 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     note: str = ""
     lock: str = ""
     secrets: dict[SecretId, bytes] = {}
+    logins: dict[str, RegistryCredentials] = {}
+    builds: dict[str, str] = {}
+    keep_images: bool = False
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"
@@ -271,6 +282,7 @@ class RevisionView(_View, frozen=True):
     replicas: int
     is_current: bool
     fields: tuple[FieldChange, ...] = ()
+    image_digest: str = ""
 
 
 class HistoryReply(_View, frozen=True):
@@ -350,10 +362,12 @@ class StatsReply(_View, frozen=True):
 class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
     """An image to build from a tar of its directory, tagged `tag` on the node.
 
-    `dockerfile` is a path inside the tar, `target` a stage of it (None: the last one).
+    `dockerfile` is a path inside the tar, `target` a stage of it (None: the last one). `logins` are credentials
+    for its base images, by registry.
     """
 
     tag: str
     dockerfile: str = "Dockerfile"
     target: str | None = None
     args: dict[str, str] = {}
+    logins: dict[str, RegistryCredentials] = {}

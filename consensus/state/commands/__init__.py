@@ -36,6 +36,7 @@ from consensus.state.commands.backups import BackupCommand, ClaimBackup, PlanBac
 from consensus.state.commands.base import Change, CommandStruct, Duty
 from consensus.state.commands.deeds import AuditCommand, RecordDeed
 from consensus.state.commands.group import BeginEpoch, ChangeSettings, GroupCommand, RaiseSchema
+from consensus.state.commands.images import PinImage
 from consensus.state.commands.leases import (
     AcquireLease,
     ExpireLeases,
@@ -126,6 +127,7 @@ Command: TypeAlias = (
     ServiceCommand
     | CommitPlan
     | AdjustCopies
+    | PinImage
     | NodeCommand
     | TokenCommand
     | AuthorityCommand
@@ -227,6 +229,7 @@ __all__ = [
     "OrderCommand",
     "OrderNow",
     "PauseService",
+    "PinImage",
     "PlanBackups",
     "PromoteService",
     "PutAuthority",

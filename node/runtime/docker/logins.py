@@ -1,16 +1,20 @@
-"""Credentials for registries: those of `docker login` by the user that runs the node.
+"""Registry credentials in the engine's format: stored in the cluster, or from `docker login` by the node's user.
 
-They are read afresh for each pull, because a login may come at any time, from where
+The latter are read afresh for each pull, because a login may come at any time, from where
 Docker's own command has them: `config.json` in `$DOCKER_CONFIG` or `~/.docker`, and the
 credential helpers that it names. They go to the engine with the request and nowhere else.
 """
 
+import base64
 import json
+from collections.abc import Mapping
 from typing import Any
 
 import msgspec
 
 from orca.errors import RuntimeFailedError
+from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
+from orca.model.registry import RegistryCredentials
 
 
 class Login(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,10 +54,25 @@ def find_login(repository: str, client: Any) -> Login:
     return Login(registry=registry, path=path, header=text, problem="" if text else _problem_of(path))
 
 
-def all_logins(client: Any) -> str:
+def stored_login(registry: str, credentials: RegistryCredentials) -> Login:
+    """Convert credentials that came from the cluster or with a request."""
+    header = base64.urlsafe_b64encode(msgspec.json.encode(_auth_config(registry, credentials))).decode()
+    return Login(registry=registry, path="the cluster (see `orca registry ls`)", header=header)
+
+
+def _auth_config(registry: str, credentials: RegistryCredentials) -> dict[str, str]:
+    return {
+        "serveraddress": f"https://index.{registry}/v1/" if registry == DEFAULT_REGISTRY else registry,
+        "username": credentials.username,
+        "password": credentials.password,
+        "identitytoken": credentials.identity_token,
+    }
+
+
+def all_logins(given: Mapping[str, RegistryCredentials], client: Any) -> str:
     """The header with the credentials for all registries, for the base images of a build. Blocks.
 
-    Raises RuntimeFailedError when a credential helper fails.
+    Those `given` replace the node's own. Raises RuntimeFailedError when a credential helper fails.
     """
     from docker import auth
     from docker.errors import DockerException
@@ -63,6 +82,8 @@ def all_logins(client: Any) -> str:
         credentials = config.get_all_credentials()
     except DockerException as error:
         raise RuntimeFailedError(f"the credentials in {_config_path()} cannot be read: {error}") from error
+    credentials = {address: one for address, one in credentials.items() if registry_name(address) not in given}
+    credentials |= {one["serveraddress"]: one for one in (_auth_config(*item) for item in given.items())}
     header = auth.encode_header(credentials) if credentials else b""
     return header.decode() if isinstance(header, bytes) else str(header)
 

@@ -52,6 +52,12 @@ class MovableImages:
 
     async def load(self, image: str, pieces: AsyncIterator[bytes]) -> None:
         """Take the tar of `image`. Raises RuntimeFailedError, RuntimeUnavailableError; then it is not here."""
+        await self.load_unnamed(image, pieces)
+        if await self.find(image) is None:
+            raise RuntimeFailedError(f"Docker took the tar of image {image} and has no such image now")
+
+    async def load_unnamed(self, image: str, pieces: AsyncIterator[bytes]) -> None:
+        """Load a tar that may carry no tag. `image` is for error messages; the caller checks what arrived."""
         self._calls.require_open()
         target, reader = self._engine.target("/images/load", {"quiet": "1"}), JsonLines()
         headers = (("content-type", "application/x-tar"),)
@@ -63,8 +69,6 @@ class MovableImages:
                             raise RuntimeFailedError(f"Docker could not load image {image}: {line['error']}")
         except EngineRefusedError as refusal:
             raise as_error(refusal, f"load image {image}") from refusal
-        if await self.find(image) is None:
-            raise RuntimeFailedError(f"Docker took the tar of image {image} and has no such image now")
 
 
 def _inspect(image: str, client: Any) -> Any:

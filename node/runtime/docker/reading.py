@@ -19,6 +19,7 @@ from node.runtime.docker.request import (
     LABEL_SERVICE,
     LABEL_TEMPLATE,
 )
+from node.runtime.image_identity import LocalImage, declared_volumes, fingerprint
 from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.ids import AllocationId, LeaseEpoch, ServiceId, SpecRevision
 from orca.model.spec import Protocol
@@ -227,3 +228,20 @@ class PullState:
     def _sum(self, step: str) -> PrepareProgress:
         current = sum(done for done, _ in self._layers.values())
         return PrepareProgress(step=step, current=current, total=sum(total for _, total in self._layers.values()))
+
+
+def read_image(reply: dict[str, Any]) -> LocalImage:
+    """Read the response of "ImageInspect"."""
+    config, platform = reply.get("Config") or {}, f"{reply.get('Os')}/{reply.get('Architecture')}"
+    created, tagged = reply.get("Created"), (reply.get("Metadata") or {}).get("LastTagTime")
+    return LocalImage(
+        id=reply["Id"],
+        fingerprint=fingerprint(platform, (reply.get("RootFS") or {}).get("Layers") or (), config),
+        platform=platform,
+        volumes=declared_volumes(config),
+        tags=tuple(tag for tag in reply.get("RepoTags") or () if "@" not in tag),
+        digests=tuple(sorted(reply.get("RepoDigests") or ())),
+        parent=reply.get("Parent") or "",
+        created_at_ms=time_ns(created) // 10**6 if created else 0,
+        tagged_at_ms=time_ns(tagged) // 10**6 if tagged else 0,
+    )

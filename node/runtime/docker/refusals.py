@@ -81,7 +81,7 @@ def image_error(image: str, message: str, login: Login | None = None) -> ImageNo
     lowered = message.lower()
     if any(mark in lowered for mark in ("denied", "unauthorized", "authentication required", "no basic auth")):
         registry = "" if login is None else f" {login.registry}"
-        hint = f"Check the name; for a private registry run `docker login{registry}` as the user that runs the node."
+        hint = f"Check the name; for a private registry run `orca registry login{registry}`, or `docker login` first."
         if login is not None:
             message = f"{message} ({login.words()})"
     elif any(mark in lowered for mark in ("not found", "manifest unknown", "no such image")):

@@ -27,6 +27,7 @@ from node.runtime.docker.calls import Calls
 from node.runtime.docker.connection import Engine, deadline, engine_address
 from node.runtime.docker.execution import DockerExec, open_exec
 from node.runtime.docker.images import Borrow, Images
+from node.runtime.docker.inventory import ImageInventory
 from node.runtime.docker.logs import read_lines
 from node.runtime.docker.moving import MovableImages
 from node.runtime.docker.neighbours import DockerNeighbours, Names, read_addresses
@@ -48,6 +49,7 @@ from node.runtime.docker.samples import Samples
 from node.runtime.docker.volume_data import DockerVolumeData
 from node.runtime.docker.volumes import Volumes
 from node.runtime.docker.watch import CONNECT_TIMEOUT_S, PING_TIMEOUT_S, EngineLostError, EngineWatch
+from node.runtime.image_identity import LocalImage
 from orca.errors import (
     UNREADABLE,
     InstanceNotFoundError,
@@ -57,6 +59,7 @@ from orca.errors import (
 )
 from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, ClusterId, NodeId
+from orca.model.image_pin import image_of, pin_of
 from orca.model.node import RuntimeState
 from orca.model.spec import ContainerImage, RuntimeKind
 from orca.model.units import WallMs
@@ -104,7 +107,8 @@ class DockerRuntime:
         self.calls = Calls(address.url, (limits or DockerLimits()).starts_max)
         self._networks = Networks(cluster, self.calls)
         self._volumes = Volumes(cluster, self.calls)
-        self._images = Images(self._engine, self.calls)
+        self.inventory = ImageInventory(self._engine, self.calls, node)
+        self.images = Images(self._engine, self.calls, self.inventory)
         self.movable_images = MovableImages(self._engine, self.calls)
         self.volume_data = DockerVolumeData(cluster, self._engine, self.calls)
         self._samples = Samples(self._engine)
@@ -124,7 +128,7 @@ class DockerRuntime:
 
     def borrow_images(self, borrow: Borrow) -> None:
         """From now on ask `borrow` for images that cannot be pulled."""
-        self._images.borrow = borrow
+        self.images.borrow = borrow
 
     # ---- the engine's life
 
@@ -292,7 +296,8 @@ class DockerRuntime:
             raise InvalidRequestError(f"{workload.service} is a Wasm module; Docker runs container images")
         self.calls.require_open()
         assert self._nursery is not None, "calls are open only while the runtime runs"
-        await self._images.prepare(self._nursery, source.image, source.pull, progress)
+        spec = workload.spec
+        await self.images.prepare(self._nursery, source.image, pin_of(spec), source.pull, spec.project, progress)
 
     async def create(self, workload: Workload) -> None:
         """Make the container without starting it."""
@@ -309,6 +314,8 @@ class DockerRuntime:
     async def _create(self, workload: Workload, names: tuple[str, ...], volumes: dict[str, str]) -> None:
         async with self._networks.in_use(names):
             body = create_body(workload, names, volumes, has_init=self._has_init)
+            if (pin := pin_of(workload.spec)).digest:
+                body["Image"] = await self.images.pinned_id(image_of(workload.spec), pin)
             if self._names is not None:
                 spec = workload.spec
                 body["HostConfig"].update(resolver_body(await self._names.resolving(spec.project, spec.networks)))
@@ -437,6 +444,10 @@ class DockerRuntime:
         """One container."""
         return read_instance(await self._inspect_record(allocation))
 
+    async def running_image(self, allocation: AllocationId) -> LocalImage | None:
+        """Return the image that a container was created from, wherever its tag points now."""
+        return await self.inventory.inspect((await self._inspect_record(allocation))["Image"])
+
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
         """Its ports at its bridge address; none unless it runs."""
         reply = await self._inspect_record(allocation)
@@ -476,4 +487,4 @@ class DockerRuntime:
 
     def build(self, tar: BinaryIO | Path, request: ImageBuild) -> AbstractAsyncContextManager[AsyncIterator[str]]:
         """Build an image on this node from a tar of its directory; see `Images.build`."""
-        return self._images.build(tar, request)
+        return self.images.build(tar, request)

@@ -42,6 +42,7 @@ from consensus.state.commands import (
     NoticeEntry,
     OrderNow,
     PauseService,
+    PinImage,
     PlanBackups,
     PromoteService,
     PutAuthority,
@@ -103,6 +104,7 @@ from orca.model.ids import (
     TokenId,
     WebhookId,
 )
+from orca.model.image_pin import ImagePin
 from orca.model.node import NodeAddresses
 from orca.model.own_rule import OwnRule
 from orca.model.rebalance_view import Rebalancing
@@ -187,6 +189,13 @@ OF_SERVICES: list[Drawn] = [
     | st.builds(EndMaintenance, service=SERVICES, **STAMP),
     st.builds(RollbackService, service=SERVICES, to=REVISIONS, **STAMP),
     st.builds(RemoveService, service=SERVICES, **STAMP),
+    st.builds(
+        PinImage,
+        service=SERVICES,
+        template=st.sampled_from(["t", "u"]),
+        pin=st.builds(ImagePin, digest=TEXTS, volumes=st.sampled_from(((), ("/data",)))),
+        at_ms=TIMES,
+    ),
     st.builds(
         AdjustCopies,
         service=SERVICES,

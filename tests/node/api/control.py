@@ -10,6 +10,7 @@ from node.alerts.evidence import Redact, without_secrets
 from node.alerts.standing import Standing
 from node.figures.history import FigureHistory
 from node.figures.minutes import Recorder
+from node.images.resolver import CLUSTER, Deployer
 from node.runtime.base import ExecRequest
 from node.selection import Placed, Selection
 from orca.errors import ConflictError, NotFoundError, RuntimeFailedError, RuntimeUnavailableError
@@ -64,7 +65,7 @@ from tests.node.api.blobs import FakeBlobs, FakeMetrics, NoGit
 from tests.node.api.echo import EchoSession
 from tests.node.api.fake_membership import FakeMembership
 from tests.node.api.fake_model import FakeModel, FakeWriter
-from tests.node.api.fake_secrets import FakeSecrets
+from tests.node.api.fake_secrets import FakeRegistries, FakeSecrets
 from tests.node.api.no_series import NoSeries
 from tests.node.api.trust import FakeTrust
 from tests.node.scheduling import Admitted
@@ -100,6 +101,7 @@ class FakeControl(FakeBlobs):
         self.copy = COPY
         self.membership = FakeMembership(NODE)
         self.secrets = FakeSecrets()
+        self.registries = FakeRegistries()
         self.access = FakeTokens()
         self.trust = FakeTrust()
         admitted = self.admitted = Admitted()
@@ -243,7 +245,7 @@ class FakeControl(FakeBlobs):
             self._find(service)
         return AllocationsReply(observation=self.observation(), allocations=())
 
-    def plan(self, request: DeployRequest) -> PlanReply:
+    async def plan(self, request: DeployRequest, *, deployer: Deployer = CLUSTER) -> PlanReply:
         plans = tuple(ServicePlan(service=entry.id, action=ChangeAction.CREATE) for entry in request.specs)
         return PlanReply(observation=self.observation(), services=plans)
 
@@ -256,7 +258,7 @@ class FakeControl(FakeBlobs):
         if self.reject:
             raise self.reject.pop(0)
 
-    async def deploy(self, request: DeployRequest, *, by: Author) -> ChangeReply:
+    async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
         self._note("deploy", by.actor, request)
         for entry in request.specs:
             self.specs[entry.id] = entry

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from orca.errors import NotFoundError
 from orca.model.ids import NodeId, ProjectName, RequestId, SecretId, StateRevision
+from orca.model.registry_view import RegistryLoginView
 from orca.model.secret_view import SecretView
 from orca.model.trust import Author
 from orca.model.units import WallMs
@@ -47,3 +48,20 @@ class FakeSecrets:
 
     async def rotate(self, *, by: Author) -> tuple[int, int]:
         return 2, len(self.values)
+
+
+class FakeRegistries:
+    """Registry logins in memory."""
+
+    def __init__(self):
+        self.logins = {}
+
+    def list(self):
+        return tuple(self.logins.values())
+
+    async def login(self, registry, request, *, request_id, by):
+        view = RegistryLoginView(registry=registry, project=request.project, updated_at_ms=0, updated_by=by.actor)
+        self.logins[registry, request.project] = view
+
+    async def logout(self, registry, project, *, request_id, by):
+        self.logins.pop((registry, project), None)

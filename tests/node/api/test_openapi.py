@@ -49,6 +49,7 @@ def test_every_route_is_there_once_with_a_unique_id() -> None:
 
 def test_the_agreed_surface_is_served() -> None:
     assert {f"{route.method} {route.path}" for route in ROUTES} == {
+        "GET /v1/registries", "PUT /v1/registries/{registry}", "DELETE /v1/registries/{registry}",
         "GET /", "GET /healthz", "GET /v1/openapi.json", "GET /v1/status", "GET /v1/node", "GET /v1/services",
         "GET /v1/alerts/causes",
         "GET /v1/ask", "GET /v1/alerts/remedies", "GET /v1/alerts/own-rules", "PUT /v1/alerts/own-rules",

@@ -81,11 +81,12 @@ async def address(control: FakeControl, told: Told) -> AsyncGenerator[Address, N
         yield addresses.tcp[0]
 
 
-def wishes_about(project: str, name: str) -> dict[str, dict[str, str | int]]:
+def wishes_about(project: str, name: str) -> dict[str, dict[str, object]]:
     source = {"repository": "https://git.example/x", "domain": "x.example", "secret": "s" * 16}
     return {
         "PUT /v1/channels/{channel}": {"address": "json://127.0.0.1/x"},
         "POST /v1/silences": {"reason": "x", "ttl_s": 60, "service": f"{project}/{name}"},
+        "PUT /v1/registries/{registry}": {"project": project, "credentials": {"username": "u", "password": "p"}},
         "PUT /v1/webhooks/{webhook}": {"project": project, **source},
     }
 
@@ -97,6 +98,7 @@ async def call(address: Address, route: Route, token: str, project: str = "defau
     target = target.replace("{id}", "zzzz" if "api-tokens" in target else COPY)
     target = target.replace("{token}", "zzzz").replace("{node}", "n2")
     target += {"/v1/builds": "?tag=x", f"/v1/allocations/{COPY}/exec": "?command=true"}.get(target, "")
+    target += f"?project={project}" if route.key == "DELETE /v1/registries/{registry}" else ""
     body: bytes | None = None
     media = "application/json"
     if route.path == "/v1/secrets" and route.method != "GET":

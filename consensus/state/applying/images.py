@@ -1,0 +1,33 @@
+"""Pin existing revisions to an image without replacing their containers."""
+
+import msgspec
+
+from consensus.state.applying.results import NOTHING, Done, check_text, touch_plans
+from consensus.state.applying.volumes import settle_volumes
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import PinImage
+from orca.model.allocation import DesiredStatus
+from orca.model.ids import StateRevision
+from orca.model.image_pin import pin_of, with_pin
+
+
+def pin_image(state: ClusterState, at: StateRevision, command: PinImage) -> Done:
+    """Apply `PinImage`. The first digest wins, and a service that is gone is ignored."""
+    check_text("an image's digest", command.pin.digest)
+    record = state.services.get(command.service)
+    if record is None:
+        return NOTHING
+    revisions = tuple(
+        msgspec.structs.replace(one, spec=with_pin(one.spec, command.pin))
+        if one.template == command.template and pin_of(one.spec).digest in ("", command.pin.digest)
+        else one
+        for one in record.revisions
+    )
+    if revisions == record.revisions:
+        return NOTHING
+    state.services[record.id] = msgspec.structs.replace(record, revisions=revisions)
+    for allocation in state.allocations_of(record.id):
+        if allocation.desired is DesiredStatus.RUNNING:
+            settle_volumes(state, allocation)
+    touch_plans(state, at)
+    return NOTHING

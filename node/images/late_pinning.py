@@ -1,0 +1,54 @@
+"""Pin revisions that were deployed without a pin to the image that their containers run."""
+
+import math
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import PinImage
+from node.bell import Bell
+from node.changes import raise_refusal
+from node.images.lookup import ImageLookup, query_of
+from orca.errors import OrcaError
+from orca.model.allocation import Allocation, DesiredStatus
+from orca.model.ids import NodeId
+from orca.model.image_pin import image_of, pin_of
+from orca.model.spec import ServiceSpec
+from orca.sources import Clock
+
+_log = structlog.get_logger("orca.images")
+PAUSE_S: Final = 0.1
+RETRY_S: Final = 0.5
+
+
+def unpinned_allocations(state: ClusterState, node: NodeId) -> list[tuple[Allocation, ServiceSpec]]:
+    """List a node's allocations whose image no node has described yet."""
+    if state.schema < PinImage.since:
+        return []
+    own = (one for one in state.copies.of_node(node).values() if one.desired is DesiredStatus.RUNNING)
+    return [(one, spec) for one in own if image_of(spec := state.spec_of(one)) and pin_of(spec).origin is None]
+
+
+async def pin_running_images(
+    node: NodeId, replica: ReplicaDriver, lookup: ImageLookup, clock: Clock, changed: Bell
+) -> None:
+    """Run until cancelled. `changed` rings when the state changes."""
+    while True:
+        rings, pending = changed.rings, unpinned_allocations(replica.state, node)
+        done = set()
+        for allocation, spec in pending:
+            key = (allocation.service, allocation.template)
+            try:
+                if key not in done and (pin := await lookup.running(query_of(spec), allocation.id)):
+                    pin = msgspec.structs.replace(pin, digest=pin_of(spec).digest or pin.digest)
+                    command = PinImage(service=spec.id, template=allocation.template, pin=pin, at_ms=clock.wall())
+                    raise_refusal(await replica.propose(command))
+                    done.add(key)
+            except OrcaError as error:  # no container yet, or no quorum
+                _log.debug("cannot pin an image yet", service=spec.id, reason=error.message)
+        await changed.wait(rings, RETRY_S if pending else math.inf)
+        await trio.sleep(PAUSE_S)

@@ -1,0 +1,168 @@
+"""Find out what an image name means on this node's engine and in its registry."""
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+import trio
+
+from node.images.builder import ImageBuilder
+from node.images.logins import RegistryLogins
+from node.images.policy import Candidate, Evidence
+from node.images.registry_client import fetch_pin
+from node.runtime.image_identity import LocalImage
+from orca.client.docker_credentials import docker_credentials
+from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
+from orca.model.ids import AllocationId, NodeId, ProjectName
+from orca.model.image_pin import CONTENT_PREFIX, ImagePin, image_of
+from orca.model.image_reference import parse_reference
+from orca.model.registry import RegistryCredentials
+from orca.model.spec import ContainerImage, ImageOrigin, PullPolicy, ServiceSpec
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+ENGINE_PULL_S: Final = 8.0
+"""How long a deploy pulls to learn the volumes of an image whose registry only the engine can reach."""
+DEFAULT_PLATFORM: Final = "linux/amd64"
+
+
+class ImageQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """An image name as a service of `project` uses it."""
+
+    image: str
+    pull: PullPolicy
+    project: ProjectName
+
+
+class RegistryResult(NamedTuple):
+    """`credentials` are set if the image needs a login that the cluster does not have."""
+
+    pin: ImagePin
+    credentials: RegistryCredentials | None = None
+
+
+def query_of(spec: ServiceSpec) -> ImageQuery:
+    """Return the query for a container service."""
+    assert isinstance(spec.source, ContainerImage), "a Wasm module has no image"
+    return ImageQuery(image=image_of(spec), pull=spec.source.pull, project=spec.project)
+
+
+class ImageLookup:
+    """A node without a working engine has no local images, but can still ask registries."""
+
+    def __init__(
+        self, node: NodeId, docker: "DockerRuntime | None", builder: ImageBuilder | None, logins: RegistryLogins
+    ) -> None:
+        self._node = node
+        self._docker = docker
+        self._builder = builder
+        self._logins = logins
+
+    @property
+    def engine(self) -> "DockerRuntime | None":
+        """The engine, while it responds."""
+        return self._docker if self._docker is not None and self._docker.state().is_available else None
+
+    async def local(self, query: ImageQuery, previous: ImagePin) -> Candidate | None:
+        """Return the image that has the name on this node."""
+        engine = self.engine
+        if engine is None or (found := await engine.inventory.inspect(query.image)) is None:
+            return None
+        await engine.inventory.hold(found)
+        build = self._builder.latest(query.image) if self._builder else None
+        if build is not None and build.origin.fingerprint == found.fingerprint:
+            origin = msgspec.structs.replace(build.origin, node=self._node)
+            pin = ImagePin(digest=CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
+            evidence = Evidence.OWN_TAG if build.is_deployed else Evidence.BUILD
+            return Candidate(pin=pin, evidence=evidence, since_ms=found.created_at_ms)
+        pin = await self._pin(query, found)
+        if engine.inventory.is_own_name(found, query.image):
+            return Candidate(pin=pin, evidence=Evidence.OWN_TAG, since_ms=found.created_at_ms)
+        pinned = await engine.inventory.find(query.image, previous) if previous.digest else None
+        is_moved = pinned is not None and engine.inventory.is_own_name(pinned, query.image)
+        evidence = Evidence.MOVED_TAG if is_moved else Evidence.USER_TAG
+        return Candidate(pin=pin, evidence=evidence, since_ms=max(found.created_at_ms, found.tagged_at_ms))
+
+    def mark_deployed(self, image: str) -> None:
+        """Note that a deploy used the latest build of `image`; it no longer overrides other pins."""
+        if self._builder is not None and (build := self._builder.latest(image)):
+            build.is_deployed = True
+
+    async def running(self, query: ImageQuery, allocation: AllocationId) -> ImagePin | None:
+        """Return the image of a container on this node. Raises InstanceNotFoundError."""
+        found = await self.engine.running_image(allocation) if self.engine else None
+        return None if found is None else await self._pin(query, found)
+
+    async def has(self, image: str, pin: ImagePin) -> bool:
+        """Whether this node has the pinned image."""
+        return self.engine is not None and await self.engine.inventory.find(image, pin) is not None
+
+    async def has_other_bases(self, origin: ImageOrigin) -> bool:
+        """Whether a build on this node would start from other base images than the one of `origin` did."""
+        for name, fingerprint in origin.bases.items():
+            found = await self.engine.inventory.inspect(name) if self.engine else None
+            if found is not None and found.fingerprint != fingerprint:
+                return True
+        return False
+
+    async def _pin(self, query: ImageQuery, found: LocalImage) -> ImagePin:
+        reference = parse_reference(query.image)
+        known = (one.digest for one in map(parse_reference, found.digests) if one.repository == reference.repository)
+        digest = "" if query.pull is PullPolicy.NEVER else reference.digest or next(known, "")
+        if digest == found.id:
+            # The containerd store reports a digest for every image, even one that was never pushed.
+            try:
+                await self.registry(msgspec.structs.replace(query, image=f"{reference.repository}@{digest}"))
+            except OrcaError:
+                digest = ""
+        origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node)
+        return ImagePin(digest=digest or CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
+
+    async def registry(
+        self, query: ImageQuery, offered: RegistryCredentials | None = None, *, may_pull: bool = False
+    ) -> RegistryResult:
+        """Ask the registry with the stored logins, anonymously, with `offered`, then with the node's `docker login`.
+
+        Raises ForbiddenError, ImageNotFoundError or NotAvailableError.
+        """
+        registry = parse_reference(query.image).registry
+        stored = await self._logins.credentials(registry, query.project)
+
+        async def attempts() -> AsyncGenerator[RegistryCredentials | None, None]:
+            for one in dict.fromkeys((*stored, None, offered)):
+                yield one
+            with suppress(NotAvailableError):  # the pull reports an unreadable configuration
+                if (own := await docker_credentials(registry)) not in (*stored, None, offered):
+                    yield own
+
+        errors: list[OrcaError] = []
+        async with aclosing(attempts()) as logins:
+            async for credentials in logins:
+                try:
+                    pin = await self._ask_registry(query.image, credentials, may_pull=may_pull)
+                except (ForbiddenError, ImageNotFoundError) as error:
+                    errors.insert(0 if credentials else len(errors), error)
+                else:
+                    return RegistryResult(pin, None if credentials in stored else credentials)
+        raise errors[0]
+
+    async def _ask_registry(self, image: str, credentials: RegistryCredentials | None, *, may_pull: bool) -> ImagePin:
+        engine, reference = self.engine, parse_reference(image)
+        platform = await engine.movable_images.platform() if engine else DEFAULT_PLATFORM
+        try:
+            return await fetch_pin(reference, credentials, platform)
+        except NotAvailableError:
+            if engine is None:
+                raise
+        # The engine has settings of its own: mirrors, proxies, private CAs and insecure registries.
+        pin = ImagePin(digest=await engine.images.registry_digest(image, credentials))
+        if may_pull and not await self.has(image, pin):
+            with trio.move_on_after(ENGINE_PULL_S), suppress(ImageNotFoundError):
+                logins = (credentials,) if credentials else ()
+                await engine.images.pull(f"{reference.repository}@{pin.digest}", logins, lambda _: None)
+        found = await engine.inventory.find(image, pin)
+        if found is None:
+            return pin
+        return ImagePin(digest=pin.digest, volumes=found.volumes, origin=ImageOrigin(fingerprint=found.fingerprint))

@@ -1,0 +1,207 @@
+"""Ask other nodes about images, and copy pinned images between nodes. Both ends of `Purpose.PINNED_IMAGE`."""
+
+import random
+from collections.abc import Callable, Iterable
+from contextlib import aclosing, suppress
+from typing import Final, TypeAlias, assert_never
+
+import msgspec
+import structlog
+import trio
+
+from consensus.driver import ReplicaDriver
+from node.group.images import GIVEN_AT_ONCE, receive_archive, send_archive
+from node.images.lookup import ImageLookup, ImageQuery, query_of
+from node.images.policy import Candidate, Evidence
+from node.images.retention import may_fetch
+from node.mesh.driver import Mesh
+from node.mesh.frames import FrameStream
+from node.mesh.purpose import Purpose
+from node.mesh.said import reader
+from node.runtime.base import Progress
+from orca.errors import ForbiddenError, NodeUnreachableError, NotFoundError, OrcaError, RuntimeUnavailableError
+from orca.model.ids import AllocationId, LogIndex, NodeId
+from orca.model.image_pin import ImagePin, image_of
+
+_log = structlog.get_logger("orca.images")
+RESPONSE_S: Final = 4.0
+OFFER_S: Final = 20.0
+
+
+class _Message(msgspec.Struct, frozen=True, kw_only=True):
+    """Unknown fields are ignored, so that later releases can add some."""
+
+
+class ResolveTag(_Message, frozen=True, tag="tag"):
+    """Asks which image has this name on the peer's engine."""
+
+    query: ImageQuery
+    previous: ImagePin
+
+
+class ResolveInRegistry(_Message, frozen=True, tag="registry"):
+    """Asks the peer to resolve this name in its registry."""
+
+    query: ImageQuery
+
+
+class InspectReplica(_Message, frozen=True, tag="replica"):
+    """Asks which image a container runs."""
+
+    allocation: AllocationId
+
+
+class FindImage(_Message, frozen=True, tag="find"):
+    """Asks whether the peer has this image."""
+
+    image: str
+    pin: ImagePin
+
+
+class FetchImage(_Message, frozen=True, tag="fetch"):
+    """Asks for this image if it is for `platform` (empty: any). The state at `index` entitles the sender to it."""
+
+    image: str
+    pin: ImagePin
+    platform: str
+    index: LogIndex
+
+
+class Response(_Message, frozen=True):
+    """The image that was asked about, if there is one. After `FetchImage`, its archive follows."""
+
+    found: Candidate | None = None
+
+
+Question: TypeAlias = ResolveTag | ResolveInRegistry | InspectReplica | FindImage
+_requests: msgspec.msgpack.Decoder[Question | FetchImage] = msgspec.msgpack.Decoder(Question | FetchImage)
+read_request: Final = reader(_requests, "asks about an image")
+read_response: Final = reader(msgspec.msgpack.Decoder(Response), "responds about an image")
+
+
+class ImagePeers:
+    """`others` returns the live nodes without this one."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        replica: ReplicaDriver,
+        mesh: Mesh,
+        lookup: ImageLookup,
+        others: Callable[[], Iterable[NodeId]],
+    ) -> None:
+        self.node = node
+        self.others = others
+        self._replica = replica
+        self._mesh = mesh
+        self._lookup = lookup
+        self._uploads = trio.CapacityLimiter(GIVEN_AT_ONCE)
+        self._downloads: dict[str, trio.Event] = {}
+
+    async def ask(self, nodes: Iterable[NodeId], question: Question) -> list[Candidate]:
+        """Ask `nodes` at once, this one included, and return what they found. Errors and silence count as nothing."""
+        found: dict[NodeId, Candidate | None] = {}
+
+        async def ask_one(node: NodeId) -> None:
+            with trio.move_on_after(RESPONSE_S), suppress(OrcaError):
+                if node == self.node:
+                    found[node] = await self._respond(question)
+                    return
+                async with self._mesh.connect(node, Purpose.PINNED_IMAGE) as frames:
+                    await frames.send((msgspec.msgpack.encode(question),))
+                    found[node] = read_response(await frames.receive(), node).found
+
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(ask_one, node)
+        return [one for node in sorted(found) if (one := found[node]) is not None]
+
+    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
+        """Handle one request."""
+        request = read_request(await frames.receive(), peer)
+        if isinstance(request, FetchImage):
+            await self._upload(peer, frames, request)
+        else:
+            await frames.send((msgspec.msgpack.encode(Response(found=await self._respond(request))),))
+
+    async def _respond(self, question: Question) -> Candidate | None:
+        match question:
+            case ResolveTag():
+                found = await self._lookup.local(question.query, question.previous)
+                # This node never hears that a deploy elsewhere used its build, so only the build's time can count.
+                is_build = found is not None and found.evidence is Evidence.BUILD
+                return msgspec.structs.replace(found, evidence=Evidence.OWN_TAG) if found and is_build else found
+            case ResolveInRegistry():
+                return Candidate(pin=(await self._lookup.registry(question.query)).pin, evidence=Evidence.REGISTRY)
+            case InspectReplica():
+                state = self._replica.state
+                allocation = state.allocations.get(question.allocation)
+                if allocation is None or not image_of(spec := state.spec_of(allocation)):
+                    return None
+                pin = await self._lookup.running(query_of(spec), allocation.id)
+            case FindImage():
+                pin = question.pin if await self._lookup.has(question.image, question.pin) else None
+            case _:
+                assert_never(question)
+        return None if pin is None else Candidate(pin=pin, evidence=Evidence.OWN_TAG)
+
+    async def _upload(self, peer: NodeId, frames: FrameStream, request: FetchImage) -> None:
+        with trio.move_on_after(RESPONSE_S):
+            await self._replica.wait_applied(request.index)
+        if not may_fetch(self._replica.state, peer, request.pin):
+            raise ForbiddenError(f"{peer} runs no revision of image {request.image[:200]!r}")
+        engine = self._lookup.engine
+        if engine is None or (found := await engine.inventory.find(request.image, request.pin)) is None:
+            raise NotFoundError("it does not have it")
+        if request.platform not in ("", found.platform):
+            raise NotFoundError(f"its image is for {found.platform}, not {request.platform}")
+        if found.fingerprint != request.pin.fingerprint:
+            raise NotFoundError(f"the image for {found.platform} can only be verified by pulling it")
+        await frames.send((msgspec.msgpack.encode(Response()),))
+        # Saved by ID, the archive has no tags that could replace the peer's.
+        async with self._uploads, engine.movable_images.save(found.id) as chunks:
+            await send_archive(frames, peer, chunks)
+
+    async def fetch(self, image: str, pin: ImagePin, progress: Progress, *, is_backup: bool = False) -> str | None:
+        """Copy a pinned image from any peer. Returns None on success, else each peer's reason.
+
+        A backup may be for another platform.
+        """
+        while (running := self._downloads.get(pin.fingerprint)) is not None:
+            await running.wait()
+        self._downloads[pin.fingerprint] = trio.Event()
+        try:
+            if await self._lookup.has(image, pin):
+                return None
+            reasons = []
+            for node in sorted(self.others(), key=lambda _: random.random()):
+                try:
+                    await self._download(node, image, pin, progress, is_backup=is_backup)
+                except OrcaError as error:
+                    reasons.append(f"{node}: {error.message}")
+                else:
+                    _log.info("an image came from a peer", image=image, digest=pin.digest, peer=node)
+                    return None
+            return "; ".join(reasons)
+        finally:
+            self._downloads.pop(pin.fingerprint).set()
+
+    async def _download(self, node: NodeId, image: str, pin: ImagePin, progress: Progress, *, is_backup: bool) -> None:
+        engine = self._lookup.engine
+        if engine is None:
+            raise RuntimeUnavailableError("Docker is not available on the receiving node")
+        platform = "" if is_backup else await engine.movable_images.platform()
+        request = FetchImage(image=image, pin=pin, platform=platform, index=LogIndex(self._replica.state.revision))
+        before = await engine.inventory.ids()
+        async with self._mesh.connect(node, Purpose.PINNED_IMAGE) as frames:
+            with trio.move_on_after(OFFER_S) as scope:
+                await frames.send((msgspec.msgpack.encode(request),))
+                read_response(await frames.receive(), node)
+            if scope.cancelled_caught:
+                raise NodeUnreachableError(f"no response within {OFFER_S:g} s")
+            async with aclosing(receive_archive(frames, node, progress)) as chunks:
+                await engine.movable_images.load_unnamed(image, chunks)
+        found = await engine.inventory.find(image, pin)
+        if found is None:
+            raise NotFoundError("it sent an image with other content")
+        await engine.inventory.adopt(found, found.id, before)

@@ -1,0 +1,100 @@
+"""Wire the image components of a node together."""
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from consensus.driver import ReplicaDriver
+from consensus.state.commands import PinImage
+from node.bell import Bell
+from node.changes import raise_refusal
+from node.images.builder import ImageBuilder
+from node.images.collection import collect_images
+from node.images.late_pinning import pin_running_images
+from node.images.logins import RegistryLogins
+from node.images.lookup import ImageLookup
+from node.images.peers import ImagePeers
+from node.images.replication import ImageReplication
+from node.images.resolver import Deployer, Resolution
+from node.mesh.driver import Mesh
+from node.secrets import Secrets
+from node.supervising import Parts
+from orca.model.ids import NodeId
+from orca.model.image_pin import image_of, pin_of, without_alias
+from orca.model.job import is_run
+from orca.model.node import NodeFacts
+from orca.model.view import ChangeAction, ChangeReply, DeployRequest
+from orca.sources import Clock
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+RESPONSE_BUDGET_S: Final = 22.0
+"""A deploy stops waiting for replication this long after it began: clients wait 30 s for a response."""
+
+
+class ImageService:
+    """`others` returns the live nodes without this one, `alive` the facts of all live nodes."""
+
+    def __init__(  # noqa: PLR0913 - a composition root
+        self,
+        node: NodeId,
+        clock: Clock,
+        replica: ReplicaDriver,
+        mesh: Mesh,
+        secrets: Secrets,
+        docker: "DockerRuntime | None",
+        *,
+        others: Callable[[], Iterable[NodeId]],
+        alive: Callable[[], Mapping[NodeId, NodeFacts]],
+    ) -> None:
+        self._node = node
+        self._clock = clock
+        self._replica = replica
+        self._docker = docker
+        self.logins = RegistryLogins(replica, secrets)
+        self.builder = None if docker is None else ImageBuilder(docker, self.logins)
+        self._lookup = ImageLookup(node, docker, self.builder, self.logins)
+        self.peers = ImagePeers(node, replica, mesh, self._lookup, others)
+        self._replication = ImageReplication(replica, self.peers, alive)
+        if docker is not None:
+            docker.images.borrow_pinned = self.peers.fetch
+            docker.images.stored_logins = self.logins.credentials
+
+    def tasks(self, changed: Bell, unused_kept_s: float) -> Parts:
+        """Return the background tasks. `changed` rings when the state or the membership changes."""
+        if self._docker is None:
+            return {}
+        return {
+            "image pinning": partial(pin_running_images, self._node, self._replica, self._lookup, self._clock, changed),
+            "image replication": partial(self._replication.run, changed),
+            "image collection": partial(collect_images, self._replica, self._docker.inventory, unused_kept_s),
+        }
+
+    async def resolve(
+        self, request: DeployRequest, deployer: Deployer, *, is_plan: bool
+    ) -> tuple[DeployRequest, tuple[str, ...]]:
+        """Return `request` with pinned specs, and warnings for the user. Raises like `Resolution.run`."""
+        resolution = Resolution(self._replica, self._lookup, self.peers, request, deployer, is_plan=is_plan)
+        resolved = await resolution.run()
+        if not is_plan:
+            await self._update_origins(resolved)
+        return resolved, tuple(resolution.warnings)
+
+    async def _update_origins(self, request: DeployRequest) -> None:
+        """Record in place that other source gave the same image, so that the deploy makes no revision for it."""
+        for spec in request.specs:
+            record, pin = self._replica.state.services.get(spec.id), pin_of(spec)
+            if record is not None and pin.digest and (old := pin_of(record.spec)) != pin and old.digest == pin.digest:
+                command = PinImage(service=spec.id, template=record.current.template, pin=pin, at_ms=self._clock.wall())
+                raise_refusal(await self._replica.propose(command))
+
+    async def complete(self, request: DeployRequest, reply: ChangeReply, began_at: float) -> list[str]:
+        """Finish a committed deploy: wait until its local images are on a second node. Returns warnings."""
+        specs = [one for one in request.specs if image_of(one) and not is_run(one) and not request.keep_images]
+        for spec in specs:
+            self._lookup.mark_deployed(without_alias(image_of(spec)))
+        changed = {one.service for one in reply.changes if one.action is not ChangeAction.NOTHING}
+        return await self._replication.confirm(
+            (one for one in specs if one.id in changed), began_at + RESPONSE_BUDGET_S
+        )
