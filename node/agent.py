@@ -70,6 +70,10 @@ from node.scaling.waking import Waking
 from node.secrets import Secrets
 from node.singletons.parts import make_singletons
 from node.sources import SystemClock, SystemIds
+from node.storage.monitor import VolumeMonitor
+from node.storage.mounts import Mounts
+from node.storage.service import StorageService
+from node.storage.survey import PathSurvey
 from node.store.blobs import BlobStore
 from node.store.directory import DataDirectory
 from node.store.environment import Environment
@@ -269,6 +273,7 @@ class Agent:
                 "notices": self._notifier.run,
                 "events that start jobs": self._listener.run,
                 "remedies": self._remedying.run,
+                "volumes": self._volume_monitor.run,
                 "scaling": self._scaling.run,
                 "waking": self._waking.run,
                 "figures": self._figures.run,
@@ -297,6 +302,7 @@ class Agent:
             Purpose.STANDING: self._recovery.serve,
             Purpose.TRUST: self._trust.service.serve,
             Purpose.SECRETS: self._secrets.sharing.serve,
+            Purpose.STORAGE: self._survey.serve,
             Purpose.DOCTOR: self._doctor.serve,
             Purpose.FACTS: self._membership.serve_facts,
             Purpose.FAREWELL: self._farewells.serve,
@@ -454,22 +460,44 @@ class Agent:
             describe_node=self._describe,
         )
         control.trust = self._trust.control(control.observation, lambda: self._node_addresses.mesh, self._stop.set)
-        self._backups = make_backups(
-            self._ground,
-            self._replica,
-            self._trust.data_keys,
-            control,
-            make_volumes(self._path, self._docker),
-            blobs=self._blobs,
-            sharing=self._contents,
-            statuses=lambda: self._beliefs.statuses,
-            connect=self._reach,
-            record=self._wiring.record,
-        )
-        self._wiring.restores = control.volumes.restores
+        self._connect_storage(control)
         control.pushes = PushDesk(self._path / "git", self._ids, pack_bytes_max=self._config.api.push_bytes_max)
         control.left_out = self._proxy.left_out
         return control
+
+    def _connect_storage(self, control: Control) -> None:
+        """Backups, and the protection of application data."""
+        node, clock, replica, beliefs = self._identity.node, self._clock, self._replica, self._beliefs
+        volumes = make_volumes(self._path, self._docker)
+        engine = None if self._docker is None else self._docker.volume_data
+        self._backups = make_backups(
+            self._ground,
+            replica,
+            self._trust.data_keys,
+            control,
+            volumes,
+            binds=None if engine is None else engine.of_binds(),
+            blobs=self._blobs,
+            sharing=self._contents,
+            statuses=lambda: beliefs.statuses,
+            connect=self._reach,
+            record=self._wiring.record,
+        )
+        restores = self._wiring.restores = control.volumes.restores
+        self._wiring.mounts = Mounts(clock, replica, beliefs, volumes, engine, self._path / "files", self._blobs.path)
+        self._survey = PathSurvey(node, self._mesh, self._other_nodes)
+        control.storage = StorageService(node, clock, replica, self._survey.run)
+        self._volume_monitor = VolumeMonitor(
+            node,
+            clock,
+            replica,
+            beliefs,
+            self._events,
+            volumes=volumes,
+            engine=engine,
+            restores=restores,
+            fetch=self._contents.ensure,
+        )
 
     def _describe(self) -> NodeView:
         return NodeView(

@@ -21,6 +21,7 @@ from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
 from consensus.state.records import RevisionRecord
 from node.differences import field_changes
+from node.mount_plan import with_mounts
 from orca.errors import (
     ConflictError,
     InvalidRequestError,
@@ -134,6 +135,7 @@ def _is_for(secret: SecretId, spec: ServiceSpec) -> bool:
 def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:
     """The contents that `spec` names by digest."""
     files = tuple(file.content for file in spec.files if file.content is not None)
+    files += tuple(mount.content for mount in spec.mounts if mount.content is not None)
     return (spec.source.module, *files) if isinstance(spec.source, WasmModule) else files
 
 
@@ -209,7 +211,9 @@ def plan_services(
     def look(spec: ServiceSpec, copies: int) -> tuple[PlacementPreview, ...]:
         return preview(state, fleet, spec, copies, statuses, arriving)
 
-    plans = [_with_digest(_plan_one(state, fleet, spec, look), spec) for spec in request.specs]
+    plans = [
+        with_mounts(state, _with_digest(_plan_one(state, fleet, spec, look), spec), spec) for spec in request.specs
+    ]
     if request.prune:
         plans += [
             ServicePlan(service=name, action=ChangeAction.REMOVE, fields=field_changes(state.services[name].spec, None))

@@ -51,6 +51,7 @@ from node.quotas import Quotas
 from node.route_views import route_views
 from node.runtime.base import Runtime
 from node.secrets import SecretControl
+from node.storage.service import StorageService
 from node.store.blobs import BlobStore
 from node.store.events import EventLog
 from node.trust.control import TrustControl
@@ -128,6 +129,7 @@ class Control:
     pushes: PushDesk
     webhooks: WebhookDesk
     volumes: VolumeDesk
+    storage: StorageService
 
     def __init__(  # noqa: PLR0913 - the door to all parts
         self,
@@ -286,12 +288,14 @@ class Control:
         changes.check_specs(self._replica.state, request.specs, lambda _: True, request.secrets)
         self._check_certificates(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
-        state = self._replica.state
+        storage = await self.storage.plan(request.specs)
+        request, state = msgspec.structs.replace(request, specs=storage.specs), self.storage.preview(storage)
+        plans = changes.plan_services(state, self._replica.fleet(), request, self._beliefs.statuses)
         return PlanReply(
             observation=self.observation(),
-            services=changes.plan_services(state, self._replica.fleet(), request, self._beliefs.statuses),
+            services=plans,
             refusal=changes.quota_refused(state, request),
-            warnings=warnings,
+            warnings=(*warnings, *storage.warnings),
         )
 
     def change_count(self) -> int:
@@ -314,14 +318,17 @@ class Control:
         self._check_certificates(request)
         changes.check_locks(self._replica.state, request, self._clock.wall())
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
+        storage = await self.storage.plan(request.specs)
+        request = msgspec.structs.replace(request, specs=storage.specs)
         changes.check_quotas(self._replica.state, request)
+        await self.storage.reserve(storage)
         request_id = self.request_id(request.request_id)
         if request.secrets:
             await self.secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
         command = changes.put_command(request, request_id, by, self._clock.wall(), self._replica.state)
         reply = await self._change(command)
         late = await self._images.complete(request, reply, began_at)
-        return msgspec.structs.replace(reply, warnings=(*warnings, *reply.warnings, *late))
+        return _with_warnings(reply, (*warnings, *storage.warnings, *late))
 
     def _check_certificates(self, request: DeployRequest) -> None:
         """Raise InvalidSpecError for a certificate that could not be shown, as far as its secrets open here."""
@@ -338,7 +345,8 @@ class Control:
         """Ask for another number of copies."""
         if not 0 <= request.replicas <= REPLICAS_MAX:
             raise InvalidRequestError(f"replicas is {request.replicas}; it must be 0 to {REPLICAS_MAX}")
-        return await self._change(
+        warnings = await self.storage.prepare_scale(service, request.replicas)
+        reply = await self._change(
             ScaleService(
                 request_id=self.request_id(request.request_id),
                 at_ms=self._clock.wall(),
@@ -348,14 +356,22 @@ class Control:
                 replicas=request.replicas,
             )
         )
+        return _with_warnings(reply, warnings)
 
     async def stop(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Keep the service, stop its copies."""
         return await self._simple(StopService, service, request, by)
 
     async def start(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
-        """Undo `stop`."""
-        return await self._simple(StartService, service, request, by)
+        """Undo `stop`. Raises ConflictError while its data is lost."""
+        warnings = await self.storage.prepare_start(service)
+        return _with_warnings(await self._simple(StartService, service, request, by), warnings)
+
+    async def accept_empty(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Give up the lost volumes of a service and start it."""
+        spec = changes.existing(self._replica.state, service).spec
+        warnings = await self.storage.accept_empty(spec, RequestId(f"{self.request_id(request.request_id)}/empty"), by)
+        return _with_warnings(await self._simple(StartService, service, request, by), warnings)
 
     async def _simple(
         self, kind: Callable[..., _Simple], service: ServiceId, request: ChangeRequest, by: Author
@@ -494,3 +510,7 @@ class Control:
         if self._images.builder is None:
             raise NotAvailableError("Docker is switched off on this node; images cannot be built here")
         return self._images.builder.build(tar, request)
+
+
+def _with_warnings(reply: ChangeReply, warnings: tuple[str, ...]) -> ChangeReply:
+    return msgspec.structs.replace(reply, warnings=(*reply.warnings, *warnings))

@@ -12,6 +12,7 @@ from orca.model.units import format_duration
 _PARTS: Final = {
     AlertRule.CERTIFICATE_REFUSED: "domain",
     AlertRule.SCALE_LIMIT: "service",
+    AlertRule.VOLUME_LOST: "service",
     AlertRule.WEBHOOK_FAILED: "webhook",
 }
 

@@ -57,6 +57,7 @@ def make_backups(  # noqa: PLR0913 - it joins them
     control: Control,
     volumes: Mapping[RuntimeKind, VolumeData],
     *,
+    binds: VolumeData | None = None,
     blobs: BlobStore,
     sharing: ContentSharing,
     statuses: Callable[[], Mapping[AllocationId, AllocationStatus]],
@@ -68,6 +69,6 @@ def make_backups(  # noqa: PLR0913 - it joins them
     sources = identity.name, replica, data_keys, clock
     collector = Collector(*sources, blobs=blobs, sharing=sharing, catch_up=control.catch_up)
     control.backups = BackupDesk(replica, clock, ground.ids, control, collector.prepare)
-    control.volumes = VolumeDesk(identity, clock, replica, statuses, control.copies.exec, volumes)
+    control.volumes = VolumeDesk(identity, clock, replica, statuses, control.copies.exec, volumes, binds)
     reader = VolumeReader(identity, control, connect)
     return BackupKeeper(ground.config.backup, replica, data_keys, control.backups, reader.open, clock, record)

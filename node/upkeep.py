@@ -14,6 +14,7 @@ from consensus.scheduler.scaling import explain_scaling
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import ChangeSettings, Command, CordonNode, DrainNode, LabelNode, UndrainNode
 from consensus.state.records import NodeRecord
+from consensus.state.volumes import describe_volumes_on
 from node import changes
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import DesiredStatus
@@ -107,6 +108,7 @@ class Upkeep:
             by="" if drain is None else drain.actor,
             reason="" if drain is None else drain.reason,
             deadline_at_ms=None if drain is None else drain.deadline_at_ms,
+            volumes=describe_volumes_on(self._replica.state, record.id),
         )
 
     async def rebalance(self, request: RebalanceRequest, *, by: Author) -> RebalanceReply:

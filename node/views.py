@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.volumes import describe_losses
 from node.differences import field_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.holding import LeaseView
@@ -102,6 +103,7 @@ def service_view(
     )
     spec = record.spec
     rollout = record.rollout
+    blocked = describe_losses(state, spec) or blocked  # only the leader knows other reasons
     wanted = [one for one in copies if one.desired is DesiredStatus.RUNNING]
     return ServiceView(
         id=record.id,

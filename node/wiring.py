@@ -46,6 +46,7 @@ from node.routing import Routing
 from node.runtime.base import Runtime, RuntimeEvent, RuntimeStateChanged, Workload
 from node.secrets import SecretValues
 from node.singletons.driver import Singletons
+from node.storage.mounts import Mounts
 from node.store.events import EventLog
 from node.store.identity import Identity
 from node.workload_files import WorkloadFiles
@@ -67,7 +68,7 @@ class Wiring:
     """Holds the parts of a node together.
 
     `replica`, `reconciler`, `membership`, `contents`, `recovery`, `secrets`, `farewells`, `singletons`, `isolation`,
-    `restores` are set by the agent before anything runs: they need this object to be made.
+    `restores` and `mounts` are set by the agent before anything runs: they need this object to be made.
     """
 
     replica: ReplicaDriver
@@ -82,6 +83,7 @@ class Wiring:
     restores: Restores
     names: Names | None = None
     """None on a node without Docker."""
+    mounts: Mounts
 
     def __init__(  # noqa: PLR0913 - it joins all parts
         self,
@@ -230,7 +232,7 @@ class Wiring:
     async def workload(self, assignment: Assignment) -> Workload:
         """What a runtime needs, with the spec's files written. Raises NotAvailableError."""
         allocation, spec = assignment.allocation, assignment.spec
-        await self.restores.wait_for(spec)
+        await self.restores.wait_for(spec, allocation.slot)
         await self.contents.ensure(blobs_of(spec))
         secrets = await self.secrets.of(allocation.id, spec)
         directory = ""
@@ -245,7 +247,7 @@ class Wiring:
             slot=allocation.slot,
             cluster=self._identity.cluster,
             node=self._identity.node,
-            spec=spec,
+            spec=await self.mounts.prepare(allocation, spec),
             files_dir=directory,
             secrets=secrets,
             fence=assignment.permit.fence,

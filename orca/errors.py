@@ -178,6 +178,12 @@ class NotAvailableError(OrcaError):
     is_definite = True
 
 
+class UpgradePendingError(NotAvailableError):
+    """The request needs a feature that is off until every node is upgraded."""
+
+    code = "upgrade_pending"
+
+
 class NotLeaderError(NotAvailableError):
     """The replica asked does not lead; nothing was proposed."""
 

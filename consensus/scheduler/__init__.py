@@ -18,7 +18,7 @@ at most `max_surge` copies exist above and `max_unavailable` below the wanted nu
 an old copy that ever became ready goes only when a new one counts in its place; once
 the rollout has failed nothing moves any more until somebody deploys, rolls back or
 scales. Where a new copy cannot run beside the old one (it publishes a host port or
-writes to a volume) the old one stops first.
+writes data, see `orca.model.storage`) the old one stops first.
 
 A revision whose deploy section says so stands beside the one before it until it is promoted (`stages`): a canary with
 a few copies, or a whole set that takes no request (blue-green). Until then the revision before, its base, is what

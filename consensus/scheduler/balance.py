@@ -31,6 +31,7 @@ from orca.model.ids import NodeId, ServiceId
 from orca.model.node import NodeAvailability
 from orca.model.rebalance_view import Rebalancing
 from orca.model.spec import PlacementStrategy, ServiceSpec
+from orca.model.storage import local_volumes
 from orca.model.units import WallMs
 from orca.model.view import RolloutState
 
@@ -140,7 +141,7 @@ def find_transfers(situation: Situation, fleet: Fleet, most: int, of_each: int =
 def _movable(situation: Situation, record: ServiceRecord, totals: Mapping[NodeId, int]) -> list[Allocation]:
     spec = record.spec
     is_fixed = spec.is_global or spec.is_job or spec.singleton is not None or spec.placement.node is not None
-    is_fixed |= effective_order(spec) is UpdateOrder.STOP_FIRST or bool(spec.placement.beside)
+    is_fixed |= effective_order(spec) is UpdateOrder.STOP_FIRST or bool(spec.placement.beside or local_volumes(spec))
     if is_fixed or spec.placement.strategy is PlacementStrategy.BIN_PACK:
         return []
     if record.is_stopped or record.rollout.state is not RolloutState.COMPLETED:

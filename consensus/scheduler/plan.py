@@ -18,14 +18,16 @@ from consensus.scheduler.preemption import AT_ONCE_MAX, find_way, make_room
 from consensus.scheduler.rank import choose_nodes
 from consensus.scheduler.reconcile import Need, Situation, Statuses, leftovers, look, reconcile
 from consensus.scheduler.rollout import judge_rollout
-from consensus.scheduler.volumes import volume_bounds, writes_volume
+from consensus.scheduler.volumes import volume_bounds
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, RolloutUpdate
 from consensus.state.records import RevisionRecord
+from consensus.state.volumes import describe_losses
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId, ServiceId, service_id
 from orca.model.plan_view import PlacementPreview
 from orca.model.spec import ServiceSpec
+from orca.model.storage import local_volumes
 from orca.model.units import WallMs
 from orca.model.view import RolloutState
 from orca.sources import IdSource
@@ -52,6 +54,8 @@ class _Draft(msgspec.Struct, kw_only=True):
     evictions: list[Eviction]
     blocked: dict[ServiceId, str]
     wakes: list[WallMs]
+    volumes: set[str] = set()
+    """Mounted by the replicas in `placements`."""
 
     def size(self) -> int:
         """How many copies it changes."""
@@ -106,12 +110,14 @@ class Planner:
             blocked={},
             wakes=[],
         )
-        for service in sorted(state.services, key=lambda name: (-state.services[name].spec.priority, name)):
+        for service in sorted(state.services, key=lambda name: _turn(state.services[name])):
             if draft.size() >= changes_max:
                 break  # the others are looked at in the next plan, which follows at once
             if any(state.allocations[one.allocation].service == service for one in draft.evictions):
                 continue  # what it lacks now is seen by the next plan
             record = state.services[service]
+            if draft.volumes and any(one.id in draft.volumes for one in local_volumes(record.spec)):
+                continue  # the next plan knows where the volume went
             inputs = self._inputs(situation, beliefs, record)
             rest = self._resting.pop(service, None)
             if not _still_rests(rest, record, inputs, now_ms):
@@ -190,6 +196,8 @@ class Planner:
         draft.rollouts += [update] if update is not None else []
         if update is None or update.state is not RolloutState.FAILED:
             draft.placements += [*again, *placed]
+            if placed:
+                draft.volumes.update(one.id for one in local_volumes(record.spec))
             draft.stops += need.stops
             draft.evictions += evictions
         wakes = [at for at in (wake, need.matures_at_ms, need.changes_at_ms) if at is not None]
@@ -217,6 +225,12 @@ def make_plan(
     it names new copies.
     """
     return Planner().plan(state, beliefs, now_ms, ids, leads_since_ms=leads_since_ms, changes_max=changes_max)
+
+
+def _turn(record: ServiceRecord) -> tuple[int, bool, ServiceId]:
+    """The planning order: by priority, and readers of volumes after the writers that they follow."""
+    spec = record.spec
+    return -spec.priority, any(one.read_only for one in spec.mounts), record.id
 
 
 def _still_rests(rest: _Rest | None, record: ServiceRecord, inputs: _Inputs | None, now_ms: WallMs) -> bool:
@@ -276,6 +290,8 @@ def place_slots(
             )
         if len(nodes) < len(chunk) and not obstacle.reason:
             obstacle = why_not(spec, fleet, bounds)
+            if lost := describe_losses(situation.state, spec):
+                obstacle = msgspec.structs.replace(obstacle, reason=lost)
     return placed, obstacle
 
 
@@ -297,14 +313,19 @@ def _alike(
     state: ClusterState, spec: ServiceSpec, pinned: Mapping[int, NodeId], slots: Sequence[int]
 ) -> Iterable[tuple[Sequence[int], Bounds | None]]:
     """Slots that may go to the same nodes, together: mostly all of them."""
-    if pinned:
-        return [
-            ((slot,), Bounds(frozenset({pinned[slot]}), "has its own copy") if slot in pinned else None)
-            for slot in slots
-        ]
-    if writes_volume(spec):
-        return [((slot,), volume_bounds(state, spec, slot)) for slot in slots]
+    if pinned or local_volumes(spec):
+        return [((slot,), _bounds(state, spec, slot, pinned.get(slot))) for slot in slots]
     return [(slots, None)] if slots else []
+
+
+def _bounds(state: ClusterState, spec: ServiceSpec, slot: int, wanted: NodeId | None) -> Bounds | None:
+    """The nodes for one slot. Its data overrules the `wanted` node; a global service has no other to go to."""
+    data = volume_bounds(state, spec, slot)
+    if wanted is None:
+        return data
+    if data is None or wanted in data.nodes:
+        return Bounds(frozenset({wanted}), "has its own copy")
+    return Bounds(frozenset(), data.reason) if spec.is_global else data
 
 
 def why_not(spec: ServiceSpec, fleet: Fleet, bounds: Bounds | None = None) -> Obstacle:
@@ -343,7 +364,7 @@ def preview(
     chunks: list[tuple[int, Bounds | None]] = [(copies, None)]
     if spec.is_global:
         chunks = [(1, Bounds(frozenset({site.id}), "has its own copy")) for site in fleet.sites]
-    elif writes_volume(spec):
+    elif local_volumes(spec):
         chunks = [(1, volume_bounds(state, spec, slot)) for slot in range(copies)]
     missing, reason = 0, ""
     made: list[PlacementPreview] = []

@@ -11,12 +11,13 @@ from consensus.scheduler.fleet import Fleet, fleet_of
 from consensus.scheduler.stages import Stage, copies_wanted, keeps_old_until_ms, stage_of
 from consensus.scheduler.whereabouts import HeardStatuses, Standing, Whereabouts, away_nodes
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.records import RevisionRecord, volume_ids
+from consensus.state.records import RevisionRecord
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.deploying import UpdateOrder
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name, singleton_lease
 from orca.model.job import counts_by_its_end
-from orca.model.spec import DependencyCondition, MountKind, ServiceSpec
+from orca.model.spec import DependencyCondition, ServiceSpec
+from orca.model.storage import local_volumes, needs_exclusive_data, written_volumes
 from orca.model.units import WallMs
 from orca.model.view import RolloutState
 
@@ -142,8 +143,7 @@ def look(
 def effective_order(spec: ServiceSpec) -> UpdateOrder:
     """Start-first unless a new copy cannot run beside the old one."""
     publishes = any(port.host_port is not None for port in spec.ports)
-    writes = any(mount.kind is MountKind.VOLUME and not mount.read_only for mount in spec.mounts)
-    is_alone = publishes or writes or spec.singleton is not None
+    is_alone = publishes or needs_exclusive_data(spec) or spec.singleton is not None
     return UpdateOrder.STOP_FIRST if is_alone else spec.deploy.order
 
 
@@ -310,7 +310,8 @@ def _is_useless(status: AllocationStatus | None) -> bool:
 
 def _sort_copies(situation: Situation, record: ServiceRecord) -> _Copies:
     copies = _Copies(current=[], spent=[], outdated=[], stopping=[], movers=set())
-    places, stop_first = situation.places, effective_order(record.spec) is UpdateOrder.STOP_FIRST
+    places = situation.places
+    is_tied = effective_order(record.spec) is UpdateOrder.STOP_FIRST or bool(local_volumes(record.spec))
     is_calm = places.is_calm(record)
     for one in situation.copies.get(record.id, ()):
         standing = Standing.THERE
@@ -318,7 +319,7 @@ def _sort_copies(situation: Situation, record: ServiceRecord) -> _Copies:
             standing = places.standing(
                 record,
                 one,
-                may_go=lambda one=one: not stop_first or situation.may_go(record, one),  # type: ignore[misc] # bound now
+                may_go=lambda one=one: not is_tied or situation.may_go(record, one),  # type: ignore[misc] # bound now
             )
             copies.is_moving |= standing is not Standing.THERE or bool(places.complaint(record, one))
         if one.desired is DesiredStatus.STOPPED:
@@ -426,7 +427,7 @@ def _missing(
         limit = wanted if stop_first else wanted + _surge(record.spec)
         lacking = min(lacking, limit - occupied)
     taken = {one.slot for one in kept}
-    if volume_ids(record.spec):
+    if stop_first and written_volumes(record.spec):
         # Two copies in one slot would write to one volume, and a slot beyond the wanted ones has another.
         leaving = [one for one in copies.stopping if not _is_over(situation.statuses.get(one.id))]
         taken |= {one.slot for one in (*copies.outdated, *leaving)}

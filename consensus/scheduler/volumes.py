@@ -1,41 +1,70 @@
-"""Copies that write to a volume go to where its data is.
+"""Place replicas where their data is.
 
-A volume lives on one node, so a copy that was on another one would begin with an empty volume: worse than none. The
-state keeps where each slot of each service first wrote (`VolumeRecord`), also while the service is removed. A slot that
-was somewhere goes there again. A slot that was nowhere goes, when other services of the project write to a volume of
-that name and this one never did, to one of their nodes, so that they share the data; else it is free.
-Only removing the node (`orca nodes rm`) gives the data up.
+A replica on another node would start with an empty volume, which is worse than not starting. The state records where
+each slot wrote (`consensus.state.volumes`), even after its service is removed. If that data is lost, no node is
+feasible until the user restores it or accepts an empty volume.
 """
 
 from consensus.scheduler.feasible import Bounds
 from consensus.state.cluster import ClusterState
-from consensus.state.records import volume_ids
+from consensus.state.volumes import data_nodes
+from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId
-from orca.model.spec import ServiceSpec
+from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes
 
 
 def writes_volume(spec: ServiceSpec) -> bool:
-    """Whether a copy keeps data on its node. A global service has its own on each node, and shares none."""
-    return bool(volume_ids(spec))
+    """Whether a replica keeps data on its node. A global service has its own on each node, and shares none."""
+    return not spec.is_global and bool(pinned_volumes(spec))
 
 
 def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> Bounds | None:
-    """Where copy `slot` of `spec` finds its data; None when it may begin anywhere."""
-    bounds: Bounds | None = None
-    for volume in volume_ids(spec):
-        record = state.volumes.get(volume)
-        if record is None:
-            continue
-        own = {home.node for home in record.homes if home.service == spec.id and home.slot == slot}
-        if not own and not any(home.service == spec.id for home in record.homes):
-            own = {home.node for home in record.homes}
-        if not own:
-            continue
-        nodes = frozenset(own) if bounds is None else bounds.nodes & own
-        bounds = Bounds(nodes, f"does not have the data of volume {volume}: {_whereabouts(state, own)}")
-    return bounds
+    """The nodes where replica `slot` of `spec` finds its data; None if it may start anywhere."""
+    allowed: frozenset[NodeId] | None = None
+    reasons = []
+    for volume in local_volumes(spec, slot):
+        record = state.volumes.get(volume.id)
+        lost = frozenset(() if record is None else record.lost)
+        if spec.is_global:
+            nodes = frozenset(state.nodes if lost else ())
+        elif record is None:
+            nodes = _untracked_nodes(state, spec, slot, volume)
+        else:
+            nodes = data_nodes(state, spec, slot, volume)
+        if nodes:
+            nodes -= lost
+            allowed = nodes if allowed is None else allowed & nodes
+            reasons.append(f"volume {volume.label}: {_whereabouts(state, nodes)}")
+    return None if allowed is None else Bounds(allowed, f"does not have the data of {', or of '.join(reasons)}")
 
 
-def _whereabouts(state: ClusterState, nodes: set[NodeId]) -> str:
+def _untracked_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: Volume) -> frozenset[NodeId]:
+    """Where an unrecorded volume belongs: with the replica being replaced, or with the other services that mount it."""
+    if volume.mount.read_only:
+        return frozenset()
+    for one in reversed(state.allocations_of(spec.id)):
+        if one.slot == slot and _may_have(state.spec_of(one), volume):
+            return frozenset({one.node})
+    nodes: set[NodeId] = set()
+    for other in state.services.values():
+        if other.spec.project == spec.project and other.id != spec.id and _mounts(other.spec, volume):
+            placed = state.copies.of_service(other.id).values()
+            nodes.update(one.node for one in placed if one.desired is DesiredStatus.RUNNING)
+            nodes.update(node for one in local_volumes(other.spec) for node in data_nodes(state, other.spec, 0, one))
+    return frozenset(nodes & state.nodes.keys())
+
+
+def _may_have(spec: ServiceSpec, volume: Volume) -> bool:
+    if volume.kind is VolumeKind.IMAGE:
+        return isinstance(spec.source, ContainerImage) and not spec.source.digest
+    return _mounts(spec, volume)
+
+
+def _mounts(spec: ServiceSpec, volume: Volume) -> bool:
+    return any(one.source == volume.mount.source for one in spec.mounts)
+
+
+def _whereabouts(state: ClusterState, nodes: frozenset[NodeId]) -> str:
     names = sorted(state.nodes[one].name if one in state.nodes else str(one) for one in nodes)
-    return f"that is on {', '.join(names[:3])}"
+    return f"that is on {', '.join(names[:3])}" if names else "that is lost"

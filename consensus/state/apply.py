@@ -22,6 +22,7 @@ from consensus.state.applying.scaling import adjust_copies
 from consensus.state.applying.sealed import apply_secret
 from consensus.state.applying.services import apply_service, is_settled_by
 from consensus.state.applying.tokens import apply_token
+from consensus.state.applying.volumes import apply_volume
 from consensus.state.applying.webhooks import apply_webhook
 from consensus.state.cluster import (
     REQUEST_CHANGES_KEPT,
@@ -52,6 +53,7 @@ from consensus.state.commands import (
     SecretCommand,
     ServiceCommand,
     TokenCommand,
+    VolumeCommand,
     WebhookCommand,
 )
 from consensus.state.schema import explain_lag, schema_of
@@ -82,6 +84,7 @@ def _handlers() -> dict[type, _Handler]:
         (NoticeCommand, apply_notice),
         (OrderCommand, apply_order),
         (BackupCommand, apply_backup),
+        (VolumeCommand, apply_volume),
         (LeaseCommand, apply_lease),
         (GroupCommand, apply_group),
         (AuditCommand, lambda _state, _at, command: apply_deed(command)),

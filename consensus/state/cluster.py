@@ -194,7 +194,9 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             self.spec_of(allocation)
         for volume, kept in self.volumes.items():
             assert kept.id == volume, f"volume {volume} is filed under another name"
-            assert all(home.node not in self.revoked for home in kept.homes), f"{volume} is on a removed node"
+            intact = (home.node for home in kept.homes if home.node not in kept.lost)
+            assert all(node not in self.revoked for node in intact), f"{volume} is on a removed node"
+            assert self.schema > 1 or not (kept.path or kept.locations), f"{volume} has fields of schema 2"
         for service, removed in self.removed.items():
             assert removed.service == service, f"removed {service} is filed under another name"
         for project, lock in self.locks.items():

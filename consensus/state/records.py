@@ -440,15 +440,42 @@ class VolumeHome(Record, frozen=True, kw_only=True):
     node: NodeId
 
 
+class VolumeLocation(Record, frozen=True, kw_only=True):
+    """A node that has a volume, is chosen to get it, or has lost it.
+
+    `fingerprint` identifies the directory or engine that holds the data; it is empty until the node has seen the
+    volume. A lost location outlives its node, which is why it keeps `node_name`.
+    """
+
+    node: NodeId
+    node_name: str
+    fingerprint: str = ""
+    lost_at_ms: WallMs | None = None
+
+
 class VolumeRecord(Record, frozen=True, kw_only=True):
-    """Where the data of a volume is: `id` is `<project>/<name>`, as each node has its own volume of that name."""
+    """Where the data of a volume is: `id` is `<project>/<name>`, as each node has its own volume of that name.
+
+    `path` (the host path of a bind mount) and `locations` exist since schema 2.
+    """
 
     id: str
     homes: tuple[VolumeHome, ...]
+    path: str = ""
+    locations: tuple[VolumeLocation, ...] = ()
+
+    def location(self, node: NodeId) -> VolumeLocation | None:
+        """The location on `node`, if there is one."""
+        return next((one for one in self.locations if one.node == node), None)
+
+    @property
+    def lost(self) -> dict[NodeId, VolumeLocation]:
+        """The locations whose data is gone."""
+        return {one.node: one for one in self.locations if one.lost_at_ms is not None}
 
 
 def volume_ids(spec: ServiceSpec) -> tuple[str, ...]:
-    """The volumes that copies of `spec` write to, for a service whose copies are not the same everywhere."""
+    """The named volumes that a replicated service writes to: the only storage that schema 1 tracks."""
     if spec.is_global:
         return ()
     writable = (one for one in spec.mounts if one.kind is MountKind.VOLUME and not one.read_only)

@@ -29,13 +29,14 @@ from consensus.state.commands.services import PutServices
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
 from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.storage import without_storage_options
 
 
 def schema_of_spec(spec: ServiceSpec) -> int:
     """The oldest schema that has every field that `spec` uses."""
     source = spec.source
     is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes or source.origin)
-    return 2 if is_resolved else 1
+    return 2 if is_resolved or spec != without_storage_options(spec) else 1
 
 
 def schema_of(command: CommandStruct) -> int:

@@ -145,6 +145,10 @@ def _usual_of_load(name: str) -> dict[AlertRule, tuple[tuple[str, str, str], ...
             ("no copy of it is ready", "requests wait for one", f"orca ps {name}"),
             ("it has too few copies", "requests wait for one", f"orca why {name}"),
         ),
+        AlertRule.VOLUME_LOST: (
+            ("its node was removed, or the volume was deleted", "its data is missing", "orca backup ls"),
+            ("the disk with its data is not mounted", "its data is missing", f"orca why {name}"),
+        ),
         AlertRule.SCALE_LIMIT: (
             ("its limit, a quota or the nodes leave no room for more", "it wants more copies", f"orca why {name}"),
             ("more is asked of it than usual", "it wants more copies", f"orca stats {name} --since 1h"),

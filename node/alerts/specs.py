@@ -128,6 +128,13 @@ _EVENT_RULES: Final = (
         calm_s=24 * 60 * _MINUTE,
     ),
     RuleSpec(
+        rule=AlertRule.VOLUME_LOST,
+        severity=Severity.ERROR,
+        subject=_SERVICE,
+        raised_by=frozenset({_K.VOLUME_LOST}),
+        clears=frozenset({_K.VOLUME_RECOVERED, _K.SERVICE_REMOVED}),
+    ),
+    RuleSpec(
         rule=AlertRule.SCALE_LIMIT,
         severity=Severity.WARNING,
         subject=_SERVICE,

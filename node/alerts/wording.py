@@ -32,6 +32,7 @@ _HEADLINES: Final[Mapping[AlertRule, str]] = {
     AlertRule.GOSSIP_SLOW: "{name} is slow to answer the others, and may take them for dead wrongly.",
     AlertRule.GOSSIP_FALSE_POSITIVES: "{name} is suspected to have failed again and again, although it lives.",
     AlertRule.OWN: "{name} is beyond the limit of your rule {own_rule}, says {where}.",
+    AlertRule.VOLUME_LOST: "{name} cannot start until its data is restored or an empty volume is accepted.",
     AlertRule.SCALE_LIMIT: "{name} has more to do than the copies that it may have can do.",
     AlertRule.CERTIFICATE_ENDS: "The certificate of {name} is near its end and was not renewed.",
     AlertRule.CERTIFICATE_REFUSED: "The public CA gave no certificate for a domain of {name}.",

@@ -29,7 +29,7 @@ def check_confined(caller: Caller, spec: ServiceSpec) -> None:
 
 def _powers(spec: ServiceSpec) -> Iterator[str]:
     for mount in spec.mounts:
-        if mount.kind is MountKind.BIND:
+        if mount.kind is MountKind.BIND and mount.content is None:
             yield f"a bind of {mount.source}"
     if isinstance(spec.source, ContainerImage):
         if spec.source.privileged:

@@ -372,6 +372,10 @@ class Control(Protocol):
         """Start a stopped service."""
         ...
 
+    async def accept_empty(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Give up the lost volumes of a service and start it."""
+        ...
+
     async def restart(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Replace all copies by new ones of the same spec."""
         ...

@@ -199,6 +199,11 @@ async def start(call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
     return await call.control.start(_service(call), call.body, by=call.author)
 
 
+async def accept_empty(call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+    """`POST …/accept-empty`."""
+    return await call.control.accept_empty(_service(call), call.body, by=call.author)
+
+
 async def restart(call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
     """`POST …/restart`."""
     return await call.control.restart(_service(call), call.body, by=call.author)

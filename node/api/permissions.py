@@ -109,6 +109,7 @@ RULES: Final[Mapping[str, Rule]] = {
     f"POST {_SERVICE}/scale": _change(DEPLOYER, Scope.PATH, "scale_service"),
     f"POST {_SERVICE}/stop": _change(DEPLOYER, Scope.PATH, "stop_service"),
     f"POST {_SERVICE}/start": _change(DEPLOYER, Scope.PATH, "start_service"),
+    f"POST {_SERVICE}/accept-empty": _change(DEPLOYER, Scope.PATH, "accept_empty_volumes"),
     f"POST {_SERVICE}/restart": _change(DEPLOYER, Scope.PATH, "restart_service"),
     f"POST {_SERVICE}/promote": _change(DEPLOYER, Scope.PATH, "promote_service"),
     f"POST {_SERVICE}/pause": _change(DEPLOYER, Scope.PATH, "pause_service"),

@@ -272,6 +272,13 @@ _SERVICES: Final = (
     _change("scale", handlers.scale, "Want another number of copies", ScaleRequest, BodyKind.JSON),
     _change("stop", handlers.stop, "Stop all copies, keep the service", ChangeRequest, BodyKind.JSON_OR_EMPTY),
     _change("start", handlers.start, "Start a stopped service", ChangeRequest, BodyKind.JSON_OR_EMPTY),
+    _change(
+        "accept-empty",
+        handlers.accept_empty,
+        "Give up lost volumes and start the service without their data",
+        ChangeRequest,
+        BodyKind.JSON_OR_EMPTY,
+    ),
     _change("restart", handlers.restart, "Replace all copies by new ones", ChangeRequest, BodyKind.JSON_OR_EMPTY),
     _change(
         "promote",

@@ -9,7 +9,14 @@ from msgspec import Meta
 
 from node.api.call import WRITE_ERRORS, BodyKind, Call, NoBody, Route, check_content_type
 from orca.client.volumes import PACKED, PATIENCE_S
-from orca.errors import ConflictError, NodeUnreachableError, NotFoundError, RuntimeFailedError, RuntimeUnavailableError
+from orca.errors import (
+    ConflictError,
+    ForbiddenError,
+    NodeUnreachableError,
+    NotFoundError,
+    RuntimeFailedError,
+    RuntimeUnavailableError,
+)
 from orca.http import StreamResponse
 from orca.model.backup import VolumeRestored
 from orca.model.ids import NodeId, ProjectName
@@ -50,7 +57,9 @@ async def restore_volume(call: Call[RestoreQuery, NoBody]) -> VolumeRestored:
     """`PUT /v1/volumes/{project}/{name}`."""
     check_content_type(call.request, (PACKED,))
     project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
-    home = call.control.volumes.home(project, volume, query.on)
+    if call.caller.projects and (path := call.control.volumes.host_path(project, volume)):
+        raise ForbiddenError(f"a token that is limited to projects may not restore to the host path {path}")
+    home = call.control.volumes.restore_target(project, volume, query.on)
     pieces = call.request.chunks(VOLUME_BYTES_MAX)
     if _is_far(call, home):
         assert call.far is not None, "asked before"

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from consensus.state.cluster import FrozenState, ServiceRecord
-from consensus.state.records import volume_ids
 from consensus.state.snapshot import encode_snapshot
 from orca.model.backup import BACKUP_FORMAT, BackupContents, BackupNode, BackupService
 from orca.model.ids import BlobDigest, ClusterId, LogIndex
 from orca.model.spec import ContainerImage
+from orca.model.storage import pinned_volumes
 from orca.model.units import WallMs
 from orca.version import VERSION
 
@@ -83,5 +83,5 @@ def _service(record: ServiceRecord) -> BackupService:
         revision=record.current.revision,
         source=source.image if isinstance(source, ContainerImage) else source.name or source.module,
         replicas=record.replicas,
-        volumes=volume_ids(spec),
+        volumes=() if spec.is_global else tuple(dict.fromkeys(one.id for one in pinned_volumes(spec))),
     )

@@ -3,9 +3,11 @@
 import msgspec
 
 from consensus.state.cluster import ClusterState
+from node.runtime.host_paths import is_directory_fingerprint
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ProjectName
-from orca.model.spec import MountKind
+from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.storage import Volume, written_volumes
 
 
 class MarkedVolume(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,15 +36,14 @@ def marked_volumes(state: ClusterState) -> tuple[MarkedVolume, ...]:
         if spec.backup is None:
             continue
         copies = state.copies.of_service(record.id).values()
-        nodes = dict.fromkeys(one.node for one in copies if one.desired is DesiredStatus.RUNNING)
-        for mount in spec.mounts:
-            if mount.kind is not MountKind.VOLUME or mount.read_only:
-                continue
-            for node in nodes:
+        for copy in copies:
+            for volume in written_volumes(spec, copy.slot):
+                if copy.desired is not DesiredStatus.RUNNING or not _can_be_saved(state, spec, volume, copy.node):
+                    continue
                 one = MarkedVolume(
                     project=spec.project,
-                    name=mount.source,
-                    node=node,
+                    name=volume.name,
+                    node=copy.node,
                     before=spec.backup.before,
                     due_at_ms=max(known.since_ms, record.current.at_ms),
                 )
@@ -52,3 +53,12 @@ def marked_volumes(state: ClusterState) -> tuple[MarkedVolume, ...]:
                     one = msgspec.structs.replace(one, due_at_ms=due_at_ms)
                 found.setdefault(one.key, one)
     return tuple(found[key] for key in sorted(found))
+
+
+def _can_be_saved(state: ClusterState, spec: ServiceSpec, volume: Volume, node: NodeId) -> bool:
+    """Of bind mounts, only a container's pinned directories can."""
+    if not volume.path:
+        return True
+    record = state.volumes.get(volume.id)
+    location = None if record is None or spec.runtime is not RuntimeKind.DOCKER else record.location(node)
+    return location is not None and is_directory_fingerprint(location.fingerprint)

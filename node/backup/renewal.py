@@ -9,6 +9,7 @@ from cryptography import x509
 from consensus.raft import epoch_number, next_epoch
 from consensus.state.apply import apply
 from consensus.state.applying.revisions import deadline_of
+from consensus.state.applying.volumes import adopt_volumes
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     AdmitNode,
@@ -78,6 +79,9 @@ class _Renewal:
         for command in self._admission():
             self._apply(command)
         own = self._certify()
+        # Migrate before the old nodes go, or schema 1 would forget their volumes. They never return to object.
+        state.schema = SCHEMA
+        adopt_volumes(state)
         for one in old:
             self._apply(
                 RemoveNode(

@@ -121,7 +121,8 @@ def _tell(backup: Backup) -> None:
     volumes = sorted({volume for one in about.services for volume in one.volumes})
     if volumes:
         _log.warning(
-            "what was in volumes is not in a backup of the cluster; those that this computer lacks begin empty",
+            "a cluster backup does not contain volumes; services whose volumes this host lacks stay blocked until "
+            "`orca backup restore FILE` or `orca start SERVICE --accept-empty`",
             volumes=volumes,
         )
     if about.missing:

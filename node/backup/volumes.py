@@ -5,8 +5,11 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from consensus.state.commands import ConfirmVolume
+from node.backup.restore_target import replaced_node, restore_target
 from node.backup.restores import Restores
 from node.backup.streaming import taken, written
+from node.changes import raise_refusal
 from node.locks import Log
 from node.runtime.base import ExecRequest, ExecSession, LogStream
 from node.store.identity import Identity
@@ -14,7 +17,8 @@ from orca.errors import ConflictError, NotFoundError
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus
 from orca.model.backup import BACKUP_FORMAT, VolumeContents
 from orca.model.ids import AllocationId, NodeId, ProjectName, display_name
-from orca.model.spec import MountKind, RuntimeKind, ServiceSpec
+from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.storage import volumes_of
 from orca.sources import Clock
 from orca.version import VERSION
 
@@ -29,6 +33,14 @@ class VolumeData(Protocol):
 
     async def has(self, project: ProjectName, volume: str) -> bool:
         """Whether it is there."""
+        ...
+
+    async def fingerprint(self, project: ProjectName, volume: str) -> str:
+        """The identity of the engine or directory that holds the volume; empty if it is missing."""
+        ...
+
+    async def create(self, project: ProjectName, volume: str) -> None:
+        """Create the volume unless it exists."""
         ...
 
     def read(self, project: ProjectName, volume: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
@@ -51,6 +63,7 @@ class VolumeDesk:
         statuses: Callable[[], Mapping[AllocationId, AllocationStatus]],
         open_exec: Callable[[AllocationId, ExecRequest], AbstractAsyncContextManager[ExecSession]],
         volumes: Mapping[RuntimeKind, VolumeData],
+        binds: VolumeData | None = None,
     ) -> None:
         self._cluster, self._node = identity.cluster, identity.node
         self._name = identity.name
@@ -59,6 +72,7 @@ class VolumeDesk:
         self._statuses = statuses
         self._open_exec = open_exec
         self._volumes = volumes
+        self._binds = binds
         self.restores = Restores()
 
     def home(self, project: ProjectName, volume: str, on: str | None) -> NodeId:
@@ -69,8 +83,14 @@ class VolumeDesk:
         state = self._replica.state
         record = state.volumes.get(f"{project}/{volume}")
         homes = [] if record is None else [home.node for home in record.homes]
-        homes += [one.node for one in state.allocations.values() if _mounts(state.spec_of(one), project, volume)]
+        homes += [
+            one.node for one in state.allocations.values() if _mounts(state.spec_of(one), project, volume, one.slot)
+        ]
         names = {node: state.nodes[node].name for node in sorted(set(homes)) if node in state.nodes}
+        if not names and record is not None and record.lost:
+            raise NotFoundError(
+                f"volume {volume} was lost with its node", hint="`orca backup restore FILE` restores it"
+            )
         if not names:
             known = sorted(one.partition("/")[2] for one in state.volumes if one.startswith(f"{project}/"))
             raise NotFoundError(
@@ -78,11 +98,27 @@ class VolumeDesk:
             )
         found = [node for node, name in names.items() if on in {None, name, str(node)}]
         if not found:
-            raise NotFoundError(f"volume {volume} is not on {on}; it is on {', '.join(names.values())}")
+            raise NotFoundError(
+                f"volume {volume} is not on {on}; it is on {', '.join(names.values())}",
+                hint="if that node is gone for good, remove it first with `orca nodes rm NODE --force`",
+            )
         if len(found) > 1:
             several = ", ".join(names.values())
             raise ConflictError(f"each of {several} has a volume {volume} of its own", hint="`--on NODE` says which")
         return found[0]
+
+    def restore_target(self, project: ProjectName, volume: str, on: str | None) -> NodeId:
+        """The node to restore to: any node for a lost volume, else its `home`."""
+        state = self._replica.state
+        record = state.volumes.get(f"{project}/{volume}")
+        if record is None or not record.lost:
+            return self.home(project, volume, on)
+        return restore_target(state, record, on, self._node)
+
+    def host_path(self, project: ProjectName, volume: str) -> str:
+        """The source of a bind mount; empty for any other volume."""
+        record = self._replica.state.volumes.get(f"{project}/{volume}")
+        return "" if record is None else record.path
 
     async def save(
         self, project: ProjectName, volume: str, *, is_live: bool, before: str
@@ -117,7 +153,9 @@ class VolumeDesk:
             node=self._name,
             made_at_ms=self._clock.wall(),
         )
-        return _sealed(data.read(project, volume), state.settings.backup_recipient, about)
+        return _sealed(
+            data.read(project, self.host_path(project, volume) or volume), state.settings.backup_recipient, about
+        )
 
     async def restore(
         self, project: ProjectName, volume: str, pieces: AsyncIterator[bytes], *, overwrite: bool
@@ -126,25 +164,52 @@ class VolumeDesk:
 
         Raises ConflictError while copies or another restore have it, or files would be lost.
         """
-        data = await self._data(project, volume)
+        record = self._replica.state.volumes.get(f"{project}/{volume}")
+        replaces = None if record is None else replaced_node(record, self._node)
+        source = self.host_path(project, volume) or volume
+        data = await self._data(project, volume, may_be_missing=record is not None)
         users = self._users(project, volume)
         if users:
             raise ConflictError(
                 f"{_names(users)} has volume {volume}", hint=f"`orca stop {display_name(users[0].service)}` first"
             )
         with self.restores.holding(project, volume):
-            await data.write(project, volume, pieces, overwrite=overwrite)
+            if not await data.has(project, source):
+                await data.create(project, source)
+            await data.write(project, source, pieces, overwrite=overwrite)
+            if record is not None and replaces is not None:
+                fingerprint = await data.fingerprint(project, source)
+                command = ConfirmVolume(
+                    at_ms=self._clock.wall(),
+                    volume=record.id,
+                    node=self._node,
+                    fingerprint=fingerprint,
+                    replaces=replaces,
+                )
+                raise_refusal(await self._replica.propose(command))
 
-    async def _data(self, project: ProjectName, volume: str) -> VolumeData:
+    async def _data(self, project: ProjectName, volume: str, *, may_be_missing: bool = False) -> VolumeData:
         """That of the runtime that has it; where both have one of that name, that of the services that use it."""
-        found = {kind: data for kind, data in self._volumes.items() if await data.has(project, volume)}
-        specs = [one.spec for one in self._replica.state.services.values() if _mounts(one.spec, project, volume)]
-        for spec in specs:
-            if spec.runtime in found:
-                return found[spec.runtime]
-        if not found:
-            raise NotFoundError(f"there is no volume {volume} of project {project} on this node (any more)")
-        return next(iter(found.values()))
+        if self.host_path(project, volume):
+            if self._binds is None:
+                raise ConflictError(f"backups of bind mounts need Docker, which is disabled on {self._name}")
+            return self._binds
+        specs = (one.spec for one in self._replica.state.services.values())
+        used = [
+            spec.runtime
+            for spec in specs
+            if any(_mounts(spec, project, volume, slot) for slot in range(max(1, spec.replicas)))
+        ]
+        usable = [self._volumes[kind] for kind in used if kind in self._volumes]
+        if may_be_missing and usable:
+            return usable[0]
+        for data in (*usable, *self._volumes.values()):
+            if await data.has(project, volume):
+                return data
+        raise NotFoundError(
+            f"there is no volume {volume} of project {project} on this node (any more)",
+            hint="a volume can be restored to a node that has the runtime of a deployed service that mounts it",
+        )
 
     def _users(self, project: ProjectName, volume: str) -> list[Allocation]:
         """The copies on this node that have it and have not ended."""
@@ -152,14 +217,16 @@ class VolumeDesk:
         return [
             one
             for one in state.copies.of_node(self._node).values()
-            if _mounts(state.spec_of(one), project, volume)
+            if _mounts(state.spec_of(one), project, volume, one.slot)
             and not (one.id in statuses and statuses[one.id].phase in TERMINAL_PHASES)
         ]
 
     def _writers(self, project: ProjectName, volume: str) -> list[Allocation]:
         state = self._replica.state
         return [
-            one for one in self._users(project, volume) if _mounts(state.spec_of(one), project, volume, to_write=True)
+            one
+            for one in self._users(project, volume)
+            if _mounts(state.spec_of(one), project, volume, one.slot, to_write=True)
         ]
 
     async def _run(self, command: str, volume: str, writers: list[Allocation]) -> None:
@@ -193,10 +260,9 @@ def _write(recipient: str, about: VolumeContents, tar: AsyncIterator[bytes], sin
     write_volume(sink, recipient, about, taken(tar))
 
 
-def _mounts(spec: ServiceSpec, project: ProjectName, volume: str, *, to_write: bool = False) -> bool:
+def _mounts(spec: ServiceSpec, project: ProjectName, volume: str, slot: int, *, to_write: bool = False) -> bool:
     return spec.project == project and any(
-        one.kind is MountKind.VOLUME and one.source == volume and not (to_write and one.read_only)
-        for one in spec.mounts
+        one.name == volume and not (to_write and one.mount.read_only) for one in volumes_of(spec, slot)
     )
 
 

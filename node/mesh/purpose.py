@@ -25,6 +25,7 @@ class Purpose(enum.Enum):
     LEASES = "leases"
     CERTIFICATES = "certificates"
     PROOFS = "proofs"
+    STORAGE = "storage"
 
     @property
     def priority(self) -> Priority:

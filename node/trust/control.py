@@ -12,8 +12,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken
+from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken, StopService
 from consensus.state.records import NodeRecord
+from consensus.state.volumes import STORAGE_SCHEMA, volumes_on
 from node.changes import raise_refusal
 from node.trust.authority import cross_sign, encode_key, make_authority
 from node.trust.credentials import NodeCredentials, pem_of
@@ -35,7 +36,7 @@ from orca.errors import (
     OrcaError,
 )
 from orca.model.allocation import DesiredStatus
-from orca.model.ids import NodeId, RequestId, TokenId
+from orca.model.ids import NodeId, RequestId, TokenId, display_name
 from orca.model.join_token import JoinToken, encode_random, short_fingerprint
 from orca.model.trust import Author
 from orca.model.trust_view import (
@@ -188,6 +189,7 @@ class TrustControl:
                 f"{record.name} is the node that was asked; ask another one to remove it, or let it go with "
                 "`orca leave`"
             )
+        volume_notes = await self._protect_volumes(record.id, is_forced=is_forced, by=by)
         await self._propose(
             RemoveNode(
                 request_id=self._request_id(),
@@ -198,7 +200,7 @@ class TrustControl:
                 is_forced=is_forced,
             )
         )
-        notes = ["every node refuses it within seconds; gossip gets a new key, which it does not know"]
+        notes = ["every node refuses it within seconds; gossip gets a new key, which it does not know", *volume_notes]
         if agents := self._plain_agents():
             notes.append(
                 f"these Serf agents are no nodes and get no key by themselves: {', '.join(agents)}; "
@@ -211,6 +213,33 @@ class TrustControl:
                 "values"
             )
         return NodeRemoval(observation=self._observation(), node=record.id, name=record.name, notes=tuple(notes))
+
+    async def _protect_volumes(self, node: NodeId, *, is_forced: bool, by: Author) -> list[str]:
+        """Say what the removal of `node` does to data. Schema 1 cannot block a service, so it is stopped instead."""
+        state = self._state
+        volumes = volumes_on(state, node)
+        notes = [f"volume {label} is lost with it" for label in volumes]
+        if not is_forced and any(one.desired is DesiredStatus.RUNNING for one in state.copies.of_node(node).values()):
+            return notes  # the removal will be rejected
+        users = {one for found in volumes.values() for one in found if not state.services[one].spec.is_global}
+        for service in sorted(users):
+            name = display_name(service)
+            if state.schema >= STORAGE_SCHEMA:
+                notes.append(
+                    f"{name} waits for `orca backup restore FILE --on NODE` or `orca start {name} --accept-empty`"
+                )
+                continue
+            await self._propose(
+                StopService(
+                    request_id=self._request_id(),
+                    at_ms=self._clock.wall(),
+                    actor=by.actor,
+                    origin=by.origin,
+                    service=service,
+                )
+            )
+            notes.append(f"{name} was stopped; `orca start {name}` starts it without that data")
+        return notes
 
     def find_node(self, name: str) -> NodeRecord:
         """The node called `name`, or with that id or beginning of one. Raises NotFoundError, AmbiguousNameError."""
@@ -235,6 +264,7 @@ class TrustControl:
                 "they are placed on other nodes then"
             )
         await self._give_up_seat()
+        await self._protect_volumes(self._node, is_forced=is_forced, by=Author(actor="leave", origin="local"))
         await self._be_taken_out(is_forced=is_forced)
         await self._kept.keep_own_soon(msgspec.structs.replace(self._credentials.own, has_left=True))
         _log.info("this node has left its cluster")

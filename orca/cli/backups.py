@@ -44,7 +44,7 @@ into it while no copy has it."""
         metavar="FILE",
         help="For inspect and restore: holds the key [$ORCA_RECOVERY_KEY, or asked for].",
     ),
-    option("--on", "on_node", metavar="NODE", help="For volume and restore: which node's, where several have one."),
+    option("--on", "on_node", metavar="NODE", help="For volume and restore: the node; any, to restore a lost volume."),
     option("--before", metavar="COMMAND", help="For volume: run first, by a shell in a copy that has it."),
     option("--live", "is_live", is_flag=True, help="For volume: although copies may write to it meanwhile."),
     option("--overwrite", is_flag=True, help="For restore: although the files that it has are lost."),

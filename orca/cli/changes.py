@@ -109,14 +109,23 @@ async def stop_command(session: Session, names: Sequence[str], is_detached: bool
     )
 
 
-@verb("start", names_argument(), *wait_options())
-async def start_command(session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
+@verb(
+    "start",
+    names_argument(),
+    option("--accept-empty", is_flag=True, help="Give up lost volumes and start without their data."),
+    *wait_options(),
+)
+async def start_command(
+    session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None, accept_empty: bool = False
+) -> int:
     """Run again."""
     from orca.commands.start import start_services
 
     return await carry_out(
         session,
-        lambda client, report: start_services(client, names, report, is_detached=is_detached, timeout_s=timeout_s),
+        lambda client, report: start_services(
+            client, names, report, accept_empty=accept_empty, is_detached=is_detached, timeout_s=timeout_s
+        ),
     )
 
 

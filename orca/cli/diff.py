@@ -9,7 +9,7 @@ from orca.model.view import ChangeAction
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
-    from orca.model.plan_view import PlanReply, ServicePlan
+    from orca.model.plan_view import MountPlan, PlanReply, ServicePlan
     from orca.model.view import FieldChange
 
 MARKS: Final = {
@@ -46,12 +46,14 @@ def _service(one: "ServicePlan", console: "Console") -> None:
     console.line(f"{mark.text} {display_name(one.service)} {WORDS[one.action]}", mark.style)
     if one.image_digest and all(change.key != "source.digest" for change in one.fields):
         console.line(f"    image {clean(short_digest(one.image_digest))}", "dim")
+    for mount in one.mounts:
+        _mount(mount, console)
     if one.action is ChangeAction.NOTHING:
         return
     for change in one.fields:
         _field(change, console)
     if one.action is ChangeAction.UPDATE:
-        effect = "copies are replaced, start-first unless the spec says otherwise"
+        effect = f"copies are replaced, {'stop-first' if one.stops_first else 'start-first'}"
         console.line(f"    {effect if one.replaces_copies else 'running copies are kept'}", "cyan")
     if one.job_before is not None:
         console.line(f"    {display_name(one.job_before)} runs first, and has to end well", "cyan")
@@ -69,6 +71,21 @@ def _service(one: "ServicePlan", console: "Console") -> None:
             ):
                 console.line(line, "cyan")
     console.line()
+
+
+def _mount(mount: "MountPlan", console: "Console") -> None:
+    nodes = ", ".join(mount.nodes)
+    handling = {
+        "shipped": "shipped with the revision to every node",
+        "pinned": f"pinned to {nodes or 'the node where it first runs'}",
+        "lost": f"lost on {nodes}",
+        "shared": "shared by all nodes",
+    }.get(mount.handling, "not pinned")
+    text = f"{mount.target}: {mount.kind} {mount.source}".rstrip() + f", {handling}"
+    if mount.kind == "bind" and mount.nodes:
+        text += f" (volume {mount.volume})"
+    for line in wrap(clean(text), console.width, "    "):
+        console.line(line, "red" if mount.handling == "lost" else "cyan")
 
 
 def _field(change: "FieldChange", console: "Console") -> None:

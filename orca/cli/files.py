@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from orca.commands.config_bundles import ship_config
 from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
 from orca.model.ids import ProjectName
@@ -77,7 +78,7 @@ def load_files(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
     if problems:
         count = f"{len(problems)} problem{'' if len(problems) == 1 else 's'}"
         raise InvalidSpecError(f"{count} in the service files; nothing was changed", problems=problems)
-    return join_inputs(
+    given = join_inputs(
         [
             DeployInput(
                 specs=one.specs,
@@ -89,6 +90,8 @@ def load_files(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
             for one in loaded.values()
         ]
     )
+    binds = [bind for one in loaded.values() for bind in one.relative_binds]
+    return ship_config(given, binds, checkout=Path(paths[0]) if options.is_foreign else None)
 
 
 def _load(path: str, stdin: bytes, options: FileOptions, existing: tuple[ServiceSpec, ...]) -> LoadedFile:

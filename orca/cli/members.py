@@ -7,6 +7,7 @@ from orca.cli.program import Session, argument, option, verb
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
+    from orca.client import NodeClient
     from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply
     from orca.model.trust_view import NodeRemoval
 
@@ -46,12 +47,24 @@ async def nodes_command(session: Session, words: tuple[str, ...], is_forced: boo
             _show(await session.reads().nodes(), session.console, show_nodes)
         case ("rm", name):
             async with session.client() as client:
+                await list_volumes_at_stake(client, name, session.console)
                 removal = await client.remove_node(name, force=is_forced)
             _show(removal, session.console, _removal)
         case _:
             raise InvalidRequestError(
                 f"orca nodes {' '.join(words)!r} is nothing; there are: orca nodes, orca nodes rm NODE"
             )
+
+
+async def list_volumes_at_stake(client: "NodeClient", node: str, console: "Console") -> None:
+    """Before a node is removed, print the volumes that go with it."""
+    from orca.cli.text import clean
+
+    found = await client.node_care(node)
+    if found.volumes:
+        console.note(f"warning: the cluster loses these volumes with {clean(found.name)}:")
+    for line in found.volumes:
+        console.note(f"  {clean(line)}")
 
 
 def _removal(removal: "NodeRemoval", console: "Console") -> None:

@@ -143,7 +143,7 @@ def check_services(given: DeployInput, project: ProjectName, tree: Path) -> None
                 raise InvalidRequestError(
                     f"{display_name(spec.id)} mounts {Path(mount.source).relative_to(tree)} of the repository, "
                     "which is not there after the push",
-                    hint="a named volume keeps files; `files`, in Compose `configs`, bring some of the repository",
+                    hint="use a named volume for data, or mount it with `:ro` to ship up to 16 MiB with the revision",
                 )
 
 

@@ -149,6 +149,10 @@ class NodeClient(NodeReads):
         """Start a stopped service."""
         return await self._change(service, "/start")
 
+    async def accept_empty(self, service: ServiceId) -> ChangeReply:
+        """Give up the lost volumes of a service and start it."""
+        return await self._change(service, "/accept-empty")
+
     async def restart(self, service: ServiceId) -> ChangeReply:
         """Replace all copies by new ones of the same revision."""
         return await self._change(service, "/restart")

@@ -9,6 +9,7 @@ import msgspec
 from orca.client import NodeClient
 from orca.commands.build_context import context_chunks
 from orca.commands.changes import ChangeOutcome, finish
+from orca.commands.mixed_versions import send_specs
 from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report, SpecWarning
 from orca.commands.rollout import goals_of
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem
@@ -30,6 +31,8 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     builds: tuple[BuildSpec, ...] = ()
     warnings: tuple[str, ...] = ()
     logins: dict[str, RegistryCredentials] = {}
+    unshipped_specs: tuple[ServiceSpec, ...] = ()
+    """`specs` with host paths in place of config bundles, for a cluster that is still being upgraded."""
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,7 +89,8 @@ async def deploy_services(
     await upload_blobs(client, given.blobs, report)
     for build in given.builds:
         await _build(client, build, given.logins, report)
-    reply = await client.deploy(
+    reply = await send_specs(
+        client.deploy,
         DeployRequest(
             specs=given.specs,
             prune=options.prune,
@@ -98,7 +102,9 @@ async def deploy_services(
                 build.image: "" for build in given.builds
             },  # lets the client warn about a node that ignores rebuilds
             keep_images=options.keep_images,
-        )
+        ),
+        given.unshipped_specs,
+        report,
     )
     for warning in reply.warnings:
         report(SpecWarning(text=warning))

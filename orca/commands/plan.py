@@ -3,6 +3,7 @@
 from orca.client import NodeClient
 from orca.commands.build_context import source_digest
 from orca.commands.deploy import DeployInput
+from orca.commands.mixed_versions import send_specs
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
 from orca.model.plan_view import PlanReply
@@ -27,7 +28,7 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
             builds[build.image] = "unreadable"
             report(SpecWarning(text=f"image {build.image} could not be built: {error.message}"))
     request = DeployRequest(specs=given.specs, prune=prune, secrets=names, logins=given.logins, builds=builds)
-    reply = await client.plan(request)
+    reply = await send_specs(client.plan, request, given.unshipped_specs, report)
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
     return reply

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from orca.client import NodeClient
 from orca.commands.changes import ChangeOutcome, finish
 from orca.commands.names import parse_scale, resolve_service
-from orca.commands.progress import Report
+from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout import goals_of
 from orca.errors import InvalidRequestError
 from orca.model.ids import ServiceId
@@ -36,5 +36,8 @@ async def scale_services(
         wanted[service.id] = copies
     changes: list[ServiceChange] = []
     for service_id, copies in wanted.items():
-        changes += (await client.scale(service_id, copies)).changes
+        reply = await client.scale(service_id, copies)
+        changes += reply.changes
+        for warning in reply.warnings:
+            report(SpecWarning(text=warning))
     return await finish(client, tuple(changes), goals_of(changes), report, is_detached=is_detached, timeout_s=timeout_s)

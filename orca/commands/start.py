@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from orca.client import NodeClient
 from orca.commands.changes import ChangeOutcome, finish
 from orca.commands.names import resolve_services
-from orca.commands.progress import Report
+from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout import Goal, GoalKind
 from orca.model.view import ServiceChange
 
@@ -17,8 +17,9 @@ async def start_services(
     *,
     is_detached: bool = False,
     timeout_s: float | None = None,
+    accept_empty: bool = False,
 ) -> ChangeOutcome:
-    """Start every named service and wait until it is healthy.
+    """Start every named service and wait until it is healthy; with `accept_empty`, without its lost data.
 
     All names are resolved before the first change. Raises NotFoundError and
     AmbiguousNameError for names, and what the node refuses.
@@ -26,6 +27,9 @@ async def start_services(
     services = resolve_services(names, (await client.services()).services)
     changes: list[ServiceChange] = []
     for service in services:
-        changes += (await client.start(service.id)).changes
+        reply = await (client.accept_empty(service.id) if accept_empty else client.start(service.id))
+        changes += reply.changes
+        for warning in reply.warnings:
+            report(SpecWarning(text=warning))
     goals = tuple(Goal(service=change.service, kind=GoalKind.HEALTHY, revision=change.revision) for change in changes)
     return await finish(client, tuple(changes), goals, report, is_detached=is_detached, timeout_s=timeout_s)

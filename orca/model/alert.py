@@ -44,6 +44,7 @@ class AlertRule(enum.Enum):
     GOSSIP_SLOW = "gossip-slow"
     GOSSIP_FALSE_POSITIVES = "gossip-false-positives"
     SCALE_LIMIT = "scale-limit"
+    VOLUME_LOST = "volume-lost"
     OWN = "own"
     """One that the cluster's people made."""
 

@@ -51,6 +51,9 @@ class DeploySpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     The job `before` has to end well, within `before_timeout_s`, before the first new copy starts; else the rollout has
     failed. The job `after` runs once the rollout is complete.
+
+    A service that writes data is updated stop-first whatever `order` says, unless `allows_overlap` records that the
+    user asked for start-first explicitly.
     """
 
     strategy: DeployStrategy = DeployStrategy.ROLLING
@@ -68,3 +71,4 @@ class DeploySpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     before: JobSpec | None = None
     after: JobSpec | None = None
     before_timeout_s: float = 3600.0
+    allows_overlap: bool = False

@@ -76,6 +76,8 @@ class EventKind(enum.Enum):
     CLUSTER_EVENT = "cluster.event"
     BACKUP_MADE = "backup.made"
     BACKUP_FAILED = "backup.failed"
+    VOLUME_LOST = "volume.lost"
+    VOLUME_RECOVERED = "volume.recovered"
 
 
 CLUSTER_KINDS = frozenset(

@@ -69,6 +69,8 @@ class NodeCareReply(_View, frozen=True):
     by: str = ""
     reason: str = ""
     deadline_at_ms: WallMs | None = None
+    volumes: tuple[str, ...] = ()
+    """One line for each volume that would be lost with the node."""
 
 
 class _Request(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

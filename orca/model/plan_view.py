@@ -15,6 +15,21 @@ class PlacementPreview(msgspec.Struct, frozen=True, kw_only=True):
     node_name: str = ""
 
 
+class MountPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """How one mount is provided.
+
+    `kind` is `volume`, `image-volume`, `bind` or `tmpfs`. `handling` is `shipped` (with the revision), `pinned` (to
+    `nodes`, by name), `lost`, `shared`, or `unpinned`. `volume` is the name that `orca backup volume` takes.
+    """
+
+    target: str
+    kind: str
+    source: str
+    handling: str
+    nodes: tuple[str, ...] = ()
+    volume: str = ""
+
+
 class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """What a deploy would do to one service; `replaces_copies` says that new copies are needed.
 
@@ -30,6 +45,8 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     job_before: ServiceId | None = None
     job_after: ServiceId | None = None
     image_digest: str = ""
+    mounts: tuple[MountPlan, ...] = ()
+    stops_first: bool = False
 
 
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):

@@ -266,7 +266,10 @@ class Resources(_Value, frozen=True):
 class MountSpec(_Value, frozen=True):
     """Files that outlive a copy (`volume`), of the node (`bind`) or of nobody (`tmpfs`).
 
-    `source` is the volume's name or the node's absolute path, empty for `tmpfs`.
+    `source` is the volume's name or the node's absolute path, empty for `tmpfs`. A `shared` source has the same
+    files on every node (NFS). `is_data` is false for files that need no protection, such as a cache. A bind with
+    `content` is shipped with the revision (`orca.model.bundle`); its `source` is then only a label. A missing
+    bind directory is created unless it `must_exist`.
     """
 
     target: str
@@ -274,6 +277,10 @@ class MountSpec(_Value, frozen=True):
     source: str = ""
     read_only: bool = False
     size_bytes: Bytes | None = None
+    shared: bool = False
+    is_data: bool = True
+    must_exist: bool = False
+    content: BlobDigest | None = None
 
 
 class FileSpec(_Value, frozen=True):
@@ -504,4 +511,7 @@ def template_of(spec: ServiceSpec) -> bytes:
     for key in _NOT_IN_TEMPLATE:
         plain.pop(key, None)
     plain["source"].pop("origin", None)
+    for mount in plain.get("mounts", ()):
+        for key in ("shared", "is_data", "must_exist"):  # a running replica does not depend on these
+            mount.pop(key, None)
     return msgspec.json.encode(plain, order="deterministic")

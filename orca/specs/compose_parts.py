@@ -164,7 +164,7 @@ def _short_volume(item: Item, context: Context) -> MountSpec | None:
 def _long_volume(item: Item, context: Context) -> MountSpec | None:
     table = Section(
         item,
-        ("type", "source", "target", "read_only", "bind", "volume", "tmpfs"),
+        ("type", "source", "target", "read_only", "bind", "volume", "tmpfs", "x-orca-shared", "x-orca-data"),
         ignored={"consistency": "it has no effect on Linux"},
         refused={"image": ""},
         allows_extensions=True,
@@ -175,18 +175,20 @@ def _long_volume(item: Item, context: Context) -> MountSpec | None:
         if not table.has("type") or not table.has("target"):
             item.refuse("the volume needs a type and a target", "type: volume, source: data, target: /data")
         return None
-    for key, ignored, refused in (
-        ("bind", ("create_host_path", "selinux"), ("propagation", "recursive")),
-        ("volume", ("nocopy", "labels"), ("subpath",)),
+    must_exist = False
+    for key, known, ignored, refused in (
+        ("bind", ("create_host_path",), ("selinux",), ("propagation", "recursive")),
+        ("volume", (), ("nocopy", "labels"), ("subpath",)),
     ):
         if (options := table.get(key)) is not None:
-            Section(
+            section = Section(
                 options,
-                (),
+                known,
                 ignored=dict.fromkeys(ignored, "what Orca does is the same without it"),
                 refused=dict.fromkeys(refused, ""),
                 allows_extensions=True,
             )
+            must_exist |= key == "bind" and not section.read("create_host_path", Item.boolean, True)
     size = None
     if (options := table.get("tmpfs")) is not None:
         size = Section(options, ("size",), ignored={"mode": "it is writable for everybody"}).read(
@@ -197,7 +199,16 @@ def _long_volume(item: Item, context: Context) -> MountSpec | None:
     if kind is MountKind.BIND and given is not None:
         source = resolve_path(given, source, context.directory, context.environment) or "/unreadable"
     read_only = table.read("read_only", Item.boolean, False)
-    return MountSpec(target=clean_target(target), kind=kind, source=source, read_only=read_only, size_bytes=size)
+    return MountSpec(
+        target=clean_target(target),
+        kind=kind,
+        source=source,
+        read_only=read_only,
+        size_bytes=size,
+        shared=table.read("x-orca-shared", Item.boolean, False),
+        is_data=table.read("x-orca-data", Item.boolean, True),
+        must_exist=must_exist,
+    )
 
 
 def _tmpfs(item: Item) -> MountSpec | None:

@@ -321,7 +321,11 @@ def _mount(path: str, mount: MountSpec) -> Iterator[Fault]:
     if mount.kind is MountKind.VOLUME and not _WORD.fullmatch(mount.source):
         allowed = "letters, digits, '_', '.' and '-'"
         yield Fault(f"{path}.source", f"{shown(mount.source)} is no volume name", allowed)
-    if mount.kind is MountKind.BIND and mount.source != "/" and not _is_clean_path(mount.source):
+    if mount.content is not None:
+        if mount.kind is not MountKind.BIND or not mount.read_only or not _DIGEST.fullmatch(mount.content):
+            allowed = "sha256: and 64 hex digits, on a read-only bind mount"
+            yield Fault(f"{path}.content", "invalid content for this mount", allowed)
+    elif mount.kind is MountKind.BIND and mount.source != "/" and not _is_clean_path(mount.source):
         allowed = "an absolute path of the node, without '..' and without a trailing '/'"
         yield Fault(f"{path}.source", f"{shown(mount.source)} cannot be mounted", allowed)
     if mount.kind is MountKind.TMPFS and mount.source:

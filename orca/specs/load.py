@@ -16,6 +16,7 @@ from orca.specs.document import Node
 from orca.specs.findings import Fault, Findings, in_order, to_error
 from orca.specs.interpolation import Interpolator
 from orca.specs.reading import Context, FileAccess, FileReading, ReadService
+from orca.specs.relative_binds import RelativeBind, relative_binds
 from orca.specs.rules import find_faults
 from orca.specs.service_file import read_service_file
 from orca.specs.toml_text import parse_toml
@@ -39,6 +40,7 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     builds: tuple[BuildSpec, ...] = ()
     ignored: tuple[Problem, ...] = ()
     kind: str = "toml"
+    relative_binds: tuple[RelativeBind, ...] = ()
 
 
 def load_text(  # noqa: PLR0913 - every argument is a source of truth of its own
@@ -135,6 +137,7 @@ def conclude(readings: list[FileReading], existing: Iterable[ServiceSpec] = ()) 
         builds=tuple(service.build for _, service in placed if service.build is not None),
         ignored=in_order(problem for reading in readings for problem in reading.findings.ignored),
         kind=readings[0].kind if readings else "toml",
+        relative_binds=tuple(bind for findings, service in placed for bind in relative_binds(service, findings.file)),
     )
 
 

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 from orca.model.saving import SavingSpec
-from orca.model.spec import MountKind, ServiceSpec
+from orca.model.spec import ServiceSpec
+from orca.model.storage import written_volumes
 from orca.specs.findings import Fault
 from orca.specs.section import Item, Section
 
@@ -17,7 +18,7 @@ def read_saving(item: Item) -> SavingSpec | None:
 
 def find_saving_faults(spec: ServiceSpec) -> Iterator[Fault]:
     """That there is nothing to save."""
-    if spec.backup is not None and not any(one.kind is MountKind.VOLUME and not one.read_only for one in spec.mounts):
+    if spec.backup is not None and not written_volumes(spec):
         yield Fault(
             "backup", "the service writes to no volume, so there is nothing to save", 'volumes = ["data:/data"]'
         )

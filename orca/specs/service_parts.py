@@ -192,7 +192,7 @@ def read_mounts(section: Section, origins: dict[str, Item], context: Context) ->
 
 
 def _mount(item: Item, context: Context) -> MountSpec | None:
-    table = Section(item, ("kind", "source", "target", "read_only", "size"))
+    table = Section(item, ("kind", "source", "target", "read_only", "size", "shared", "data"))
     kind = table.read("kind", lambda one: one.choice({k.value: k for k in MountKind}), MountKind.VOLUME)
     target = table.read("target", Item.filled_text, None)
     source = table.read("source", Item.text, "")
@@ -209,6 +209,8 @@ def _mount(item: Item, context: Context) -> MountSpec | None:
         source=source,
         read_only=table.read("read_only", Item.boolean, False),
         size_bytes=table.read("size", Item.size, None),
+        shared=table.read("shared", Item.boolean, False),
+        is_data=table.read("data", Item.boolean, True),
     )
 
 
@@ -341,6 +343,7 @@ def _job(item: Item) -> JobSpec | None:
 
 def make_deploy(plain: dict[str, Any], *, publishes: bool) -> DeploySpec:
     """A rollout of the fields that are given, the rest by what fits them."""
+    plain["allows_overlap"] = plain.get("order") is UpdateOrder.START_FIRST
     order = plain.setdefault("order", UpdateOrder.STOP_FIRST if publishes else UpdateOrder.START_FIRST)
     if order is UpdateOrder.STOP_FIRST:
         plain.setdefault("max_unavailable", 1)

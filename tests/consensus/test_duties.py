@@ -28,7 +28,7 @@ def leader() -> RaftMachine:
 
 
 def with_lease(ttl_ms: int = 10_000, clock_ms: int = 0) -> ClusterState:
-    state = ClusterState()
+    state = ClusterState(schema=base.SCHEMA)
     apply(state, LogIndex(1), AdmitNode(node=A, name="a", schema=base.SCHEMA, at_ms=NOW))
     lease = AcquireLease(lease=LeaseName("one"), node=A, holder="h", ttl_ms=ttl_ms, clock_ms=clock_ms, at_ms=NOW)
     assert not apply(state, LogIndex(2), lease).error

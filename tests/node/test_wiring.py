@@ -242,7 +242,7 @@ async def test_an_event_of_the_node_is_in_its_history(tmp_path: Path) -> None:
 
 async def test_no_copy_is_made_while_its_volume_is_restored(tmp_path: Path) -> None:
     spec = make_spec(mounts=(MountSpec(target="/data", source="data"),))
-    assignment: Any = SimpleNamespace(allocation=None, spec=spec)
+    assignment: Any = SimpleNamespace(allocation=SimpleNamespace(slot=0), spec=spec)
     async with joined(tmp_path) as parts:
         parts.wiring.restores = Restores()
         with parts.wiring.restores.holding(spec.project, "data"), trio.move_on_after(0.01) as waiting:

@@ -6,6 +6,7 @@ import msgspec
 from msgspec import UNSET
 
 from consensus.state.applying.results import NOTHING, Done, Refusal, check_text, touch, touch_plans
+from consensus.state.applying.volumes import adopt_volumes
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import BeginEpoch, ChangeSettings, GroupCommand, RaiseSchema
 from consensus.state.schema import explain_lag
@@ -86,5 +87,6 @@ def _raise_schema(state: ClusterState, at: StateRevision, command: RaiseSchema) 
     if lag:
         raise Refusal("conflict", f"not every node knows schema {command.to}: {lag}")
     state.schema = command.to
-    touch(state, at)
+    adopt_volumes(state)
+    touch_plans(state, at)
     return NOTHING

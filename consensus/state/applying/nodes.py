@@ -265,7 +265,7 @@ def _remove(state: ClusterState, at: StateRevision, command: LeaveNode | RemoveN
     for one in copies:
         del state.allocations[one.id]
     forget_removed(state)
-    lose_volumes(state, record.id)
+    lose_volumes(state, record.id, command.at_ms)
     lose_backups(state, record.id)
     del state.nodes[record.id]
     if isinstance(command, RemoveNode):

@@ -10,7 +10,7 @@ from consensus.state.commands.base import Change
 from consensus.state.records import RevisionRecord, RolloutRecord
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import SpecRevision
-from orca.model.spec import ServiceSpec
+from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.units import WallMs
 from orca.model.view import ChangeAction, RolloutState, ServiceChange
 
@@ -45,7 +45,7 @@ def add_revision(
     """Make `new` the present revision; with `is_promoted` it stands beside nothing, and waits for nothing."""
     service = new.spec.id
     record = state.services.get(service)
-    new = msgspec.structs.replace(new, spec=as_scaled(record, new.spec))
+    new = msgspec.structs.replace(new, spec=_with_image_volumes(record, as_scaled(record, new.spec)))
     if record is None:
         state.services[service] = ServiceRecord(
             id=service,
@@ -72,6 +72,17 @@ def add_revision(
         is_stopped=is_stopped,
     )
     return ServiceChange(service=service, action=ChangeAction.UPDATE, revision=new.revision)
+
+
+def _with_image_volumes(record: ServiceRecord | None, spec: ServiceSpec) -> ServiceSpec:
+    """Assume that an unresolved image declares the same volumes as the one it replaces.
+
+    Otherwise a rollback to a revision from before schema 2 would start without the data.
+    """
+    old, new = None if record is None else record.spec.source, spec.source
+    if isinstance(old, ContainerImage) and isinstance(new, ContainerImage) and old.volumes and not new.digest:
+        return msgspec.structs.replace(spec, source=msgspec.structs.replace(new, volumes=old.volumes))
+    return spec
 
 
 def _rollout_after(

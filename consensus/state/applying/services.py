@@ -11,6 +11,7 @@ from consensus.state.applying.quotas import check_quotas
 from consensus.state.applying.results import TEXT_MAX, Done, Refusal, check_text, touch, touch_plans
 from consensus.state.applying.revisions import add_revision, base_of, deadline_of, new_rollout, next_revision
 from consensus.state.applying.scaling import as_scaled, check_limits, with_copies
+from consensus.state.applying.volumes import release_volumes
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     BeginMaintenance,
@@ -384,6 +385,7 @@ def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService)
 def _remove(state: ClusterState, service: ServiceId, at_ms: WallMs) -> ServiceChange:
     record, copies = _existing(state, service), state.allocations_of(service)
     del state.services[service]
+    release_volumes(state, record.spec)
     settle_waiting(state, record, at_ms, is_removed=True)
     for job in jobs_of(state, record.spec):
         _remove(state, job.id, at_ms)

@@ -121,6 +121,14 @@ from consensus.state.commands.trust import (
     WebhookCommand,
     WrapDataKey,
 )
+from consensus.state.commands.volumes import (
+    AcceptEmptyVolumes,
+    ConfirmVolume,
+    ReportMissingVolume,
+    Reservation,
+    ReserveVolumes,
+    VolumeCommand,
+)
 from orca.errors import UNREADABLE, InvalidRequestError, PeerProtocolError
 
 Command: TypeAlias = (
@@ -139,6 +147,7 @@ Command: TypeAlias = (
     | NoticeCommand
     | OrderCommand
     | BackupCommand
+    | VolumeCommand
     | LeaseCommand
     | GroupCommand
     | AuditCommand
@@ -182,6 +191,7 @@ def decode_command(payload: bytes) -> Command:
 
 
 __all__ = [
+    "AcceptEmptyVolumes",
     "AcknowledgeAlerts",
     "AcquireLease",
     "AcquireLock",
@@ -201,6 +211,7 @@ __all__ = [
     "Command",
     "CommandStruct",
     "CommitPlan",
+    "ConfirmVolume",
     "CordonNode",
     "CreateApiToken",
     "CreateJoinToken",
@@ -254,7 +265,10 @@ __all__ = [
     "RemoveService",
     "RemoveWebhook",
     "RenewLeases",
+    "ReportMissingVolume",
     "ResealSecrets",
+    "Reservation",
+    "ReserveVolumes",
     "ResolveAlerts",
     "RestartService",
     "ResumeService",
@@ -278,6 +292,7 @@ __all__ = [
     "StopService",
     "TokenCommand",
     "UndrainNode",
+    "VolumeCommand",
     "WebhookCommand",
     "WrapDataKey",
     "decode_command",

@@ -8,6 +8,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from node.runtime.base import Workload
+from node.runtime.docker.image_volumes import keep_image_volumes
 from node.runtime.docker.networks import ensure_network
 from node.runtime.docker.request import (
     LABEL_ALLOCATION,
@@ -65,7 +66,7 @@ def remove(client: "docker.APIClient", known: str | None, labels: list[str]) -> 
     for name in names:
         for _ in range(REMOVAL_POLLS_MAX):
             try:
-                client.remove_container(name, v=True, force=True)
+                client.remove_container(name, v=not keep_image_volumes(client, name), force=True)
             except docker.errors.APIError as error:
                 if error.status_code == 404:
                     break

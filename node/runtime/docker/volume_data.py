@@ -4,6 +4,7 @@ The engine reads and writes files of containers, also of those that never ran. S
 made of an empty image, which needs nothing of what the volume belongs to, and is removed afterwards.
 """
 
+import shutil
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -16,11 +17,14 @@ import trio
 
 from node.runtime.docker.calls import Calls
 from node.runtime.docker.connection import Engine, deadline
+from node.runtime.docker.image_volumes import LABEL_ALIAS, keep_image_volumes
 from node.runtime.docker.refusals import EngineRefusedError, as_error
-from node.runtime.docker.request import is_own_volume, volume_name
+from node.runtime.docker.request import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_NODE, is_own_volume, volume_name
+from node.runtime.docker.volumes import Volumes
+from node.runtime.host_paths import PathKind, inspect_path
 from node.runtime.volume_tar import PIECE_BYTES, spooled
 from orca.errors import ConflictError, NotFoundError
-from orca.model.ids import ClusterId, ProjectName
+from orca.model.ids import DEFAULT_PROJECT, AllocationId, ClusterId, NodeId, ProjectName
 
 if TYPE_CHECKING:
     import docker
@@ -45,6 +49,57 @@ class DockerVolumeData:
     async def has(self, project: ProjectName, volume: str) -> bool:
         """Whether it is there."""
         return await self._find(project, volume) is not None
+
+    async def fingerprint(self, project: ProjectName, volume: str) -> str:
+        """The identity of the engine if it has the volume, else empty."""
+        if not await self.has(project, volume):
+            return ""
+        try:
+            info = await self._calls.query("info", lambda client: client.info())
+        except EngineRefusedError as refusal:
+            raise as_error(refusal, "identify itself") from refusal
+        return f"docker:{info.get('ID', '')}"
+
+    async def create(self, project: ProjectName, volume: str) -> None:
+        """Create the volume unless it exists."""
+        name = await Volumes(self._cluster, self._calls).ensure_one(project, volume)
+        async with self._mounted(name):
+            pass  # this also recreates the deleted target of an alias
+
+    async def adopt(self, allocation: AllocationId, slot: int) -> None:
+        """Keep the anonymous volumes of a container as the image volumes of `slot`."""
+
+        def keep(client: "docker.APIClient") -> None:
+            labels = [f"{LABEL_CLUSTER}={self._cluster}", f"{LABEL_ALLOCATION}={allocation}"]
+            for container in client.containers(all=True, filters={"label": labels}):
+                keep_image_volumes(client, container["Id"], serving_slot=slot)
+
+        try:
+            await self._calls.change("adopt_volumes", allocation, keep)
+        except EngineRefusedError as refusal:
+            raise as_error(refusal, f"keep the volumes of allocation {allocation}") from refusal
+
+    async def writers(self, project: ProjectName, source: str) -> dict[str, NodeId | None]:
+        """The running containers that write to a volume or host path, each with its node if it is of this cluster."""
+        name = source if source.startswith("/") else await self._find(project, source)
+        if name is None:
+            return {}
+        try:
+            running = await self._calls.query("list", lambda client: client.containers())
+        except EngineRefusedError as refusal:
+            raise as_error(refusal, "list the containers") from refusal
+        return {
+            one["Id"][:12]: one["Labels"].get(LABEL_NODE) if one["Labels"].get(LABEL_CLUSTER) == self._cluster else None
+            for one in running
+            for mount in one.get("Mounts") or ()
+            if mount.get("RW") and name in {mount.get("Name"), mount.get("Source")}
+        }
+
+    def of_binds(self) -> "DockerBindData":
+        """The same access to bind-mounted directories."""
+        binds = DockerBindData(self._cluster, self._engine, self._calls)
+        binds.spool_dir = self.spool_dir
+        return binds
 
     @asynccontextmanager
     async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
@@ -85,12 +140,14 @@ class DockerVolumeData:
         for candidate in (name, f"{name}-{self._cluster}"):
             try:
                 labels = await self._calls.query("inspect_volume", partial(_labels, candidate))
+                if LABEL_ALIAS in labels and is_own_volume(labels, self._cluster, project):
+                    await self._calls.query("inspect_volume", partial(_labels, labels[LABEL_ALIAS]))
             except EngineRefusedError as refusal:
                 if refusal.status == 404:
                     return None
                 raise as_error(refusal, f"look at volume {candidate}") from refusal
             if is_own_volume(labels, self._cluster, project):
-                return candidate
+                return labels.get(LABEL_ALIAS, candidate)
         return None
 
     async def _existing(self, project: ProjectName, volume: str) -> str:
@@ -147,6 +204,43 @@ class DockerVolumeData:
             raise ConflictError(f"volume {name} lies outside of Docker and keeps its files; remove them there")
 
 
+class DockerBindData(DockerVolumeData):
+    """Bind-mounted directories, named by their host path. The engine reads and writes them, keeping file owners."""
+
+    async def fingerprint(self, project: ProjectName, volume: str) -> str:
+        """The identity of the directory; empty if it is missing."""
+        return (await inspect_path(volume)).fingerprint
+
+    async def create(self, project: ProjectName, volume: str) -> None:
+        """Create the directory unless it exists."""
+        try:
+            await trio.Path(volume).mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise ConflictError(f"cannot create directory {volume}: {error.strerror}") from error
+
+    async def _find(self, project: ProjectName, volume: str) -> str | None:
+        kind = (await inspect_path(volume)).kind
+        if kind in {PathKind.FILE, PathKind.SPECIAL}:
+            raise ConflictError(f"{volume} is not a directory; only directories can be backed up and restored")
+        return None if kind is PathKind.MISSING else volume
+
+    async def _clear(self, name: str) -> None:
+        if await self.writers(DEFAULT_PROJECT, name):
+            raise ConflictError(f"a running container writes to {name}", hint="`docker ps` lists them; stop it first")
+        try:
+            await trio.to_thread.run_sync(_empty_directory, Path(name))
+        except OSError as error:
+            raise ConflictError(f"cannot empty {name}: {error}", hint="empty it as root and restore again") from error
+
+
+def _empty_directory(directory: Path) -> None:
+    for path in directory.iterdir():
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+
 async def _received(receive: Any, name: str) -> AsyncGenerator[bytes, None]:
     while True:
         with deadline(SILENCE_MAX_S, f"Docker said nothing of volume {name}"):
@@ -177,6 +271,8 @@ def _mount(name: str, client: Any) -> str:
         tarfile.open(fileobj=nothing, mode="w").close()
         client.import_image_from_data(nothing.getvalue(), repository=_REPOSITORY, tag=_TAG)
     mount = {"Type": "volume", "Source": name, "Target": TARGET, "VolumeOptions": {"NoCopy": True}}
+    if name.startswith("/"):
+        mount = {"Type": "bind", "Source": name, "Target": TARGET}
     body = {
         "Image": image,
         "Cmd": ["-"],

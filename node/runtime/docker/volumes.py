@@ -4,10 +4,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from node.runtime.docker.calls import Calls
+from node.runtime.docker.image_volumes import LABEL_ALIAS
 from node.runtime.docker.refusals import EngineRefusedError, as_error
 from node.runtime.docker.request import is_own_volume, owner_labels, volume_name
 from orca.errors import RuntimeFailedError
-from orca.model.ids import ClusterId
+from orca.model.ids import ClusterId, ProjectName
 from orca.model.spec import MountKind, ServiceSpec
 
 if TYPE_CHECKING:
@@ -29,11 +30,12 @@ class Volumes:
         Nothing is remembered between calls, because people remove volumes.
         """
         sources = dict.fromkeys(mount.source for mount in spec.mounts if mount.kind is MountKind.VOLUME)
-        return {source: await self._ensure_one(spec, source) for source in sources}
+        return {source: await self.ensure_one(spec.project, source) for source in sources}
 
-    async def _ensure_one(self, spec: ServiceSpec, source: str) -> str:
-        name = volume_name(spec.project, source)
-        labels = owner_labels(self._cluster, spec.project)
+    async def ensure_one(self, project: ProjectName, source: str) -> str:
+        """Create one volume unless it exists, and return the engine's name for it."""
+        name = volume_name(project, source)
+        labels = owner_labels(self._cluster, project)
         for candidate in (name, f"{name}-{self._cluster}"):
             try:
                 found = await self._calls.change(
@@ -41,11 +43,11 @@ class Volumes:
                 )
             except EngineRefusedError as refusal:
                 raise as_error(refusal, f"make volume {candidate}") from refusal
-            if is_own_volume(found, self._cluster, spec.project):
-                return candidate
+            if is_own_volume(found, self._cluster, project):
+                return found.get(LABEL_ALIAS, candidate)
         raise RuntimeFailedError(
             f"Docker could not make volume {name}: the name is taken by another cluster or project",
-            hint=f"Look at it (`docker volume inspect {name}`), and name the volume of {spec.id} differently.",
+            hint=f"Look at it (`docker volume inspect {name}`), and give the volume another name.",
         )
 
 

@@ -11,6 +11,7 @@ from typing import IO
 
 import trio
 
+from node.runtime.host_paths import inspect_path
 from node.runtime.volume_tar import FILES, PIECE_BYTES, entries, spooled
 from node.runtime.wasm.mounts import VOLUME_NAME
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
@@ -27,6 +28,17 @@ class WasmVolumeData:
         """Whether it is there."""
         is_name = VOLUME_NAME.fullmatch(volume) is not None
         return is_name and await trio.Path(self._volumes_dir / project / volume).is_dir()
+
+    async def fingerprint(self, project: ProjectName, volume: str) -> str:
+        """The identity of the volume's directory; empty if it is missing."""
+        return (await inspect_path(str(self._volumes_dir / project / volume))).fingerprint
+
+    async def create(self, project: ProjectName, volume: str) -> None:
+        """Create the volume unless it exists."""
+        try:
+            await trio.Path(self._volumes_dir / project / volume).mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise ConflictError(f"cannot create volume {volume}: {error.strerror}") from error
 
     @asynccontextmanager
     async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes], None]:

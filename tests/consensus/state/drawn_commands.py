@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from consensus.state.cluster import CertificateRecord
 from consensus.state.commands import (
+    AcceptEmptyVolumes,
     AcknowledgeAlerts,
     AcquireLease,
     AcquireLock,
@@ -21,6 +22,7 @@ from consensus.state.commands import (
     ClaimOrder,
     Command,
     CommitPlan,
+    ConfirmVolume,
     CordonNode,
     CreateApiToken,
     CreateJoinToken,
@@ -66,7 +68,10 @@ from consensus.state.commands import (
     RemoveService,
     RemoveWebhook,
     RenewLeases,
+    ReportMissingVolume,
     ResealSecrets,
+    Reservation,
+    ReserveVolumes,
     ResolveAlerts,
     RestartService,
     ResumeService,
@@ -109,6 +114,7 @@ from orca.model.node import NodeAddresses
 from orca.model.own_rule import OwnRule
 from orca.model.rebalance_view import Rebalancing
 from orca.model.secrets import certificate_secret
+from orca.model.spec import MountSpec
 from orca.model.trust import ApiRole, NodeRole
 from orca.model.units import WallMs
 from orca.model.view import RolloutState
@@ -461,6 +467,15 @@ OF_GROUP: list[Drawn] = [
     st.builds(BeginEpoch, epoch=st.sampled_from([-1, 0, 1, 2, 2**40]), **STAMP),
 ]
 
+VOLUMES = mostly(st.just("default/data"), "default/other")
+RESERVATIONS = few(st.builds(Reservation, volume=VOLUMES, path=TEXTS, nodes=few(NODES)))
+OF_VOLUMES: list[Drawn] = [
+    st.builds(ReserveVolumes, reservations=RESERVATIONS, at_ms=TIMES),
+    st.builds(ConfirmVolume, volume=VOLUMES, node=NODES, fingerprint=TEXTS, replaces=st.none() | NODES, at_ms=TIMES),
+    st.builds(ReportMissingVolume, volume=VOLUMES, allocation=COPIES, at_ms=TIMES),
+    st.builds(AcceptEmptyVolumes, service=SERVICES, reservations=RESERVATIONS, **STAMP),
+]
+
 STARTED: tuple[Command, ...] = (
     AdmitNode(node=NodeId("n-1"), name="a", key="k1", at_ms=WallMs(1)),
     AdmitNode(node=NodeId("n-2"), name="b", key="k1", at_ms=WallMs(1)),
@@ -482,10 +497,15 @@ STARTED: tuple[Command, ...] = (
         request_id=RequestId("p"),
         at_ms=WallMs(1),
         actor="ann",
-        entries=(SpecEntry(spec=make_spec("web", "i:1"), template="t"),),
+        entries=(SpecEntry(spec=make_spec("web", "i:1", mounts=(MountSpec("/d", source="data"),)), template="t"),),
     ),
 )
 """What most clusters have: drawn commands have something to meet."""
+UPGRADED: tuple[Command, ...] = (
+    *STARTED,
+    *(msgspec.structs.replace(one, schema=2) for one in STARTED if isinstance(one, AdmitNode)),
+    RaiseSchema(request_id=RequestId("s"), at_ms=WallMs(1), actor="leader", to=2),
+)
 
 COMMANDS: st.SearchStrategy[Command] = st.one_of(
     st.one_of(OF_SERVICES),
@@ -494,6 +514,7 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
     st.one_of(OF_GROUP),
     st.one_of(OF_ALERTS),
     st.one_of(OF_ORDERS),
+    st.one_of(OF_VOLUMES),
 )
 
 
@@ -501,8 +522,8 @@ def logs(size_max: int) -> st.SearchStrategy[list[Command]]:
     """A log of drawn commands, most of them on a cluster that has begun."""
     long = st.lists(COMMANDS, min_size=size_max * 2 // 3, max_size=size_max)
     return st.builds(
-        lambda begin, rest: [*(STARTED if begin else ()), *rest],
-        mostly(st.just(True), False),
+        lambda begin, rest: [*begin, *rest],
+        mostly(st.sampled_from([STARTED, UPGRADED]), ()),
         # hypothesis alone makes short lists, and failing ones shorter still.
         st.one_of(long, long, st.lists(COMMANDS, max_size=size_max)),
     )

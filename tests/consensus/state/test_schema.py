@@ -101,7 +101,8 @@ def test_a_release_that_goes_back_behind_the_schema_in_force_is_told_so() -> Non
     assert "install a newer release" in outcome.message
 
 
-def test_an_older_release_stops_at_the_raise_itself() -> None:
+def test_an_older_release_stops_at_the_raise_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("consensus.state.commands.base.SCHEMA", 1)
     payload = encode_command(RaiseSchema(request_id=RequestId("r"), at_ms=WallMs(1), actor="orca", to=2))
     with pytest.raises(PeerProtocolError, match=r"schema 2.*knows 1.*update this node"):
         decode_command(payload)

@@ -284,6 +284,9 @@ class FakeControl(FakeBlobs):
     async def start(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         return await self._change("start", service, request, by)
 
+    async def accept_empty(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        return await self._change("accept-empty", service, request, by)
+
     async def restart(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         return await self._change("restart", service, request, by)
 

@@ -64,7 +64,7 @@ def test_the_agreed_surface_is_served() -> None:
         "POST /v1/services/{project}/{name}/stop", "POST /v1/services/{project}/{name}/start",
         "GET /metrics", "POST /v1/services/{project}/{name}/promote", "POST /v1/services/{project}/{name}/pause",
         "POST /v1/services/{project}/{name}/resume",
-        "POST /v1/services/{project}/{name}/restart", "POST /v1/services/{project}/{name}/rollback",
+        "POST /v1/services/{project}/{name}/restart","POST /v1/services/{project}/{name}/accept-empty", "POST /v1/services/{project}/{name}/rollback",
         "GET /v1/routes", "POST /v1/services/{project}/{name}/maintenance/begin",
         "POST /v1/services/{project}/{name}/maintenance/end",
         "GET /v1/series", "GET /v1/locks", "POST /v1/locks", "DELETE /v1/locks/{project}",

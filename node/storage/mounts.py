@@ -1,0 +1,147 @@
+"""Check and prepare the mounts of a replica before each start."""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Protocol
+
+import trio
+from msgspec.structs import replace
+
+from consensus.state.commands import ReportMissingVolume
+from node.backup.volumes import VolumeData
+from node.beliefs import BeliefTable
+from node.locks import Log
+from node.runtime.host_paths import inspect_path
+from node.storage.bundles import unpack_bundle
+from orca.errors import NotAvailableError, OrcaError
+from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName
+from orca.model.spec import MountSpec, RuntimeKind, ServiceSpec
+from orca.model.storage import Volume, image_mounts, local_volumes, needs_exclusive_data, volumes_of, written_volumes
+from orca.sources import Clock
+
+REPORT_TIMEOUT_S: Final = 5.0
+
+
+class EngineVolumes(Protocol):
+    """Operations on volumes that only a container engine has."""
+
+    async def adopt(self, allocation: AllocationId, slot: int) -> None:
+        """Keep the anonymous volumes of a container as the image volumes of `slot`."""
+        ...
+
+    async def writers(self, project: ProjectName, source: str) -> dict[str, NodeId | None]:
+        """The running containers that write to a volume or host path, each with its node if it is of this cluster."""
+        ...
+
+
+class Mounts:
+    """Turns the mounts of a spec into plain volumes and host paths that a runtime can mount.
+
+    Bundles are unpacked below `files_dir/<allocation>`, which is deleted with the replica.
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        replica: Log,
+        beliefs: BeliefTable,
+        volumes: Mapping[RuntimeKind, VolumeData],
+        engine: EngineVolumes | None,
+        files_dir: Path,
+        blob_path: Callable[[BlobDigest], Path],
+    ) -> None:
+        self._clock = clock
+        self._replica = replica
+        self._beliefs = beliefs
+        self._volumes = volumes
+        self._engine = engine
+        self._files_dir = files_dir
+        self._blob_path = blob_path
+
+    async def prepare(self, allocation: Allocation, spec: ServiceSpec) -> ServiceSpec:
+        """`spec` as the runtime gets it. Raises NotAvailableError rather than start without known data."""
+        if needs_exclusive_data(spec):
+            await self._wait_for_stopping_writers(allocation, spec)
+            await self._check_abandoned_writers(allocation, spec)
+        for volume in local_volumes(spec, allocation.slot):
+            await self._check(allocation, spec.runtime, volume)
+        for volume in volumes_of(spec, allocation.slot):
+            if volume.path and not (await inspect_path(volume.path)).exists:
+                await self._create_directory(allocation, volume)
+        mounts = [await self._unpack(allocation, index, mount) for index, mount in enumerate(spec.mounts)]
+        return replace(spec, mounts=(*mounts, *image_mounts(spec, allocation.slot)))
+
+    async def _wait_for_stopping_writers(self, allocation: Allocation, spec: ServiceSpec) -> None:
+        """The scheduler orders the replicas of one service. This covers a service that was renamed."""
+        wanted = {one.path or one.id for one in written_volumes(spec, allocation.slot)}
+        while True:
+            state, seen = self._replica.state, self._beliefs.changes
+            stopping = (
+                one
+                for one in state.copies.of_node(allocation.node).values()
+                if one.desired is DesiredStatus.STOPPED
+                and one.service != allocation.service
+                and ((status := self._beliefs.statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES)
+            )
+            held = {volume.path or volume.id for one in stopping for volume in written_volumes(state.spec_of(one))}
+            if not held & wanted:
+                return
+            await self._beliefs.wait_change(seen)
+
+    async def _check_abandoned_writers(self, allocation: Allocation, spec: ServiceSpec) -> None:
+        """Containers outlive their node, so a host that is restored or joins again may still run the old writer."""
+        if self._engine is None or spec.runtime is not RuntimeKind.DOCKER:
+            return
+        for volume in written_volumes(spec, allocation.slot):
+            for container, node in (await self._engine.writers(volume.project, volume.path or volume.name)).items():
+                if node not in {None, allocation.node} and node not in self._replica.state.nodes:
+                    raise NotAvailableError(
+                        f"a container of a removed node still writes to volume {volume.label}; "
+                        f"run `docker stop {container}` on this host"
+                    )
+
+    async def _check(self, allocation: Allocation, runtime: RuntimeKind, volume: Volume) -> None:
+        record = self._replica.state.volumes.get(volume.id)
+        location = None if record is None else record.location(allocation.node)
+        if location is None or not location.fingerprint:
+            return
+        if volume.path:
+            # Empty, and not the directory that was used: typically the mount point of a disk that is not mounted.
+            info = await inspect_path(volume.path)
+            is_there = info.has_data or info.fingerprint == location.fingerprint
+        else:
+            is_there = await self._volumes[runtime].has(volume.project, volume.name)
+        if is_there and location.lost_at_ms is None:
+            return
+        report = ReportMissingVolume(at_ms=self._clock.wall(), volume=volume.id, allocation=allocation.id)
+        with trio.move_on_after(REPORT_TIMEOUT_S), suppress(OrcaError):  # reported again at the next attempt
+            await self._replica.propose(report)
+        raise NotAvailableError(f"volume {volume.label} is missing on this node; not starting with an empty one")
+
+    async def _create_directory(self, allocation: Allocation, volume: Volume) -> None:
+        mount, record = volume.mount, self._replica.state.volumes.get(volume.id)
+        # Without a location nobody has checked the other nodes, and one of them may have the data.
+        is_planned = record is not None and bool(
+            record.location(allocation.node) if mount.read_only else record.locations
+        )
+        if mount.shared or mount.must_exist or (mount.is_data and not is_planned):
+            raise NotAvailableError(
+                f"bind source {volume.path} does not exist on this node; create or mount it, then deploy again"
+            )
+        try:
+            await trio.Path(volume.path).mkdir(parents=True, exist_ok=True)
+            await trio.Path(volume.path).chmod(0o755)
+        except OSError as error:
+            raise NotAvailableError(f"cannot create bind source {volume.path}: {error.strerror}") from error
+
+    async def _unpack(self, allocation: Allocation, index: int, mount: MountSpec) -> MountSpec:
+        if mount.content is None:
+            return mount
+        destination = self._files_dir / allocation.id / f"mount-{index}"
+        try:
+            await trio.to_thread.run_sync(unpack_bundle, self._blob_path(mount.content), destination)
+        except (OSError, ValueError) as error:
+            raise NotAvailableError(f"cannot unpack the files for {mount.target}: {error}") from error
+        return replace(mount, source=str(destination), content=None)

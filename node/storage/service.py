@@ -1,0 +1,122 @@
+"""The storage steps of API requests: deploy, plan, start, and accepting empty volumes."""
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from msgspec.structs import replace
+
+from consensus.driver import ReplicaDriver
+from consensus.state.applying.volumes import give_up_losses, reserve_volumes
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
+from consensus.state.schema import explain_lag
+from consensus.state.volumes import STORAGE_SCHEMA, describe_losses, losses_of
+from node.changes import raise_refusal
+from node.images.schema_gate import wait_for_schema
+from node.storage.planning import StoragePlan, bind_paths, plan_storage, scale_warnings
+from node.storage.survey import Findings
+from orca.errors import ConflictError, UpgradePendingError
+from orca.model.ids import NodeId, RequestId, ServiceId, display_name
+from orca.model.spec import ServiceSpec
+from orca.model.storage import without_overlap, without_storage_options
+from orca.model.trust import Author
+from orca.sources import Clock
+
+
+class StorageService:
+    """Surveys bind paths and proposes what `planning` decides."""
+
+    def __init__(
+        self, node: NodeId, clock: Clock, replica: ReplicaDriver, survey: Callable[[Sequence[str]], Awaitable[Findings]]
+    ) -> None:
+        self._node = node
+        self._clock = clock
+        self._replica = replica
+        self._survey = survey
+
+    async def plan(self, specs: Sequence[ServiceSpec]) -> StoragePlan:
+        """Plan the storage of a deploy; changes nothing. Raises ConflictError and UpgradePendingError."""
+        if any(spec.mounts for spec in specs):
+            await wait_for_schema(self._replica)
+        if self._replica.state.schema < STORAGE_SCHEMA:
+            return self._plan_during_upgrade(specs)
+        findings = await self._find(specs)
+        return plan_storage(self._replica.state, self._replica.fleet(), specs, findings, self._node)
+
+    def _plan_during_upgrade(self, specs: Sequence[ServiceSpec]) -> StoragePlan:
+        if any(mount.content for spec in specs for mount in spec.mounts):
+            lag = explain_lag(self._replica.state, STORAGE_SCHEMA) or "try again in a moment"
+            raise UpgradePendingError(f"config binds can be shipped only once every node is upgraded; {lag}")
+        plain = tuple(map(without_storage_options, specs))
+        is_reduced = plain != tuple(map(without_overlap, specs))
+        return StoragePlan(
+            specs=plain, warnings=("mount options are ignored until every node is upgraded",) if is_reduced else ()
+        )
+
+    async def reserve(self, plan: StoragePlan) -> None:
+        """Commit the nodes that `plan` chose."""
+        if plan.reservations:
+            command = ReserveVolumes(at_ms=self._clock.wall(), reservations=plan.reservations)
+            raise_refusal(await self._replica.propose(command))
+
+    def preview(self, plan: StoragePlan) -> ClusterState:
+        """A scratch state in which `plan` is reserved."""
+        state = self._scratch_state()
+        reserve_volumes(state, plan.reservations)
+        return state
+
+    async def prepare_start(self, service: ServiceId) -> tuple[str, ...]:
+        """Return warnings for a start. Raises ConflictError if no replica has its data."""
+        state = self._replica.state
+        record = state.services.get(service)
+        if record is None:
+            return ()
+        blocked = {one.slot for one in losses_of(state, record.spec)}
+        if len(blocked) >= max(1, record.spec.replicas) and not record.spec.is_global:
+            raise ConflictError(f"{display_name(service)} cannot start: {describe_losses(state, record.spec)}")
+        return await self._locate(record.spec)
+
+    async def prepare_scale(self, service: ServiceId, replicas: int) -> tuple[str, ...]:
+        """Return warnings for scaling to `replicas`."""
+        record = self._replica.state.services.get(service)
+        if record is None:
+            return ()
+        warnings = scale_warnings(record.spec, record.spec.replicas, replicas)
+        return (*await self._locate(record.spec), *warnings) if replicas and not record.replicas else warnings
+
+    async def _locate(self, spec: ServiceSpec) -> tuple[str, ...]:
+        """Find the binds of a service that has not run since the upgrade to schema 2."""
+        plan = await self.plan([spec])
+        await self.reserve(plan)
+        return plan.warnings
+
+    async def accept_empty(self, spec: ServiceSpec, request_id: RequestId, by: Author) -> tuple[str, ...]:
+        """Give up the lost data of a service, and return warnings that name it."""
+        losses = losses_of(self._replica.state, spec)
+        if not losses:
+            return ()
+        findings = await self._find([spec])
+        state = self._scratch_state()
+        give_up_losses(state, spec)
+        plan = plan_storage(state, self._replica.fleet(), [spec], findings, self._node)
+        command = AcceptEmptyVolumes(
+            request_id=request_id,
+            at_ms=self._clock.wall(),
+            actor=by.actor,
+            origin=by.origin,
+            service=spec.id,
+            reservations=plan.reservations,
+        )
+        raise_refusal(await self._replica.propose(command))
+        given_up = (
+            f"gave up the data that volume {one.volume.label} had on {one.location.node_name}" for one in losses
+        )
+        return (*dict.fromkeys(given_up), *plan.warnings)
+
+    async def _find(self, specs: Sequence[ServiceSpec]) -> Findings:
+        paths = bind_paths(specs)
+        return await self._survey(paths) if paths else {}
+
+    def _scratch_state(self) -> ClusterState:
+        """The state with a private table of volumes."""
+        state = self._replica.state
+        return replace(state, volumes=dict(state.volumes))

@@ -1,0 +1,54 @@
+"""Find the bind mounts that a service file gives relative to itself, and decide which are configuration."""
+
+import posixpath
+import re
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from orca.model.ids import ServiceId
+from orca.model.spec import MountKind, MountSpec
+from orca.specs.reading import ReadService
+
+_CONFIG_NAME: Final = re.compile(
+    r".*\.(conf|cfg|cnf|ini|toml|ya?ml|hcl|properties|env|template|tmpl|vcl|sh|py|js|php|rb|lua|sql|html|css|pem|crt|key)"
+    r"|.*(conf|settings).*\.(json|xml)|caddyfile|corefile|\.?htpasswd|\.htaccess",
+    re.IGNORECASE,
+)
+_DATA_NAME: Final = re.compile(r".*\.(db|sqlite3?|log|json|csv|dat|state|leases)", re.IGNORECASE)
+
+
+class RelativeBind(msgspec.Struct, frozen=True, kw_only=True):
+    """A bind mount as written in the file at `where`. `asks_to_write`: it says `rw` or `read_only: false`."""
+
+    service: ServiceId
+    mount: MountSpec
+    written: str
+    where: str
+    asks_to_write: bool
+
+    def is_config_file(self) -> bool:
+        """Whether a file mounted without `ro` or `rw` is named or placed like configuration. In doubt it is data."""
+        names = [posixpath.basename(path) for path in (self.mount.source, self.mount.target)]
+        is_in_etc = "/etc/" in self.mount.target and not any(map(_DATA_NAME.fullmatch, names))
+        return not self.asks_to_write and (is_in_etc or any(map(_CONFIG_NAME.fullmatch, names)))
+
+
+def relative_binds(service: ReadService, filename: str) -> Iterator[RelativeBind]:
+    """The bind mounts of `service` whose source is a relative path."""
+    for index, mount in enumerate(service.spec.mounts):
+        if mount.kind is not MountKind.BIND or mount.shared:
+            continue
+        item = service.origin(f"mounts[{index}]")
+        value = item.node.value
+        if isinstance(value, dict):
+            written, asks_to_write = str(value["source"].value), "read_only" in value and not mount.read_only
+        else:
+            written, *rest = str(value).split(":")
+            asks_to_write = "rw" in rest[-1].split(",")
+        if not written.startswith(("/", "~")):
+            where = f"{filename}:{item.line}"
+            yield RelativeBind(
+                service=service.id, mount=mount, written=written, where=where, asks_to_write=asks_to_write
+            )
