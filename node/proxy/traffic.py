@@ -415,10 +415,15 @@ class Traffic:
         Gives how many were cut off. The caller has set a table without it before.
         """
         self._in_flight.begin(allocation, self.clock.now(), timeout_s)
-        while not self._in_flight.is_over(allocation, self.clock.now()):
-            with trio.move_on_after(max(0.0, self._in_flight.deadline(allocation) - self.clock.now())):
-                await self._emptied.setdefault(allocation, trio.Event()).wait()
-        cut_off = self._in_flight.finish(allocation)
+        # Read once: a concurrent drain of the same allocation removes the deadline when it ends.
+        remaining_s = max(0.0, self._in_flight.deadline(allocation) - self.clock.now())
+        try:
+            with trio.move_on_after(remaining_s):
+                while not self._in_flight.is_over(allocation, self.clock.now()):
+                    await self._emptied.setdefault(allocation, trio.Event()).wait()
+        finally:
+            # If a cancelled drain left its deadline behind, the next one would cut off every request at once.
+            cut_off = self._in_flight.finish(allocation)
         for exchange in list(self._exchanges.get(allocation, {}).values()):
             exchange.cancel()
         self.counters.cut_off += cut_off

@@ -125,6 +125,24 @@ async def test_a_drain_cuts_off_what_does_not_end_in_time() -> None:
         assert await world.proxy.drain(upstream.name, 5.0) == 0
 
 
+async def test_a_cancelled_drain_does_not_shorten_the_next_one() -> None:
+    async def endless(peer: Peer) -> None:
+        await peer.head()
+        await peer.send(b"HTTP/1.1 200 OK\r\n\r\npart")
+        await peer.rest()
+
+    async with proxy_world() as world:
+        upstream = await world.serve_by(endless)
+        client = await world.client()
+        await client.send(GET)
+        await client.until(b"part")
+        with trio.move_on_after(0):
+            await world.proxy.drain(upstream.name, 0.5)
+        with trio.move_on_after(0.7):
+            await world.proxy.drain(upstream.name, 60)
+        assert world.proxy.stats().cut_off == 0
+
+
 async def test_no_request_is_lost_while_targets_are_swapped_under_load() -> None:
     async with proxy_world() as world:
         statuses: list[bytes] = []
