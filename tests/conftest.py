@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.images import engine_answers, why_no_docker
+from tests.images import engine_answers, ensure_image, why_no_docker
 from tests.integration.node import WaitTimeoutError
 from tests.llama_model import why_no_model
 from tests.pebble import why_no_pebble
@@ -44,6 +44,13 @@ def pytest_configure() -> None:
     """Undo what a script does to a job in its background: what the tests start must hear Ctrl-C."""
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_setupnodes() -> None:
+    """Create the shared image before the workers start: a second import would move its tag under a running test."""
+    if not docker_refusal():
+        ensure_image()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
