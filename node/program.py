@@ -19,7 +19,7 @@ from node.proxy.succession import succession
 from node.sources import SystemClock, SystemIds
 from node.store.directory import DataDirectory
 from node.store.environment import Environment
-from node.store.identity import check_not_half_restored
+from node.store.identity import check_not_half_restored, read_identity
 from node.store.log_store import FileLogStore
 from node.trust.parts import StartedTrust
 from orca.client.discover import default_data_dir
@@ -135,7 +135,8 @@ async def serve_node(
     ):
         clock, ids = SystemClock(), SystemIds()
         name = config.name or socket.gethostname()
-        if join is not None:
+        # A reload repeats the command line, whose join token has usually expired by then.
+        if join is not None and not (succession().is_reload and read_identity(environment) is not None):
             from node.trust.entering import enter_cluster
 
             await enter_cluster(config, join, environment, clock, ids, name)

@@ -22,9 +22,11 @@ class Succession:
 
     def __init__(self, environ: MutableMapping[str, str], pid: int) -> None:
         self._environ = environ
-        heir, count, _ = (environ.pop(word, "") for word in _WORDS)
+        heir, count, names = (environ.pop(word, "") for word in _WORDS)
         is_ours = heir == str(pid) and count.isdecimal()
         self._inherited = [_opened(number) for number in range(_FIRST, _FIRST + int(count))] if is_ours else []
+        self.is_reload = is_ours and not names
+        """Whether a daemon in this process restarted itself; systemd, by contrast, names the sockets it passes."""
         self._left: list[socket.socket] = []
         self.has_heir = False
         """Whether another program is to go on in this process."""

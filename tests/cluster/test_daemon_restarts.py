@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 from collections.abc import Iterator
 
@@ -62,6 +63,8 @@ async def test_a_daemon_reloads_and_stops_cleanly_with_a_websocket_open_from_ano
                 with pytest.raises(ConnectionClosed):
                     await websocket.get_message()
 
+    (token,) = re.findall(r"a node joined .* token=(\w+)", ingress.log)
+    ingress.cli("token", "revoke", token).good()  # a reload must not need it again
     await signal_during_a_session(signal.SIGUSR2)
     until(lambda: host.answers() and "was running already" in host.log, "the same process runs a new daemon", SETTLE_S)
     upgrade = {"connection": "upgrade", "upgrade": "websocket"}
