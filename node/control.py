@@ -51,6 +51,7 @@ from node.quotas import Quotas
 from node.route_views import route_views
 from node.runtime.base import Runtime
 from node.secrets import SecretControl
+from node.storage.planning import scale_warnings
 from node.storage.service import StorageService
 from node.store.blobs import BlobStore
 from node.store.events import EventLog
@@ -345,7 +346,8 @@ class Control:
         """Ask for another number of copies."""
         if not 0 <= request.replicas <= REPLICAS_MAX:
             raise InvalidRequestError(f"replicas is {request.replicas}; it must be 0 to {REPLICAS_MAX}")
-        warnings = await self.storage.prepare_scale(service, request.replicas)
+        record = self._replica.state.services.get(service)
+        warnings = () if record is None else scale_warnings(record.spec, record.spec.replicas, request.replicas)
         reply = await self._change(
             ScaleService(
                 request_id=self.request_id(request.request_id),

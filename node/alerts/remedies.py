@@ -89,6 +89,7 @@ def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> 
 
 def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
     is_fixed = spec.is_global or spec.singleton is not None or service.is_job or bool(spec.mounts or spec.scale)
+    is_fixed |= bool(service.image_volumes)
     if alert.rule not in _OF_LOAD or is_fixed or spec.deploy.strategy is not DeployStrategy.ROLLING:
         return None
     more = service.replicas + max(1, service.replicas // 2)

@@ -24,7 +24,7 @@ from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ServiceId, display_name
 from orca.model.job import is_run
 from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import Volume, VolumeKind, local_volumes
+from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes
 from orca.sources import Clock
 
 _log = structlog.get_logger("orca.storage")
@@ -60,6 +60,7 @@ class VolumeMonitor:
         self._restores = restores
         self._fetch = fetch
         self._confirmed: set[tuple[AllocationId, str]] = set()
+        self._untracked: dict[str, str] | None = None
         self._fetched: set[BlobDigest] = set()
         self._scanned_revision = -1
         self._bundles: set[BlobDigest] = set()
@@ -75,7 +76,7 @@ class VolumeMonitor:
         while True:
             seen, steps = self._beliefs.changes, []
             if self._replica.state.schema >= STORAGE_SCHEMA and self._node in self._replica.state.nodes:
-                steps = [*self._confirmations(), *self._reclaims(), *self._fetches()]
+                steps = [*self._confirmations(), *self._discoveries(), *self._reclaims(), *self._fetches()]
                 for step in steps:
                     await _attempt(step)
                 self._report_losses()
@@ -119,6 +120,20 @@ class VolumeMonitor:
         if is_tracked and fingerprint not in {"", known} and allocation.service in self._replica.state.services:
             await self._propose(volume.id, volume.path, fingerprint)
         self._confirmed.add((allocation.id, volume.id))
+
+    def _discoveries(self) -> list[_Step]:
+        """One step for each bind that had no replica when the schema was raised, and whose node is thus unknown."""
+        state = self._replica.state
+        if self._untracked is None:
+            volumes = (one for record in state.services.values() for one in pinned_volumes(record.spec))
+            self._untracked = {one.id: one.path for one in volumes if one.path and one.id not in state.volumes}
+        return [partial(self._discover, self._untracked, volume) for volume in self._untracked]
+
+    async def _discover(self, untracked: dict[str, str], volume: str) -> None:
+        info = await inspect_path(untracked[volume])
+        if info.has_data:
+            await self._propose(volume, untracked[volume], info.fingerprint)
+        del untracked[volume]
 
     def _reclaims(self) -> list[_Step]:
         """One step for each lost volume that a service waits for and that may reappear on this node."""

@@ -18,7 +18,15 @@ from orca.errors import NotAvailableError, OrcaError
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName
 from orca.model.spec import MountSpec, RuntimeKind, ServiceSpec
-from orca.model.storage import Volume, image_mounts, local_volumes, needs_exclusive_data, volumes_of, written_volumes
+from orca.model.storage import (
+    Volume,
+    image_mounts,
+    is_socket_directory,
+    local_volumes,
+    needs_exclusive_data,
+    volumes_of,
+    written_volumes,
+)
 from orca.sources import Clock
 
 REPORT_TIMEOUT_S: Final = 5.0
@@ -70,6 +78,9 @@ class Mounts:
         for volume in volumes_of(spec, allocation.slot):
             if volume.path and not (await inspect_path(volume.path)).exists:
                 await self._create_directory(allocation, volume)
+        for mount in filter(is_socket_directory, spec.mounts):
+            if not mount.must_exist and not (await inspect_path(mount.source)).exists:
+                await _make_directory(mount.source)
         mounts = [await self._unpack(allocation, index, mount) for index, mount in enumerate(spec.mounts)]
         return replace(spec, mounts=(*mounts, *image_mounts(spec, allocation.slot)))
 
@@ -130,11 +141,7 @@ class Mounts:
             raise NotAvailableError(
                 f"bind source {volume.path} does not exist on this node; create or mount it, then deploy again"
             )
-        try:
-            await trio.Path(volume.path).mkdir(parents=True, exist_ok=True)
-            await trio.Path(volume.path).chmod(0o755)
-        except OSError as error:
-            raise NotAvailableError(f"cannot create bind source {volume.path}: {error.strerror}") from error
+        await _make_directory(volume.path)
 
     async def _unpack(self, allocation: Allocation, index: int, mount: MountSpec) -> MountSpec:
         if mount.content is None:
@@ -145,3 +152,11 @@ class Mounts:
         except (OSError, ValueError) as error:
             raise NotAvailableError(f"cannot unpack the files for {mount.target}: {error}") from error
         return replace(mount, source=str(destination), content=None)
+
+
+async def _make_directory(path: str) -> None:
+    try:
+        await trio.Path(path).mkdir(parents=True, exist_ok=True)
+        await trio.Path(path).chmod(0o755)
+    except OSError as error:
+        raise NotAvailableError(f"cannot create bind source {path}: {error.strerror}") from error

@@ -12,7 +12,7 @@ from consensus.state.schema import explain_lag
 from consensus.state.volumes import STORAGE_SCHEMA, describe_losses, losses_of
 from node.changes import raise_refusal
 from node.images.schema_gate import wait_for_schema
-from node.storage.planning import StoragePlan, bind_paths, plan_storage, scale_warnings
+from node.storage.planning import StoragePlan, bind_paths, plan_storage
 from node.storage.survey import Findings
 from orca.errors import ConflictError, UpgradePendingError
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name
@@ -73,19 +73,7 @@ class StorageService:
         blocked = {one.slot for one in losses_of(state, record.spec)}
         if len(blocked) >= max(1, record.spec.replicas) and not record.spec.is_global:
             raise ConflictError(f"{display_name(service)} cannot start: {describe_losses(state, record.spec)}")
-        return await self._locate(record.spec)
-
-    async def prepare_scale(self, service: ServiceId, replicas: int) -> tuple[str, ...]:
-        """Return warnings for scaling to `replicas`."""
-        record = self._replica.state.services.get(service)
-        if record is None:
-            return ()
-        warnings = scale_warnings(record.spec, record.spec.replicas, replicas)
-        return (*await self._locate(record.spec), *warnings) if replicas and not record.replicas else warnings
-
-    async def _locate(self, spec: ServiceSpec) -> tuple[str, ...]:
-        """Find the binds of a service that has not run since the upgrade to schema 2."""
-        plan = await self.plan([spec])
+        plan = await self.plan([record.spec])
         await self.reserve(plan)
         return plan.warnings
 

@@ -77,6 +77,12 @@ def is_scratch_path(target: str) -> bool:
     return target in _SCRATCH_PATHS
 
 
+def is_socket_directory(mount: MountSpec) -> bool:
+    """Whether `mount` is a writable directory below /run, which is not data and is gone after every boot."""
+    is_writable_bind = mount.kind is MountKind.BIND and not mount.read_only
+    return is_writable_bind and re.fullmatch(r"/(var/)?run/(?!media/|.*sock)[^.]+", mount.source) is not None
+
+
 def image_mounts(spec: ServiceSpec, slot: int) -> tuple[MountSpec, ...]:
     """Mounts for the `VOLUME` paths that the spec leaves uncovered. One-off and scheduled runs keep none."""
     if not isinstance(spec.source, ContainerImage) or not spec.source.volumes or is_run(spec) or spec.schedule:

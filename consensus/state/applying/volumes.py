@@ -20,6 +20,7 @@ from consensus.state.records import VolumeHome, VolumeLocation, VolumeRecord, vo
 from consensus.state.volumes import STORAGE_SCHEMA, losses_of, slots_of
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
+from orca.model.job import is_run
 from orca.model.spec import ServiceSpec
 from orca.model.storage import local_volumes, pinned_volumes
 from orca.model.units import WallMs
@@ -84,8 +85,14 @@ def lose_volumes(state: ClusterState, node: NodeId, at_ms: WallMs = WallMs(0)) -
 def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
     """Stop expecting the volumes of a removed service to exist: deleting them is now up to the user."""
     unused = _volume_ids(removed)
-    if not unused:
+    if not unused or state.schema < STORAGE_SCHEMA:
         return
+    for volume in sorted(unused & state.volumes.keys()) if is_run(removed) else ():
+        # A schedule would otherwise add a home with every run. One for each node is enough.
+        record = state.volumes[volume]
+        covered = {one.node for one in record.homes if one.service != removed.id}
+        homes = (one for one in record.homes if one.service != removed.id or one.node not in covered)
+        state.volumes[volume] = replace(record, homes=tuple(homes))
     for other in state.services.values():
         if other.spec.project == removed.project:
             unused -= _volume_ids(other.spec)

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, DrainNode, ReportMissingVolume
 from consensus.state.volumes import describe_volumes_on
+from orca.model.job import SCHEDULED, job_of
 from orca.model.spec import MountSpec, ServiceMode
 from orca.model.storage import volumes_of
 from tests.consensus.intent import make_spec
@@ -135,3 +136,14 @@ def test_rollback_to_an_unresolved_revision_keeps_the_image_volumes():
     cluster.settle()
     cluster.roll_back("default/web", 1)
     assert volumes_of(cluster.record().spec) == volumes_of(stateful("image"))
+
+
+def test_finished_runs_leave_one_home_per_node():
+    cluster = Cluster.running()
+    for number in range(5):
+        run = job_of(stateful("bind"), f"run-{number}", {SCHEDULED: "web"})
+        cluster.put(run)
+        cluster.think_all()
+        cluster.remove(run.id)
+    (record,) = cluster.state.volumes.values()
+    assert len(record.homes) == 1

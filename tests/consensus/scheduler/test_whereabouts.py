@@ -243,7 +243,7 @@ def test_a_copy_goes_where_its_volume_is_and_waits_for_that_node() -> None:
     assert "does not have the data of volume default/data" in world.plan.blocked[make_spec().id]
     order(world, RemoveNode, lost, is_forced=True)
     world.settle()
-    assert len(set(where(world))) == 2, "the data is given up with the node"
+    assert len(set(where(world))) == 2, "schema 1 gives the data up with the node"
     assert first[1] not in where(world)
 
 
