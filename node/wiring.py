@@ -4,6 +4,7 @@ No policy: the machines decide. The reconciler's driver and the replica's driver
 in here, and so do the probes and the runtimes.
 """
 
+import typing
 from collections.abc import Mapping
 from typing import Any, assert_never
 
@@ -29,7 +30,6 @@ from node.isolation.watch import with_isolation
 from node.linking import OwnCopies, is_final, is_routed_otherwise, verdict_of
 from node.membership import Membership
 from node.metrics.decisions import Decisions
-from node.names.driver import Names
 from node.proxy.farewell import Farewells
 from node.proxy.server import ProxyServer
 from node.reconciler.driver import ReconcilerDriver
@@ -64,6 +64,13 @@ RECORDS_MAX = 4096
 RECORD_RETRY_S = 2.0
 
 
+class ServiceAddresses(typing.Protocol):
+    """Forwards the connections between services."""
+
+    async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
+        """Send no new connection to a replica, and give its open ones up to `timeout_s`."""
+
+
 class Wiring:
     """Holds the parts of a node together.
 
@@ -81,7 +88,7 @@ class Wiring:
     singletons: Singletons
     isolation: Isolation
     restores: Restores
-    names: Names | None = None
+    names: ServiceAddresses | None = None
     """None on a node without Docker."""
     mounts: Mounts
 
