@@ -14,7 +14,7 @@ from consensus.scheduler.scaling import explain_scaling
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import ChangeSettings, Command, CordonNode, DrainNode, LabelNode, UndrainNode
 from consensus.state.records import NodeRecord
-from consensus.state.volumes import describe_volumes_on
+from consensus.state.volumes import describe_losses, describe_volumes_on
 from node import changes
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import DesiredStatus
@@ -82,13 +82,14 @@ class Upkeep:
         placed = sum(one.desired is DesiredStatus.RUNNING for one in self._replica.state.allocations_of(service))
         verdicts = node_verdicts(situation, fleet, record)
         waits = placed < record.replicas and all(one.refusal for one in verdicts)
+        lost = describe_losses(self._replica.state, record.spec)
         return WhyReply(
             observation=self._observer.observation(),
             service=service,
             wanted=placed if record.spec.is_global else record.replicas,
             nodes=verdicts,
             copies=copy_reasons(situation, fleet, record),
-            waits_for=why_not(record.spec, fleet).reason if waits else "",
+            waits_for=lost or (why_not(record.spec, fleet).reason if waits else ""),
             scaling=explain_scaling(record, self._clock.wall()),
         )
 

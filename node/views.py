@@ -103,7 +103,8 @@ def service_view(
     )
     spec = record.spec
     rollout = record.rollout
-    blocked = describe_losses(state, spec) or blocked  # only the leader knows other reasons
+    lost = describe_losses(state, spec)
+    blocked = lost or blocked  # only the leader knows other reasons
     wanted = [one for one in copies if one.desired is DesiredStatus.RUNNING]
     return ServiceView(
         id=record.id,
@@ -136,6 +137,7 @@ def service_view(
         updated_at_ms=record.updated_at_ms,
         allocations=copies,
         blocked=blocked,
+        has_lost_data=bool(lost),
         lease=lease_view(state, record.id),
     )
 

@@ -78,7 +78,7 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
     if not facts:
         return ""
     return (
-        f"{'; '.join(facts)}. Restore it with `orca backup restore FILE --on NODE`, "
+        f"data is lost: {'; '.join(facts)}. Restore it with `orca backup restore FILE --on NODE`, "
         f"or start without the data: `orca start {display_name(spec.id)} --accept-empty`"
     )
 

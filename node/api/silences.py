@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberState, MemberView
 from orca.model.view import AllocationView, ServiceView
@@ -14,12 +15,17 @@ class Known(msgspec.Struct, frozen=True):
 
     name: str
     silent_ms: int | None
+    is_gone: bool = False
 
 
 def known_nodes(members: Iterable[MemberView]) -> dict[NodeId, Known]:
     """The nodes among `members`."""
     return {
-        one.id: Known(one.name, _silent_ms(one) if one.state.is_gone or one.state is MemberState.SUSPECT else None)
+        one.id: Known(
+            one.name,
+            _silent_ms(one) if one.state.is_gone or one.state is MemberState.SUSPECT else None,
+            one.state.is_gone,
+        )
         for one in members
         if one.id is not None
     }
@@ -40,8 +46,20 @@ def mark_copies(copies: tuple[AllocationView, ...], nodes: Mapping[NodeId, Known
 
 
 def mark_services(services: tuple[ServiceView, ...], nodes: Mapping[NodeId, Known]) -> tuple[ServiceView, ...]:
-    """The same for the copies of services."""
-    return tuple(msgspec.structs.replace(one, allocations=mark_copies(one.allocations, nodes)) for one in services)
+    """The same for the copies of services. A replica on a failed node does not count as ready."""
+
+    def unreachable(copy: AllocationView) -> bool:
+        is_counted = copy.is_ready and copy.desired is DesiredStatus.RUNNING
+        return is_counted and copy.node in nodes and nodes[copy.node].is_gone
+
+    return tuple(
+        msgspec.structs.replace(
+            one,
+            allocations=mark_copies(one.allocations, nodes),
+            ready=one.ready - sum(map(unreachable, one.allocations)),
+        )
+        for one in services
+    )
 
 
 def unaged(services: tuple[ServiceView, ...]) -> tuple[ServiceView, ...]:

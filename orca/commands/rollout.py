@@ -216,6 +216,8 @@ class Rollout:
             return ServiceProgress(goal=goal, view=view, message="waiting for the node to see the change")
         if view.is_stopped:
             return ServiceProgress(goal=goal, view=view, is_done=True, message="stopped")
+        if view.has_lost_data and view.replicas:
+            return _lost(goal, view, view.blocked)
         return _judge_rollout(goal, view)
 
     def _missing(self, goal: Goal) -> ServiceProgress:

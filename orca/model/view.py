@@ -134,6 +134,8 @@ class ServiceView(_View, frozen=True):
     earlier_revisions: tuple[SpecRevision, ...] = ()
     image_digest: str = ""
     image_volumes: tuple[str, ...] = ()
+    has_lost_data: bool = False
+    """A replica cannot start until a volume is restored or given up; `blocked` names it."""
 
 
 class ServicesReply(_View, frozen=True):

@@ -124,7 +124,10 @@ def test_deleted_data_blocks_until_it_is_restored_or_given_up(node, tmp_path, so
     app.cli("stop", app.service)
     lose_data()
     assert node.cli("start", app.service).code == 4
+    assert node.cli("deploy", str(app.file)).code == 1
+    assert "--accept-empty" in app.cli("why", app.service).out
     app.cli("start", app.service, "--accept-empty")
+    assert node.ready(app.service, 1)
     app.wait_recovered()
     assert app.run("ls /data") == ["log"]
 

@@ -24,7 +24,6 @@ from orca.model.job import is_run
 from orca.model.spec import ServiceSpec
 from orca.model.storage import local_volumes, pinned_volumes
 from orca.model.units import WallMs
-from orca.model.view import RolloutState
 
 VOLUMES_MAX: Final = 20_000
 """Above this the oldest of services that do not exist any more are forgotten."""
@@ -177,13 +176,18 @@ def _blocked(state: ClusterState) -> list[ServiceId]:
 
 
 def _resume(state: ClusterState, blocked: list[ServiceId], at_ms: WallMs) -> None:
-    """Retry the rollouts that failed while their service was blocked and had no replica."""
+    """Start a rollout for each service that is no longer blocked, unless it is in the middle of an update."""
     for service in blocked:
         record = state.services[service]
-        is_idle = record.rollout.waits_for is None and not state.copies.of_service(service)
-        if is_idle and record.rollout.state is RolloutState.FAILED and not losses_of(state, record.spec):
+        is_current = all(one.template == record.current.template for one in state.copies.of_service(service).values())
+        if (
+            is_current
+            and not record.is_staged
+            and record.rollout.waits_for is None
+            and not losses_of(state, record.spec)
+        ):
             rollout = new_rollout(record.spec, record.current.revision, at_ms, base_of(record))
-            state.services[service] = replace(record, rollout=rollout)
+            state.services[service] = replace(record, rollout=replace(rollout, promoted_at_ms=at_ms))
 
 
 def _record(state: ClusterState, volume: str, path: str) -> VolumeRecord:

@@ -5,6 +5,7 @@ import msgspec
 from node.api.silences import Known, known_nodes, mark_services, unaged
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberState, MemberView
+from tests.orca.commands import views
 from tests.orca.commands.views import copy, service
 
 
@@ -30,3 +31,11 @@ def test_copies_carry_the_silence_of_their_node_and_others_none() -> None:
     ]
     (later,) = mark_services((service("web", mine, theirs),), {NodeId("n-2"): Known("n2", 13_000)})
     assert unaged((marked,)) == unaged((later,)), "a watch would never be quiet"
+
+
+def test_replica_on_a_failed_node_does_not_count_as_ready():
+    replica = views.copy("db", 0, 1, ready=True)
+    service = views.service("db", replica, revision=1)
+    for is_gone, ready in ((False, 1), (True, 0)):
+        (marked,) = mark_services((service,), {replica.node: Known("n1", 9000, is_gone)})
+        assert marked.ready == ready
