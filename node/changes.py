@@ -58,11 +58,16 @@ def template_for(record: ServiceRecord | None, spec: ServiceSpec) -> str:
     A revision that was pinned after its deploy keeps the hash that it had without the pin, and so does every spec
     that asks for the same containers.
     """
-    digest = pin_of(spec).digest
-    for one in reversed(record.revisions) if record is not None and digest else ():
-        if pin_of(one.spec).digest == digest and _pinned_template(one.spec) == _pinned_template(spec):
-            return one.template.partition("+")[0]
-    return template_hash(spec)
+    digest, own = pin_of(spec).digest, template_hash(spec)
+    revisions = () if record is None or not image_of(spec) else record.revisions
+    pinned = [(one.spec, one.template.partition("+")[0]) for one in reversed(revisions) if pin_of(one.spec).digest]
+    for other, template in pinned:
+        if pin_of(other).digest == digest and _pinned_template(other) == _pinned_template(spec):
+            return template
+    # An unresolved name may turn out to be another image than the one that its hash came to stand for.
+    while not digest and any(own == template for _, template in pinned):
+        own = hashlib.sha256(own.encode()).hexdigest()[:TEMPLATE_DIGITS]
+    return own
 
 
 def _pinned_template(spec: ServiceSpec) -> bytes:
@@ -194,6 +199,15 @@ def rollback_command(
         service=record.id,
         to=SpecRevision(to),
     )
+
+
+def rollback_warnings(record: ServiceRecord, to: SpecRevision) -> tuple[str, ...]:
+    """Warn if a rollback cannot promise the image that the revision once ran."""
+    target = record.find(to)
+    if target is None or not image_of(target.spec) or pin_of(target.spec).digest:
+        return ()
+    what = f"revision {to} of {display_name(record.id)} has no pinned image"
+    return (f"{what}; it runs whatever {image_of(target.spec)} refers to now",)
 
 
 def _differs(one: RevisionRecord, other: RevisionRecord) -> bool:

@@ -435,7 +435,9 @@ class Control:
         """Make an earlier revision the newest again."""
         record = changes.existing(self._replica.state, service)
         request_id = self.request_id(request.request_id)
-        return await self._change(changes.rollback_command(record, request, request_id, by, self._clock.wall()))
+        command = changes.rollback_command(record, request, request_id, by, self._clock.wall())
+        reply = await self._change(command)
+        return msgspec.structs.replace(reply, warnings=reply.warnings + changes.rollback_warnings(record, command.to))
 
     async def remove(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Forget the service; its copies stop."""

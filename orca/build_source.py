@@ -31,7 +31,7 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
     """Hash a tar of the context, ignoring timestamps, owners and entry order. Blocks.
 
     `.git` counts only if the Dockerfile mentions git: it differs between clones, and a push does not have it.
-    The digest is empty for an unreadable archive; the engine decides whether that is an error.
+    The digest is empty if the source is unknown: the archive is unreadable, or the Dockerfile adds a URL.
     """
     entries: dict[str, tuple[bytes, int, str, str]] = {}
     dockerfile = b""
@@ -47,6 +47,8 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
                 entries[path] = (member.type, member.mode & _MODE_MASK, member.linkname, content.hexdigest())
     except (tarfile.TarError, EOFError):
         return BuildSource("", ())
+    if any(words[0].upper() == "ADD" and "://" in "".join(words) for words in _instructions(dockerfile)):
+        return BuildSource("", base_images(dockerfile, build.args))
     ignored = (".",) if re.search(rb"\bgit\b", dockerfile) else (".", ".git")
     kept = sorted(item for item in entries.items() if item[0].partition("/")[0] not in ignored)
     options = msgspec.json.encode((posixpath.normpath(build.dockerfile), build.target, build.args), order="sorted")
@@ -55,8 +57,6 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
 
 def base_images(dockerfile: bytes, args: Mapping[str, str]) -> tuple[str, ...]:
     """List the images named by `FROM` and `COPY --from`, without build stages."""
-    lines = (line.strip() for line in dockerfile.decode("utf-8-sig", "replace").splitlines())
-    text = "\n".join(line for line in lines if line and not line.startswith("#")).replace("\\\n", " ")
     variables: dict[str, str] = {}
     stages, images = {"scratch"}, list[str]()
 
@@ -67,7 +67,7 @@ def base_images(dockerfile: bytes, args: Mapping[str, str]) -> tuple[str, ...]:
         if image and image.lower() not in stages and not image.isdigit():
             images.append(image)
 
-    for instruction, *words in filter(None, map(str.split, text.splitlines())):
+    for instruction, *words in _instructions(dockerfile):
         operands = [word for word in words if not word.startswith("--")]
         if instruction.upper() == "ARG":
             for name, _, default in (word.partition("=") for word in words):
@@ -78,3 +78,9 @@ def base_images(dockerfile: bytes, args: Mapping[str, str]) -> tuple[str, ...]:
         elif instruction.upper() == "COPY":
             use(next((expand(word.partition("=")[2]) for word in words if word.startswith("--from=")), ""))
     return tuple(dict.fromkeys(images))
+
+
+def _instructions(dockerfile: bytes) -> list[list[str]]:
+    lines = (line.strip() for line in dockerfile.decode("utf-8-sig", "replace").splitlines())
+    text = "\n".join(line for line in lines if line and not line.startswith("#")).replace("\\\n", " ")
+    return [words for words in map(str.split, text.splitlines()) if words]

@@ -15,8 +15,9 @@ from node.changes import raise_refusal
 from node.images.lookup import ImageLookup, query_of
 from orca.errors import OrcaError
 from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, ServiceId, ServiceName, service_id
 from orca.model.image_pin import image_of, pin_of
+from orca.model.job import SCHEDULED
 from orca.model.spec import ServiceSpec
 from orca.sources import Clock
 
@@ -33,6 +34,14 @@ def unpinned_allocations(state: ClusterState, node: NodeId) -> list[tuple[Alloca
     return [(one, spec) for one in own if image_of(spec := state.spec_of(one)) and pin_of(spec).origin is None]
 
 
+def _unpinned_schedule(state: ClusterState, run: ServiceSpec) -> list[tuple[ServiceId, str]]:
+    """Return the service and template that `run` was scheduled from; it has no container of its own to pin it by."""
+    parent = state.services.get(service_id(run.project, ServiceName(run.labels.get(SCHEDULED, ""))))
+    if parent is None or parent.spec.schedule is None or parent.spec.source != run.source:
+        return []
+    return [(parent.id, parent.current.template)]
+
+
 async def pin_running_images(
     node: NodeId, replica: ReplicaDriver, lookup: ImageLookup, clock: Clock, changed: Bell
 ) -> None:
@@ -45,8 +54,9 @@ async def pin_running_images(
             try:
                 if key not in done and (pin := await lookup.running(query_of(spec), allocation.id)):
                     pin = msgspec.structs.replace(pin, digest=pin_of(spec).digest or pin.digest)
-                    command = PinImage(service=spec.id, template=allocation.template, pin=pin, at_ms=clock.wall())
-                    raise_refusal(await replica.propose(command))
+                    for service, template in (*_unpinned_schedule(replica.state, spec), key):
+                        command = PinImage(service=service, template=template, pin=pin, at_ms=clock.wall())
+                        raise_refusal(await replica.propose(command))
                     done.add(key)
             except OrcaError as error:  # no container yet, or no quorum
                 _log.debug("cannot pin an image yet", service=spec.id, reason=error.message)

@@ -1,5 +1,6 @@
 """Find out what an image name means on this node's engine and in its registry."""
 
+import enum
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -10,7 +11,8 @@ import trio
 from node.images.builder import ImageBuilder
 from node.images.logins import RegistryLogins
 from node.images.policy import Candidate, Evidence
-from node.images.registry_client import fetch_pin
+from node.images.registry_client import check_access, fetch_pin
+from node.images.schema_gate import POLL_S
 from node.runtime.image_identity import LocalImage
 from orca.client.docker_credentials import docker_credentials
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
@@ -25,7 +27,18 @@ if TYPE_CHECKING:
 
 ENGINE_PULL_S: Final = 8.0
 """How long a deploy pulls to learn the volumes of an image whose registry only the engine can reach."""
+ENGINE_WAIT_S: Final = 2.0
 DEFAULT_PLATFORM: Final = "linux/amd64"
+
+
+class Depth(enum.Enum):
+    """How much to fetch from a registry."""
+
+    ACCESS = "access"
+    """Only check that a digest can be pulled."""
+    METADATA = "metadata"
+    PULL = "pull"
+    """Metadata, and the whole image if there is no other way to get that."""
 
 
 class ImageQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,6 +77,13 @@ class ImageLookup:
     def engine(self) -> "DockerRuntime | None":
         """The engine, while it responds."""
         return self._docker if self._docker is not None and self._docker.state().is_available else None
+
+    async def wait_for_engine(self) -> str:
+        """Give the engine of a node that just started a moment to connect; return why it is unavailable, if it is."""
+        with trio.move_on_after(ENGINE_WAIT_S):
+            while self._docker is not None and self.engine is None:  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
+        return "" if self._docker is None or self.engine else self._docker.state().reason
 
     async def local(self, query: ImageQuery, previous: ImagePin) -> Candidate | None:
         """Return the image that has the name on this node."""
@@ -114,14 +134,16 @@ class ImageLookup:
         if digest == found.id:
             # The containerd store reports a digest for every image, even one that was never pushed.
             try:
-                await self.registry(msgspec.structs.replace(query, image=f"{reference.repository}@{digest}"))
+                await self.registry(
+                    msgspec.structs.replace(query, image=f"{reference.repository}@{digest}"), depth=Depth.ACCESS
+                )
             except OrcaError:
                 digest = ""
         origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node)
         return ImagePin(digest=digest or CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
 
     async def registry(
-        self, query: ImageQuery, offered: RegistryCredentials | None = None, *, may_pull: bool = False
+        self, query: ImageQuery, offered: RegistryCredentials | None = None, *, depth: Depth = Depth.METADATA
     ) -> RegistryResult:
         """Ask the registry with the stored logins, anonymously, with `offered`, then with the node's `docker login`.
 
@@ -141,24 +163,27 @@ class ImageLookup:
         async with aclosing(attempts()) as logins:
             async for credentials in logins:
                 try:
-                    pin = await self._ask_registry(query.image, credentials, may_pull=may_pull)
+                    pin = await self._ask_registry(query.image, credentials, depth=depth)
                 except (ForbiddenError, ImageNotFoundError) as error:
                     errors.insert(0 if credentials else len(errors), error)
                 else:
                     return RegistryResult(pin, None if credentials in stored else credentials)
         raise errors[0]
 
-    async def _ask_registry(self, image: str, credentials: RegistryCredentials | None, *, may_pull: bool) -> ImagePin:
+    async def _ask_registry(self, image: str, credentials: RegistryCredentials | None, *, depth: Depth) -> ImagePin:
         engine, reference = self.engine, parse_reference(image)
         platform = await engine.movable_images.platform() if engine else DEFAULT_PLATFORM
         try:
+            if depth is Depth.ACCESS:
+                await check_access(reference, credentials)
+                return ImagePin(digest=reference.digest)
             return await fetch_pin(reference, credentials, platform)
         except NotAvailableError:
             if engine is None:
                 raise
         # The engine has settings of its own: mirrors, proxies, private CAs and insecure registries.
         pin = ImagePin(digest=await engine.images.registry_digest(image, credentials))
-        if may_pull and not await self.has(image, pin):
+        if depth is Depth.PULL and not await self.has(image, pin):
             with trio.move_on_after(ENGINE_PULL_S), suppress(ImageNotFoundError):
                 logins = (credentials,) if credentials else ()
                 await engine.images.pull(f"{reference.repository}@{pin.digest}", logins, lambda _: None)

@@ -36,9 +36,20 @@ async def fetch_pin(reference: ImageReference, credentials: RegistryCredentials 
 
     Raises ForbiddenError if access is denied, ImageNotFoundError, and NotAvailableError for any other failure.
     """
+    _check_name(reference)
+    return await _run(reference.registry, credentials, lambda session: _read_pin(session, reference, platform))
+
+
+async def check_access(reference: ImageReference, credentials: RegistryCredentials | None) -> None:
+    """Raise like `fetch_pin` if a digest cannot be pulled. Uses HEAD, which does not count against pull limits."""
+    _check_name(reference)
+    path = f"{reference.path}/manifests/{reference.digest}"
+    await _run(reference.registry, credentials, lambda session: session.get(path, "HEAD"))
+
+
+def _check_name(reference: ImageReference) -> None:
     if not _PATH.fullmatch(reference.path) or not _VERSION.fullmatch(reference.digest or reference.tag):
         raise ImageNotFoundError(f"{reference.name} is not a valid image name")
-    return await _run(reference.registry, credentials, lambda session: _read_pin(session, reference, platform))
 
 
 async def check_login(registry: str, credentials: RegistryCredentials) -> None:
@@ -106,22 +117,22 @@ class _Session:
         http.trust_env = not _is_loopback(self._url)
         http.auth = lambda request: request  # otherwise `requests` would use ~/.netrc
 
-    def get(self, path: str) -> bytes:
+    def get(self, path: str, method: str = "GET") -> bytes:
         """Return a resource below `/v2/`, authenticating when challenged."""
         import requests
 
         try:
-            response = self._send("GET", self._url + path, headers=self._headers)
+            response = self._send(method, self._url + path, headers=self._headers)
         except requests.exceptions.SSLError:
             if not _is_loopback(self._url):
                 raise
             self._url = self._url.replace("https:", "http:", 1)
-            response = self._send("GET", self._url + path, headers=self._headers)
+            response = self._send(method, self._url + path, headers=self._headers)
         # A challenge after a redirect comes from another host, which must not get the credentials.
         if response.status_code == 401 and not response.history:
             response.close()
             self._authenticate(response.headers.get("WWW-Authenticate", ""))
-            response = self._send("GET", self._url + path, headers=self._headers)
+            response = self._send(method, self._url + path, headers=self._headers)
         return self._content(response)
 
     def _authenticate(self, challenge: str) -> None:

@@ -80,6 +80,8 @@ class Resolution:
         if not any(map(image_of, specs)):
             return self._request
         lag = await wait_for_schema(self._replica)
+        if problem := await self._lookup.wait_for_engine():
+            self.warnings.append(f"the images on this node were not checked for changes: {problem}")
         errors: dict[int, OrcaError] = {}
         limiter = trio.CapacityLimiter(SERVICES_AT_ONCE)
 
@@ -155,7 +157,12 @@ class Resolution:
 
     async def _choose(self, spec: ServiceSpec, previous: Previous, found: Candidate | None) -> ImagePin:
         if found is None:
-            return previous.pin
+            if not previous.pin.is_local or await self._is_available(spec, previous.pin):
+                return previous.pin
+            may_pull = query_of(spec).pull is not PullPolicy.NEVER
+            return self._replace_lost(
+                spec, previous.pin, await self._search.in_registry(query_of(spec)) if may_pull else None
+            )
         verdict = policy.compare(previous, found)
         if verdict is Verdict.SAME:
             is_better = found.evidence is Evidence.BUILD or previous.pin.origin is None
@@ -164,12 +171,19 @@ class Resolution:
             return found.pin
         if verdict is Verdict.REBUILT:
             return previous.pin if await self._is_available(spec, previous.pin) else found.pin
+        if previous.pin.is_local and not await self._is_available(spec, previous.pin):
+            return self._replace_lost(spec, previous.pin, found)
         self._warn(
             spec,
             f"keeping the pinned image {short_digest(previous.pin.digest)}; on this node {image_of(spec)} is "
             f"{short_digest(found.pin.digest)}, which is not newer. To run that image, deploy it under a new tag",
         )
         return previous.pin
+
+    def _replace_lost(self, spec: ServiceSpec, lost: ImagePin, found: Candidate | None) -> ImagePin:
+        remedy = f"using {short_digest(found.pin.digest)}" if found else f"build or load {image_of(spec)}, then deploy"
+        self._warn(spec, f"no live node has the pinned image {short_digest(lost.digest)}; {remedy}")
+        return found.pin if found else lost
 
     async def _is_available(self, spec: ServiceSpec, pin: ImagePin) -> bool:
         if await self._lookup.has(image_of(spec), pin):
@@ -180,6 +194,7 @@ class Resolution:
         origin = previous.origin
         is_unchanged = (
             origin is not None
+            and origin.source != ""
             and origin.source == self._builds[parse_reference(image_of(spec))]
             and not await self._lookup.has_other_bases(origin)
             and await self._is_available(spec, previous)

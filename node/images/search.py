@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 import trio
 
-from node.images.lookup import ImageLookup, ImageQuery
+from node.images.lookup import Depth, ImageLookup, ImageQuery
 from node.images.peers import ImagePeers, ResolveInRegistry, ResolveTag
 from node.images.policy import Candidate, Evidence, Previous, Verdict, compare
 from orca.errors import OrcaError
@@ -67,7 +67,7 @@ class ImageSearch:
         if reference.registry in self._offered and self._may_pull:
             exact = msgspec.structs.replace(query, image=f"{reference.repository}@{digest}")
             with trio.move_on_at(self._deadline), suppress(OrcaError):
-                await self._ask_registry(exact, may_pull=False)
+                await self._ask_registry(exact, Depth.ACCESS)
 
     async def in_registry(self, query: ImageQuery) -> Candidate | None:
         """Ask the registry. If that fails, have peers ask: they may have a route or a login that this node lacks."""
@@ -77,7 +77,7 @@ class ImageSearch:
                 self.problems[query] = f"its registry did not respond within {REGISTRY_S:g} s"
                 try:
                     with trio.move_on_at(self._deadline):
-                        found = await self._ask_registry(query, may_pull=self._may_pull)
+                        found = await self._ask_registry(query, Depth.PULL if self._may_pull else Depth.METADATA)
                 except OrcaError as error:
                     self.problems[query] = error.message
                     peers = islice(self._peers.others(), REGISTRY_PEERS_MAX)
@@ -85,9 +85,9 @@ class ImageSearch:
                 self._results[query] = found
             return self._results[query]
 
-    async def _ask_registry(self, query: ImageQuery, *, may_pull: bool) -> Candidate:
+    async def _ask_registry(self, query: ImageQuery, depth: Depth) -> Candidate:
         registry = parse_reference(query.image).registry
-        result = await self._lookup.registry(query, self._offered.get(registry), may_pull=may_pull)
+        result = await self._lookup.registry(query, self._offered.get(registry), depth=depth)
         if result.credentials is not None:
             self.logins[registry, query.project] = result.credentials
         return Candidate(pin=result.pin, evidence=Evidence.REGISTRY)

@@ -3,7 +3,7 @@
 from orca.client import NodeClient
 from orca.commands.changes import ChangeOutcome, finish
 from orca.commands.names import resolve_service
-from orca.commands.progress import Report
+from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout import goals_of
 from orca.model.ids import SpecRevision
 
@@ -24,6 +24,8 @@ async def rollback_service(
     """
     service = resolve_service(name, (await client.services()).services)
     reply = await client.rollback(service.id, revision)
+    for warning in reply.warnings:
+        report(SpecWarning(text=warning))
     return await finish(
         client, reply.changes, goals_of(reply.changes), report, is_detached=is_detached, timeout_s=timeout_s
     )

@@ -88,6 +88,16 @@ def running_registries() -> Iterator[Registries]:
 
 
 @contextmanager
+def self_signed_registry(directory: Path) -> Iterator[str]:
+    """A registry that the engine trusts, because it is on loopback, and other clients do not."""
+    key, certificate = directory / "key.pem", directory / "certificate.pem"
+    command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=registry"]
+    subprocess.run([*command, "-keyout", key, "-out", certificate], capture_output=True, check=True)
+    with _serving(directory, f"  tls:\n    certificate: {certificate}\n    key: {key}\n") as port:
+        yield f"127.0.0.1:{port}"
+
+
+@contextmanager
 def _serving(directory: Path, more: str) -> Iterator[int]:
     port = free_port()
     config = directory / f"{port}.yml"
@@ -102,7 +112,7 @@ def _serving(directory: Path, more: str) -> Iterator[int]:
     def answers() -> bool:
         assert process.poll() is None, (directory / f"{port}.log").read_text()[-2000:]
         try:
-            return fetch(port, "GET", "/v2/", timeout_s=2).status in {200, 401}
+            return fetch(port, "GET", "/v2/", timeout_s=2).status in {200, 400, 401}
         except OSError:
             return False
 

@@ -8,7 +8,7 @@ import pytest
 from tests.images import WEB_IMAGE, docker, ensure_image
 from tests.integration.image_app import App
 from tests.integration.node import fetch, pause, running_node, until
-from tests.integration.registry import needs_registry, running_registries
+from tests.integration.registry import needs_registry, running_registries, self_signed_registry
 from tests.integration.repository import Repository
 
 pytestmark = pytest.mark.docker
@@ -214,3 +214,40 @@ def test_collection_removes_only_orcas_images_that_no_cluster_needs(app, registr
         second.cli("rm", "-y", app.id).good()
         until(lambda: app.images() == before, "the pulled image is collected")
     docker("rmi", users)
+
+
+@pytest.mark.slow
+def test_scheduled_service_is_pinned_by_its_first_run(node, app):
+    def runs():
+        return [
+            one for one in node.get(f"/v1/services?project={app.project}").json()["services"] if one["id"] != app.id
+        ]
+
+    app.source("one")
+    app.service(f'image = "{app.image}"', 'pull = "never"', 'schedule = "* * * * *"')
+    node.cli(*app.args()).good()
+    app.build(app.image)
+    pinned = until(lambda: digest(node, app), "the first run pins the service", 90)
+    until(lambda: {one["image_digest"] for one in runs()} == {pinned}, "the run has the same pin")
+    node.cli("rm", "-y", app.id, *(one["id"] for one in runs()))
+
+
+@pytest.mark.parametrize("image", ["Not/Valid:1", "a/../b", "a@b", "a:b:c", "a/./b", "a/"])
+def test_invalid_image_name_is_left_for_the_rollout_to_report(node, image):
+    source = {"type": "container", "image": image, "pull": "never"}
+    reply = node.post("/v1/plan", {"specs": [{"name": "odd", "source": source}]})
+    assert "cannot resolve image" in reply.json()["warnings"][0]
+
+
+@needs_registry
+def test_registry_that_only_the_engine_can_reach_is_resolved_through_it(node, app, tmp_path):
+    with self_signed_registry(tmp_path) as address:
+        tag = f"{address}/{app.project}:1"
+        app.source("one", more="VOLUME /data\n")
+        pushed = app.publish(tag)
+        app.service(f'image = "{tag}"', 'pull = "always"', "replicas = 0")
+        assert pushed in node.cli(*app.args("plan")).good().out
+        assert not app.images()
+        node.cli(*app.args()).good()
+        assert (digest(node, app), node.service(app.id)["image_volumes"]) == (pushed, ["/data"])
+        assert "unchanged" in node.cli(*app.args()).good().err

@@ -22,6 +22,10 @@ class DockerPeer(Peer):
     def up_command(self):
         return [word for word in super().up_command() if word != "--no-docker"]
 
+    def start(self):
+        super().start()
+        self.cluster = self.get("/v1/status").json()["cluster"]
+
 
 @pytest.fixture(scope="module")
 def nodes():

@@ -6,9 +6,10 @@ from consensus.state.applying.results import NOTHING, Done, check_text, touch_pl
 from consensus.state.applying.volumes import settle_volumes
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PinImage
+from consensus.state.records import RevisionRecord
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import StateRevision
-from orca.model.image_pin import pin_of, with_pin
+from orca.model.image_pin import ImagePin, pin_of, with_pin
 
 
 def pin_image(state: ClusterState, at: StateRevision, command: PinImage) -> Done:
@@ -17,12 +18,7 @@ def pin_image(state: ClusterState, at: StateRevision, command: PinImage) -> Done
     record = state.services.get(command.service)
     if record is None:
         return NOTHING
-    revisions = tuple(
-        msgspec.structs.replace(one, spec=with_pin(one.spec, command.pin))
-        if one.template == command.template and pin_of(one.spec).digest in ("", command.pin.digest)
-        else one
-        for one in record.revisions
-    )
+    revisions = tuple(_pinned(one, command) for one in record.revisions)
     if revisions == record.revisions:
         return NOTHING
     state.services[record.id] = msgspec.structs.replace(record, revisions=revisions)
@@ -31,3 +27,13 @@ def pin_image(state: ClusterState, at: StateRevision, command: PinImage) -> Done
             settle_volumes(state, allocation)
     touch_plans(state, at)
     return NOTHING
+
+
+def _pinned(revision: RevisionRecord, command: PinImage) -> RevisionRecord:
+    pin = pin_of(revision.spec)
+    if revision.template == command.template and pin.digest in ("", command.pin.digest):
+        pin = command.pin
+    elif pin == ImagePin():
+        # Its image is unknown, but a rollback to it must not detach the data.
+        pin = ImagePin(volumes=command.pin.volumes)
+    return msgspec.structs.replace(revision, spec=with_pin(revision.spec, pin))

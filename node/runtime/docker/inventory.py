@@ -15,7 +15,7 @@ from node.runtime.docker.holds import Hold, holds_in, is_own_name, name_hash, na
 from node.runtime.docker.reading import read_image
 from node.runtime.docker.refusals import EngineRefusedError, as_error
 from node.runtime.image_identity import LocalImage
-from orca.model.ids import NodeId
+from orca.model.ids import ClusterId, NodeId
 from orca.model.image_pin import ImagePin
 from orca.model.image_reference import parse_reference
 
@@ -25,17 +25,17 @@ REMOVAL_TIMEOUT_S: Final = 120.0
 class ImageInventory:
     """The engine's images. Methods raise RuntimeUnavailableError and RuntimeFailedError."""
 
-    def __init__(self, engine: Engine, calls: Calls, node: NodeId) -> None:
+    def __init__(self, engine: Engine, calls: Calls, cluster: ClusterId, node: NodeId) -> None:
         self._engine = engine
         self._calls = calls
-        self._owner = re.sub(r"[^a-z0-9]+", "-", node.lower())
+        self._owner = re.sub(r"[^a-z0-9/]+", "-", f"{cluster}/{node}".lower())
         self._fingerprints: dict[str, str] = {}
         self._used_at: dict[str, float] = {}
         self._builds = 0
 
     async def inspect(self, name: str) -> LocalImage | None:
         """Return the image with this name or ID."""
-        if ".." in name or "//" in name:
+        if not {"", ".", ".."}.isdisjoint(name.split("/")):
             return None  # not a valid name, and the engine would take it for another path
         reply = await self._call("GET", f"/images/{quote(name, safe='/:@')}/json", tolerate=(400, 404))
         return None if reply is None else read_image(reply)

@@ -107,7 +107,7 @@ class DockerRuntime:
         self.calls = Calls(address.url, (limits or DockerLimits()).starts_max)
         self._networks = Networks(cluster, self.calls)
         self._volumes = Volumes(cluster, self.calls)
-        self.inventory = ImageInventory(self._engine, self.calls, node)
+        self.inventory = ImageInventory(self._engine, self.calls, cluster, node)
         self.images = Images(self._engine, self.calls, self.inventory)
         self.movable_images = MovableImages(self._engine, self.calls)
         self.volume_data = DockerVolumeData(cluster, self._engine, self.calls)
