@@ -1,6 +1,8 @@
 """Read the credentials of `docker login` on this host, from its configuration file or a credential helper."""
 
+import json
 import os
+from pathlib import Path
 from typing import Any, Final
 
 import trio
@@ -19,18 +21,25 @@ async def docker_credentials(registry: str) -> RegistryCredentials | None:
 
 
 def _read(registry: str) -> RegistryCredentials | None:
-    if not os.environ.get("DOCKER_CONFIG") and not os.path.exists(os.path.expanduser("~/.docker/config.json")):  # noqa: PTH110, PTH111
-        return None  # saves importing the SDK
+    path = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")  # noqa: PTH111
+    try:
+        settings = json.loads(path.read_bytes().strip() or b"{}")  # the SDK takes a broken file for an empty one
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError) as error:
+        raise NotAvailableError(f"cannot read Docker's credentials in {path}: {error}; repair the file") from error
+    if not settings:
+        return None
     from docker import auth
     from docker.errors import DockerException
 
     try:
-        config: Any = auth.load_config()
+        config: Any = auth.load_config(config_dict=settings)
         # The file uses lower-case keys; helpers capitalise them.
         entry = {key.lower(): value for key, value in (config.resolve_authconfig(registry) or {}).items()}
     except (DockerException, OSError, ValueError, KeyError, TypeError, AttributeError) as error:
         raise NotAvailableError(
-            f"cannot read Docker's credentials for {registry}: {error}; run `docker login {registry}` again"
+            f"cannot read Docker's credentials for {registry} from {path}: {error}; run `docker login {registry}` again"
         ) from error
     found = RegistryCredentials(
         username=entry.get("username") or "",
