@@ -106,7 +106,7 @@ def test_services_call_each_other_by_name_on_whatever_computer_they_run(bed: Bed
             assert call(caller, f"http://{name}:9000/").out == f"{copy}\n", f"{caller} calls {name}"
         assert call(caller, "http://store:9001/").code != 0, "nobody listens there"
     address = found[2].orca("exec", "far", "--", "nslookup", "store").out.split()[-1]
-    assert found[2].orca("exec", "near", "--", "nslookup", "store").out.split()[-1] != address, "called directly"
+    assert found[2].orca("exec", "near", "--", "nslookup", "store").out.split()[-1] == address, "also on its own host"
     assert call("other/stranger", f"http://{address}:9000/").code != 0, "another project's"
     found[0].orca("rm", "--yes", "store", "near", "far", "other/stranger").good()
 
