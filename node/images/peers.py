@@ -11,6 +11,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from node.group.images import GIVEN_AT_ONCE, receive_archive, send_archive
+from node.images.archive import without_base_layers
 from node.images.lookup import ImageLookup, ImageQuery, query_of
 from node.images.policy import Candidate, Evidence
 from node.images.retention import may_fetch
@@ -68,14 +69,19 @@ class FetchImage(_Message, frozen=True, tag="fetch"):
 
 
 class Response(_Message, frozen=True):
-    """The image that was asked about, if there is one. After `FetchImage`, its archive follows."""
+    """The image that was asked about, if there is one.
+
+    `FetchImage` gets its `layers`. The asker then sends how many of the first ones to omit, and the archive follows.
+    """
 
     found: Candidate | None = None
+    layers: tuple[str, ...] = ()
 
 
 Question: TypeAlias = ResolveTag | ResolveInRegistry | InspectReplica | FindImage
 _requests: msgspec.msgpack.Decoder[Question | FetchImage] = msgspec.msgpack.Decoder(Question | FetchImage)
 read_request: Final = reader(_requests, "asks about an image")
+read_layer_count: Final = reader(msgspec.msgpack.Decoder(int), "counts the layers of an image")
 read_response: Final = reader(msgspec.msgpack.Decoder(Response), "responds about an image")
 
 
@@ -157,10 +163,15 @@ class ImagePeers:
             raise NotFoundError(f"its image is for {found.platform}, not {request.platform}")
         if found.fingerprint != request.pin.fingerprint:
             raise NotFoundError(f"the image for {found.platform} can only be verified by pulling it")
-        await frames.send((msgspec.msgpack.encode(Response()),))
+        await frames.send((msgspec.msgpack.encode(Response(layers=found.layers)),))
+        omitted = read_layer_count(await frames.receive(), peer)
         # Saved by ID, the archive has no tags that could replace the peer's.
         async with self._uploads, engine.movable_images.save(found.id) as chunks:
-            await send_archive(frames, peer, chunks)
+            if omitted <= 0:
+                await send_archive(frames, peer, chunks)
+                return
+            async with aclosing(without_base_layers(chunks, omitted)) as reduced:
+                await send_archive(frames, peer, reduced)
 
     async def fetch(self, image: str, pin: ImagePin, progress: Progress, *, is_backup: bool = False) -> str | None:
         """Copy a pinned image from any peer. Returns None on success, else each peer's reason.
@@ -186,21 +197,32 @@ class ImagePeers:
         finally:
             self._downloads.pop(pin.fingerprint).set()
 
-    async def _download(self, node: NodeId, image: str, pin: ImagePin, progress: Progress, *, is_backup: bool) -> None:
+    async def _download(
+        self, node: NodeId, image: str, pin: ImagePin, progress: Progress, *, is_backup: bool, is_whole: bool = False
+    ) -> None:
         engine = self._lookup.engine
         if engine is None:
             raise RuntimeUnavailableError("Docker is not available on the receiving node")
         platform = "" if is_backup else await engine.movable_images.platform()
         request = FetchImage(image=image, pin=pin, platform=platform, index=LogIndex(self._replica.state.revision))
-        before = await engine.inventory.ids()
-        async with self._mesh.connect(node, Purpose.PINNED_IMAGE) as frames:
-            with trio.move_on_after(OFFER_S) as scope:
-                await frames.send((msgspec.msgpack.encode(request),))
-                read_response(await frames.receive(), node)
-            if scope.cancelled_caught:
-                raise NodeUnreachableError(f"no response within {OFFER_S:g} s")
-            async with aclosing(receive_archive(frames, node, progress)) as chunks:
-                await engine.movable_images.load_unnamed(image, chunks)
+        before, omitted = await engine.inventory.ids(), 0
+        try:
+            async with self._mesh.connect(node, Purpose.PINNED_IMAGE) as frames:
+                with trio.move_on_after(OFFER_S) as scope:
+                    await frames.send((msgspec.msgpack.encode(request),))
+                    offer = read_response(await frames.receive(), node)
+                if scope.cancelled_caught:
+                    raise NodeUnreachableError(f"no response within {OFFER_S:g} s")
+                omitted = 0 if is_whole else await engine.inventory.count_base_layers(offer.layers)
+                await frames.send((msgspec.msgpack.encode(omitted),))
+                async with aclosing(receive_archive(frames, node, progress)) as chunks:
+                    await engine.movable_images.load_unnamed(image, chunks)
+        except OrcaError as error:
+            if not omitted:
+                raise
+            _log.info("copying the new layers failed; trying the whole image", image=image, reason=error.message)
+            await self._download(node, image, pin, progress, is_backup=is_backup, is_whole=True)
+            return
         found = await engine.inventory.find(image, pin)
         if found is None:
             raise NotFoundError("it sent an image with other content")

@@ -31,6 +31,7 @@ class LocalImage(msgspec.Struct, frozen=True, kw_only=True):
     volumes: tuple[str, ...] = ()
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
+    layers: tuple[str, ...] = ()
     parent: str = ""
     created_at_ms: int = 0
     tagged_at_ms: int = 0

@@ -1,8 +1,10 @@
 """Find, hold and release the images on the engine."""
 
+import operator
 import re
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
+from itertools import takewhile
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -61,6 +63,16 @@ class ImageInventory:
                 if found.matches(pin):
                     return found
         return None
+
+    async def count_base_layers(self, layers: Sequence[str]) -> int:
+        """Count the leading `layers` that an archive may omit. The containerd store needs all of them."""
+        if "io.containerd" in str((await self._call("GET", "/info")).get("DriverStatus")):
+            return 0
+        longest = 0
+        for listed in await self._call("GET", "/images/json"):
+            if image := await self.inspect(listed["Id"]):
+                longest = max(longest, sum(takewhile(bool, map(operator.eq, image.layers, layers))))
+        return longest
 
     @staticmethod
     def is_own_name(image: LocalImage, name: str) -> bool:

@@ -234,9 +234,11 @@ def read_image(reply: dict[str, Any]) -> LocalImage:
     """Read the response of "ImageInspect"."""
     config, platform = reply.get("Config") or {}, f"{reply.get('Os')}/{reply.get('Architecture')}"
     created, tagged = reply.get("Created"), (reply.get("Metadata") or {}).get("LastTagTime")
+    layers = tuple((reply.get("RootFS") or {}).get("Layers") or ())
     return LocalImage(
         id=reply["Id"],
-        fingerprint=fingerprint(platform, (reply.get("RootFS") or {}).get("Layers") or (), config),
+        fingerprint=fingerprint(platform, layers, config),
+        layers=layers,
         platform=platform,
         volumes=declared_volumes(config),
         tags=tuple(tag for tag in reply.get("RepoTags") or () if "@" not in tag),

@@ -1,10 +1,12 @@
 """Images out of a real engine and into it again, as they come from another node."""
 
 from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing
 from typing import Any
 
 import pytest
 
+from node.images.archive import without_base_layers
 from orca.errors import ImageNotFoundError
 from orca.model.spec import PullPolicy
 from tests.contracts.runtime import ignore_progress, running
@@ -61,5 +63,32 @@ async def test_an_image_that_is_not_here_and_never_pulled_comes_from_elsewhere(
             await runtime.prepare(workload, ignore_progress)
             assert await images.find(tag) is not None
         assert asked == [tag]
+    finally:
+        docker("rmi", "-f", tag)
+
+
+async def test_image_loads_without_the_layers_that_the_engine_has(subject):
+    tag, runtime = f"orca-test-{subject.project}:delta", subject.make()
+    docker("run", "--name", subject.project, "--network", "none", ensure_image(), "sh", "-c", f"echo {tag} > /new")
+    docker("commit", subject.project, tag)
+    docker("rm", subject.project)
+    try:
+        async with running(runtime):
+            layers = (await runtime.inventory.inspect(tag)).layers
+            async with (
+                runtime.movable_images.save(tag) as whole,
+                aclosing(without_base_layers(whole, len(layers) - 1)) as reduced,
+            ):
+                archive = b"".join([chunk async for chunk in reduced])
+            assert len(archive) < 100_000, "busybox alone is larger"
+            docker("rmi", tag)
+            is_classic = "io.containerd" not in docker("info", "--format", "{{.DriverStatus}}")
+            assert await runtime.inventory.count_base_layers(layers) == (len(layers) - 1 if is_classic else 0)
+
+            async def chunks():
+                yield archive
+
+            await runtime.movable_images.load(tag, chunks())
+        assert docker("run", "--rm", "--network", "none", tag, "cat", "/new").strip() == tag
     finally:
         docker("rmi", "-f", tag)
