@@ -151,17 +151,24 @@ def test_a_node_that_is_killed_leaves_its_containers_which_serve_on(bed: Bed) ->
     found, client = bed
     one = found[1]
     others = [found[0], found[2]]
-    before = containers(one)
+    # Replicas are replaced after 3 s of absence by default, and a busy host takes longer than that to start a daemon.
+    patient = 'disconnect = { replace_after = "5m" }\nplacement = { spread = "zone" }'
+    path = one.directory / "patient.toml"
+    path.write_text(worker("patient", "exec sleep 1000", replicas=COPIES, more=patient))
+    one.orca("deploy", str(path)).good()
+    listing = ("ps", "-q", "--filter", "label=orca.service=default/patient")
+    before = docker(*listing, host=one.engine)
+    assert before
     with constant_load(client.command(), urls(*others)) as load:
-        pid = docker("ps", "-q", host=one.engine)
         one.kill()
         killed = time.monotonic()
         one.spawn("up")
         until(lambda: one.json("status"), "it is back", SETTLE_S)
         until(lambda: is_well(found[0]), "all copies are ready", SETTLE_S)
     assert load.failures(after=killed + ROUTED_AROUND_S) == []
-    assert containers(one) == before
-    assert docker("ps", "-q", host=one.engine) == pid, "the very same containers, adopted"
+    until(lambda: is_well(one, name="patient"), "its replicas are ready again", SETTLE_S)
+    assert docker(*listing, host=one.engine) == before, "the very same containers, adopted"
+    one.orca("rm", "--yes", "patient").good()
 
 
 def test_the_leaders_computer_loses_its_power_and_users_hardly_notice(bed: Bed) -> None:
