@@ -452,6 +452,10 @@ def held_back(record: ServiceRecord) -> Wait | None:
 
 
 def _unmet_dependency(situation: Situation, record: ServiceRecord) -> Wait | None:
+    """Dependencies order a start, as in Compose. Replacements for lost or moving replicas do not wait for them."""
+    was_running = any(one.desired is DesiredStatus.RUNNING for one in situation.copies.get(record.id, ()))
+    if was_running and record.rollout.state is RolloutState.COMPLETED and not record.spec.is_job:
+        return None
     for dependency in record.spec.depends_on:
         needed = type(record.id)(f"{record.spec.project}/{dependency.service}")
         other = situation.state.services.get(needed)

@@ -26,6 +26,7 @@ from orca.config import NodeConfig
 from orca.errors import ConflictError
 from orca.model.backup import RestoreOptions
 from orca.model.ids import BlobDigest, Term
+from orca.model.image_pin import image_of, pin_of
 from orca.sources import Clock, IdSource
 
 _log = structlog.get_logger("orca.backup")
@@ -71,6 +72,13 @@ async def restore_cluster(
     life = renew(backup, keys, name, at_ms=clock.wall(), rng=random.Random())
     _keep(config, environment, kept, keys, life, source)
     _tell(backup)
+    specs = (record.spec for record in life.state.services.values())
+    if unresolved := sorted(spec.id for spec in specs if image_of(spec) and not pin_of(spec).digest):
+        _log.warning(
+            "the backup does not know the images of these services; data that they kept only in an image's VOLUME "
+            "is not restored, and they start without it",
+            services=unresolved,
+        )
 
 
 def _source_of(path: Path) -> bytes:

@@ -169,12 +169,15 @@ def test_repushed_tag_is_deployed_and_rollback_pulls_the_old_digest(node, app):
 def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry):
     port, media = int(registry.rpartition(":")[2]), "application/vnd.docker.distribution.manifest"
     own, entries = docker("version", "--format", "{{.Server.Arch}}").strip(), []
+    accepted = f"{media}.v2+json, application/vnd.oci.image.manifest.v1+json"
     for architecture in ("mips64le", own):
         app.source(architecture, more=f"VOLUME /{architecture}\n")
         pushed = app.publish(f"{registry}/{app.project}:{architecture}")
-        body = fetch(port, "GET", f"/v2/{app.project}/manifests/{pushed}", headers={"accept": f"{media}.v2+json"}).body
+        body = fetch(port, "GET", f"/v2/{app.project}/manifests/{pushed}", headers={"accept": accepted}).body
         platform = {"os": "linux", "architecture": architecture}
-        entries.append({"mediaType": f"{media}.v2+json", "size": len(body), "digest": pushed, "platform": platform})
+        entries.append(
+            {"mediaType": json.loads(body)["mediaType"], "size": len(body), "digest": pushed, "platform": platform}
+        )
     index = json.dumps({"schemaVersion": 2, "mediaType": f"{media}.list.v2+json", "manifests": entries}).encode()
     headers = {"content-type": f"{media}.list.v2+json"}
     assert fetch(port, "PUT", f"/v2/{app.project}/manifests/all", body=index, headers=headers).status == 201

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, DrainNode, ReportMissingVolume
 from consensus.state.volumes import describe_volumes_on
 from orca.model.job import SCHEDULED, job_of
-from orca.model.spec import MountSpec, ServiceMode
+from orca.model.spec import DependencySpec, MountSpec, ServiceMode
 from orca.model.storage import volumes_of
 from tests.consensus.intent import make_spec
 from tests.node.storage.cluster import KINDS, Cluster, bind, stateful
@@ -147,3 +147,14 @@ def test_finished_runs_leave_one_home_per_node():
         cluster.remove(run.id)
     (record,) = cluster.state.volumes.values()
     assert len(record.homes) == 1
+
+
+def test_dependent_service_is_replaced_while_its_database_waits_for_the_host():
+    cluster = Cluster.running(stateful("named"), make_spec("api", depends_on=(DependencySpec("web"),)))
+    lost = {*cluster.where(), *cluster.where("api")}
+    for node in lost:
+        cluster.lose(node.removeprefix("n-"))
+    cluster.at_ms += 60_000
+    cluster.think_all()
+    assert len(set(cluster.where("api")) - lost) == 1
+    assert set(cluster.where()) <= lost
