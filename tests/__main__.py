@@ -40,6 +40,7 @@ NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_WRONG_TOKENS": "20000",
     "ORCA_TRAFFIC_S": "300",
     "ORCA_BED_ROUNDS": "5",
+    "ORCA_DATABASE_UPDATES": "20",
 }
 """How long the tests are by night that are short by day: the variable that each reads, and its full length."""
 NIGHTLY_TEST_S: Final = 4 * 3600

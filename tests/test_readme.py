@@ -23,8 +23,8 @@ def test_the_readme_has_one_command_for_the_demo_and_one_for_the_tests() -> None
     ]
 
 
-def test_ci_ends_with_exactly_the_test_command_of_the_readme() -> None:
-    assert CI.read_text().splitlines()[-1] == commands()[1]
+def test_ci_ends_with_the_test_command_of_the_readme_and_passes_its_arguments_on() -> None:
+    assert CI.read_text().splitlines()[-1] == f'{commands()[1]} "$@"'
 
 
 def test_ci_is_an_executable_bash_script_without_mistakes_of_syntax() -> None:

@@ -24,7 +24,7 @@ from tests.images import engine_answers, ensure_image, why_no_docker
 from tests.integration.node import until
 
 BOOT_S = 60.0
-_INIT = "mount --bind {} $(readlink -f /etc/resolv.conf); mount -t tmpfs tmpfs /run; while :; do sleep 3600; done"
+_INIT = "{}; mount -t tmpfs booted /run; while :; do sleep 3600; done"
 _NO_NAMES = "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n"
 """Refused at once: an engine looks for the registry of an image for ten seconds where no name server can be reached."""
 
@@ -42,6 +42,7 @@ class Machine(Computer):
     """A computer with an engine. `init` is its first process, as this computer numbers it."""
 
     options: tuple[str, ...] = ()
+    engine_options: tuple[str, ...] = ()
     init: int = 0
     deploys: list[Deploy] = field(default_factory=list)
     """Those of the bed's service that were given here."""
@@ -56,11 +57,15 @@ class Machine(Computer):
     def inside(self, *words: str) -> list[str]:
         return ["nsenter", "-t", str(self.init), "-n", "-m", "-p", *words]
 
+    def mount_script(self) -> str:
+        """Shell commands with which init sets up the file system. Mounting /run follows, and marks the end of boot."""
+        return f"mount --bind {self.directory}/resolv.conf $(readlink -f /etc/resolv.conf)"
+
     def boot(self) -> None:
         """Its power comes: init, then the engine. Does not wait for the engine."""
         self.host.plug()
         (self.directory / "resolv.conf").write_text(_NO_NAMES)
-        init = _INIT.format(self.directory / "resolv.conf")
+        init = _INIT.format(self.mount_script())
         command = self.host.command(
             "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c", init
         )
@@ -76,7 +81,7 @@ class Machine(Computer):
             self._engine = subprocess.Popen(
                 self.inside(
                     "dockerd", "--data-root", f"{self.directory}/docker", "--exec-root", f"{self.directory}/exec",
-                    "--pidfile", f"{self.directory}/docker.pid", "-H", self.engine,
+                    "--pidfile", f"{self.directory}/docker.pid", "-H", self.engine, *self.engine_options,
                 ),
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log,
             )  # fmt: skip
@@ -134,7 +139,7 @@ def _signal_below(entering: "subprocess.Popen[bytes]", number: signal.Signals) -
 
 
 def _is_mounted(process: int) -> bool:
-    return "\ntmpfs /run tmpfs " in Path(f"/proc/{process}/mounts").read_text()
+    return "\nbooted /run tmpfs " in Path(f"/proc/{process}/mounts").read_text()
 
 
 @contextlib.contextmanager

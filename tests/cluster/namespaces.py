@@ -5,14 +5,20 @@ system is shared, so whoever tests reaches a node by the unix socket in its data
 """
 
 import contextlib
+import ctypes
 import os
 import random
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO
 
 import pytest
+
+_LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def need_namespaces() -> None:
@@ -28,6 +34,11 @@ def need_namespaces() -> None:
 def _run(*command: str, is_checked: bool = True) -> None:
     done = subprocess.run(command, capture_output=True, check=False)
     assert done.returncode == 0 or not is_checked, f"{' '.join(command)}: {done.stderr.decode().strip()}"
+
+
+def _enter(namespace: BinaryIO) -> None:
+    """Move the calling thread into a namespace. `os.setns` needs Python 3.12."""
+    assert _LIBC.setns(namespace.fileno(), 0) == 0, os.strerror(ctypes.get_errno())
 
 
 @dataclass(frozen=True)
@@ -46,6 +57,15 @@ class Host:
         done = subprocess.run(self.command(*words), capture_output=True, timeout=60, check=False)
         assert done.returncode == 0, f"{' '.join(words)}: {done.stderr.decode().strip()}"
         return done.stdout.decode()
+
+    def tcp_socket(self) -> socket.socket:
+        """Create a socket in this namespace, for use by the test process."""
+        with Path("/proc/thread-self/ns/net").open("rb") as own, Path("/run/netns", self.name).open("rb") as target:
+            _enter(target)
+            try:
+                return socket.socket()
+            finally:
+                _enter(own)
 
     def unplug(self) -> None:
         """Its link is down: nothing comes and nothing goes."""

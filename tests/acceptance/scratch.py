@@ -1,0 +1,21 @@
+"""Temporary directories for whole root file systems."""
+
+import contextlib
+import subprocess
+import tempfile
+from pathlib import Path
+
+import psutil
+
+TMPFS_FREE_BYTES_MIN = 10 * 2**30
+"""A cluster stores under 2 GiB, and three may run at once."""
+
+
+@contextlib.contextmanager
+def scratch_directory():
+    """Yield a directory, in memory if there is enough: on a slow disk, writing and deleting images takes minutes."""
+    with tempfile.TemporaryDirectory(prefix="orca-accept-") as directory, contextlib.ExitStack() as stack:
+        if psutil.virtual_memory().available >= TMPFS_FREE_BYTES_MIN:
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=700", "scratch", directory], check=True)
+            stack.callback(subprocess.run, ["umount", "--lazy", directory], check=True)
+        yield Path(directory)
