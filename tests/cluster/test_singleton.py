@@ -32,7 +32,7 @@ while :; do read -r up idle < /proc/uptime; echo "$ORCA_FENCE $up" >> /log/lines
 networks = []
 stop_timeout = "12s"
 singleton = {{ lease = "{lease}" }}
-mounts = [{{ kind = "bind", source = "{log}", target = "/log" }}]
+mounts = [{{ kind = "bind", source = "{log}", target = "/log", shared = true }}]
 env = {{ VERSION = "{version}" }}
 files = {{ "/run/fence" = {{ fence = true }} }}
 """
