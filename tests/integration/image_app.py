@@ -49,7 +49,14 @@ class App:
         return digest
 
     def images(self):
-        return set(docker("images", "-aq", "--no-trunc", "--filter", f"label=test.app={self.project}").split())
+        listing = ("images", "-aq", "--no-trunc", "--filter", f"label=test.app={self.project}")
+        for _ in range(10):
+            try:
+                return set(docker(*listing).split())
+            except subprocess.CalledProcessError as error:
+                if b"not found" not in error.stderr:  # the containerd store cannot list while it deletes an image
+                    raise
+        return set(docker(*listing).split())
 
     def clean(self):
         containers = docker("ps", "-aq", "--filter", f"label=test.app={self.project}").split()
