@@ -68,6 +68,28 @@ def served_by_nginx(cluster):
     return {replica.get(80, "/").text for replica in cluster.ready_replicas(WEB)}
 
 
+def upgrade(cluster, host, release, *, is_slow):
+    """Follow orca/docs/upgrades.md. A slow restart lasts until the cluster would replace the node's replicas."""
+    for one in cluster.hosts:
+        cluster.orca("cordon", one.name)
+    host.install(release)
+    if is_slow:
+        host.stop_daemon()
+        path = "/v1/services/storage/declared"
+        wait_for(
+            lambda: any(one.ask(path)["service"]["blocked"] for one in cluster.hosts if one is not host),
+            "the leader looks for another node",
+        )
+        host.spawn("up")
+    else:
+        host.reload_daemon()
+    cluster.wait_for_members()
+    for one in cluster.hosts:
+        wait_for(lambda one=one: len(one.get("/v1/status").get("nodes", ())) == 3, f"{one.name} lists every node")
+    for one in cluster.hosts:
+        cluster.orca("uncordon", one.name)
+
+
 def test_the_old_release_runs_every_kind_of_storage(cluster):
     first = cluster.hosts[0]
     for host in cluster.hosts:  # the old release neither creates nor ships bind sources
@@ -99,9 +121,7 @@ def test_backups_are_made_and_a_tag_moves_before_the_upgrade(cluster, writers):
 @pytest.mark.parametrize("index", range(3))
 def test_upgrading_a_node_replaces_no_container_and_deploys_still_work(cluster, writers, current_release, index):
     before = cluster.container_starts()
-    cluster.hosts[index].install(current_release)
-    cluster.hosts[index].reload_daemon()
-    cluster.wait_for_members()
+    upgrade(cluster, cluster.hosts[index], current_release, is_slow=index == 0)
 
     for host in (cluster.hosts[0], cluster.hosts[-1]):  # a new node and, until the last upgrade, an old one
         name = f"from-{host.name}"
