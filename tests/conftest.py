@@ -24,6 +24,8 @@ HERE = Path(__file__).parent
 INTEGRATION = HERE / "integration"
 NO_ENGINE = "no Docker engine answers"
 NEEDS = ("docker", "serf", "pebble", "model")
+ENGINE_BEDS = ("tests/acceptance/", "tests/cluster/test_bed", "tests/cluster/test_singleton.py")
+"""Each runs three Docker engines under load. Two at once starve the daemons on two cores until they miss heartbeats."""
 
 
 class SetupTimeoutError(Exception):
@@ -51,6 +53,18 @@ def pytest_xdist_setupnodes() -> None:
     """Create the shared image before the workers start: a second import would move its tag under a running test."""
     if not docker_refusal():
         ensure_image()
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config, log):
+    """Give all of `ENGINE_BEDS` to one worker, and share out the other tests by file."""
+    from xdist.scheduler import LoadFileScheduling
+
+    class Scheduling(LoadFileScheduling):
+        def _split_scope(self, nodeid):
+            return "engine beds" if nodeid.startswith(ENGINE_BEDS) else super()._split_scope(nodeid)
+
+    return Scheduling(config, log) if config.getvalue("dist") == "loadfile" else None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -49,7 +49,14 @@ def make_whole(found: Sequence[Machine]) -> None:
     for one in found:
         until(lambda one=one: alive(one) == names, f"{one.name} lists all", SETTLE_S)  # type: ignore[misc] # bound now
     until(lambda: is_well(found[0]), "all copies are ready", SETTLE_S)
+    for one in found:  # after a partition, the mesh reconnects later than gossip does
+        until(partial(reaches_replicas, one), f"{one.name} reaches every replica", SETTLE_S)
     check_histories(found)
+
+
+def reaches_replicas(one):
+    reply = one.json("stats", "web")
+    return reply is not None and not any(replica["problem"] for replica in reply["stats"])
 
 
 def deploy(one: Machine, say: str) -> None:

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from tests.integration.node import ROOT
+from tests.integration.node import ROOT, pause
 
 TIMEOUT_S = 30.0
 IN_FLIGHT_MAX = 200
@@ -126,8 +126,8 @@ def main() -> None:
     parser.add_argument("--timeout", type=float, default=TIMEOUT_S)
     given = parser.parse_args()
     targets = Targets(given.urls)
-    is_over = threading.Event()
-    signal.signal(signal.SIGTERM, lambda *_: is_over.set())
+    signals = []  # not an Event: a handler that interrupts `wait` would deadlock on its lock
+    signal.signal(signal.SIGTERM, lambda number, _: signals.append(number))
     told: list[tuple[float, str, str]] = []
     threads: list[threading.Thread] = []
 
@@ -137,7 +137,8 @@ def main() -> None:
 
     print("asking", flush=True)  # noqa: T201
     number, due = 0, time.monotonic()
-    while not is_over.wait(max(0.0, due - time.monotonic())):
+    while not signals:
+        pause(max(0.0, due - time.monotonic()))
         due = max(due + given.every, time.monotonic() - given.every)  # what a busy computer missed is not made up for
         threads = [thread for thread in threads if thread.is_alive()]
         urls = targets.now()
