@@ -14,6 +14,8 @@ import trio
 from orca.errors import RuntimeFailedError
 
 CHUNK_BYTES: Final = 256 * 1024
+BATCH_BYTES: Final = 4 * 2**20
+"""The engine sends small chunks, and a thread switch for each is slow on a busy host."""
 SPOOL_DIRECTORY: Final = "/var/tmp"  # noqa: S108 - the file has no name, and /tmp may be in memory
 
 
@@ -22,8 +24,13 @@ async def without_base_layers(archive: AsyncIterator[bytes], count: int) -> Asyn
     try:
         # The manifest, which says which file is which layer, comes last.
         with TemporaryFile(dir=SPOOL_DIRECTORY) as spool:
+            batch = bytearray()
             async for chunk in archive:
-                await trio.to_thread.run_sync(spool.write, chunk)
+                batch += chunk
+                if len(batch) >= BATCH_BYTES:
+                    await trio.to_thread.run_sync(spool.write, batch)
+                    batch.clear()
+            await trio.to_thread.run_sync(spool.write, batch)
             for start, end in await trio.to_thread.run_sync(_kept_ranges, spool, count):
                 spool.seek(start)
                 for offset in range(start, end, CHUNK_BYTES):
