@@ -203,7 +203,7 @@ class Agent:
         self._farewells = self._wiring.farewells = Farewells(
             self._mesh,
             self._proxy.wait_unrouted,
-            self._proxy.drain,
+            self._wiring.drain_from_here,
             others=self._other_nodes,
             intent=self._replica,
         )

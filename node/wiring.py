@@ -266,13 +266,22 @@ class Wiring:
         self.route()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.farewells.ask_all, assignment.allocation.id, timeout_s)
-            if self.names is not None:
-                nursery.start_soon(self.names.drain, assignment.allocation.id, timeout_s)
-            cut_off = await self._proxy.drain(assignment.allocation.id, timeout_s)
+            cut_off = await self.drain_from_here(assignment.allocation.id, timeout_s)
         if cut_off:
             allocation = assignment.allocation
             name = f"{display_name(allocation.service)}.{allocation.slot + 1}"
             _log.warning("requests were cut off by the end of a drain", copy=name, requests=cut_off)
+
+    async def drain_from_here(self, allocation: AllocationId, timeout_s: float) -> int:
+        """Drain this node's traffic to a replica on any node; return the number of requests that were cut off."""
+        placed = self.replica.state.allocations.get(allocation)
+        # A peer that only restarts its daemon must not wait for database connections that never end.
+        is_stopping = placed is None or placed.node == self._identity.node or placed.desired is DesiredStatus.STOPPED
+        async with trio.open_nursery() as nursery:
+            if self.names is not None and is_stopping:
+                nursery.start_soon(self.names.drain, allocation, timeout_s)
+            cut_off = await self._proxy.drain(allocation, timeout_s)
+        return cut_off  # noqa: RET504 - after the nursery has ended
 
     async def forget_files(self, allocation: AllocationId) -> None:
         """The instance is removed; what was written for it may go."""

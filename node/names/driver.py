@@ -72,9 +72,11 @@ class Names:
         )
 
     async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
-        """Take a stopping replica out of its service address; see `Forwarding.drain`."""
+        """Take a stopping replica of any node out of its service address, and drain its connections from here."""
         if self._is_settled.is_set() and not self.problem:
-            await self._forwarding.drain(allocation, timeout_s)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._relay.drain, allocation, timeout_s)
+                await self._forwarding.drain(allocation, timeout_s)
 
     async def run(self) -> None:
         """Serve as soon as somebody needs it, until cancelled; what keeps it from that is tried again."""

@@ -16,6 +16,7 @@ from node.names.neighbours import Neighbours
 from node.proxy.remote import RemoteInstances, pass_bytes
 from node.proxy.uses import Uses
 from orca.errors import OrcaError
+from orca.model.ids import AllocationId
 
 _log = structlog.get_logger("orca.names")
 SO_ORIGINAL_DST: Final = 80
@@ -38,6 +39,13 @@ class Relay:
         self._remote = remote
         self._neighbours = neighbours
         self._places = trio.CapacityLimiter(CONNECTIONS_MAX)
+        self._targets: dict[trio.SocketStream, AllocationId] = {}
+
+    async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
+        """Give the connections to a replica that is being replaced up to `timeout_s` to finish."""
+        with trio.move_on_after(timeout_s):
+            while allocation in self._targets.values() and self._directory.has_substitute(allocation):  # noqa: ASYNC110
+                await trio.sleep(LOOK_AGAIN_S)
 
     async def serve(self, listener: trio.SocketListener) -> None:
         """Until cancelled."""
@@ -73,10 +81,12 @@ class Relay:
         self._uses.begin(id(near), record.id)
         try:
             for copy in (await self._some(record))[:ATTEMPTS_MAX]:
+                self._targets[near] = copy.allocation
                 if await self._join(near, copy, port):
                     return True
             return False
         finally:
+            self._targets.pop(near, None)
             self._uses.end(id(near))
 
     async def _some(self, record: ServiceRecord) -> list[Copy]:

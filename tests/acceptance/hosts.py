@@ -43,7 +43,7 @@ class IsolatedHost(Machine):
         self.path("/var/run").symlink_to("../run")
         self.path("/etc/resolv.conf").symlink_to(self.directory / "resolv.conf")
         self.path("/etc/hosts").write_text(f"127.0.0.1 localhost {os.uname().nodename}\n")
-        self.path("/root/.gitconfig").write_text("[user]\nname = Ada\nemail = ada@example.com\n")
+        self.path("/root/.gitconfig").write_text("[user]\nname = test\nemail = test@example.com\n")
         for name in COPIED:
             if Path("/etc", name).exists():
                 shutil.copy(Path("/etc", name), self.path("/etc"))

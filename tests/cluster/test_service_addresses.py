@@ -188,15 +188,17 @@ def test_a_single_replica_can_bind_to_its_own_name(client: Client) -> None:
     assert client.resolve("client") == client.address
 
 
-def test_an_open_connection_is_drained_while_new_ones_go_to_the_successor(host: Machine, client: Client) -> None:
-    deploy(host, echo("slow", more='drain_timeout = "5m"'))
-    address = client.resolve("slow")
+@pytest.mark.parametrize("index", [0, 1], ids=["same host", "other host"])
+def test_an_open_connection_is_drained_while_new_ones_go_to_the_successor(hosts, host, client, index):
+    name, target = f"slow{index}", hosts[index]
+    deploy(host, echo(name, node=target.name, more='drain_timeout = "5m"'))
+    address = client.resolve(name)
     with client.session(address) as (connection, (_, old)):
-        deploy(host, echo("slow", "two"), "--detach")
+        deploy(host, echo(name, "two", node=target.name), "--detach")
         until(lambda: all(client.version(address) == "two" for _ in range(30)), "only the successor is chosen")
         pause(2)  # longer than the stop timeout
         assert echoes(connection)
-    until(lambda: old not in container_ids(host, "slow"), "the drained replica stops")
+    until(lambda: old not in container_ids(target, name), "the drained replica stops")
 
 
 def test_a_connection_wakes_a_service_that_was_scaled_to_zero(host: Machine, client: Client) -> None:
