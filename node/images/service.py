@@ -23,6 +23,7 @@ from orca.model.ids import NodeId
 from orca.model.image_pin import image_of, pin_of, without_alias
 from orca.model.job import is_run
 from orca.model.node import NodeFacts
+from orca.model.spec import RuntimeKind
 from orca.model.view import ChangeAction, ChangeReply, DeployRequest
 from orca.sources import Clock
 
@@ -31,6 +32,13 @@ if TYPE_CHECKING:
 
 RESPONSE_BUDGET_S: Final = 22.0
 """A deploy stops waiting for replication this long after it began: clients wait 30 s for a response."""
+
+
+def _with_docker(nodes: Iterable[NodeId], facts: Mapping[NodeId, NodeFacts]) -> list[NodeId]:
+    """Only these can have images, so a deploy never waits for any other node."""
+    return [
+        node for node in nodes if node in facts and any(one.kind is RuntimeKind.DOCKER for one in facts[node].runtimes)
+    ]
 
 
 class ImageService:
@@ -55,7 +63,7 @@ class ImageService:
         self.logins = RegistryLogins(replica, secrets)
         self.builder = None if docker is None else ImageBuilder(docker, self.logins)
         self._lookup = ImageLookup(node, docker, self.builder, self.logins)
-        self.peers = ImagePeers(node, replica, mesh, self._lookup, others)
+        self.peers = ImagePeers(node, replica, mesh, self._lookup, lambda: _with_docker(others(), alive()))
         self._replication = ImageReplication(replica, self.peers, alive)
         if docker is not None:
             docker.images.borrow_pinned = self.peers.fetch

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 
 from orca.model.ids import ServiceName
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
 from orca.model.view import DeployRequest
 from tests.integration.node import ROOT, Node, Reply, fetch, until
 from tests.ports import free_port
@@ -126,7 +126,7 @@ class Peer(Node):
 
     def write(self, name: str, word: str, request_id: str = "", timeout_s: float = 10.0, padding: int = 0) -> Reply:
         """Put service `name`, of no copies, so that its newest revision says `word`; OSError when nobody answers."""
-        image = ContainerImage(image=f"word:{word}")
+        image = ContainerImage(image=f"word:{word}", pull=PullPolicy.NEVER)
         env = {"PADDING": "x" * padding} if padding else {}
         spec = ServiceSpec(name=ServiceName(name), source=image, replicas=0, env=env)
         body = msgspec.to_builtins(DeployRequest(specs=(spec,)))
