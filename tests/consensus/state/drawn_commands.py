@@ -505,7 +505,31 @@ UPGRADED: tuple[Command, ...] = (
     *STARTED,
     *(msgspec.structs.replace(one, schema=2) for one in STARTED if isinstance(one, AdmitNode)),
     RaiseSchema(request_id=RequestId("s"), at_ms=WallMs(1), actor="leader", to=2),
+    PutDataKey(request_id="k2", at_ms=1, actor="ann", version=2, wrapped={"n-1": b"w"}),
+    PutSecrets(
+        request_id="u", at_ms=1, actor="ann", entries=(SealedEntry(secret="/url", key_version=2, ciphertext=bytes(40)),)
+    ),
+    SilenceAlerts(request_id="q", at_ms=1, actor="ann", silence="q1", ends_at_ms=60_000, reason="r", rule="crash-loop"),
+    PutServices(
+        request_id="p2",
+        at_ms=1,
+        actor="ann",
+        entries=(SpecEntry(spec=make_spec("web", "i:2", mounts=(MountSpec("/d", source="data"),)), template="u"),),
+    ),
+    PutChannel(request_id="c", at_ms=1, actor="ann", channel="ops", secret="/url"),
+    CreateWebhook(
+        request_id="w",
+        at_ms=1,
+        actor="ann",
+        webhook="h1",
+        project="shop",
+        repository="r",
+        branch="main",
+        domain="example.com",
+        secret="/url",
+    ),
 )
+"""An older cluster: it has more kinds of records for drawn commands to act on."""
 
 COMMANDS: st.SearchStrategy[Command] = st.one_of(
     st.one_of(OF_SERVICES),
