@@ -215,10 +215,13 @@ class Demo:
 
     def _how_to_end_it(self) -> str:
         """One line for a shell in which ORCA_NODE is set; nothing of the demonstration is left after it."""
+        from orca.model.image_reference import HOLD_REGISTRY
+
         has_container = f"{CONTAINER_HOST}/" in self.result.get("answers", {})
         names = f"{WASM_SERVICE} {CONTAINER_SERVICE}" if has_container else WASM_SERVICE
         steps = [f"orca rm {names} --yes", f"kill {self._process_id()}", f"rm -r {self.node.directory}"]
-        return "; ".join([*steps, f"docker rmi {self.image}"] if has_container else steps)
+        holds = f"docker images '{HOLD_REGISTRY}/{self.cluster}/*' --format '{{{{.Repository}}}}:{{{{.Tag}}}}'"
+        return "; ".join([*steps, f"docker rmi {self.image} $({holds})"] if has_container else steps)
 
     async def clean(self) -> None:
         """Remove services, node, image and files; nothing of the demonstration stays."""

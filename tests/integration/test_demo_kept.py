@@ -99,10 +99,13 @@ def test_kept_node_with_a_container_answers_and_ends_as_it_says() -> None:
         cluster = status["cluster"]
         assert {one["id"]: one["ready"] for one in status["services"]} == {"default/hello": 2, "default/box": 1}
         assert fetch(int(proxy[1]), "GET", "/", headers={"host": "box.example"}).status == 200
-        image = docker("ps", "--filter", f"label=orca.cluster={cluster}", "--format", "{{.Image}}").strip()
+        image = next(one["workload"] for one in status["services"] if one["name"] == "box")
+        running = docker("ps", "--filter", f"label=orca.cluster={cluster}", "--format", "{{.Image}}")
+        assert running == docker("images", "-q", image)
         assert image.startswith("orca-demo-")
         kept.run(ending[1])
         kept.assert_nothing_is_left()
         for kind in ("ps -aq", "network ls -q", "volume ls -q"):
             assert docker(*kind.split(), "--filter", f"label=orca.cluster={cluster}") == "", kind
         assert docker("images", "-q", image) == ""
+        assert cluster not in docker("images", "--format", "{{.Repository}}")
