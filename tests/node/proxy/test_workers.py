@@ -87,6 +87,8 @@ async def test_workers_serve_and_die_and_let_go_of_copies_as_one(tmp_path: Path)
             assert (await world.ask(CLOSING_GET)).endswith(b"ok"), "who waits is served by the other"
         await until(lambda: len(workers()) == 2 and first not in workers())
         await until(lambda: world.proxy.stats().requests == 40)
+        # A new process is visible before the proxy counts it as a worker and hands it the listeners.
+        await until(lambda: all(psutil.Process(one).net_connections("tcp") for one in workers()))
 
         upstream = await world.serve_by(late, "alloc-b")
         await world.proxy.drain(AllocationId("nobody"), 10.0)  # who answers that has begun to serve
