@@ -167,7 +167,7 @@ def test_plan_shows_each_field_and_what_follows() -> None:
         '      - "web:1"',
         '      + "' + "x" * 71,
         "        " + "x" * 19 + '"',
-        "    copies are replaced, start-first unless the spec says otherwise",
+        "    copies are replaced, start-first",
         "    2 copies on box",
         "    1 copy on no node: no node has 64 GiB of memory free",
         "",
