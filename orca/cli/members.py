@@ -59,8 +59,12 @@ async def nodes_command(session: Session, words: tuple[str, ...], is_forced: boo
 async def list_volumes_at_stake(client: "NodeClient", node: str, console: "Console") -> None:
     """Before a node is removed, print the volumes that go with it."""
     from orca.cli.text import clean
+    from orca.errors import NotFoundError
 
-    found = await client.node_care(node)
+    try:
+        found = await client.node_care(node)
+    except NotFoundError:
+        return  # the removal decides whether that is an error
     if found.volumes:
         console.note(f"warning: the cluster loses these volumes with {clean(found.name)}:")
     for line in found.volumes:

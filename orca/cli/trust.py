@@ -190,14 +190,10 @@ def _tokens(reply: "TokensReply", console: "Console") -> None:
 )
 async def leave_command(session: Session, is_forced: bool) -> None:
     """Out of the cluster."""
-    from contextlib import suppress
-
     from orca.cli.members import list_volumes_at_stake
-    from orca.errors import NotFoundError
 
     async with session.client() as client:
-        with suppress(NotFoundError):  # it was removed already
-            await list_volumes_at_stake(client, (await client.node()).facts.id, session.console)
+        await list_volumes_at_stake(client, (await client.node()).facts.id, session.console)
         reply = await client.leave(force=is_forced)
     if session.console.as_json:
         session.console.data(reply)
