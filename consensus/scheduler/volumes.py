@@ -11,12 +11,7 @@ from consensus.state.volumes import data_nodes
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId
 from orca.model.spec import ContainerImage, ServiceSpec
-from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes
-
-
-def writes_volume(spec: ServiceSpec) -> bool:
-    """Whether a replica keeps data on its node. A global service has its own on each node, and shares none."""
-    return not spec.is_global and bool(pinned_volumes(spec))
+from orca.model.storage import Volume, VolumeKind, local_volumes
 
 
 def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> Bounds | None:

@@ -128,7 +128,7 @@ class ImageInventory:
     async def release_unused(self, held: Sequence[LocalImage], cutoff: float) -> list[str]:
         """Release this node's holds that were last renewed before `cutoff`; return the IDs of their images.
 
-        An image that any container uses stays, whoever made the container.
+        An image that any container uses stays, including containers that Orca did not create.
         """
         released = []
         for image in held:

@@ -41,10 +41,6 @@ class EngineRefusedError(Exception):
         """Whether it says that there is no such image."""
         return self.status == 404 and "no such image" in self.message.lower()
 
-    def is_name_conflict(self) -> bool:
-        """Whether a container or network of that name is there already."""
-        return self.status == 409 and ("already in use by" in self.message or "already exists" in self.message)
-
     def is_missing_network(self) -> bool:
         """Whether the engine cannot find a network of the container: it is gone, or two have its name."""
         return _NETWORK_GONE.search(self.message) is not None

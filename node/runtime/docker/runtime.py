@@ -376,7 +376,7 @@ class DockerRuntime:
             raise self._refused(record, "stop", refusal) from refusal
 
     async def remove(self, allocation: AllocationId) -> None:
-        """Remove the container and its anonymous volumes, killing it if it runs."""
+        """Remove the container, killing it if it runs. Volumes that hold data are kept."""
         self.calls.require_open()
         record = self._records.get(allocation)
         if record is not None:
