@@ -1,16 +1,21 @@
-"""The log, the state that it replicates, and the plans made from that state.
+"""The Raft log, the state machine that it replicates, and the scheduler that plans from that state.
 
-- `raft` is the protocol (Ongaro's thesis): elections, replication, changes of the group, snapshots, reads.
-- `state` is what the log builds: commands in, outcomes out, the same on every node.
-- `scheduler` makes plans from intent and beliefs, for the leader; `duties` are what else a leader does unasked.
-- `subgroup` decides which nodes vote, and what speaks against starting a group anew.
-- `feed` streams committed entries to nodes without a vote, from whichever node.
-- `storage` says what a log store must keep; `node/store` keeps it, in a file of its own beside LMDB: that one syncs
-  twice a commit, and a change waits for little else (`node/store/log_store`). A disk that is full refuses changes and
-  costs nothing else; after an I/O error nobody knows what is on it, so the node steps down, says so, and takes part
-  again with what it can read once the disk takes a write.
-- `replica` puts machine and state together and is pure; `driver` runs one on trio, `asking` is what callers see of it.
+- `raft` is the protocol (Ongaro's thesis): elections, replication, membership changes, snapshots and reads.
+- `state` is the replicated state machine: it applies commands and returns the same outcomes on every node.
+- `scheduler` turns desired and observed state into plans on the leader; `periodic_leader_tasks` are its other periodic
+  jobs.
+- `subgroup` selects the voters, and checks whether it is safe to force a new quorum.
+- `feed` streams committed entries from any node to non-voters.
+- `log_store_interface` defines the log store. `node.store.raft_log_store` implements it in its own file, because LMDB
+  syncs twice per commit and syncs dominate write latency. A full disk only rejects writes. After an I/O error the disk
+  contents are unknown, so the node steps down, reports it, and reloads the log once the disk accepts a write.
+- `replica` combines Raft and the state without I/O; `driver` runs it on trio; `proposals_and_reads` is the callers'
+  API.
 
-A *term* has one leader at most. An *epoch* is a life of the group: it goes up when people start the group anew from
-one survivor, and what is written in an older epoch is another past that nobody mixes with it.
+A *term* has at most one leader. An *epoch* is an incarnation of the Raft group: it increases when an operator forces a
+new quorum from one survivor. Logs of different epochs are divergent histories and are never merged.
 """
+
+from orca import compat
+
+compat.install()

@@ -1,24 +1,23 @@
-"""One replica: the raft machine, the state that its log builds, the leader's planning.
+"""One Raft replica: the Raft machine, the state built from its log, and the leader's planning. No I/O.
 
-Pure. The driver and the simulator both run it: events in, effects out, performed in
-list order. Saves come first and are one durable transaction; what depends on them
-(answers, new state) comes after. If the save fails the driver steps `SaveFailed` and
-drops the other effects of that step, so nothing is applied that is not on disk: that
-is why entries are carried out when `Apply` is *performed*, by `take_applied`, and not
-when raft hands them out.
+Both the driver and the simulator feed it events and perform its effects in list order. Saves come first, as one durable
+transaction, followed by the responses and state changes that depend on them. If the save fails, the driver steps
+`SaveFailed` and drops the step's other effects, so nothing is applied that is not on disk. For this reason entries are
+applied by `apply_entries` when `Apply` is *performed*, not when Raft emits it.
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
 
-from consensus.duties import LeaderDuties
+from consensus.log_store_interface import Entry, EntryKind, LoadedLog, Snapshot
+from consensus.periodic_leader_tasks import LeaderTasks
 from consensus.raft import (
     Accepted,
     Apply,
     LeaderChanged,
-    Noted,
+    LogMessage,
     ProposalId,
     ProposalLost,
     ProposalRejected,
@@ -43,27 +42,27 @@ from consensus.raft import (
 from consensus.raft import (
     Event as RaftEvent,
 )
-from consensus.scheduler.beliefs import Beliefs
-from consensus.scheduler.plan import Planner
+from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.planner import Planner
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, decode_command, encode_command
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.storage import Entry, EntryKind, LoadedLog, Snapshot
+from orca import compat
+from orca.clock_rng_ids import IdSource, Rng
 from orca.model.ids import LogIndex, NodeId, ServiceId
 from orca.model.units import Instant, WallMs
-from orca.sources import IdSource, Rng
 
 Event: TypeAlias = RaftEvent
 Effect: TypeAlias = RaftEffect
 
 
 _SNAPSHOT_SHARE: Final = 4
-"""A log is compacted once it is worth a quarter of the snapshot, so that little is written again and again."""
+"""Compaction waits until the log reaches a quarter of the snapshot's size, to limit write amplification."""
 
 
 class AppliedCommand(msgspec.Struct, frozen=True, kw_only=True):
-    """One command of the log and what it did here."""
+    """A command from the log and its outcome."""
 
     index: LogIndex
     command: Command
@@ -71,10 +70,10 @@ class AppliedCommand(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Replica:
-    """A node's share in the group: `step` in, effects out, `take_applied` on the way.
+    """One node's Raft machine and state: call `step`, and `apply_entries` for each `Apply` effect.
 
-    The log is compacted when `log_entries_kept` entries or `log_bytes_kept` bytes of
-    payload follow the last snapshot: a store must not fill up with a few large deploys.
+    The log is compacted once `log_entries_kept` entries or `log_bytes_kept` payload bytes follow the last snapshot, so
+    that a few large deploys cannot fill the store.
     """
 
     def __init__(  # noqa: PLR0913 - two limits with defaults
@@ -103,7 +102,7 @@ class Replica:
         self._changes_max = changes_max
         self._next_proposal = 0
         self._plan_in_flight: ProposalId | None = None
-        self._duties = LeaderDuties(ids)
+        self._duties = LeaderTasks(ids)
         self._duty_in_flight: ProposalId | None = None
         self._plan_wake_at_ms: WallMs | None = None
         self._leads_since_ms: WallMs | None = None
@@ -115,33 +114,33 @@ class Replica:
         return self.raft.is_leader
 
     def step(self, event: Event, now: Instant) -> list[Effect]:
-        """Feed the raft machine; see `consensus.raft` for events and effects."""
+        """Step the Raft machine; see `consensus.raft` for events and effects."""
         return self.raft.step(event, now)
 
     def deadline(self) -> Instant | None:
-        """When the raft machine next wants a `Tick`."""
+        """Return when the Raft machine's next `Tick` is due."""
         return self.raft.deadline()
 
     def propose(self, command: Command) -> Proposed:
-        """The event that proposes `command`; its id finds the answer."""
+        """Return the event that proposes `command`; its ID identifies the response."""
         return Proposed(proposal_id=self.fresh_proposal_id(), payload=encode_command(command))
 
     def fresh_proposal_id(self) -> ProposalId:
-        """A number that no other proposal of this replica has."""
+        """Return a proposal ID that is unique for this replica."""
         self._next_proposal += 1
         return ProposalId(self._next_proposal)
 
-    def take_applied(self, entries: Iterable[Entry]) -> list[AppliedCommand]:
-        """Carry out committed entries, in order.
+    def apply_entries(self, entries: Iterable[Entry]) -> list[AppliedCommand]:
+        """Apply committed entries in order.
 
-        Raises PeerProtocolError at the first command that this release does not know: the
-        replica must stop there rather than skip what others apply.
+        Raises PeerProtocolError at the first command that this release does not know: the replica must stop rather than
+        skip a command that others apply.
         """
         applied = []
         before = self.state.plan_revision
         for entry in entries:
             if not entry.payload or entry.kind is not EntryKind.NORMAL:
-                continue  # what Raft says to itself
+                continue  # Raft's own no-op and membership entries
             command = decode_command(entry.payload)
             outcome = apply(self.state, entry.index, command)
             applied.append(AppliedCommand(index=entry.index, command=command, outcome=outcome))
@@ -150,34 +149,34 @@ class Replica:
         return applied
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Begin anew with the state of `snapshot`; raises StoreCorruptError for one that is none."""
+        """Replace the state with `snapshot`; raise StoreCorruptError if it is invalid."""
         self.state = decode_snapshot(snapshot.payload)
         self.planner = Planner()
         self._is_dirty = True
 
-    def begin_again(self, loaded: LoadedLog, applied: LogIndex, *, must_compact: bool = False) -> None:
-        """Go on with another log; the state stays as it is, with entry `applied` the last in it.
+    def replace_log(self, loaded: LoadedLog, applied: LogIndex, *, must_compact: bool = False) -> None:
+        """Switch to a different log, keeping the state, whose last applied entry is `applied`.
 
-        `must_compact`: make a snapshot soon, for readers that have to begin with one.
+        `must_compact` requests a snapshot soon, for feed readers that have to start from one.
         """
         self._founders = frozenset()
-        self.load_again(loaded, applied)
+        self.reload_log(loaded, applied)
         self._must_compact = must_compact
 
-    def load_again(self, loaded: LoadedLog, applied: LogIndex) -> None:
-        """Go on with what the disk has of the same log."""
+    def reload_log(self, loaded: LoadedLog, applied: LogIndex) -> None:
+        """Restart the Raft machine from the log on disk."""
         self.raft = RaftMachine(self.node, self._founders, loaded, RaftConfig(), self._rng, applied)
         self._plan_in_flight = None
         self._is_dirty = True
 
     def mark_dirty(self) -> None:
-        """Beliefs changed: plan again."""
+        """Request a new plan because the observed state changed."""
         self._is_dirty = True
 
-    def plan(self, beliefs: Beliefs, now_ms: WallMs) -> Proposed | None:
-        """The scheduler's next proposal, or None when there is nothing to decide.
+    def plan(self, beliefs: ObservedState, now_ms: WallMs) -> Proposed | None:
+        """Return the scheduler's next proposal, or None if there is nothing to do.
 
-        One plan is in flight at a time: the next one must see what this one did.
+        Only one plan is in flight at a time, because each must see the result of the previous one.
         """
         if not self.is_leader:
             self._leads_since_ms = None
@@ -203,8 +202,8 @@ class Replica:
         self._plan_in_flight = proposal.proposal_id
         return proposal
 
-    def duty(self, now: Instant, now_ms: WallMs) -> Proposed | None:
-        """What a leader has to propose of itself, one at a time; see `consensus.duties`."""
+    def next_leader_task(self, now: Instant, now_ms: WallMs) -> Proposed | None:
+        """Return the leader's next periodic proposal, one at a time; see `consensus.periodic_leader_tasks`."""
         self._duties.follow(self.raft, self.state, now)
         command = self._duties.next_command(self.state, now, now_ms)
         if command is None:
@@ -213,26 +212,26 @@ class Replica:
         self._duty_in_flight = proposal.proposal_id
         return proposal
 
-    def duty_ended(self, proposal: ProposalId, now: Instant) -> None:
-        """`proposal` is settled; if it was a duty the next one may come."""
+    def leader_task_ended(self, proposal: ProposalId, now: Instant) -> None:
+        """Record that `proposal` settled, which may unblock the next leader task."""
         if proposal == self._duty_in_flight:
             self._duty_in_flight = None
             self._duties.ended(now)
 
-    def duty_at(self) -> float:
-        """When there may be a duty though nothing changes."""
+    def leader_task_due_at(self) -> float:
+        """Return when a leader task may become due without any state change."""
         return self._duties.due_at(self.state)
 
     def lease_time_ms(self, now: Instant) -> int | None:
-        """Lease time, for a leader."""
+        """Return the lease clock, if this node is the leader."""
         return self._duties.lease_time_ms(now)
 
     def is_plan_due(self, now_ms: WallMs) -> bool:
-        """Whether something changed since the last plan, or its time has come."""
+        """Return whether anything changed since the last plan, or its wake-up time has passed."""
         return self._is_dirty or (self._plan_wake_at_ms is not None and now_ms >= self._plan_wake_at_ms)
 
     def plan_ended(self, proposal: ProposalId) -> bool:
-        """Whether `proposal` was the plan in flight; the next one may then be made."""
+        """Record that `proposal` settled; return whether it was the plan in flight."""
         if proposal != self._plan_in_flight:
             return False
         self._plan_in_flight = None
@@ -240,7 +239,7 @@ class Replica:
         return True
 
     def plan_wake_at_ms(self) -> WallMs | None:
-        """When time alone makes a new plan worth while."""
+        """Return when to plan again even if nothing changes."""
         return self._plan_wake_at_ms
 
     @property
@@ -257,17 +256,17 @@ class Replica:
         return (has_grown or self._must_compact) and self.raft.applied_index > self.raft.snapshot_index
 
     def compaction(self) -> Callable[[], SnapshotTaken]:
-        """What makes the event that compacts the log: of the state as it is now, whatever is applied meanwhile.
+        """Freeze the current state and return a function that builds the compaction event from it.
 
-        Encoding a large state takes long: call it in a thread. It raises StoreFullError for a state that
-        no release reads back.
+        Call the function in a thread, because encoding a large state is slow. It raises StoreFullError for a state that
+        no release could read back.
         """
         self._must_compact = False
         upto, state = self.raft.applied_index, self.state.freeze()
         return lambda: SnapshotTaken(upto=upto, payload=encode_snapshot(state))
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the machine or the state contradicts itself."""
+        """Raise AssertionError if the machine or the state is inconsistent."""
         self.raft.check_invariants()
         self.state.check_invariants()
 
@@ -279,7 +278,7 @@ __all__ = [
     "Effect",
     "Event",
     "LeaderChanged",
-    "Noted",
+    "LogMessage",
     "ProposalLost",
     "ProposalRejected",
     "Proposed",
@@ -296,3 +295,10 @@ __all__ = [
     "SnapshotTaken",
     "Tick",
 ]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)
+
+
+compat.alias_methods(__name__)

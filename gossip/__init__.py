@@ -1,12 +1,16 @@
-"""Membership and health by gossip: what each node believes of the others.
+"""Gossip-based membership and failure detection: each node's view of the others.
 
-SWIM (Das, Gupta, Motivala 2002) with the refinements of Lifeguard (Dadgar, Phillips, Currey 2017), in the dialect of
-memberlist and Serf, so that a real Serf agent can be a member. Nothing here is agreed upon: beliefs are spread, grow
-old, and are overruled by whoever knows newer (`incarnation`). What the cluster decides is `consensus`'s affair.
+Implements SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2017), wire-compatible with
+memberlist and Serf so that a real Serf agent can be a member. The view is eventually consistent: newer information
+(`incarnation`) overrides older. Anything that needs agreement belongs in `consensus`.
 
-- `messages` are what members say, `codec` is how it looks on the wire.
-- `swim` probes, suspects and refutes; `serf` orders joins, leaves, events and queries by Lamport clocks; `facts`
-  spreads what nodes tell of themselves. `machine` puts the three together: `step(event, now) -> effects`, no IO.
-- `driver` performs the effects on UDP and TCP, and is the only module that waits.
-- `rpc` serves the part of Serf's RPC that its command line uses, and asks a real agent when that is the backend.
+- `swim_and_serf_messages` defines the messages, and `codec` their wire format.
+- `swim` probes, suspects and refutes; `serf` orders joins, leaves, events and queries with Lamport clocks; `facts`
+  replicates each node's own key-value state. `machine` combines the three as `step(event, now) -> effects`, no I/O.
+- `driver` performs the effects over UDP and TCP.
+- `rpc` serves the Serf RPC protocol for the `serf` CLI, and is also a client for when a real agent is the backend.
 """
+
+from orca import compat
+
+compat.install()

@@ -1,12 +1,11 @@
-"""Gossip on trio: one UDP socket, one TCP listener on the same port, one timer.
+"""Run the gossip machine on trio: one UDP socket, a TCP listener on the same port, and one timer.
 
-Every event is stepped where it arises, in the trio thread, and its effects are performed
-before anything else happens. News goes out through a plain function that must return at
-once: whoever wants to wait, queues. A datagram that the kernel does not take at once is
-dropped and counted, because a protocol that answers within half a second must not wait.
+Each event is stepped immediately on the trio thread, and its effects are performed before anything else. Notifications
+go to a synchronous callback that must not block. A datagram that the kernel cannot take immediately is dropped and
+counted, because probes time out within half a second.
 
-How late its own timer wakes is measured: a loop that stalls makes this node the slow
-member, so the machine is told (Lifeguard's local health).
+The driver measures how late its timer fires and reports stalls to the machine, since a stalled event loop makes this
+node the slow member (Lifeguard's local health).
 """
 
 import errno
@@ -22,26 +21,27 @@ from gossip.events import (
     DatagramReceived,
     DropCounted,
     IoEvent,
-    StallNoticed,
+    StallDetected,
     StreamFailed,
     StreamReceived,
     StreamReplied,
     Tick,
 )
-from gossip.messages import Address, StreamMessage
+from gossip.swim_and_serf_messages import Address, StreamMessage
+from orca import compat
+from orca.clock_rng_ids import Clock
 from orca.errors import AddressInUseError, InvalidConfigError, NodeUnreachableError
 from orca.model.units import Instant
-from orca.sources import Clock
 
 DATAGRAM_BYTES_MAX: Final = 65_536
 DATAGRAMS_PER_TURN: Final = 64
-"""Read at most so many before others run: a flood must not starve the timer."""
+"""Datagrams read before yielding, so that a flood cannot starve the timer."""
 STREAMS_MAX: Final = 128
-"""Connections served at once; more are closed at the door."""
+"""The limit on concurrent incoming connections; further ones are closed immediately."""
 STREAM_TIMEOUT_S: Final = 10.0
 EXCHANGES_MAX: Final = 64
 STALL_S: Final = 0.1
-"""A timer this late is a stalled loop: a fifth of the shortest probe timeout."""
+"""A timer this late counts as a stall: a fifth of the shortest probe timeout."""
 RECEIVE_BYTES: Final = 64 * 1024
 _SOCKET_BUFFER_BYTES: Final = 2 * 2**20
 _PORT_TRIES: Final = 20
@@ -50,37 +50,36 @@ _TRY_LATER: Final = frozenset({errno.EAGAIN, errno.EWOULDBLOCK, errno.ENOBUFS})
 
 
 class StreamInput(Protocol):
-    """Collects the bytes of one stream until they are a message; `gossip.codec.streams` has it."""
+    """Parses one stream into a message; implemented in `gossip.codec.streams`."""
 
     def feeding(self, data: bytes) -> Generator[bool, bytes, StreamMessage | None]:
-        """The message when it is whole, in turns of a few milliseconds; yields after each of them.
+        """Add `data`, yielding every few milliseconds, and return the message once it is complete.
 
-        Raises ValueError with a `cause` when it never will be whole.
+        Raises ValueError with a `cause` if the stream is invalid.
         """
         ...
 
 
 class Machine(Protocol):
-    """What this driver runs: `gossip.machine.Gossip`, or a part of it in tests."""
+    """The state machine that the driver runs: `gossip.machine.Gossip`, or a part of it in tests."""
 
     def step(self, event: IoEvent, now: Instant) -> Sequence[object]:
-        """Effects, in the order in which they are to be performed."""
+        """Handle `event` and return the effects to perform, in order."""
         ...
 
     def deadline(self) -> Instant | None:
-        """When it next wants a Tick."""
+        """Return when the next Tick is due."""
         ...
 
     def stream_input(self) -> StreamInput:
-        """For one incoming stream or answer."""
+        """Return a parser for one incoming stream or response."""
         ...
 
 
 class GossipDriver:
-    """The trio shell of a gossip machine.
+    """The trio driver of a gossip machine.
 
-    `publish` gets every effect that is not IO, in order. `host` is an address of this
-    computer, IPv4 or IPv6, or the unspecified one.
+    `publish` receives every effect that is not I/O, in order.
     """
 
     def __init__(self, machine: Machine, clock: Clock, *, publish: Callable[[object], None]) -> None:
@@ -104,19 +103,19 @@ class GossipDriver:
     async def run(
         self, sockets: "GossipSockets", *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Serve until cancelled."""
+        """Run until cancelled."""
         with sockets.datagrams:
             self._socket = sockets.datagrams
             self._host = sockets.address.host
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 nursery.start_soon(self._receive)
-                nursery.start_soon(self._keep_time)
+                nursery.start_soon(self._run_timer)
                 await nursery.start(trio.serve_listeners, self._serve, [sockets.listener])
                 task_status.started()
 
-    def tell(self, event: object) -> None:
-        """Step an event of the node itself; returns when its effects are performed."""
+    def submit(self, event: object) -> None:
+        """Step a local event and perform its effects before returning."""
         self._step(event)
         self._set_timer()
 
@@ -138,12 +137,12 @@ class GossipDriver:
             case _:
                 self._publish(effect)
 
-    # ------------------------------------------------------------------ datagrams
+    # Datagrams.
 
     def _send(self, effect: SendDatagram) -> None:
-        assert self._socket is not None, "the driver does not run"
+        assert self._socket is not None, "the driver is not running"
         try:
-            # Not through trio, whose call may wait: a packet that must wait is worth nothing.
+            # Bypass trio, whose send may block: a delayed packet is useless.
             sent = self._socket.sendto(effect.data, effect.to)
         except OSError as error:
             cause = "send_buffer_full" if error.errno in _TRY_LATER else "send_failed"
@@ -153,7 +152,7 @@ class GossipDriver:
         self.bytes_sent += sent
 
     async def _receive(self) -> None:
-        assert self._socket is not None, "the driver does not run"
+        assert self._socket is not None, "the driver is not running"
         while True:
             await trio.lowlevel.wait_readable(self._socket)
             for _ in range(DATAGRAMS_PER_TURN):
@@ -162,15 +161,15 @@ class GossipDriver:
                 except BlockingIOError:
                     break
                 except OSError:
-                    continue  # an ICMP error of an earlier packet; the packet itself was counted by its probe
+                    continue  # an ICMP error for an earlier packet, whose probe accounts for the loss
                 self.datagrams_received += 1
                 self.bytes_received += len(data)
-                self._step(DatagramReceived(source=_plain(source), data=data))
+                self._step(DatagramReceived(source=_to_address(source), data=data))
             self._set_timer()
 
-    # ----------------------------------------------------------------------- time
+    # Timer.
 
-    async def _keep_time(self) -> None:
+    async def _run_timer(self) -> None:
         while True:
             self._timer = trio.CancelScope()
             self._set_timer()
@@ -178,22 +177,22 @@ class GossipDriver:
                 await trio.sleep_forever()
             late_s = self._clock.now() - self._due_at
             if late_s > STALL_S:
-                self._step(StallNoticed(stall_s=late_s))
+                self._step(StallDetected(stall_s=late_s))
             self._step(Tick())
 
     def _set_timer(self) -> None:
-        """To the deadline of now. It is moved where it stands: a turn to set it anew would cost as much as a packet."""
+        """Move the timer to the current deadline in place; waking its task would cost as much as a packet."""
         if self._timer.cancel_called:
-            return  # it has gone off; how late that was must not be forgotten over what comes in first
+            return  # already fired; keep `_due_at` so that the lateness is still measured
         now = self._clock.now()
         deadline = self.machine.deadline()
         self._due_at = Instant(math.inf) if deadline is None else max(deadline, now)
         self._timer.deadline = trio.current_time() + (self._due_at - now)
 
-    # -------------------------------------------------------------------- streams
+    # Streams.
 
     async def _serve(self, stream: trio.SocketStream) -> None:
-        """One connection: one message, one answer. Whatever happens stays here."""
+        """Serve one connection: one message and one response. Errors are counted, not raised."""
         number = self._next_stream
         self._next_stream += 1
         async with stream:
@@ -207,7 +206,7 @@ class GossipDriver:
                     message = await self._read(stream)
                     if message is None:
                         return
-                    source = _plain(stream.socket.getpeername())
+                    source = _to_address(stream.socket.getpeername())
                     self._step(StreamReceived(stream=number, source=source, message=message))
                     self._set_timer()
                     await answered.wait()
@@ -221,7 +220,7 @@ class GossipDriver:
                 self._replies.pop(number, None)
 
     async def _read(self, stream: trio.SocketStream) -> StreamMessage | None:
-        """The message that comes, None when the stream ends or what comes is none; that is counted."""
+        """Read one message. Return None if the stream closes early or is invalid; the latter is counted."""
         collected = self.machine.stream_input()
         while True:
             data = await stream.receive_some(RECEIVE_BYTES)
@@ -229,15 +228,15 @@ class GossipDriver:
                 return None
             self.bytes_received += len(data)
             try:
-                message = await self._fed(collected.feeding(bytes(data)))
+                message = await self._parse_incrementally(collected.feeding(bytes(data)))
             except ValueError as error:
                 self._step(DropCounted(cause=getattr(error, "cause", "bad_stream")))
                 return None
             if message is not None:
                 return message
 
-    async def _fed(self, turns: Generator[bool, bytes, StreamMessage | None]) -> StreamMessage | None:
-        """What `turns` end with. Only the first turn of each stream is free: of long works one goes on at a time."""
+    async def _parse_incrementally(self, turns: Generator[bool, bytes, StreamMessage | None]) -> StreamMessage | None:
+        """Run `turns` to completion. After its first slice, only one stream is parsed at a time."""
         try:
             next(turns)
             async with self._work:
@@ -250,18 +249,18 @@ class GossipDriver:
 
     def _open(self, effect: OpenStream) -> None:
         if self._nursery is None or self._exchanges >= EXCHANGES_MAX:
-            self._step(StreamFailed(exchange=effect.exchange, reason="too many streams are open already"))
+            self._step(StreamFailed(exchange=effect.exchange, reason="too many open streams"))
             return
         self._exchanges += 1
         self._nursery.start_soon(self._exchange, effect)
 
     async def _exchange(self, effect: OpenStream) -> None:
-        reason = f"no answer in {effect.timeout_s:g} s"
+        reason = f"no response within {effect.timeout_s:g} s"
         reply: StreamMessage | None = None
         try:
             with trio.move_on_after(effect.timeout_s):
-                reply = await self._ask(effect)
-                reason = "the stream ended without an answer that can be read" if effect.wants_reply else ""
+                reply = await self._send_request(effect)
+                reason = "the stream closed without a valid response" if effect.wants_reply else ""
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             reason = str(error.__cause__ or error) or type(error).__name__
         finally:
@@ -272,11 +271,11 @@ class GossipDriver:
             self._step(StreamFailed(exchange=effect.exchange, reason=reason))
         self._set_timer()
 
-    async def _ask(self, effect: OpenStream) -> StreamMessage | None:
+    async def _send_request(self, effect: OpenStream) -> StreamMessage | None:
         family = trio.socket.AF_INET6 if ":" in effect.to.host else trio.socket.AF_INET
         with trio.socket.socket(family, trio.socket.SOCK_STREAM) as sock:
             if self._host not in _UNSPECIFIED:
-                await sock.bind((self._host, 0))  # peers and firewalls know us by the address of our packets
+                await sock.bind((self._host, 0))  # peers and firewalls expect the same source address as for UDP
             await sock.connect(effect.to)
             stream = trio.SocketStream(sock)
             await stream.send_all(effect.data)
@@ -287,7 +286,7 @@ class GossipDriver:
 
 
 class GossipSockets:
-    """The two sockets of a member, bound to the same port."""
+    """A member's UDP and TCP sockets, bound to the same port."""
 
     def __init__(self, datagrams: socket.socket, listener: trio.SocketListener, address: Address) -> None:
         self.datagrams = datagrams
@@ -296,20 +295,20 @@ class GossipSockets:
 
 
 async def open_sockets(host: str, port: int) -> GossipSockets:
-    """Bind UDP and TCP to `host` and `port`; port 0 takes one that is free for both.
+    """Bind UDP and TCP to `host` and `port`; port 0 picks one that is free for both.
 
-    Raises AddressInUseError, InvalidConfigError for an address that is not of this computer.
+    Raises AddressInUseError, or InvalidConfigError if `host` is not a local address.
     """
     for _ in range(_PORT_TRIES if port == 0 else 1):
         try:
             return await _bind(host, port)
         except OSError as error:
             if error.errno == errno.EADDRNOTAVAIL:
-                raise InvalidConfigError(f"gossip cannot bind {host}: it is no address of this computer") from error
+                raise InvalidConfigError(f"gossip cannot bind {host}: not an address of this host") from error
             if error.errno != errno.EADDRINUSE:
                 raise AddressInUseError(f"gossip cannot bind {host}:{port}: {error.strerror}") from error
             failure = error
-    raise AddressInUseError(f"gossip cannot bind {host}:{port} for UDP and TCP: the port is taken") from failure
+    raise AddressInUseError(f"gossip cannot bind {host}:{port} for UDP and TCP: the port is in use") from failure
 
 
 async def _bind(host: str, port: int) -> GossipSockets:
@@ -336,21 +335,21 @@ async def _bind(host: str, port: int) -> GossipSockets:
 
 
 async def resolve_seed(text: str, default_port: int) -> list[Address]:
-    """The addresses that a person means by `host`, `host:port` or `[v6]:port`; names are looked up.
+    """Resolve `host`, `host:port` or `[v6]:port` to addresses.
 
-    Raises NodeUnreachableError for a name that nobody knows, InvalidConfigError for what is no address.
+    Raises NodeUnreachableError if the name does not resolve, and InvalidConfigError if `text` is malformed.
     """
     host, port = split_host_port(text, default_port)
     try:
         found = await trio.socket.getaddrinfo(host, port, type=trio.socket.SOCK_DGRAM)
     except OSError as error:
-        raise NodeUnreachableError(f"{host!r} is not known to the resolver: {error.strerror or error}") from error
+        raise NodeUnreachableError(f"cannot resolve {host!r}: {error.strerror or error}") from error
     addresses = [Address(str(entry[4][0]), port) for entry in found]
     return list(dict.fromkeys(addresses))
 
 
 def split_host_port(text: str, default_port: int) -> tuple[str, int]:
-    """`host`, `host:port`, `[v6]:port` or a bare IPv6 address. Raises InvalidConfigError."""
+    """Parse `host`, `host:port`, `[v6]:port` or a bare IPv6 address; raise InvalidConfigError otherwise."""
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         port_text = rest.removeprefix(":")
@@ -362,14 +361,17 @@ def split_host_port(text: str, default_port: int) -> tuple[str, int]:
         is_right = bool(port_text) or not colon
     port = int(port_text) if port_text.isdecimal() else default_port
     if not (is_right and host and (port_text.isdecimal() or not port_text) and 0 < port <= 65535):
-        raise InvalidConfigError(f"{text!r} is no address of a peer; write HOST, HOST:PORT or [IPV6]:PORT")
+        raise InvalidConfigError(f"invalid peer address {text!r}: expected HOST, HOST:PORT or [IPV6]:PORT")
     return host, port
 
 
-def _plain(name: tuple[object, ...]) -> Address:
-    """A socket name without scope and flow; an IPv4 address that came mapped into IPv6 as IPv4."""
+def _to_address(name: tuple[object, ...]) -> Address:
+    """Convert a socket name to an address, dropping scope and flow, and unmapping IPv4-mapped addresses."""
     host = str(name[0]).partition("%")[0]
     return Address(host.removeprefix("::ffff:") if "." in host else host, int(str(name[1])))
 
 
 __all__ = ["GossipDriver", "GossipSockets", "IoEffect", "Machine", "open_sockets", "resolve_seed", "split_host_port"]
+
+
+compat.alias_methods(__name__)

@@ -1,24 +1,24 @@
-"""What the IO half of gossip has to do; everything else that the machine gives is news for the node."""
+"""I/O effects for the gossip driver. All other effects are notifications for the node."""
 
 import enum
 from typing import TypeAlias
 
 import msgspec
 
-from gossip.messages import Address
+from gossip.swim_and_serf_messages import Address
 
 
 class SendDatagram(msgspec.Struct, frozen=True, kw_only=True):
-    """Put `data` on its way to `to`; it may get lost."""
+    """Send `data` to `to`, best effort."""
 
     to: Address
     data: bytes
 
 
 class OpenStream(msgspec.Struct, frozen=True, kw_only=True):
-    """Connect to `to`, send `data`, and with `wants_reply` report the answer or the failure of exchange `exchange`.
+    """Connect to `to` and send `data`. With `wants_reply`, report the response or failure under `exchange`.
 
-    The whole exchange has `timeout_s` seconds.
+    `timeout_s` covers the whole exchange.
     """
 
     exchange: int
@@ -29,25 +29,25 @@ class OpenStream(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReplyStream(msgspec.Struct, frozen=True, kw_only=True):
-    """Answer the stream `stream` with `data` and end it; without data, just end it."""
+    """Send `data`, if any, on the incoming `stream` and close it."""
 
     stream: int
     data: bytes = b""
 
 
-class NoteLevel(enum.Enum):
-    """How loud a note is."""
+class MessageLevel(enum.Enum):
+    """The level of a log message."""
 
     DEBUG = "debug"
     INFO = "info"
     WARNING = "warning"
 
 
-class Noted(msgspec.Struct, frozen=True, kw_only=True):
-    """Something worth a line in the log of the node."""
+class LogMessage(msgspec.Struct, frozen=True, kw_only=True):
+    """A message for the node's log."""
 
     message: str
-    level: NoteLevel = NoteLevel.INFO
+    level: MessageLevel = MessageLevel.INFO
 
 
 IoEffect: TypeAlias = SendDatagram | OpenStream | ReplyStream

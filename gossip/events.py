@@ -1,25 +1,25 @@
-"""What the IO half of gossip tells the machine."""
+"""I/O events that the gossip driver delivers to the machine."""
 
 from typing import TypeAlias
 
 import msgspec
 
-from gossip.messages import Address, StreamMessage
+from gossip.swim_and_serf_messages import Address, StreamMessage
 
 
 class Tick(msgspec.Struct, frozen=True, kw_only=True):
-    """The time that `deadline()` named has come; an early or late one does no harm."""
+    """The time returned by `deadline()` has passed. Early or late ticks are harmless."""
 
 
 class DatagramReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """A datagram as it came off the socket."""
+    """A raw datagram from the socket."""
 
     source: Address
     data: bytes
 
 
 class StreamReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """Somebody connected and said `message`; `ReplyStream` with the same `stream` answers."""
+    """A peer connected and sent `message`. Respond with a `ReplyStream` for the same `stream`."""
 
     stream: int
     source: Address
@@ -27,31 +27,31 @@ class StreamReceived(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StreamReplied(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer of an exchange that the machine had opened."""
+    """The response to an exchange that the machine opened."""
 
     exchange: int
     message: StreamMessage
 
 
 class StreamFailed(msgspec.Struct, frozen=True, kw_only=True):
-    """An exchange that the machine had opened came to nothing."""
+    """An exchange that the machine opened has failed."""
 
     exchange: int
     reason: str
 
 
 class DropCounted(msgspec.Struct, frozen=True, kw_only=True):
-    """Something from outside was thrown away before it became a message; `cause` is a short stable word."""
+    """Input was dropped before it was decoded. `cause` is a short, stable label."""
 
     cause: str
 
 
-class StallNoticed(msgspec.Struct, frozen=True, kw_only=True):
-    """The loop of this node did not turn for `stall_s` seconds: its silence and its timers mean little."""
+class StallDetected(msgspec.Struct, frozen=True, kw_only=True):
+    """The event loop stalled for `stall_s` seconds, so expired timers say little about peers."""
 
     stall_s: float
 
 
 IoEvent: TypeAlias = (
-    Tick | DatagramReceived | StreamReceived | StreamReplied | StreamFailed | DropCounted | StallNoticed
+    Tick | DatagramReceived | StreamReceived | StreamReplied | StreamFailed | DropCounted | StallDetected
 )

@@ -1,10 +1,9 @@
-"""One member: SWIM, Serf and facts under one codec. Bytes in, bytes and news out.
+"""One gossip member: the SWIM, Serf and facts machines behind one codec. No I/O.
 
-Pure, and the only class that driver and simulator run. SWIM has one delegate, this
-module's, which gives everything to Serf but user messages that begin with the byte of
-facts. What Serf and facts want sent goes back through SWIM, so that every packet carries
-news. Effects are translated in the order in which they arise; those that are no IO are
-the machine's news to the node, as they come from `gossip.swim`, `gossip.serf` and `gossip.facts`.
+This is the only class that the driver and the simulator run. Its SWIM delegate passes user messages to Serf, except
+those that start with the facts type byte. Messages from Serf and facts are sent through SWIM, so that every packet can
+piggyback broadcasts. Effects keep their order; those that are not I/O are passed to the node unchanged from
+`gossip.swim`, `gossip.serf` and `gossip.facts`.
 """
 
 from collections import Counter
@@ -16,7 +15,15 @@ import msgspec
 from gossip import effects as io
 from gossip.codec.packets import PacketCodec
 from gossip.codec.streams import StreamReader, encode_stream
-from gossip.events import DatagramReceived, DropCounted, StallNoticed, StreamFailed, StreamReceived, StreamReplied, Tick
+from gossip.events import (
+    DatagramReceived,
+    DropCounted,
+    StallDetected,
+    StreamFailed,
+    StreamReceived,
+    StreamReplied,
+    Tick,
+)
 from gossip.facts import (
     FRAME_TYPE,
     FactRemoved,
@@ -32,7 +39,6 @@ from gossip.facts import (
     SendBulk,
     SendFacts,
 )
-from gossip.messages import MEMBERLIST_VERSION, Address
 from gossip.serf import (
     ChangeMeta,
     LeaveSwim,
@@ -67,21 +73,24 @@ from gossip.swim import (
     SwimEvent,
     UserSent,
 )
-from gossip.swim.claims import INCARNATION_MAX
+from gossip.swim.state_transitions import INCARNATION_MAX
+from gossip.swim_and_serf_messages import MEMBERLIST_VERSION, Address
+from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
-from orca.sources import Rng
 
 ORCA_TAG: Final = "orca"
-"""Members with this tag speak facts; its value is their release."""
-_IO_EVENTS: Final = (StreamReceived, StreamReplied, StreamFailed, StallNoticed)
-BESIDE_TAG: Final = "id"
-"""The node that a member stands for which is a Serf agent beside it: the agent would not know what to do with facts,
-so what is for the node goes to it in another way."""
+"""Members with this tag exchange facts. Its value is their release."""
+_IO_EVENTS: Final = (StreamReceived, StreamReplied, StreamFailed, StallDetected)
+SIDECAR_TAG: Final = "id"
+"""Marks a Serf agent that runs alongside a node, and holds that node's ID.
+
+The agent cannot handle facts, so they reach the node by another route.
+"""
 _FACTS_EVENTS: Final = (FactWritten, FactRemoved, FrameReceived, PeerAppeared, PeerDeparted, Paused, Resumed)
 
 
 class GossipConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """How the three layers behave."""
+    """The configuration of the three layers."""
 
     swim: SwimConfig = LAN
     serf: SerfConfig = SerfConfig()
@@ -89,7 +98,7 @@ class GossipConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def config_of(swim: SwimConfig) -> GossipConfig:
-    """The configuration of all layers that goes with a profile of SWIM."""
+    """Return the configuration of all layers for a SWIM profile."""
     serf = SerfConfig(retransmit_multiplier=swim.retransmit_multiplier, gossip_interval_s=swim.gossip_interval_s)
     return GossipConfig(swim=swim, serf=serf)
 
@@ -97,12 +106,11 @@ def config_of(swim: SwimConfig) -> GossipConfig:
 class Gossip:
     """A member of the cluster.
 
-    `tags` with `ORCA_TAG` among them let it exchange facts. `life`: a number above that of every
-    earlier life of this node, for example its start time in milliseconds. `saved`: what the
-    last `PersistPeers` before a restart held.
+    It exchanges facts if `tags` includes `ORCA_TAG`. `life` must exceed its value in every earlier run of this node,
+    such as the start time in milliseconds. `saved` is the last `PersistPeers` before a restart.
     """
 
-    def __init__(  # noqa: PLR0913 - all that a member is made of
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         config: GossipConfig,
         node: str,
@@ -121,7 +129,7 @@ class Gossip:
         self.serf = Serf(config.serf, own, rng, now, keyring=codec.keyring, saved=saved)
         self.facts = Facts(config.facts, node, life, rng, now)
         self._delegate = _Delegate(self.serf)
-        self._kept = saved if saved is not None else PersistPeers(peers=(), ltime=0, event_ltime=0, query_ltime=0)
+        self._persisted = saved if saved is not None else PersistPeers(peers=(), ltime=0, event_ltime=0, query_ltime=0)
         self.swim = Swim(
             config.swim,
             node,
@@ -129,41 +137,41 @@ class Gossip:
             rng,
             self._delegate,
             now,
-            # Above the last life's, so that what was said of that one needs no refutation.
-            incarnation=min(self._kept.incarnation, INCARNATION_MAX - 1) + 1,
+            # Above the previous run's, so that rumors about that run need no refutation.
+            incarnation=min(self._persisted.incarnation, INCARNATION_MAX - 1) + 1,
             codec_overhead_bytes=codec.overhead_bytes,
         )
         self._rejoins = 0
         self._has_ticked = False
-        self._speakers: dict[str, tuple[str, Address]] = {}
-        self._beside: dict[str, None] = {}
+        self._facts_peers: dict[str, tuple[str, Address]] = {}
+        self._sidecar_nodes: dict[str, None] = {}
 
-    # ---------------------------------------------------------------------------- reads
+    # Read access.
 
     def stream_input(self) -> StreamReader:
-        """For one incoming stream or answer."""
+        """Return a parser for one incoming stream or response."""
         return StreamReader(self._codec)
 
     def deadline(self) -> Instant:
-        """When the machine next wants a Tick."""
+        """Return when the next Tick is due."""
         return min(self.swim.deadline(), self.serf.deadline(), self.facts.deadline())
 
     @property
     def drops(self) -> dict[str, int]:
-        """What came in and was not taken in, by layer and cause."""
+        """The number of dropped inputs, by layer and cause."""
         found = {f"codec_{cause}": count for cause, count in self._drops.items()}
         found |= {f"serf_{cause}": count for cause, count in self.serf.drops.items()}
         found |= {f"facts_{cause}": count for cause, count in self.facts.drops.items()}
         return dict(sorted(found.items()))
 
-    # ---------------------------------------------------------------------------- steps
+    # Steps.
 
     def step(self, event: Any, now: Instant) -> list[Any]:
-        """What to do about `event`, in order: IO effects and news.
+        """Handle `event` and return I/O effects and notifications, in order.
 
-        Takes the events of `gossip.events`, the requests of `gossip.serf`, `JoinRequested`, and the
-        events of `gossip.facts` (a frame, or a peer that comes or goes, that the node knows of in another way
-        than by gossip). Requests that cannot be done raise errors of `orca.errors`; nothing changed then.
+        Accepts the events of `gossip.events`, the requests of `gossip.serf`, `JoinRequested`, and the events of
+        `gossip.facts` (for frames and peers learned outside gossip). An invalid request raises an error from
+        `orca.errors` and changes nothing.
         """
         out: list[Any] = []
         match event:
@@ -185,14 +193,14 @@ class Gossip:
                 self._facts(event, now, out)
             case _:
                 self._serf(event, now, out)
-        if self.swim.incarnation > self._kept.incarnation:
-            self._keep(self._kept, out)
+        if self.swim.incarnation > self._persisted.incarnation:
+            self._persist(self._persisted, out)
         return out
 
     def _on_tick(self, event: Tick, now: Instant, out: list[Any]) -> None:
-        """Only those that are due: most ticks are SWIM's alone, and they are most of what an idle node does.
+        """Tick only the layers that are due; most of an idle node's work is ticks for SWIM alone.
 
-        The first one gives the news of the beginning, too.
+        The first tick also emits the startup notifications.
         """
         if self.swim.deadline() <= now or not self._has_ticked:
             self._has_ticked = True
@@ -202,34 +210,34 @@ class Gossip:
         if self.facts.deadline() <= now:
             self._facts(event, now, out)
 
-    def _keep(self, peers: PersistPeers, out: list[Any]) -> None:
-        """SWIM's incarnation belongs to what a restart needs, and only this class knows both layers."""
-        self._kept = msgspec.structs.replace(peers, incarnation=self.swim.incarnation)
-        out.append(self._kept)
+    def _persist(self, peers: PersistPeers, out: list[Any]) -> None:
+        """Add SWIM's incarnation to the state to persist; only this class sees both layers."""
+        self._persisted = msgspec.structs.replace(peers, incarnation=self.swim.incarnation)
+        out.append(self._persisted)
 
     def _swim(self, event: SwimEvent, now: Instant, out: list[Any]) -> None:
         effects = self.swim.step(event, now)
-        # What the delegate was told came before what SWIM wants sent: news of a member stands before packets to it.
-        self._settle(self.serf.drain(), now, out)
+        # Delegate effects go first, so that a member's status change precedes packets to it.
+        self._handle_serf_effects(self.serf.drain(), now, out)
         for effect in effects:
             self._translate(effect, now, out)
         for payload in self._delegate.take_frames():
             self._facts(FrameReceived(payload=payload), now, out)
 
     def _serf(self, event: SerfEvent, now: Instant, out: list[Any]) -> None:
-        self._settle(self.serf.step(event, now), now, out)
+        self._handle_serf_effects(self.serf.step(event, now), now, out)
 
     def _facts(self, event: FactsEvent, now: Instant, out: list[Any]) -> None:
         for effect in self.facts.step(event, now):
             match effect:
-                case SendFacts(node=node) | SendBulk(node=node) if node in self._beside:
+                case SendFacts(node=node) | SendBulk(node=node) if node in self._sidecar_nodes:
                     out.append(effect)
                 case SendFacts(to=to, payload=payload) | SendBulk(to=to, payload=payload):
                     self._swim(UserSent(to=to, payload=payload), now, out)
                 case _:
                     out.append(effect)
 
-    def _settle(self, effects: list[SerfEffect], now: Instant, out: list[Any]) -> None:
+    def _handle_serf_effects(self, effects: list[SerfEffect], now: Instant, out: list[Any]) -> None:
         for effect in effects:
             match effect:
                 case SendUser(to=to, payload=payload):
@@ -242,11 +250,11 @@ class Gossip:
                 case LeaveSwim():
                     self._swim(LeaveRequested(), now, out)
                 case PersistPeers():
-                    self._keep(effect, out)
+                    self._persist(effect, out)
                 case StatusChanged(members=members):
                     out.append(effect)
                     for member in members:
-                        self._know_speaker(member, now, out)
+                        self._update_facts_peer(member, now, out)
                 case _:
                     out.append(effect)
 
@@ -276,41 +284,41 @@ class Gossip:
             case _:
                 out.append(effect)
 
-    def _know_speaker(self, member: SerfMember, now: Instant, out: list[Any]) -> None:
-        """Tell the facts whom to exchange with: living members with our tag."""
+    def _update_facts_peer(self, member: SerfMember, now: Instant, out: list[Any]) -> None:
+        """Update the facts peers, which are the live members with the Orca tag."""
         is_here = member.status is MemberStatus.ALIVE or member.status is MemberStatus.LEAVING
-        node = member.tags.get(BESIDE_TAG, member.node)
+        node = member.tags.get(SIDECAR_TAG, member.node)
         speaks = is_here and ORCA_TAG in member.tags and self.swim.node not in {member.node, node}
         speaker = (node, member.address) if speaks else None
-        known = self._speakers.pop(member.node, None)
+        known = self._facts_peers.pop(member.node, None)
         if speaker is not None:
-            self._speakers[member.node] = speaker
+            self._facts_peers[member.node] = speaker
         if speaker == known:
             return
-        if known is not None and (speaker is None or speaker[0] != known[0]) and not self._speaks(known[0]):
-            self._beside.pop(known[0], None)
+        if known is not None and (speaker is None or speaker[0] != known[0]) and not self._is_facts_peer(known[0]):
+            self._sidecar_nodes.pop(known[0], None)
             self._facts(PeerDeparted(node=known[0]), now, out)
         if speaker is None:
             return
         if node == member.node:
-            self._beside.pop(node, None)
+            self._sidecar_nodes.pop(node, None)
         else:
-            self._beside[node] = None
+            self._sidecar_nodes[node] = None
         self._facts(PeerAppeared(node=node, address=member.address), now, out)
 
-    def _speaks(self, node: str) -> bool:
-        """Whether the node is here, maybe as another member than it was."""
-        return any(speaker == node for speaker, _ in self._speakers.values())
+    def _is_facts_peer(self, node: str) -> bool:
+        """Return whether the node is still a facts peer, possibly under another member name."""
+        return any(speaker == node for speaker, _ in self._facts_peers.values())
 
     def check_invariants(self) -> None:
-        """What always holds between two steps."""
+        """Assert the invariants that hold between steps."""
         self.swim.check_invariants()
         self.serf.check_invariants()
         self.facts.check_invariants()
 
 
 class _Delegate:
-    """SWIM's delegate: Serf, and a box for the frames of facts until SWIM's step is over."""
+    """SWIM's delegate: forwards to Serf, and buffers facts frames until SWIM's step ends."""
 
     def __init__(self, serf: Serf) -> None:
         self._serf = serf
@@ -329,13 +337,13 @@ class _Delegate:
         self.name_conflict = serf.name_conflict
 
     def user_message(self, payload: bytes, source: Address, now: Instant) -> None:
-        """Facts wait in the box, everything else is Serf's."""
+        """Buffer a facts frame, or pass any other message to Serf."""
         if payload[:1] == bytes((FRAME_TYPE,)):
             self._frames.append(payload)
         else:
             self._serf.user_message(payload, source, now)
 
     def take_frames(self) -> list[bytes]:
-        """What is in the box."""
+        """Remove and return the buffered frames."""
         frames, self._frames = self._frames, []
         return frames

@@ -1,14 +1,11 @@
-"""Broadcasts on their way: each is sent a limited number of times, the least sent first.
+"""The broadcast queue: each entry is sent a limited number of times, least sent first.
 
-The rule of memberlist's queue (SWIM §4.1 with a limit of λ·log n): an entry leaves the
-queue when it was put into `limit` packets, counted per packet and not per round. Of the
-entries with the fewest transmissions the longest that still fits is taken, of equally
-long ones the newest. A newer entry under the same key replaces the older one, since both
-say something about the same thing and only the last word counts.
+This follows memberlist's TransmitLimitedQueue (SWIM §4.1, with a limit of λ·log n). An entry is removed after `limit`
+packets, not rounds. Among the least sent entries, the longest that fits goes first, then the newest. A new entry
+replaces an older one with the same key, which it supersedes.
 
-The queue is bounded in entries and refuses what could never fit a packet: memberlist keeps
-such a broadcast for ever. Pure and without a clock of its own; `put` may be told the time,
-so that `expire` can drop what waited too long.
+Unlike memberlist's, the queue is bounded and rejects payloads that could never fit a packet. It has no clock or I/O;
+pass the time to `put` so that `expire` can drop stale entries.
 """
 
 import math
@@ -19,14 +16,14 @@ from typing import Final, NamedTuple
 from orca.model.units import Instant
 
 PAYLOAD_BYTES_MAX: Final = 1300
-"""What surely fits a packet of 1,400 bytes beside label, seal, CRC and compound header."""
+"""The size that always fits a 1,400-byte packet with label, encryption, CRC and compound header."""
 ENTRIES_MAX: Final = 4096
-"""Serf's limit on each of its queues; beyond it a cluster only gossips about its own past."""
+"""Serf's limit per queue; with more, a cluster would only gossip stale information."""
 _NEVER: Final = Instant(float("-inf"))
 
 
 def transmit_limit(multiplier: int, members: int) -> int:
-    """How many packets carry one broadcast in a group of `members`: `multiplier · ceil(log10(n + 1))`."""
+    """Return the number of transmissions per broadcast for n `members`: `multiplier · ceil(log10(n + 1))`."""
     return multiplier * math.ceil(math.log10(members + 1))
 
 
@@ -39,25 +36,24 @@ class _Entry(NamedTuple):
 
 
 class TransmitQueue:
-    """Bounded queue of broadcasts; see the module docstring for the order.
+    """A bounded broadcast queue; see the module docstring for the order.
 
-    `on_done` of an entry is called exactly once, when the entry leaves the queue for
-    whatever reason (sent often enough, replaced, dropped, expired, cleared): who waits for
-    it need not wait any longer. It must not put or take.
+    An entry's `on_done` is called exactly once, when it leaves the queue for any reason (fully sent, replaced, dropped,
+    expired or cleared). The callback must not put or take.
     """
 
     def __init__(self, entries_max: int = ENTRIES_MAX, payload_bytes_max: int = PAYLOAD_BYTES_MAX) -> None:
-        assert entries_max > 0, f"a queue of {entries_max} entries holds nothing"
-        assert payload_bytes_max > 0, f"payloads of at most {payload_bytes_max} bytes say nothing"
+        assert entries_max > 0, f"entries_max must be positive, not {entries_max}"
+        assert payload_bytes_max > 0, f"payload_bytes_max must be positive, not {payload_bytes_max}"
         self._entries_max = entries_max
         self._payload_bytes_max = payload_bytes_max
         self._entries: dict[int, _Entry] = {}
         self._serial_of: dict[Hashable, int] = {}
         self._sent: dict[int, int] = {}
-        # Per number of transmissions: (length, serial) in order, so that the last that fits is the one to take.
+        # Sorted (length, serial) pairs per transmit count, so the last one that fits is the one to take.
         self._tiers: dict[int, list[tuple[int, int]]] = {}
         self._serial = 0
-        self.refused_count = 0
+        self.rejected_count = 0
         self.dropped_count = 0
 
     def __len__(self) -> int:
@@ -68,7 +64,7 @@ class TransmitQueue:
 
     @property
     def payload_bytes(self) -> int:
-        """The sum of the lengths of what waits."""
+        """The total size of the queued payloads."""
         return sum(len(entry.payload) for entry in self._entries.values())
 
     def put(
@@ -79,13 +75,12 @@ class TransmitQueue:
         *,
         now: Instant = _NEVER,
     ) -> bool:
-        """Queue `payload`; an entry of the same `key` (None: of no other) is replaced.
+        """Queue `payload`, replacing any entry with the same `key` unless that is None.
 
-        False, and `on_done` called at once, when the payload is longer than a packet takes.
-        When the queue is full the entry that was sent most often makes room.
+        If it cannot fit a packet, call `on_done` and return False. A full queue evicts its most sent entry.
         """
         if len(payload) > self._payload_bytes_max:
-            self.refused_count += 1
+            self.rejected_count += 1
             if on_done is not None:
                 on_done()
             return False
@@ -103,10 +98,9 @@ class TransmitQueue:
         return True
 
     def take(self, overhead_bytes: int, room_bytes: int, limit: int) -> list[bytes]:
-        """Payloads for one packet with `room_bytes` left; each costs its length and `overhead_bytes`.
+        """Return payloads that fit in `room_bytes`; each also costs `overhead_bytes`.
 
-        Every payload returned counts as sent once; none comes twice in one call. Those sent
-        `limit` times leave the queue.
+        Each is returned at most once and counted as sent. Entries that reach `limit` are removed.
         """
         taken: list[tuple[_Entry, int]] = []
         room = room_bytes
@@ -124,13 +118,13 @@ class TransmitQueue:
         for entry, sent in taken:
             if sent < limit:
                 self._place(entry, sent)
-        for entry, sent in taken:  # callbacks last: they see the queue as it will stay
+        for entry, sent in taken:  # run callbacks last, so that they see the final queue
             if sent >= limit:
                 self._forget(entry)
         return [entry.payload for entry, _ in taken]
 
     def drop(self, key: Hashable) -> bool:
-        """Remove the entry of `key`; False when there is none."""
+        """Remove the entry with `key`; return False if there is none."""
         serial = self._serial_of.get(key)
         if serial is None:
             return False
@@ -138,7 +132,7 @@ class TransmitQueue:
         return True
 
     def expire(self, put_before: Instant) -> int:
-        """Drop what was put before that time and is still here; returns how many."""
+        """Drop the entries queued before `put_before`, and return how many."""
         stale = [entry.serial for entry in self._entries.values() if entry.put_at < put_before]
         for serial in stale:
             self._remove(serial)
@@ -150,23 +144,23 @@ class TransmitQueue:
             self._remove(serial)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the tables do not fit each other."""
+        """Raise AssertionError if the tables are inconsistent."""
         placed = [serial for tier in self._tiers.values() for _, serial in tier]
-        assert sorted(placed) == sorted(self._entries), "every entry stands in exactly one tier"
+        assert sorted(placed) == sorted(self._entries), "tiers do not match the entries"
         assert len(self._entries) <= self._entries_max, f"{len(self._entries)} entries, {self._entries_max} allowed"
-        assert sorted(self._sent) == sorted(self._entries), "every entry has a count of transmissions"
+        assert sorted(self._sent) == sorted(self._entries), "transmit counts do not match the entries"
         for sent, tier in self._tiers.items():
-            assert tier, "no empty tier is kept"
-            assert tier == sorted(tier), f"tier {sent} is in order"
+            assert tier, "empty tier"
+            assert tier == sorted(tier), f"tier {sent} is out of order"
         for key, serial in self._serial_of.items():
-            assert self._entries[serial].key == key, f"key {key!r} points to its entry"
+            assert self._entries[serial].key == key, f"key {key!r} maps to the wrong entry"
 
     def _place(self, entry: _Entry, sent: int) -> None:
         self._sent[entry.serial] = sent
         insort(self._tiers.setdefault(sent, []), (len(entry.payload), entry.serial))
 
     def _last(self) -> int:
-        """The entry that would be taken last: most often sent, shortest, oldest."""
+        """Return the entry that would be taken last: most sent, shortest, oldest."""
         return self._tiers[max(self._tiers)][0][1]
 
     def _remove(self, serial: int) -> None:

@@ -1,1 +1,16 @@
-"""The agent on each computer: runtimes, reconciler, health, proxy, store and API."""
+"""The Orca daemon that runs on each host.
+
+Its packages form layers. A package may import only from lower layers (enforced by import-linter, see pyproject.toml):
+
+1. `agent`: the process and the composition root.
+2. `services`, `alerts`: what users deploy and what they are alerted to.
+3. `workloads`, `ingress`, `monitoring`: run replicas, route traffic to them, observe them.
+4. `cluster`, `proxy`: membership, replication and trust; the HTTP data path.
+5. `feature`: the interface between the agent and each package's `setup.py`.
+6. `store`, `mesh`, `runtime`, `api`: storage, node-to-node transport, Docker and WebAssembly, the HTTP server.
+7. `core`: shared types and helpers.
+"""
+
+from orca import compat
+
+compat.install()

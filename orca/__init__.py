@@ -1,7 +1,9 @@
-"""Orca: runs containers and WebAssembly on computers that are all alike.
+"""Orca: a peer-to-peer orchestrator for containers and WebAssembly.
 
-This package holds both ends of the project: the vocabulary that every other
-package shares (`orca.model`, `orca.errors`, `orca.sources`, `orca.config`) and
-what a person touches (`orca.client`, `orca.commands`, `orca.cli`). Importing
-`orca` imports nothing, so that the vocabulary never pulls in the command line.
+This package holds both the bottom layer that all other packages share (`orca.model`, `orca.errors`, `orca.config`) and
+the user interface (`orca.client`, `orca.commands`, `orca.cli`). It imports neither, so that a node never loads the CLI.
 """
+
+from orca import compat
+
+compat.install()

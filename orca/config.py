@@ -1,26 +1,75 @@
-"""A node's own settings, decoded from `cluster.toml` and from the command line.
+"""Node configuration, decoded from `cluster.toml` and the command line.
 
-Pure: the agent reads the file. Each field says its unit, why it has its default
-and what a change costs.
+No I/O: the caller reads the file. Each field documents its unit, default and trade-offs.
 """
 
+import codecs
 import enum
 import re
 from base64 import b64decode
-from ipaddress import ip_address, ip_network
-from typing import Final, Literal
+from ipaddress import IPv4Network, ip_address, ip_network
+from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
+from orca import compat
 from orca.errors import UNREADABLE, InvalidConfigError, Problem
 from orca.model.backup import BackupSection
+from orca.model.node import Transport
 from orca.model.remedy import RemedyAction
-from orca.prose import ProseSection
-from orca.telemetry import TelemetrySection
+
+
+class TelemetrySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Export of metrics and traces to an OpenTelemetry collector. `/metrics` works without it."""
+
+    otlp: str = ""
+    """OTLP/HTTP endpoint, such as http://127.0.0.1:4318. Empty disables the export."""
+
+    headers: dict[str, str] = {}
+    """Extra request headers, typically for authentication."""
+
+    sample: float = 0.01
+    """Fraction of requests that start a trace. Requests with a trace context follow its sampling decision."""
+
+    metrics_every_s: float = 15.0
+
+    def __post_init__(self) -> None:
+        if self.otlp and not self.otlp.startswith(("http://", "https://")):
+            raise ValueError(f"telemetry.otlp is {self.otlp!r}; must be a URL such as http://127.0.0.1:4318")
+        if not 0 <= self.sample <= 1:
+            raise ValueError(f"telemetry.sample is {self.sample:g}; must be between 0 and 1")
+        if not self.metrics_every_s >= 1:
+            raise ValueError(f"telemetry.metrics_every_s is {self.metrics_every_s:g}; must be at least 1")
+
+
+class SummarySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`[ai.summary]`: an external language model that summarizes alerts. Without `url`, nothing is sent."""
+
+    url: str = ""
+    """OpenAI-compatible endpoint (Ollama, vLLM, LiteLLM, llama-server), such as http://127.0.0.1:11434/v1."""
+
+    model: str = ""
+    """Model name at the endpoint."""
+
+    key_file: str = ""
+    """File with the API key, if one is required. Read on every request."""
+
+    timeout_s: float = 60.0
+    """Response timeout, at most 300. Large models are slow without a GPU; the standard alert text does not wait."""
+
+    def __post_init__(self) -> None:
+        if self.url and not self.url.startswith(("http://", "https://")):
+            raise ValueError(f"ai.summary.url is {self.url!r}; must be a URL such as http://127.0.0.1:11434/v1")
+        if self.url and not self.model:
+            raise ValueError("ai.summary.model is required when url is set")
+        if not 0 < self.timeout_s <= 300:
+            raise ValueError(f"ai.summary.timeout_s is {self.timeout_s:g}; must be above 0 and at most 300")
+
 
 API_PORT: Final = 6880
 GOSSIP_PORT: Final = 7946
 MESH_PORT: Final = 6881
+TUNNEL_PORT: Final = 6882
 HTTP_PORT: Final = 80
 HTTP_FALLBACK_PORT: Final = 8080
 HTTPS_PORT: Final = 443
@@ -30,7 +79,7 @@ _ACCESS_LOG: Final = re.compile(r"json|combined|(?:(?:json|combined):)?/[^\0]+")
 
 
 class LogFormat(enum.Enum):
-    """How the node writes its log: for people or for machines."""
+    """Format of the node's log."""
 
     HUMAN = "human"
     JSON = "json"
@@ -38,14 +87,19 @@ class LogFormat(enum.Enum):
 
 def _check_auth_key(name: str, key: str) -> None:
     if key and (key != key.strip() or not key.isprintable()):
-        raise ValueError(f"{name} has spaces around it or characters that no command line can give")
+        raise ValueError(f"{name} must not contain unprintable characters or leading or trailing spaces")
 
 
 def _check_address(name: str, host: str) -> None:
     try:
         ip_address(host)
     except ValueError:
-        raise ValueError(f"{name} is {host!r}; it has to be an IP address") from None
+        raise ValueError(f"{name} is {host!r}; must be an IP address") from None
+
+
+SUBNET_PREFIX: Final = 20
+"""The size of the subnets that nodes claim from `network.range`."""
+_UNUSABLE_RANGES: Final = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "198.18.0.0/15", "224.0.0.0/3")
 
 
 class _Section(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -53,211 +107,253 @@ class _Section(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class ReconcilerConfig(_Section, frozen=True):
-    """How eagerly a node makes itself look like its assignments."""
+    """Concurrency, backoff and timeouts of the reconciler."""
 
     starts_max: int = 8
-    """Simultaneous prepares, and simultaneous starts. Container starts are CPU-bound; on two
-    cores an engine was fastest with eight at a time, and more only made each of them slower."""
+    """Limit on concurrent prepares and, separately, starts. Starts are CPU-bound; eight was fastest on two cores."""
 
     backoff_first_s: float = 1.0
-    """Wait before the second restart (the first is at once), doubled each time."""
+    """Delay before the second restart, doubled each time. The first restart is immediate."""
 
     backoff_max_s: float = 300.0
-    """The longest wait between two tries."""
+    """Maximum delay between restarts."""
 
     backoff_reset_s: float = 60.0
-    """A copy that ran so long is no crash loop any more: its next death restarts at once."""
+    """Uptime after which a replica's backoff is reset."""
 
     call_deadline_s: float = 60.0
-    """How long a start, stop or remove may take before it counts as failed; a stop gets
-    its own `stop_timeout` on top."""
+    """Timeout for a start, stop or remove. A stop also gets the service's `stop_timeout`."""
 
     prepare_deadline_s: float = 1800.0
-    """How long a pull or a compilation may take: big images on slow links need minutes."""
+    """Timeout for a pull or compilation. Large images on slow links need minutes."""
 
 
 class SchedulerConfig(_Section, frozen=True):
-    """How the leader plans."""
+    """Scheduler settings, used on the leader."""
 
     revisions_kept: int = 20
-    """Revisions of one service that `orca rollback` can go back to."""
+    """Revisions kept per service for `orca rollback`."""
 
     allocations_per_plan: int = 2000
-    """Changes in one plan, so that a command stays well below the frame limit."""
+    """Maximum changes per plan, which keeps a command well below the frame limit."""
 
 
 class StoreConfig(_Section, frozen=True):
-    """The node's LMDB environment, and the log of Raft beside it."""
+    """The node's LMDB store and Raft log."""
 
     map_bytes_max: int = 1 << 30
-    """Largest size of the store; a sparse file, so unused room costs nothing. The log beside it has the same limit."""
+    """Size limit of the store and, separately, the Raft log. The store is a sparse file, so unused space is free."""
 
     events_kept: int = 50_000
-    """Events of this node that `orca events` can show."""
+    """Events kept on this node for `orca events`."""
 
     log_entries_kept: int = 5_000
-    """Entries applied since the last snapshot after which the log is compacted."""
+    """Number of entries applied since the last snapshot that triggers log compaction."""
 
     unused_images_kept_s: float = 3600.0
-    """How long an image that Orca built or pulled stays after no revision needs it. It must cover the time from a
+    """Retention of an image that Orca built or pulled once no revision needs it. It must cover the time from a
     build to its deploy. `inf` keeps every image."""
 
 
 class AutoRemediateSection(_Section, frozen=True):
-    """What is done about alerts while nobody looks. The leader's own settings count: give all voters the same."""
+    """Automatic remediation of alerts. The leader's settings apply, so configure all voters alike."""
 
     actions: tuple[RemedyAction, ...] = ()
-    """Of `rollback`, `raise-memory`, `scale`, `restart`; without any nothing is ever done."""
+    """Allowed actions: `rollback`, `raise-memory`, `scale`, `restart`. Empty disables remediation."""
 
     after_s: float = 120.0
-    """For so long an alert has to last: who is there sees to it first, and much is over by itself."""
+    """Time an alert must fire first, so that an operator can react and transient problems can clear."""
 
     per_hour: int = 2
-    """At most so many in an hour, and one for each service: what does not help is not repeated."""
+    """Maximum actions per hour. Each service gets at most one, so an ineffective action is not repeated."""
 
     def __post_init__(self) -> None:
         if not self.after_s >= 0:
-            raise ValueError(f"ai.auto_remediate.after_s is {self.after_s:g}; it has to be 0 or more")
+            raise ValueError(f"ai.auto_remediate.after_s is {self.after_s:g}; must be at least 0")
         if not 1 <= self.per_hour <= 100:
-            raise ValueError(f"ai.auto_remediate.per_hour is {self.per_hour}; it has to be 1 to 100")
+            raise ValueError(f"ai.auto_remediate.per_hour is {self.per_hour}; must be between 1 and 100")
 
 
 class AiSection(_Section, frozen=True):
-    """The language model on this node, which orders possible causes of alerts and decides nothing."""
+    """The local language model. It only ranks the possible causes of alerts."""
 
     enabled: bool = True
-    """Whether it is used where llama-cpp-python is installed."""
+    """Use the model if llama-cpp-python is installed."""
 
     model: str = ""
-    """A GGUF file; empty: what `orca model get` fetched last."""
+    """Path of a GGUF file. Default: the latest download of `orca model get`."""
 
     idle_s: float = 120.0
-    """After so long without a question its process ends; the next one starts it again, in half a second."""
+    """Idle time after which the model process exits. Restarting it takes about half a second."""
 
     memory_bytes_max: int = 1 << 30
-    """Of its process. What `orca model get` fetches by itself takes a third; larger files need more, and say so."""
+    """Memory limit of the model process. The default model uses a third of it; larger models need more."""
 
-    prose: ProseSection = ProseSection()
+    prose: SummarySection = SummarySection()
     auto_remediate: AutoRemediateSection = AutoRemediateSection()
-    """Needs no model: rules say what may help."""
+    """Rule-based; needs no model."""
 
     def __post_init__(self) -> None:
         for key, value in (("idle_s", self.idle_s), ("memory_bytes_max", self.memory_bytes_max)):
             if not value > 0:
-                raise ValueError(f"ai.{key} is {value:g}; it has to be positive")
+                raise ValueError(f"ai.{key} is {value:g}; must be positive")
 
 
 class ClusterSection(_Section, frozen=True):
-    """The group of nodes that decides."""
+    """The Raft group."""
 
     voters: int | None = None
-    """How many nodes vote: 1, 3, 5 or 7; by default what fits the size of the cluster."""
+    """Number of voters: 1, 3, 5 or 7. Default: based on the cluster size."""
 
     voter_replace_after_s: float = 60.0
-    """How long a voter is believed dead before another node takes its seat: longer than a reboot
-    saves copying the state, shorter shortens the time in which one more failure stops decisions."""
+    """Time a voter must be down before it is replaced.
+
+    A value above the reboot time avoids a state transfer; a lower one restores fault tolerance sooner.
+    """
 
     def __post_init__(self) -> None:
         if self.voters is not None and self.voters not in {1, 3, 5, 7}:
-            raise ValueError(f"cluster.voters is {self.voters}; it is 1, 3, 5 or 7")
+            raise ValueError(f"cluster.voters is {self.voters}; must be 1, 3, 5 or 7")
         if not self.voter_replace_after_s > 0:
-            raise ValueError(f"cluster.voter_replace_after_s is {self.voter_replace_after_s}; it has to be positive")
+            raise ValueError(f"cluster.voter_replace_after_s is {self.voter_replace_after_s}; must be positive")
+
+
+class NetworkSection(_Section, frozen=True):
+    """The cluster network, which carries traffic between containers on different hosts."""
+
+    range: str = "10.48.0.0/12"
+    """Container addresses. Must be the same on all nodes, and not be used by any network that they reach."""
+
+    transport: Transport = Transport.WIREGUARD
+    """Two nodes have a tunnel only if both use the same. `vxlan` is not encrypted, so it needs a trusted network."""
+
+    port: int = TUNNEL_PORT
+    """UDP port of the tunnel."""
+
+    def __post_init__(self) -> None:
+        if not 0 < self.port <= 65535:
+            raise ValueError(f"network.port is {self.port}; must be between 1 and 65535")
+        try:
+            parsed = IPv4Network(self.range)
+        except ValueError as error:
+            raise ValueError(f'network.range is invalid ({error}); use a subnet such as "10.48.0.0/12"') from None
+        if parsed.prefixlen > SUBNET_PREFIX:
+            raise ValueError(f"network.range {parsed} is too small; each node needs at least a /{SUBNET_PREFIX}")
+        if any(parsed.overlaps(IPv4Network(one)) for one in _UNUSABLE_RANGES):
+            raise ValueError(f"network.range {parsed} overlaps a reserved range: {', '.join(_UNUSABLE_RANGES)}")
 
 
 class ApiSection(_Section, frozen=True):
-    """Who may use the API of this node, and how it is secured. Where it listens is `api_host` and `api_port`."""
+    """API authentication and TLS. The listen address is `api_host` and `api_port`."""
 
     trust_loopback: bool | None = None
-    """Whether programs of this computer need no token; by default so while the API listens on loopback only.
-    On a computer that several people use, set it to false: every user of it could do everything."""
+    """Let local clients act as admin without a token.
+
+    Default: true if the API listens only on loopback. Set it to false on a multi-user host.
+    """
 
     tls: bool | None = None
-    """Whether it speaks TLS, with this node's certificate; by default so on every address that is not loopback:
-    a token that travels in the clear belongs to everybody on the way."""
+    """Serve the API over TLS with the node's certificate, which protects tokens. Default: true except on loopback."""
 
     names: tuple[str, ...] = ()
-    """What else this node is called in URLs, where it listens on loopback behind a proxy."""
+    """Additional host names accepted when the API listens on loopback behind a proxy."""
 
     push_bytes_max: int = 1 << 30
-    """What a `git push` may bring: of a repository that is new to this node, its whole history."""
+    """Size limit of a `git push`. The first push to a node includes the whole history."""
 
 
 class ProxySection(_Section, frozen=True):
-    """The ingress. Where it listens is `http_host`, `http_port` and `https_port`."""
+    """The ingress proxy. The listen addresses are `http_host`, `http_port` and `https_port`."""
 
     tls: bool = True
-    """Whether it serves HTTPS beside HTTP. Off where something in front of the node ends TLS, so that nobody needs it
-    here."""
+    """Serve HTTPS as well as HTTP. Turn it off if a load balancer terminates TLS."""
 
     trusted_proxies: tuple[str, ...] = ()
-    """Load balancers in front of this node: IP addresses, or networks like "10.0.0.0/8". What they say of the client in
-    X-Forwarded-For, -Proto and -Host is passed on; what anybody else says there is replaced by what the node sees."""
+    """Addresses or networks ("10.0.0.0/8") of load balancers in front of this node.
+
+    Their X-Forwarded-For, -Proto and -Host headers are passed on; those of other clients are overwritten.
+    """
 
     access_log: str = ""
-    """One line for each request: "json" or "combined" (the format that web servers share) into `access.log` in the data
-    directory, or the path of another file, after "combined:" if it is not to be JSON. Off by default. The file is
-    renamed at 64 MiB, and four older ones are kept."""
+    """Access log, off by default. Rotated at 64 MiB, keeping four old files.
+
+    "json" or "combined" writes `access.log` in the data directory. A path writes JSON to that file, and "combined:PATH"
+    writes the combined format.
+    """
 
     access_log_queries: bool = False
-    """Whether the access log has what stands behind a "?": often enough those are passwords and addresses of people."""
+    """Include query strings in the access log. They often contain passwords and personal data."""
 
     proxy_protocol: bool = False
-    """Whether these begin each connection with the PROXY protocol (version 1 or 2), by which load balancers that do not
-    read HTTP say who comes. One that does not is refused then: nobody could tell whom it stands for."""
+    """Require the PROXY protocol (version 1 or 2) from `trusted_proxies`.
+
+    Connections without it are rejected, because their client is unknown.
+    """
 
     not_found_page: str = ""
-    """The path of a file in HTML that is shown where no service has the domain or the path that was asked for."""
+    """Path of an HTML page shown when no route matches."""
 
     connections_per_client: int = 1024
-    """Of 4096 that this node serves at once: so one client alone, or one home with IPv6, cannot keep out all others.
-    0: as many as there are. Trusted proxies are not counted."""
+    """Connections allowed per client (or IPv6 prefix), out of the node's 4096. 0 means no limit.
+
+    Trusted proxies are exempt.
+    """
 
     workers: int | Literal["auto"] = 1
-    """How many processes accept clients; "auto": one for each core. 1: the node's own process does it. More serve more
-    requests on more cores, and never make the node wait; each takes 50 MB. `connections_per_client` is divided among
-    them."""
+    """Number of proxy processes, or "auto" for one per core.
+
+    With 1, the proxy runs in the node's process. Workers use more cores, never block the node, and take 50 MB each.
+    `connections_per_client` is divided among them.
+    """
 
     stop_timeout_s: float = 8.0
-    """How long requests have to end when the node is told to stop or to begin anew; then they are cut off. Below the
-    10 s after which `docker stop` kills; more where people load large files."""
+    """Grace period for requests when the node stops or restarts.
+
+    The default is below the 10 s timeout of `docker stop`; raise it for large transfers.
+    """
+
+    reload_timeout_s: float = 900.0
+    """Further time for open connections after a reload, while the new daemon already serves new ones."""
 
     def __post_init__(self) -> None:
         if isinstance(self.workers, int) and not 1 <= self.workers <= 64:
-            raise ValueError(f'proxy.workers is {self.workers}; 1 to 64 is right, or "auto"')
+            raise ValueError(f'proxy.workers is {self.workers}; must be between 1 and 64, or "auto"')
         if not 0 <= self.stop_timeout_s <= 3600:
-            raise ValueError(f"proxy.stop_timeout_s is {self.stop_timeout_s}; 0 to 3600 is right")
+            raise ValueError(f"proxy.stop_timeout_s is {self.stop_timeout_s}; must be between 0 and 3600")
+        if not 0 <= self.reload_timeout_s <= 86_400:
+            raise ValueError(f"proxy.reload_timeout_s is {self.reload_timeout_s}; must be between 0 and 86400")
         if self.proxy_protocol and not self.trusted_proxies:
-            raise ValueError(
-                "proxy.proxy_protocol is on and nobody may speak it; name the load balancers in proxy.trusted_proxies"
-            )
+            raise ValueError("proxy.proxy_protocol requires the load balancers to be listed in proxy.trusted_proxies")
         if self.connections_per_client < 0:
-            raise ValueError(f"proxy.connections_per_client is {self.connections_per_client}; 0 or more is right")
+            raise ValueError(f"proxy.connections_per_client is {self.connections_per_client}; must be at least 0")
         if self.access_log and _ACCESS_LOG.fullmatch(self.access_log) is None:
             raise ValueError(
-                f'proxy.access_log is {self.access_log!r}; "json", "combined", "/path/of/file" and '
-                '"combined:/path/of/file" are right'
+                f'proxy.access_log is {self.access_log!r}; must be "json", "combined", "/path/to/file" or '
+                '"combined:/path/to/file"'
             )
         for number, network in enumerate(self.trusted_proxies):
             try:
                 ip_network(network)
             except ValueError as error:
                 raise ValueError(
-                    f"proxy.trusted_proxies[{number}] is {network!r}: {error}; "
-                    'an IP address is right, or a network like "10.0.0.0/8"'
+                    f"proxy.trusted_proxies[{number}] is {network!r}: {error}; must be an IP address or a "
+                    'network such as "10.0.0.0/8"'
                 ) from None
 
 
 class AcmeSection(_Section, frozen=True):
-    """How this node proves domains to a public CA. Which one is asked the whole cluster knows (`orca certs use`)."""
+    """ACME challenge settings. The CA is chosen cluster-wide with `orca certs use`."""
 
     dns_command: tuple[str, ...] = ()
-    """A program that shows proofs in DNS, without which there is no wildcard: called with `add NAME VALUE`, and
-    returns when the TXT record can be seen from outside; afterwards with `remove NAME VALUE`. For every node alike,
-    as whichever leads orders."""
+    """Program for DNS-01 challenges, required for wildcards.
+
+    It is called with `add NAME VALUE`, must return once the TXT record is publicly visible, and is later called with
+    `remove NAME VALUE`. Configure it on every node, because the current leader places the orders.
+    """
 
 
 class GossipProfile(enum.Enum):
-    """How quickly members probe each other; see `gossip.swim.config`."""
+    """Failure detection timing; see `gossip.swim.config`."""
 
     ORCA = "orca"
     LAN = "lan"
@@ -266,22 +362,22 @@ class GossipProfile(enum.Enum):
 
 
 class GossipBackend(enum.Enum):
-    """Who keeps the membership."""
+    """Provider of cluster membership."""
 
     ORCA = "orca"
-    """The node itself."""
+    """The node's built-in gossip."""
     SERF = "serf"
-    """A Serf agent that runs beside the node."""
+    """A Serf agent on the same host."""
 
 
 class RpcSection(_Section, frozen=True):
-    """Serf's RPC port on this node, so that the `serf` command line works against it; off without a key."""
+    """Serf RPC endpoint for the `serf` CLI. Disabled without a key."""
 
     key: str = ""
-    """What clients have to show (`serf -rpc-auth`). Whoever has it can send events and make this node leave."""
+    """Auth key (`serf -rpc-auth`). Anyone who has it can send events and make this node leave."""
 
     host: str = "127.0.0.1"
-    """The protocol carries the key in the clear: choose another address than loopback on trusted networks only."""
+    """The key is sent unencrypted, so use a non-loopback address only on a trusted network."""
 
     port: int = SERF_RPC_PORT
 
@@ -290,54 +386,59 @@ class RpcSection(_Section, frozen=True):
         _check_address("gossip.rpc.host", self.host)
         if not self.key and (self.host, self.port) != ("127.0.0.1", SERF_RPC_PORT):
             raise ValueError(
-                f"gossip.rpc at {self.host}:{self.port} has no key, and whoever reaches it could make this node leave; "
-                "set gossip.rpc.key"
+                f"gossip.rpc at {self.host}:{self.port} requires gossip.rpc.key: anyone who can reach it could "
+                "make this node leave"
             )
 
 
 class AgentSection(_Section, frozen=True):
-    """The Serf agent beside the node, for gossip.backend = "serf"."""
+    """The Serf agent used with gossip.backend = "serf"."""
 
     host: str = "127.0.0.1"
-    """Where the agent's RPC listens (`-rpc-addr`); an IP address."""
+    """IP address of the agent's RPC endpoint (`-rpc-addr`)."""
 
     port: int = SERF_RPC_PORT
     key: str = ""
-    """The agent's `rpc_auth`; empty when it has none."""
+    """The agent's `rpc_auth` key, if any."""
 
     def __post_init__(self) -> None:
         _check_auth_key("gossip.agent.key", self.key)
         _check_address("gossip.agent.host", self.host)
         if not 0 < self.port <= 65535:
-            raise ValueError(f"gossip.agent.port is {self.port}; the port of an agent is 1 to 65535")
+            raise ValueError(f"gossip.agent.port is {self.port}; must be between 1 and 65535")
 
 
 class GossipSection(_Section, frozen=True):
     """Membership: memberlist and Serf on one port, UDP and TCP."""
 
     backend: GossipBackend = GossipBackend.ORCA
-    """Who keeps the membership; with `serf` a running agent does (`agent`), and this node opens no gossip port."""
+    """Membership provider. With `serf`, the node uses `agent` and opens no gossip port."""
 
     host: str = ""
-    """Where gossip listens; empty: `listen` of the node."""
+    """Listen address. Default: the node's `listen`."""
 
     port: int = GOSSIP_PORT
     advertise: str = ""
-    """What others are told to send to: an IP address; empty: `advertise` of the node."""
+    """IP address advertised to other members. Default: the node's `advertise`."""
 
     profile: GossipProfile = GossipProfile.ORCA
-    """Probes twice a second; `lan` is Serf's own and right in a cluster with many Serf agents."""
+    """The default probes twice per second. Use `lan`, Serf's default, in a cluster with many Serf agents."""
 
     seeds: tuple[str, ...] = ()
-    """Further members to find by gossip: HOST, HOST:PORT or [IPV6]:PORT. For a node that belongs to its cluster
-    already, when all addresses that it remembers have changed, and for plain Serf agents; it lets nobody in."""
+    """Additional members to contact: HOST, HOST:PORT or [IPV6]:PORT.
+
+    Use them for plain Serf agents, or when all addresses that the node remembers have changed. Seeds do not admit a
+    node to a cluster.
+    """
 
     encrypt: bool = True
-    """Seal all gossip with the cluster's key, which its founder makes and a join hands out. Off only on loopback:
-    for a cluster with plain Serf agents that have no key."""
+    """Encrypt gossip with the cluster's key, which the first node generates and joining nodes receive.
+
+    Can be turned off only on loopback, for Serf agents without a key.
+    """
 
     key: str = ""
-    """base64 of 16, 24 or 32 bytes: what the founder of a cluster takes instead of a key of its own making."""
+    """Key for a new cluster to use instead of generating one: 16, 24 or 32 bytes in base64."""
 
     rpc: RpcSection = RpcSection()
     agent: AgentSection = AgentSection()
@@ -346,9 +447,7 @@ class GossipSection(_Section, frozen=True):
         if self.backend is GossipBackend.SERF:
             self._check_delegation()
         elif self.agent != AgentSection():
-            raise ValueError(
-                'gossip.agent is set and nothing asks it; set gossip.backend = "serf" too, or leave it out'
-            )
+            raise ValueError('gossip.agent is set but unused; set gossip.backend = "serf" or remove it')
         elif self.key:
             _check_key(self.key)
         self._check_sealing()
@@ -357,28 +456,25 @@ class GossipSection(_Section, frozen=True):
         for host in (self.host, self.advertise):
             if host and not _is_loopback(host) and not self.encrypt:
                 raise ValueError(
-                    f"gossip on {host} that is not sealed would believe everybody; "
-                    "leave gossip.encrypt on, or listen on loopback only"
+                    f"unencrypted gossip on {host} would trust anyone; enable gossip.encrypt or listen only on loopback"
                 )
         if not self.encrypt and not self.host:
-            raise ValueError('gossip.encrypt is off, so gossip.host has to be loopback, for example "127.0.0.1"')
+            raise ValueError('gossip.encrypt is off, so gossip.host must be a loopback address such as "127.0.0.1"')
 
     def _check_delegation(self) -> None:
-        """What is the agent's affair is not said here as well, where nothing would come of it."""
+        """Reject settings that have no effect when a Serf agent provides membership."""
         if self.host:
             _check_address("gossip.host", self.host)
         if self.key:
-            raise ValueError(
-                'gossip.key is of no use with gossip.backend = "serf": the agent seals (`serf agent -encrypt`)'
-            )
+            raise ValueError('gossip.key has no effect with gossip.backend = "serf"; use `serf agent -encrypt`')
         if self.rpc.key:
             raise ValueError(
-                'gossip.rpc is not served with gossip.backend = "serf": the agent has that port itself, at gossip.agent'
+                'gossip.rpc is not available with gossip.backend = "serf"; use the agent\'s RPC port (gossip.agent)'
             )
 
 
 def _is_local_name(host: str) -> bool:
-    """Whether the API listens on this computer only: a name that is no address may mean anything, but for one."""
+    """Return whether `host` is a loopback address or "localhost". Other names could resolve to anything."""
     try:
         return host == "localhost" or ip_address(host).is_loopback
     except ValueError:
@@ -389,7 +485,7 @@ def _is_loopback(host: str) -> bool:
     try:
         return ip_address(host).is_loopback
     except ValueError:
-        raise ValueError(f"{host!r} is no IP address; nodes are told addresses, not names") from None
+        raise ValueError(f"{host!r} is not an IP address; host names are not supported here") from None
 
 
 def _check_key(text: str) -> None:
@@ -398,46 +494,46 @@ def _check_key(text: str) -> None:
     except ValueError:
         length = 0
     if length not in {16, 24, 32}:
-        raise ValueError("gossip.key is no base64 of 16, 24 or 32 bytes")
+        raise ValueError("gossip.key must be 16, 24 or 32 bytes in base64")
 
 
 class NodeConfig(_Section, frozen=True):
-    """Everything that `orca up` can be told."""
+    """All settings of `orca up`."""
 
     data_dir: str = ""
-    """Where state lives; empty: $ORCA_DATA_DIR, else /var/lib/orca for root, else ~/.local/share/orca."""
+    """State directory. Default: $ORCA_DATA_DIR, else /var/lib/orca for root, else ~/.local/share/orca."""
 
     name: str = ""
-    """What people call this node; empty: its host name."""
+    """Node name. Default: the hostname."""
 
     api_host: str = "127.0.0.1"
-    """Whoever calls from elsewhere needs an API token; see the table `api`."""
+    """API listen address. Remote clients need an API token; see `api`."""
 
     api_port: int = API_PORT
-    http_host: str = "0.0.0.0"  # noqa: S104 - the ingress is for the world
+    http_host: str = "0.0.0.0"  # noqa: S104 - the ingress is public
     http_port: int = HTTP_PORT
-    """Ingress; when this node may not bind it, 8080 is taken and said so."""
+    """HTTP ingress port. If the node may not bind it, it uses 8080 and reports that."""
 
     https_port: int = HTTPS_PORT
-    """Ingress in TLS, at `http_host`; when this node may not bind it, 8443 is taken and said so."""
+    """HTTPS ingress port on `http_host`. If the node may not bind it, it uses 8443 and reports that."""
 
     port_offset: int = 0
-    """Added to every port, so that several nodes run on one computer."""
+    """Offset added to every port, to run several nodes on one host."""
 
     labels: dict[str, str] = {}
     log_format: LogFormat = LogFormat.HUMAN
     docker: bool = True
     docker_url: str = ""
-    """Engine address; empty: DOCKER_HOST or the default socket."""
+    """Docker engine address. Default: DOCKER_HOST or the default socket."""
 
-    listen: str = "0.0.0.0"  # noqa: S104 - nodes prove who they are to each other
-    """Where gossip and mesh listen: an IP address; 0.0.0.0 and :: are all of this computer."""
+    listen: str = "0.0.0.0"  # noqa: S104 - nodes authenticate each other
+    """IP address on which gossip and mesh listen; 0.0.0.0 and :: mean all interfaces."""
 
     advertise: str = ""
-    """The IP address that other nodes are told; empty: the one by which this computer reaches others."""
+    """IP address advertised to other nodes. Default: the address of the default route."""
 
     mesh_port: int = MESH_PORT
-    """Where nodes of the cluster talk to each other, and where new ones join."""
+    """Port for node-to-node traffic and joins."""
 
     ai: AiSection = AiSection()
     api: ApiSection = ApiSection()
@@ -446,6 +542,7 @@ class NodeConfig(_Section, frozen=True):
     backup: BackupSection = BackupSection()
     gossip: GossipSection = GossipSection()
     cluster: ClusterSection = ClusterSection()
+    network: NetworkSection = NetworkSection()
     reconciler: ReconcilerConfig = ReconcilerConfig()
     scheduler: SchedulerConfig = SchedulerConfig()
     store: StoreConfig = StoreConfig()
@@ -453,17 +550,17 @@ class NodeConfig(_Section, frozen=True):
 
     @property
     def trusts_loopback(self) -> bool:
-        """Whether who connects from this computer is an admin without a token."""
+        """Whether local clients are admins without a token."""
         return _is_local_name(self.api_host) if self.api.trust_loopback is None else self.api.trust_loopback
 
     @property
     def has_api_tls(self) -> bool:
-        """Whether the API speaks TLS by TCP."""
+        """Whether the API's TCP listener uses TLS."""
         return not _is_local_name(self.api_host) if self.api.tls is None else self.api.tls
 
     @property
     def gossip_offset(self) -> GossipSection:
-        """The section of gossip with the offset in the port of Serf's RPC."""
+        """The gossip section with `port_offset` applied to the Serf RPC port."""
         rpc = self.gossip.rpc
         if not (rpc.key and rpc.port and self.port_offset):
             return self.gossip
@@ -476,29 +573,41 @@ class NodeConfig(_Section, frozen=True):
             ("http_port", self.http_port),
             ("https_port", self.https_port),
             ("mesh_port", self.mesh_port),
+            ("network.port", self.network.port),
             ("gossip.port", self.gossip.port),
             ("gossip.rpc.port", self.gossip.rpc.port),
         )
         for key, port in ports:
             if not 0 <= port + self.port_offset <= 65535:
-                raise ValueError(f"{key} + port_offset is {port + self.port_offset}; a port is 0 to 65535")
+                raise ValueError(f"{key} + port_offset is {port + self.port_offset}; must be between 0 and 65535")
         for host in (self.listen, self.advertise):
             if host:
                 _is_loopback(host)
         for key in self.labels:
             if not key or key.startswith("orca."):
-                raise ValueError(f"label {key!r}: a label needs a name, and `orca.` is reserved")
+                raise ValueError(f"invalid label {key!r}: the name must not be empty or start with `orca.`")
 
 
 def decode_config(text: bytes, *, filename: str) -> NodeConfig:
-    """The settings in the TOML document `text`.
+    """Decode the TOML document `text`.
 
-    Raises InvalidConfigError naming the file and what msgspec found: unknown keys,
-    wrong types and values out of range.
+    Raises InvalidConfigError, naming the file, for unknown keys, wrong types and values out of range.
     """
+    table = "prose"
     try:
-        return msgspec.toml.decode(text, type=NodeConfig)
+        document = msgspec.toml.decode(text.removeprefix(codecs.BOM_UTF8))
+        if isinstance(ai := document.get("ai"), dict) and "summary" in ai:
+            if "prose" in ai:
+                raise ValueError("[ai.summary] and [ai.prose] are the same table; remove [ai.prose]")
+            table, ai["prose"] = "summary", ai.pop("summary")
+        return msgspec.convert(document, NodeConfig, str_keys=True)
     except (*UNREADABLE, ValueError) as error:
+        # Name the table as the file spells it.
+        message = re.sub(r"^ai\.summary|(?<=`\$\.)ai\.prose", f"ai.{table}", str(error))
         known = ", ".join(NodeConfig.__struct_fields__)
-        problem = Problem(message=str(error), file=filename, allowed=f"the keys {known}")
-        raise InvalidConfigError(f"{filename} cannot be used: {error}", problems=(problem,)) from error
+        problem = Problem(message=message, file=filename, allowed=f"the keys {known}")
+        raise InvalidConfigError(f"invalid configuration in {filename}: {message}", problems=(problem,)) from error
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,11 +1,10 @@
-"""The one error tree.
+"""Orca's error hierarchy.
 
-Every error that a person or a program may meet has a stable `code` (API bodies,
-logs, tests), the HTTP status and the exit code that go with it, and `is_definite`:
-True when the change certainly did not happen and never will, so that a retry
-elsewhere is safe. The message says what was wrong, where, and what would be right.
+Every error class has a stable `code` (used in API bodies, logs and tests), an HTTP status, an exit code and
+`is_definite`, which is true if the change did not and never will take effect, so that retrying elsewhere is safe.
+Messages say what is wrong, where, and how to fix it.
 
-A broken invariant is not in this tree: it is an `assert` and stops the node.
+Broken invariants are not errors: they are `assert`s and stop the node.
 """
 
 from typing import ClassVar, Final
@@ -13,15 +12,17 @@ from typing import ClassVar, Final
 import msgspec
 
 UNREADABLE: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
-"""All that msgspec raises for bytes that it cannot read: it has no error of its own for text that is no UTF-8, nor for
-what is nested too deeply. Whoever forgets one of them is stopped by any peer that says it."""
+"""Everything msgspec raises for undecodable input, including invalid UTF-8 and excessive nesting.
+
+Catch them all, or any peer can crash the decoder's task.
+"""
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One thing wrong with an input.
+    """One problem in an input.
 
-    `key` is the dotted path (`service[0].resources.memory`), `allowed` says what would
-    be right. `line` counts from 1; 0 means that the input has no lines.
+    `key` is the dotted path (`service[0].resources.memory`) and `allowed` describes the valid values. `line` starts at
+    1; 0 means that the input has no lines.
     """
 
     message: str
@@ -37,7 +38,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class OrcaError(Exception):
-    """Anything that Orca refuses or fails to do."""
+    """Base class of all expected errors."""
 
     code: ClassVar[str] = "internal"
     http_status: ClassVar[int] = 500
@@ -50,11 +51,11 @@ class OrcaError(Exception):
         self.problems = problems
         self.hint = hint
         self.is_recorded = False
-        """Whether the cluster's audit has it already."""
+        """Whether the error is already in the audit log."""
 
 
 class InvalidRequestError(OrcaError):
-    """The caller's input is wrong; nothing was changed."""
+    """The input is invalid; nothing was changed."""
 
     code = "invalid_request"
     http_status = 400
@@ -63,41 +64,41 @@ class InvalidRequestError(OrcaError):
 
 
 class InvalidSpecError(InvalidRequestError):
-    """A service or Compose file is wrong; `problems` lists every finding."""
+    """A service or Compose file is invalid; `problems` lists every problem."""
 
     code = "invalid_spec"
     http_status = 422
 
 
 class InvalidConfigError(InvalidRequestError):
-    """The node's own configuration is wrong."""
+    """The node's configuration is invalid."""
 
     code = "invalid_config"
 
 
 class PayloadTooLargeError(InvalidRequestError):
-    """A body or a file is larger than its limit."""
+    """A body or file exceeds its size limit."""
 
     code = "payload_too_large"
     http_status = 413
 
 
 class MethodNotAllowedError(InvalidRequestError):
-    """The path exists, but not for this method; the message lists those that it has."""
+    """The path does not support this method; the message lists the allowed ones."""
 
     code = "method_not_allowed"
     http_status = 405
 
 
 class UnsupportedMediaTypeError(InvalidRequestError):
-    """The body's content type is none that the route takes."""
+    """The route does not accept the body's content type."""
 
     code = "unsupported_media_type"
     http_status = 415
 
 
 class UnauthorizedError(OrcaError):
-    """The caller did not prove who it is: no token, or one that is not accepted; nothing was changed."""
+    """The token is missing or invalid; nothing was changed."""
 
     code = "unauthorized"
     http_status = 401
@@ -106,7 +107,7 @@ class UnauthorizedError(OrcaError):
 
 
 class RateLimitedError(OrcaError):
-    """The caller failed or asked too often in a short time; nothing was changed."""
+    """The caller sent too many requests or failed too often; nothing was changed."""
 
     code = "rate_limited"
     http_status = 429
@@ -115,7 +116,7 @@ class RateLimitedError(OrcaError):
 
 
 class ForbiddenError(OrcaError):
-    """The caller may not do this; nothing was changed."""
+    """The caller lacks permission; nothing was changed."""
 
     code = "forbidden"
     http_status = 403
@@ -124,13 +125,13 @@ class ForbiddenError(OrcaError):
 
 
 class RemovedError(ForbiddenError):
-    """The node was removed from its cluster, which takes nothing from it any more."""
+    """The node was removed from its cluster, which now rejects it."""
 
     code = "removed"
 
 
 class NotFoundError(OrcaError):
-    """The named thing does not exist."""
+    """The named resource does not exist."""
 
     code = "not_found"
     http_status = 404
@@ -139,14 +140,14 @@ class NotFoundError(OrcaError):
 
 
 class AmbiguousNameError(InvalidRequestError):
-    """A short name fits several things; the message lists them."""
+    """A short name matches several resources; the message lists them."""
 
     code = "ambiguous_name"
     http_status = 409
 
 
 class ConflictError(OrcaError):
-    """The change contradicts the present state, for example a route that is taken."""
+    """The change conflicts with the current state, such as a route that is already in use."""
 
     code = "conflict"
     http_status = 409
@@ -155,13 +156,13 @@ class ConflictError(OrcaError):
 
 
 class QuotaExceededError(ConflictError):
-    """The project would take more than its quota; the message says what is left and what would fit."""
+    """The project would exceed its quota; the message says what would fit."""
 
     code = "quota_exceeded"
 
 
 class DeployFailedError(OrcaError):
-    """A new revision did not become healthy; what served before still serves."""
+    """A new revision did not become healthy; the previous one keeps serving."""
 
     code = "deploy_failed"
     http_status = 409
@@ -170,7 +171,7 @@ class DeployFailedError(OrcaError):
 
 
 class NotAvailableError(OrcaError):
-    """A node or the cluster cannot do it at present; a later try may succeed."""
+    """The node or cluster is temporarily unavailable; a retry may succeed."""
 
     code = "not_available"
     http_status = 503
@@ -185,13 +186,13 @@ class UpgradePendingError(NotAvailableError):
 
 
 class NotLeaderError(NotAvailableError):
-    """The replica asked does not lead; nothing was proposed."""
+    """The node is not the Raft leader; nothing was proposed."""
 
     code = "not_leader"
 
 
 class ProposalLostError(OrcaError):
-    """The outcome is unknown: read first, or retry under the same `request_id`."""
+    """The outcome is unknown: read the state, or retry with the same `request_id`."""
 
     code = "proposal_lost"
     http_status = 503
@@ -199,7 +200,7 @@ class ProposalLostError(OrcaError):
 
 
 class StoreFullError(NotAvailableError):
-    """The node's store has no room left; nothing was written."""
+    """The node's store is full; nothing was written."""
 
     code = "store_full"
     http_status = 507
@@ -214,14 +215,14 @@ class StoreStalledError(OrcaError):
 
 
 class StoreCorruptError(OrcaError):
-    """The store cannot be read as what it should be; the node refuses to guess."""
+    """The store is corrupt or has an unexpected format."""
 
     code = "store_corrupt"
     exit_code = 6
 
 
 class DataDirectoryLockedError(OrcaError):
-    """Another node runs on this data directory."""
+    """Another node is using this data directory."""
 
     code = "data_directory_locked"
     exit_code = 6
@@ -229,7 +230,7 @@ class DataDirectoryLockedError(OrcaError):
 
 
 class AddressInUseError(OrcaError):
-    """A port that the node needs is taken."""
+    """A port that the node needs is in use."""
 
     code = "address_in_use"
     exit_code = 6
@@ -237,7 +238,7 @@ class AddressInUseError(OrcaError):
 
 
 class NodeUnreachableError(OrcaError):
-    """No node answers at the given address."""
+    """No node responds at the given address."""
 
     code = "node_unreachable"
     http_status = 502
@@ -245,14 +246,14 @@ class NodeUnreachableError(OrcaError):
 
 
 class PeerProtocolError(OrcaError):
-    """A peer or a server answered something that its protocol does not allow."""
+    """A peer or server sent a response that violates its protocol."""
 
     code = "peer_protocol"
     http_status = 502
 
 
 class NotDeliveredError(OrcaError):
-    """Whom a message was for did not take it, or nobody knows whether."""
+    """A message was not delivered, or its delivery is unconfirmed."""
 
     code = "not_delivered"
     http_status = 502
@@ -260,14 +261,14 @@ class NotDeliveredError(OrcaError):
 
 
 class RuntimeFailedError(OrcaError):
-    """A runtime could not do what was asked; the message carries its own words."""
+    """A runtime operation failed; the message includes the runtime's error."""
 
     code = "runtime_failed"
     http_status = 502
 
 
 class RuntimeUnavailableError(RuntimeFailedError):
-    """The runtime does not answer (Docker stopped, hung or absent)."""
+    """The runtime is not responding (Docker is stopped, hung or not installed)."""
 
     code = "runtime_unavailable"
     http_status = 503
@@ -281,7 +282,7 @@ class ImageNotFoundError(RuntimeFailedError):
 
 
 class ModuleInvalidError(RuntimeFailedError):
-    """The file is no WebAssembly module or component that can be run here."""
+    """The file is not a WebAssembly module or component that this node can run."""
 
     code = "module_invalid"
 
@@ -299,7 +300,7 @@ class InstanceNotFoundError(NotFoundError):
 
 
 class ErrorBody(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The JSON shape of every error that the API answers, under the key `error`."""
+    """Error details, returned by the API under the key `error`."""
 
     code: str
     message: str
@@ -309,13 +310,13 @@ class ErrorBody(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ErrorEnvelope(msgspec.Struct, frozen=True, kw_only=True):
-    """The body of every error answer."""
+    """Body of every error response."""
 
     error: ErrorBody
 
 
 def error_classes() -> dict[str, type[OrcaError]]:
-    """Every class of the tree by its code, the root included."""
+    """Return all error classes by code, including the base class."""
     found: dict[str, type[OrcaError]] = {OrcaError.code: OrcaError}
     pending: list[type[OrcaError]] = [OrcaError]
     while pending:
@@ -326,7 +327,7 @@ def error_classes() -> dict[str, type[OrcaError]]:
 
 
 def to_body(error: OrcaError) -> ErrorBody:
-    """What the API answers for `error`."""
+    """Convert `error` to its API representation."""
     return ErrorBody(
         code=error.code,
         message=error.message,
@@ -337,6 +338,6 @@ def to_body(error: OrcaError) -> ErrorBody:
 
 
 def from_body(body: ErrorBody) -> OrcaError:
-    """The error that `body` was made of; an unknown code gives the root class."""
+    """Convert `body` back to an error. An unknown code gives the base class."""
     made = error_classes().get(body.code, OrcaError)
     return made(body.message, problems=body.problems, hint=body.hint)

@@ -1,21 +1,24 @@
-"""The real cores in one process, on one virtual clock, from one seed.
+"""Deterministic simulation of Orca's protocol code: one process, one virtual clock, one seed.
 
-Theory of operation.
+- `world` owns the clock, the random streams and the event queue. A run is a function of its seed: the same seed gives
+  the same trace, regardless of PYTHONHASHSEED.
+- `network`, `disk`, `clock` and `raft_host` are a node's faulty environment. Messages are lost, duplicated, reordered,
+  partitioned and held back. Writes are torn, lost before sync, or rejected. A process can crash between any two
+  effects, pause for longer than an election, or have a drifting clock.
+- `fault_selection` picks which faults each run enables, and at what rate (swarm testing: Groce et al., ISSTA 2012).
+  Many runs with different subsets find more bugs than runs with everything enabled. `raft_fault_injector` injects the
+  faults.
+- `register_node` replicates `registers` with the real Raft machine. `register_clients` runs retrying clients against it
+  and records an `operation_history`, while `membership_changer` changes the Raft group.
+- `gossip_cluster` simulates complete gossip members, and `nodes` complete nodes that run services.
+- `checkers` verify properties, either at every step or on the final history.
+- `scenarios` combine all of these: inject faults, heal, then require progress.
+- `subjects` puts another Raft engine behind the same interface as a negative control, to show that checkers can fail.
+- `mutations` injects bugs into the real code and reports which checker catches each, and after how many seeds.
 
-- `world` holds the only clock, the only chance and the only queue. A run is a function of its
-  seed: same seed, same trace, whatever PYTHONHASHSEED says.
-- `network`, `disk` and `process` are what a node stands on, made to fail: messages are lost, doubled, reordered,
-  cut off and clogged; writes are torn, lost before they are synced, and refused; a process dies between any two
-  effects, stands still for longer than an election, and has a clock that runs too fast.
-- `faults` draws the mood of each run: which faults exist at all, then how often (swarm testing: Groce et al.,
-  ISSTA 2012). A run with everything switched on finds less than many runs with something different switched off each.
-- `members` are whole members of a gossip cluster, `nodes` whole nodes that run services; each says how it is made.
-- `workload` are clients with retries; `keeper` changes the group under them; what both did is a history.
-- `checkers` judge: one property a file. Some watch every step, some read the history at the end.
-- `scenarios` put it together: chaos, then heal, then demand that everything makes progress.
-- `subjects` puts another engine behind the same port, as a negative control: a checker that never fails proves nothing.
-- `mutations` plants bugs in the real machine, and tells which checker finds each, and after how many seeds.
-
-A failure prints its seed and the command that replays it. Nothing here reads a clock, a
-file or the environment, except `__main__` and `bench`.
+A failure prints its seed and the replay command. Only `__main__` and `bench` use real clocks, files or the environment.
 """
+
+from orca import compat
+
+compat.install()

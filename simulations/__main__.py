@@ -1,12 +1,11 @@
-"""The command line of the simulator.
+"""Run the deterministic simulator.
 
-`python -m simulations --seed 7 --scenario raft` runs one seed, `--trace` shows every event of it;
-`--seeds 1000` runs many; `python -m simulations mutations` plants bugs and tells which are caught,
-`python -m simulations pinned` runs the seeds that once found something. Without arguments the number of
-seeds is ORCA_SIM_SEEDS, 50 by default; a nightly run sets it to 1000 or more.
+`--seed 7 --scenario raft` runs one seed, and `--trace` prints each of its events. `--seeds 1000` runs many; the default
+is ORCA_SIM_SEEDS, or 50 (nightly runs use 1000 or more). `mutations` injects bugs and reports which are caught.
+`pinned` runs the regression seeds.
 
-Three tables about gossip, with `--members` and `--seeds`: `lifeguard` (which part of it prevents how many false
-positives), `profiles` (how fast and how dear each profile is) and `scale` (10,000 members).
+Three commands print gossip tables and take `--members` and `--seeds`: `lifeguard` (false positives with each Lifeguard
+component), `profiles` (speed and cost of each profile) and `scale` (10,000 members).
 """
 
 import argparse
@@ -18,74 +17,78 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossip.swim import LAN, ORCA
-from simulations.members import lifeguard, profiles, scale
-from simulations.mutations.table import print_table
+from simulations.gossip_cluster import large_cluster_experiment, lifeguard_experiment, profile_comparison
+from simulations.mutations.mutation_runner import print_table
 from simulations.scenarios import SCENARIOS, raft, services
-from simulations.scenarios.pinned import PINNED, PINNED_SERVICES
+from simulations.scenarios.regression_seeds import PINNED, PINNED_SERVICES
 from simulations.scenarios.report import Report
-from simulations.seeds import Batch, run_batch
+from simulations.seed_runner import Batch, run_batch
 
 SEEDS_DEFAULT: Final = 50
-GARBAGE: Final = 200_000
-"""So many new objects before garbage is looked for: by default that is a tenth of the time of a large run."""
+GC_THRESHOLD: Final = 200_000
+"""Garbage collection threshold. With Python's default, collection takes a tenth of a large run."""
 TABLES: Final = ("lifeguard", "profiles", "scale")
 
 
-def say(line: str) -> None:
-    """To the person who started it, now."""
+def print_line(line: str) -> None:
+    """Print a line and flush it."""
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
-    """The options."""
+    """Parse the command line."""
     parser = argparse.ArgumentParser(prog="python -m simulations", description=__doc__)
     parser.add_argument("what", nargs="?", choices=["run", "pinned", "mutations", *TABLES], default="run")
     parser.add_argument("--scenario", choices=sorted(SCENARIOS), default="raft")
-    parser.add_argument("--seed", type=int, help="run this seed only")
-    parser.add_argument("--first", type=int, default=1, help="the first of many seeds")
-    parser.add_argument("--seeds", type=int, help=f"how many seeds; ORCA_SIM_SEEDS or {SEEDS_DEFAULT} without it")
-    parser.add_argument("--trace", action="store_true", help="with --seed: show every event")
-    parser.add_argument("--only", action="append", default=[], metavar="NAME", help="mutations: only this one")
-    parser.add_argument("--members", type=int, help="the tables of gossip: how many members")
+    parser.add_argument("--seed", type=int, help="run only this seed")
+    parser.add_argument("--first", type=int, default=1, help="first seed to run")
+    parser.add_argument(
+        "--seeds", type=int, help=f"number of seeds to run (default: ORCA_SIM_SEEDS, or {SEEDS_DEFAULT})"
+    )
+    parser.add_argument("--trace", action="store_true", help="with --seed: print every event")
+    parser.add_argument(
+        "--only", action="append", default=[], metavar="NAME", help="with mutations: run only this mutation"
+    )
+    parser.add_argument("--members", type=int, help="with lifeguard, profiles or scale: number of members")
     return parser.parse_args(arguments)
 
 
 def replay_command(report: Report) -> str:
-    """What shows this failure again."""
+    """Return the command that replays this run."""
     return f"python -m simulations --scenario {report.scenario} --seed {report.seed} --trace"
 
 
 def show_failure(report: Report) -> None:
-    """Seed, findings and the way to see it again."""
+    """Print the first violations and the replay command."""
     for violation in report.violations[:5]:
-        say(f"  {violation}")
-    say(f"  replay: {replay_command(report)}")
+        print_line(f"  {violation}")
+    print_line(f"  replay: {replay_command(report)}")
 
 
-def budget(given: int | None) -> int:
-    """How many seeds to run."""
+def seed_count(given: int | None) -> int:
+    """Return the number of seeds to run."""
     return given if given is not None else int(os.environ.get("ORCA_SIM_SEEDS", SEEDS_DEFAULT))
 
 
 def run_one(scenario: str, seed: int, *, is_traced: bool) -> int:
-    """One seed; 1 when it fails."""
+    """Run one seed. Return 1 if it fails."""
     began = time.monotonic()
-    report = SCENARIOS[scenario](seed, say if is_traced else None)
-    say(str(report))
-    say(pace(report.virtual_s, time.monotonic() - began))
+    report = SCENARIOS[scenario](seed, print_line if is_traced else None)
+    print_line(str(report))
+    print_line(format_speed(report.virtual_s, time.monotonic() - began))
     if not report.is_good:
         show_failure(report)
     return 0 if report.is_good else 1
 
 
 def run_many(scenario: str, first: int, count: int) -> int:
-    """Many seeds; 1 when one fails, or when a fault never had an effect."""
+    """Run many seeds. Return 1 if one fails, or if an enabled fault never had an effect."""
     began = time.monotonic()
 
     def tell(report: Report) -> None:
         if not report.is_good:
-            say(str(report))
+            print_line(str(report))
             show_failure(report)
 
     batch = run_batch(lambda seed: SCENARIOS[scenario](seed, None), range(first, first + count), tell=tell)
@@ -94,61 +97,63 @@ def run_many(scenario: str, first: int, count: int) -> int:
 
 
 def run_pinned() -> int:
-    """The seeds of old failures; 1 when one of them is back."""
+    """Run the regression seeds. Return 1 if one fails."""
     back = 0
     for pin in PINNED:
         report = raft.run(pin.seed, pin.plan)
         back += not report.is_good
-        say(f"{'ok' if report.is_good else 'BACK'}: seed {pin.seed}, {pin.what}")
+        print_line(f"{'ok' if report.is_good else 'REGRESSED'}: seed {pin.seed}, {pin.what}")
     for one in PINNED_SERVICES:
         report = services.run(one.seed, plan=one.plan)
         back += not report.is_good
-        say(f"{'ok' if report.is_good else 'BACK'}: services seed {one.seed}, {one.what}")
+        print_line(f"{'ok' if report.is_good else 'REGRESSED'}: services seed {one.seed}, {one.what}")
     return 1 if back else 0
 
 
-def pace(virtual_s: float, seconds: float) -> str:
-    """How fast simulated time went by."""
+def format_speed(virtual_s: float, seconds: float) -> str:
+    """Format the simulation speed relative to real time."""
     return (
         f"{virtual_s:.0f} virtual s in {seconds:.1f} s: {virtual_s / max(seconds, 1e-9):.1f} times as fast as real time"
     )
 
 
 def show_batch(batch: Batch, seconds: float) -> None:
-    """The sum, and what each fault did."""
-    say(f"{batch.runs} runs, {len(batch.failures)} failed, {seconds:.1f} s")
-    say(pace(batch.virtual_s, seconds))
-    say(f"{batch.done} operations, {batch.steps} steps of the machine")
-    bites = batch.bites
-    say("effects: " + ", ".join(f"{knob} {bites.effects[knob]} in {bites.drawn[knob]}" for knob in bites.drawn))
-    if batch.figures:
-        say("in all: " + ", ".join(f"{name} {amount:.6g}" for name, amount in batch.figures.items()))
-    if batch.toothless:
-        say(f"these faults were drawn and never had an effect: {', '.join(batch.toothless)}")
+    """Print the totals and the effects of each fault."""
+    print_line(f"{batch.runs} runs, {len(batch.failures)} failed, {seconds:.1f} s")
+    print_line(format_speed(batch.virtual_s, seconds))
+    print_line(f"{batch.done} operations, {batch.steps} state machine steps")
+    bites = batch.coverage
+    print_line("effects: " + ", ".join(f"{knob} {bites.effects[knob]} in {bites.drawn[knob]}" for knob in bites.drawn))
+    if batch.metrics:
+        print_line("totals: " + ", ".join(f"{name} {amount:.6g}" for name, amount in batch.metrics.items()))
+    if batch.ineffective_faults:
+        print_line(f"these faults were enabled but never had an effect: {', '.join(batch.ineffective_faults)}")
 
 
 def print_gossip_table(what: str, members: int | None, seeds: int | None) -> int:
-    """One of the tables of gossip; 1 when it does not say what it should."""
+    """Print one gossip table. Return 1 if it misses its goals."""
     if what == "lifeguard":
-        return lifeguard.print_table(say, members or 64, range(1, (seeds or 1) + 1))
+        return lifeguard_experiment.print_table(print_line, members or 64, range(1, (seeds or 1) + 1))
     if what == "profiles":
-        return profiles.print_table(say, members or 32, range(1, (seeds or 3) + 1))
-    return scale.print_table(say, {"lan": LAN, "orca": ORCA}, members or 500, seeds=seeds or 10)
+        return profile_comparison.print_table(print_line, members or 32, range(1, (seeds or 3) + 1))
+    return large_cluster_experiment.print_table(
+        print_line, {"lan": LAN, "orca": ORCA}, members or 500, seeds=seeds or 10
+    )
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Do what `arguments` ask for; the exit code."""
+    """Run the requested command and return the exit code."""
     options = parse(arguments)
-    gc.set_threshold(GARBAGE)
+    gc.set_threshold(GC_THRESHOLD)
     if options.what == "mutations":
-        return print_table(say, options.only, options.seeds)
+        return print_table(print_line, options.only, options.seeds)
     if options.what == "pinned":
         return run_pinned()
     if options.what in TABLES:
         return print_gossip_table(options.what, options.members, options.seeds)
     if options.seed is not None:
         return run_one(options.scenario, options.seed, is_traced=options.trace)
-    return run_many(options.scenario, options.first, budget(options.seeds))
+    return run_many(options.scenario, options.first, seed_count(options.seeds))
 
 
 if __name__ == "__main__":

@@ -1,10 +1,10 @@
-"""The clock of one simulated computer: it runs a little too fast or too slow, and starts anywhere."""
+"""The monotonic clock of a simulated host, with drift and an arbitrary origin."""
 
 from orca.model.units import Instant
 
 
 class DriftingClock:
-    """Local seconds against the world's: `local = start + rate * (world - since)`."""
+    """Maps world time to local time: `local = start + rate * (world - since)`."""
 
     def __init__(self) -> None:
         self.rate = 1.0
@@ -12,14 +12,14 @@ class DriftingClock:
         self._start = 0.0
 
     def set(self, now: float, *, rate: float, start: float | None = None) -> None:
-        """From `now` on it runs at `rate`; after a restart of the computer it begins at `start`."""
+        """Run at `rate` from `now` on. Pass `start` to reset the reading after a reboot."""
         self._start = self.local(now) if start is None else start
         self._since, self.rate = now, rate
 
     def local(self, now: float) -> Instant:
-        """What it shows when the world has `now`."""
+        """Convert world time to local time."""
         return Instant(self._start + self.rate * (now - self._since))
 
     def world(self, local: float) -> float:
-        """When the world has what this clock calls `local`."""
+        """Convert local time to world time."""
         return self._since + (local - self._start) / self.rate

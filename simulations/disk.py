@@ -1,8 +1,8 @@
-"""A disk that keeps what was synced, and of the rest what it likes.
+"""A simulated disk that keeps synced writes and may lose or corrupt the rest.
 
-A write is a record with a checksum at the end of a file. Between `stage` and `sync` it is in a cache: a
-crash leaves any number of its bytes behind, whole sectors of them possibly wrong. What a new life finds is
-all records up to the first that is not whole, which is how the log file of a node behaves (`node.store.log_file`).
+A write appends a checksummed record to a file. Between `stage` and `sync` it is only cached: a crash keeps an arbitrary
+prefix of its bytes, possibly with a corrupt sector. Recovery keeps the records before the first damaged one, like a
+real node's log file (`node.store.raft_log_file`).
 """
 
 import struct
@@ -11,10 +11,10 @@ from typing import Final
 
 import msgspec
 
-from consensus.storage import Entry, LoadedLog, LogWrite, follow
+from consensus.log_store_interface import Entry, LoadedLog, LogWrite, apply_write
 from orca.errors import StoreFullError
 from orca.model.ids import LogIndex, Term
-from simulations.world import Chance
+from simulations.world import RandomStream
 
 _HEADER: Final = struct.Struct("<II")
 _encoder = msgspec.msgpack.Encoder()
@@ -22,7 +22,7 @@ _decoder: msgspec.msgpack.Decoder[LogWrite] = msgspec.msgpack.Decoder(LogWrite)
 
 
 class DiskCounts(msgspec.Struct, kw_only=True):
-    """What happened. `lost`, `torn`, `survived`: unsynced records that a crash removed, cut or left whole."""
+    """Disk counters. `lost`, `torn` and `survived` count unsynced records that a crash dropped, cut or kept."""
 
     writes: int = 0
     refused: int = 0
@@ -32,18 +32,18 @@ class DiskCounts(msgspec.Struct, kw_only=True):
 
 
 class SimulatedDisk:
-    """A `LogStore`, which also lives through crashes.
+    """A `LogStore` that survives simulated crashes.
 
-    With `bytes_max` it refuses what would make payloads and snapshot larger than that and larger than they
-    are; while `is_full` it refuses everything. `is_lying`: it says that it synced and did not (a planted bug).
+    With `bytes_max`, it rejects writes that grow the payloads and snapshot beyond that size. While `is_full`, it
+    rejects all writes. With `is_lying`, `sync` returns without syncing (an injected bug).
     """
 
-    def __init__(self, chance: Chance, *, bytes_max: int | None = None) -> None:
+    def __init__(self, chance: RandomStream, *, bytes_max: int | None = None) -> None:
         self.counts = DiskCounts()
         self.bytes_max = bytes_max
         self.is_full = False
         self.is_lying = False
-        self._chance = chance
+        self._rng = chance
         self._synced = LoadedLog()
         self._visible = LoadedLog()
         self._cache: list[LogWrite] = []
@@ -51,23 +51,23 @@ class SimulatedDisk:
 
     @property
     def durable(self) -> LoadedLog:
-        """What is there after a crash, whatever the crash does."""
+        """The data that is guaranteed to survive a crash."""
         return self._synced
 
     def open(self) -> "SimulatedDisk":
-        """A new life opens it."""
+        """Reopen the disk after a restart."""
         self._is_open = True
         return self
 
     def load(self) -> LoadedLog:
-        """Everything that is kept."""
+        """Return everything stored."""
         self._assert_open()
         return self._visible
 
     def stage(self, batch: LogWrite) -> None:
-        """Write `batch` into the cache; raises StoreFullError with nothing written."""
+        """Write `batch` to the cache. Raises StoreFullError without writing anything."""
         self._assert_open()
-        after = follow(self._visible, batch)
+        after = apply_write(self._visible, batch)
         if self.is_full:
             self.counts.refused += 1
             raise StoreFullError("no space left on the simulated disk")
@@ -80,7 +80,7 @@ class SimulatedDisk:
         self._cache.append(batch)
 
     def sync(self) -> None:
-        """What is in the cache becomes durable."""
+        """Make the cached writes durable."""
         self._assert_open()
         self.counts.writes += 1
         if not self.is_lying:
@@ -88,34 +88,34 @@ class SimulatedDisk:
             self._cache.clear()
 
     def write(self, batch: LogWrite) -> None:
-        """Make `batch` durable; raises StoreFullError with nothing written."""
+        """Write and sync `batch`. Raises StoreFullError without writing anything."""
         self.stage(batch)
         self.sync()
 
     def entries(self, first: LogIndex, last: LogIndex) -> tuple[Entry, ...]:
-        """The entries from `first` to `last`, both included."""
+        """Return the entries from `first` to `last`, inclusive."""
         self._assert_open()
         lowest, highest = self._visible.snapshot_index + 1, self._visible.last_index
         assert lowest <= first <= last <= highest, f"{first} to {last} is not within {lowest} to {highest}"
         return self._visible.entries[first - lowest : last - lowest + 1]
 
     def reset(self) -> None:
-        """Forget everything, durably."""
+        """Durably erase everything."""
         self._assert_open()
         self._synced = self._visible = LoadedLog()
         self._cache.clear()
 
     def close(self) -> None:
-        """No other call but `open` may follow."""
+        """Close the disk. Only `open` may be called afterwards."""
         self._is_open = False
 
     def crash(self) -> None:
-        """Power is gone: of what was not synced a random part is left."""
+        """Simulate power loss, keeping a random part of the unsynced data."""
         self._is_open = False
         file = b"".join(_record(batch) for batch in self._cache)
-        kept = bytearray(file[: self._chance.between(0, len(file))])
-        if kept and self._chance.happens(0.3):  # a sector that did not make it
-            place = self._chance.between(0, len(kept) - 1)
+        kept = bytearray(file[: self._rng.between(0, len(file))])
+        if kept and self._rng.happens(0.3):  # a sector that was never written
+            place = self._rng.between(0, len(kept) - 1)
             kept[place : place + 16] = bytes(len(kept[place : place + 16]))
         survivors = _whole_records(bytes(kept))
         self.counts.survived += len(survivors)
@@ -123,11 +123,11 @@ class SimulatedDisk:
         self.counts.torn += len(kept) > sum(len(_record(batch)) for batch in survivors)
         self._cache.clear()
         for batch in survivors:
-            self._synced = follow(self._synced, batch)
+            self._synced = apply_write(self._synced, batch)
         self._visible = self._synced
 
     def term_at(self, index: LogIndex) -> Term | None:
-        """The term of entry `index` as written; None for one that is covered, or not there."""
+        """Return the term of entry `index`, or None if it is compacted or missing."""
         snapshot = self._visible.snapshot
         if snapshot is not None and index == snapshot.meta.last_index:
             return snapshot.meta.last_term
@@ -146,7 +146,7 @@ def _record(batch: LogWrite) -> bytes:
 
 
 def _whole_records(file: bytes) -> list[LogWrite]:
-    """The records up to the first that is cut or damaged."""
+    """Decode the records before the first truncated or corrupt one."""
     batches: list[LogWrite] = []
     place = 0
     while place + _HEADER.size <= len(file):

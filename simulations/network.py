@@ -1,8 +1,7 @@
-"""A network between any addresses for any payloads: it delays, loses, doubles, reorders, cuts and clogs.
+"""A simulated network for any address and payload type. It delays, drops, duplicates, reorders, cuts and clogs.
 
-Without faults it behaves as connections do: what one address sends to another arrives once and in
-order. Each fault is a number in `Conditions`, or a call (`cut`, `clog`), and `NetworkCounts` says
-what the faults really did: a fault that never bites proves nothing.
+Without faults, messages between two addresses arrive once and in order. Each fault is a field of `Conditions` or a call
+(`cut`, `clog`). `NetworkCounts` records their actual effects, because a fault without effect tests nothing.
 """
 
 from collections.abc import Callable, Hashable
@@ -17,11 +16,11 @@ P = TypeVar("P")
 
 
 class Conditions(msgspec.Struct, kw_only=True):
-    """How the network is at present.
+    """The current network conditions.
 
-    `delay_s_min` + an exponential pause of mean `delay_s_mean` is how long a message is on its way. `loss`,
-    `duplication` and `reordering` are chances a message; a reordered one takes up to `reordering_s` longer and is
-    overtaken by what was sent after it.
+    A message takes `delay_s_min` plus an exponential delay with mean `delay_s_mean`. `loss`, `duplication` and
+    `reordering` are probabilities per message. A reordered message takes up to `reordering_s` longer, so later ones can
+    overtake it.
     """
 
     delay_s_min: float = 0.0005
@@ -33,9 +32,9 @@ class Conditions(msgspec.Struct, kw_only=True):
 
 
 class NetworkCounts(msgspec.Struct, kw_only=True):
-    """What happened to messages. `overtaken`: arrived after one that was sent later on the same way.
+    """Message counters. `overtaken` messages arrived after a later one on the same link.
 
-    `slow`: took more than 50 ms. `unattended`: nobody listened when it arrived.
+    `slow` messages took over 50 ms. `unattended` messages arrived when nothing was listening.
     """
 
     sent: int = 0
@@ -51,13 +50,13 @@ class NetworkCounts(msgspec.Struct, kw_only=True):
     slow: int = 0
 
 
-class _Way(NamedTuple):
+class _Link(NamedTuple):
     sender: Address
     to: Address
 
 
 class _Traffic:
-    """What a network remembers of one way."""
+    """The state of one directed link."""
 
     __slots__ = ("clogged_until", "last_arrival", "last_delivered", "sent")
 
@@ -69,62 +68,62 @@ class _Traffic:
 
 
 class Network(Generic[P]):
-    """Carries payloads between addresses that are attached."""
+    """Delivers payloads between attached addresses."""
 
     def __init__(self, world: World, conditions: Conditions | None = None, name: str = "network") -> None:
         self.conditions = conditions or Conditions()
         self.counts = NetworkCounts()
         self._world = world
-        self._chance = world.chance(name)
+        self._rng = world.random_stream(name)
         self._receivers: dict[Address, Callable[[Address, P], None]] = {}
-        self._traffic: dict[_Way, _Traffic] = {}
-        self._cuts: dict[_Way, None] = {}
+        self._traffic: dict[_Link, _Traffic] = {}
+        self._cuts: dict[_Link, None] = {}
 
     def attach(self, address: Address, receive: Callable[[Address, P], None]) -> None:
-        """From now on `receive(sender, payload)` gets what is sent to `address`."""
+        """Deliver messages for `address` to `receive(sender, payload)`."""
         self._receivers[address] = receive
 
     def detach(self, address: Address) -> None:
-        """Nobody listens at `address` any more; what is on its way there is dropped."""
+        """Stop listening at `address`. Messages in flight to it are dropped."""
         self._receivers.pop(address, None)
 
     def send(self, sender: Address, to: Address, payload: P, size: int = 0) -> bool:
-        """Send it; whether anybody listens there now, which says nothing about the arrival."""
+        """Send a message. Return False if the sender learns that nothing listens; True does not imply delivery."""
         self.counts.sent += 1
         self.counts.bytes_sent += size
         if self._is_cut(sender, to):
             return True
-        if self._chance.happens(self.conditions.loss):
+        if self._rng.happens(self.conditions.loss):
             self.counts.lost += 1
             return True
         self._dispatch(sender, to, payload)
-        if self._chance.happens(self.conditions.duplication):
+        if self._rng.happens(self.conditions.duplication):
             self.counts.duplicated += 1
             self._dispatch(sender, to, payload)
         return to in self._receivers
 
     def cut(self, sender: Address, to: Address) -> None:
-        """Nothing gets from `sender` to `to`; the other direction is another call."""
-        self._cuts[_Way(sender, to)] = None
+        """Drop all messages from `sender` to `to`. The other direction is unaffected."""
+        self._cuts[_Link(sender, to)] = None
 
-    def mend(self, sender: Address, to: Address) -> None:
+    def restore(self, sender: Address, to: Address) -> None:
         """Undo `cut`."""
-        self._cuts.pop(_Way(sender, to), None)
+        self._cuts.pop(_Link(sender, to), None)
 
     def clog(self, sender: Address, to: Address, until: float) -> None:
-        """Nothing arrives before `until`; then everything that was sent meanwhile does, in a burst."""
-        traffic = self._on_the_way(sender, to)
+        """Hold messages until `until`, then deliver them in a burst."""
+        traffic = self._link_state(sender, to)
         traffic.clogged_until = max(traffic.clogged_until, until)
 
     def heal(self) -> None:
-        """Everything that was cut is mended, and nothing is clogged any more from now on."""
+        """Restore all cut links and stop clogging new messages."""
         self._cuts.clear()
         for traffic in self._traffic.values():
             traffic.clogged_until = 0.0
 
     def is_cut(self, sender: Address, to: Address) -> bool:
-        """Whether nothing gets from `sender` to `to`."""
-        return _Way(sender, to) in self._cuts
+        """Return whether messages from `sender` to `to` are dropped."""
+        return _Link(sender, to) in self._cuts
 
     def _is_cut(self, sender: Address, to: Address) -> bool:
         if not self.is_cut(sender, to):
@@ -133,24 +132,24 @@ class Network(Generic[P]):
         self.counts.cut_one_way += not self.is_cut(to, sender)
         return True
 
-    def _on_the_way(self, sender: Address, to: Address) -> _Traffic:
-        way = _Way(sender, to)
+    def _link_state(self, sender: Address, to: Address) -> _Traffic:
+        way = _Link(sender, to)
         traffic = self._traffic.get(way)
         if traffic is None:
             traffic = self._traffic[way] = _Traffic()
         return traffic
 
     def _dispatch(self, sender: Address, to: Address, payload: P) -> None:
-        traffic = self._on_the_way(sender, to)
+        traffic = self._link_state(sender, to)
         conditions, now = self.conditions, self._world.now
-        pause_s = self._chance.pause_s(conditions.delay_s_mean)
+        pause_s = self._rng.pause_s(conditions.delay_s_mean)
         self.counts.slow += pause_s > 0.05
         arrival = now + conditions.delay_s_min + pause_s
         if arrival < traffic.clogged_until:
             self.counts.clogged += 1
             arrival = traffic.clogged_until
-        if self._chance.happens(conditions.reordering):
-            arrival += self._chance.random() * conditions.reordering_s
+        if self._rng.happens(conditions.reordering):
+            arrival += self._rng.random() * conditions.reordering_s
         else:
             arrival = traffic.last_arrival = max(arrival, traffic.last_arrival)
         traffic.sent += 1
@@ -164,7 +163,7 @@ class Network(Generic[P]):
         if receive is None:
             self.counts.unattended += 1
             return
-        traffic = self._on_the_way(sender, to)
+        traffic = self._link_state(sender, to)
         self.counts.overtaken += number < traffic.last_delivered
         traffic.last_delivered = max(traffic.last_delivered, number)
         self.counts.delivered += 1

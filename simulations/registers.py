@@ -1,7 +1,7 @@
-"""What a simulated group replicates: named registers that are written, appended to, swapped and read.
+"""The state that a simulated Raft group replicates: named registers with read, write, append and swap.
 
-A value is a string of words, and each write brings a word that no other one brings: so a read says which
-writes it has seen. A request is carried out once, however often it is in the log.
+A value is a string of words. Each write adds a unique word, so a read reveals which writes it has seen. A request is
+applied once, however often it appears in the log.
 """
 
 import enum
@@ -12,7 +12,7 @@ import msgspec
 
 
 class Kind(enum.Enum):
-    """What a client wants of a register."""
+    """The type of a register operation."""
 
     READ = "read"
     WRITE = "write"
@@ -22,7 +22,7 @@ class Kind(enum.Enum):
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
-    """One intention of one client; a retry has the same `request`."""
+    """One client operation. A retry has the same `request`."""
 
     request: str
     key: str
@@ -32,31 +32,31 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The value afterwards, and whether the operation did what it was to do (a swap may not)."""
+    """The resulting value, and whether the operation succeeded (a swap may not)."""
 
     value: str
     is_done: bool = True
 
 
 class Done(msgspec.Struct, frozen=True, kw_only=True):
-    """It was carried out."""
+    """The operation was applied."""
 
     outcome: Outcome
 
 
-class Refused(msgspec.Struct, frozen=True, kw_only=True):
-    """It was not carried out, and never will be by this attempt."""
+class Rejected(msgspec.Struct, frozen=True, kw_only=True):
+    """The attempt was not applied and never will be."""
 
 
 class Unknown(msgspec.Struct, frozen=True, kw_only=True):
-    """It may have been carried out, or may yet be."""
+    """The operation may have been applied, or may still be."""
 
 
-Answer: TypeAlias = Done | Refused | Unknown
+Response: TypeAlias = Done | Rejected | Unknown
 
 
-def carry_out(value: str, operation: Operation) -> Outcome:
-    """What `operation` does to a register that holds `value`: the specification."""
+def apply_operation(value: str, operation: Operation) -> Outcome:
+    """Return the result of `operation` on a register that holds `value`. This is the sequential specification."""
     match operation.kind:
         case Kind.READ:
             return Outcome(value=value)
@@ -69,7 +69,7 @@ def carry_out(value: str, operation: Operation) -> Outcome:
             return Outcome(value=operation.word if is_done else value, is_done=is_done)
 
 
-class _Kept(msgspec.Struct, kw_only=True):
+class _Snapshot(msgspec.Struct, kw_only=True):
     values: dict[str, str]
     answers: dict[str, Outcome]
     digest: int
@@ -79,17 +79,17 @@ _operations: msgspec.msgpack.Decoder[Operation] = msgspec.msgpack.Decoder(Operat
 
 
 def encode_operation(operation: Operation) -> bytes:
-    """Its payload in the log."""
+    """Encode an operation as a log payload."""
     return msgspec.msgpack.encode(operation)
 
 
 def decode_operation(payload: bytes) -> Operation:
-    """What `encode_operation` was given."""
+    """Decode a log payload."""
     return _operations.decode(payload)
 
 
 class Registers:
-    """All registers of one node; `digest` depends on every payload that was applied, and on their order."""
+    """All registers of one node. `digest` depends on every applied payload and on their order."""
 
     def __init__(self) -> None:
         self.values: dict[str, str] = {}
@@ -97,29 +97,29 @@ class Registers:
         self.digest = 0
 
     def apply(self, payload: bytes) -> Outcome:
-        """Carry out a committed payload."""
+        """Apply a committed payload."""
         operation = decode_operation(payload)
         self.digest = zlib.crc32(payload, self.digest)
         known = self.answers.get(operation.request)
         if known is not None:
             return known
-        outcome = carry_out(self.read(operation.key), operation)
+        outcome = apply_operation(self.read(operation.key), operation)
         self.values[operation.key] = outcome.value
         self.answers[operation.request] = outcome
         return outcome
 
     def read(self, key: str) -> str:
-        """The value of `key`; empty for one that was never written."""
+        """Return the value of `key`, or "" if it was never written."""
         return self.values.get(key, "")
 
     def encode(self) -> bytes:
-        """A snapshot."""
-        return msgspec.msgpack.encode(_Kept(values=self.values, answers=self.answers, digest=self.digest))
+        """Encode a snapshot."""
+        return msgspec.msgpack.encode(_Snapshot(values=self.values, answers=self.answers, digest=self.digest))
 
     @classmethod
     def decode(cls, payload: bytes) -> "Registers":
-        """The registers of a snapshot."""
-        kept = msgspec.msgpack.decode(payload, type=_Kept)
+        """Decode a snapshot."""
+        kept = msgspec.msgpack.decode(payload, type=_Snapshot)
         registers = cls()
         registers.values, registers.answers, registers.digest = kept.values, kept.answers, kept.digest
         return registers

@@ -1,9 +1,8 @@
-"""One virtual world: time, chance and the order of events, all from one seed.
+"""The virtual world of one run: time, randomness and event order, all derived from one seed.
 
-Everything that happens is an action in one queue, ordered by (time, sequence): two actions
-at the same instant run in the order in which they were asked for, so nothing depends on a
-hash or on an address. Chance comes in streams: each part of the world draws from a stream of
-its own, named after it, so a part that draws once more does not shift what all others draw.
+Every event is an action in one queue, ordered by (time, sequence). Simultaneous actions run in the order they were
+scheduled, so nothing depends on hashes or memory addresses. Each component draws from its own named random stream, so
+an extra draw in one does not affect the others. Renaming a stream changes what every seed does.
 """
 
 import hashlib
@@ -17,28 +16,28 @@ from orca.model.units import Instant
 T = TypeVar("T")
 
 
-class Chance(random.Random):
-    """A stream of chance; it is an `Rng`, too."""
+class RandomStream(random.Random):
+    """A random stream. It also implements `Rng`."""
 
     def happens(self, probability: float) -> bool:
-        """True with `probability`; draws nothing for 0, so that a fault that is off changes nothing."""
+        """Return True with `probability`. Draws nothing for 0, so a disabled fault does not shift the stream."""
         return probability > 0 and self.random() < probability
 
     def pick(self, items: Sequence[T]) -> T:
-        """One of `items`, which has at least one."""
+        """Return a random element of the non-empty `items`."""
         return items[int(self.random() * len(items))]
 
     def between(self, least: int, most: int) -> int:
-        """A whole number, both ends included."""
+        """Return a random integer from `least` to `most`, inclusive."""
         return least + int(self.random() * (most - least + 1))
 
     def pause_s(self, mean_s: float) -> float:
-        """Seconds until the next of events that come `mean_s` apart on average, without memory."""
+        """Return an exponentially distributed delay with mean `mean_s`."""
         return self.expovariate(1 / mean_s)
 
 
 class Timer:
-    """Something that will happen at `when`, unless it is cancelled."""
+    """An action scheduled for `when`."""
 
     __slots__ = ("_action", "_is_cancelled", "when")
 
@@ -48,19 +47,19 @@ class Timer:
         self._is_cancelled = False
 
     def cancel(self) -> None:
-        """It will not happen; no harm after it has."""
+        """Cancel the action. Has no effect if it already ran."""
         self._is_cancelled = True
 
-    def ring(self) -> None:
-        """It happens."""
+    def fire(self) -> None:
+        """Run the action unless it was cancelled."""
         if not self._is_cancelled:
             self._action()
 
 
 class World:
-    """The queue, the clock and the trace of one run.
+    """The event queue, clock and trace of one run.
 
-    `trace` gets a line for each thing that is noted. With it or without it the digest is the same.
+    `trace` receives one line per `note`. The digest is the same with or without it.
     """
 
     def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
@@ -73,39 +72,39 @@ class World:
         self._moments = 0
         self._digest = hashlib.blake2b(digest_size=16)
 
-    def chance(self, name: str) -> Chance:
-        """The stream of chance called `name`; the same one for the same seed and name, always."""
-        return Chance(f"{self.seed}/{name}")
+    def random_stream(self, name: str) -> RandomStream:
+        """Return a new random stream, determined only by the seed and `name`."""
+        return RandomStream(f"{self.seed}/{name}")
 
     def moment(self) -> int:
-        """A number that is larger than all given out before: what happened first has the smaller one."""
+        """Return a strictly increasing logical timestamp."""
         self._moments += 1
         return self._moments
 
     def at(self, when: float, action: Callable[[], None]) -> Timer:
-        """Do `action` at `when`, or now when that has passed."""
+        """Schedule `action` at `when`, or now if that time has passed."""
         timer = Timer(Instant(max(when, self.now)), action)
         self._sequence += 1
         heapq.heappush(self._queue, (timer.when, self._sequence, timer))
         return timer
 
     def after(self, pause_s: float, action: Callable[[], None]) -> Timer:
-        """Do `action` when `pause_s` have gone by."""
+        """Schedule `action` after `pause_s` seconds."""
         return self.at(self.now + pause_s, action)
 
     def run(self, until: float, is_over: Callable[[], bool] | None = None) -> None:
-        """Let time go by up to `until`, or up to the action after which `is_over`."""
+        """Run actions up to time `until`, stopping early once `is_over` returns True."""
         while self._queue and self._queue[0][0] <= until:
             when, _, timer = heapq.heappop(self._queue)
             self.now = Instant(when)
             self.actions += 1
-            timer.ring()
+            timer.fire()
             if is_over is not None and is_over():
                 return
         self.now = Instant(max(self.now, until))
 
     def note(self, what: str, payload: bytes = b"", show: Callable[[], str] | None = None) -> None:
-        """Put `what` and `payload` into the trace; `show` says in words what the payload is."""
+        """Add `what` and `payload` to the trace and its digest. `show` formats the payload for display."""
         line = f"{self.now:.6f} {what}"
         self._digest.update(line.encode())
         if payload:
@@ -114,5 +113,5 @@ class World:
             self._trace(line if show is None else f"{line} {show()}")
 
     def digest(self) -> str:
-        """What was noted so far, in 32 hex digits."""
+        """Return the hash of the trace so far, as 32 hex digits."""
         return self._digest.hexdigest()

@@ -36,10 +36,13 @@ NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_SLOW_JUDGES": "1",
     "ORCA_CHURN_S": "1800",
     "ORCA_FUZZ_CASES": "1000000",
+    "ORCA_COMPOSE_SEEDS": "500",
     "ORCA_JOIN_KILLS": "50",
     "ORCA_WRONG_TOKENS": "20000",
     "ORCA_TRAFFIC_S": "300",
+    "ORCA_RELOAD_WORKERS": "1 2",
     "ORCA_BED_ROUNDS": "5",
+    "ORCA_FIRST_TRANSPORTS": "wireguard vxlan",
     "ORCA_DATABASE_UPDATES": "20",
 }
 """How long the tests are by night that are short by day: the variable that each reads, and its full length."""

@@ -1,6 +1,6 @@
 """What every test gets: the rules of what it may need, and the marker of the integration tests.
 
-A test marked `docker` is skipped where no engine answers, one marked `serf`, `pebble` or `model`
+A test marked `docker` is skipped where no engine answers, one marked `serf`, `pebble`, `model` or `compose`
 where that is not installed, and the end of the run names it. With `CI=true` it may not be skipped, nor may anything
 below `tests/integration`: there, a skip is a failure, because a machine that lost its engine would
 otherwise look green.
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.docker_compose import why_no_compose
 from tests.images import engine_answers, ensure_image, why_no_docker
 from tests.integration.node import WaitTimeoutError
 from tests.llama_model import why_no_model
@@ -23,7 +24,7 @@ from tests.serf_agent import why_no_serf
 HERE = Path(__file__).parent
 INTEGRATION = HERE / "integration"
 NO_ENGINE = "no Docker engine answers"
-NEEDS = ("docker", "serf", "pebble", "model")
+NEEDS = ("docker", "serf", "pebble", "model", "compose")
 ENGINE_BEDS = ("tests/acceptance/", "tests/cluster/test_bed", "tests/cluster/test_singleton.py")
 """Each runs three Docker engines under load. Two at once starve the daemons on two cores until they miss heartbeats."""
 
@@ -104,6 +105,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("pebble") and (refusal := why_no_pebble()):
         pytest.skip(refusal)
     if item.get_closest_marker("model") and (refusal := why_no_model()):
+        pytest.skip(refusal)
+    if item.get_closest_marker("compose") and (refusal := why_no_compose()):
         pytest.skip(refusal)
 
 

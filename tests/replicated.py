@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from consensus.log_store_interface import EntryKind, LoadedLog
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import decode_command
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.storage import EntryKind, LoadedLog
-from node.store.directory import DataDirectory
-from node.store.environment import Environment
-from node.store.log_store import FileLogStore
+from node.store.data_directory import DataDirectory
+from node.store.lmdb_environment import Environment
+from node.store.raft_log_store import FileLogStore
 
 MAGIC: Final = b"orca-state"
 HEAD_BYTES: Final = len(MAGIC) + 1 + 32 + 4

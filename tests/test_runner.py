@@ -156,7 +156,7 @@ def test_the_nightly_run_gives_every_long_test_its_full_length_unless_told_other
 
 def test_the_nightly_run_knows_every_length_that_a_test_reads() -> None:
     text = "".join(path.read_text() for folder in ("tests", "simulations") for path in (ROOT / folder).rglob("*.py"))
-    read = set(re.findall(r'environ\.get\("(ORCA_[A-Z_]+)", (?:"\d|SEEDS_DEFAULT)', text))
+    read = set(re.findall(r'environ\.get\("(ORCA_[A-Z_]+)", (?:"\d|"wireguard|SEEDS_DEFAULT)', text))
     assert {name for name in read if not name.startswith("ORCA_BENCH") and not name.endswith("_SEED")} == set(
         runner.NIGHTLY
     )

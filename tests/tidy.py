@@ -5,6 +5,7 @@ over the repository, and over small breaches that each of them has to find.
 """
 
 import ast
+import tomllib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -14,87 +15,12 @@ FUNCTION_LINES_MAX = 70
 PACKAGES = ("orca", "gossip", "consensus", "node", "simulations", "tests")
 TOP_LEVEL = frozenset({*PACKAGES, "pyproject.toml", "README.md"})
 
-# Pure: no IO, no clock, no chance. The import contracts in pyproject.toml list the same places.
-CORES = (
-    "orca/model/",
-    "orca/sources.py",
-    "orca/config.py",
-    "orca/wire.py",
-    "orca/specs/",
-    "gossip/",
-    "consensus/",
-    "node/reconciler/",
-    "node/acme/flow.py",
-    "node/acme/signing.py",
-    "node/health/verdict.py",
-    "node/mesh/session/",
-    "node/mesh/limits.py",
-    "node/mesh/purpose.py",
-    "node/proxy/routes.py",
-    "node/proxy/balancer.py",
-    "node/proxy/certificates.py",
-    "node/proxy/drain.py",
-    "node/proxy/heads.py",
-    "node/proxy/http2/allowance.py",
-    "node/proxy/http2/translation.py",
-    "node/proxy/letting_go.py",
-    "node/proxy/shares.py",
-    "node/certificates/wanted.py",
-    "node/doctor/judge.py",
-    "node/alerts/",
-    "node/answers/",
-    "node/figures/minutes.py",
-    "node/figures/subjects.py",
-    "node/figures/thresholds.py",
-    "node/figures/traffic.py",
-    "node/figures/words.py",
-    "node/notices/decide.py",
-    "node/notices/errand.py",
-    "node/notices/loss.py",
-    "node/notices/pace.py",
-    "node/notices/words.py",
-    "node/pushes/calls.py",
-    "node/prose/check.py",
-    "node/prose/request.py",
-    "node/prose/statements.py",
-    "node/scaling/loads.py",
-    "node/api/caller.py",
-    "node/api/event_pages.py",
-    "node/api/packets.py",
-    "node/api/passport.py",
-    "node/api/permissions.py",
-    "node/api/silences.py",
-    "node/api/throttle.py",
-    "node/believed.py",
-    "node/group/freshness.py",
-    "node/group/peers.py",
-    "node/group/seating.py",
-    "node/ingress.py",
-    "node/linking.py",
-    "node/llama/messages.py",
-    "node/names/choosing.py",
-    "node/names/directory.py",
-    "node/names/naming.py",
-    "node/names/rules.py",
-    "node/llama/pace.py",
-    "node/routing.py",
-    "node/rulebook.py",
-    "node/membership/doubts.py",
-    "node/membership/facts.py",
-    "node/membership/sighting.py",
-    "node/selection.py",
-    "node/telemetry/spans.py",
-    "node/trust/attempts.py",
-    "node/trust/authority.py",
-    "node/trust/duties.py",
-    "node/trust/judging.py",
-    "node/trust/leaves.py",
-    "node/trust/messages.py",
-    "node/trust/renewal.py",
-    "node/trust/sealing.py",
-)
+_CONTRACTS = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text())["tool"]["importlinter"]
+(_PURITY,) = (contract for contract in _CONTRACTS["contracts"] if contract.get("id") == "purity")
+# Modules and packages without I/O, clock or randomness.
+CORES = tuple(f"{name}." for name in _PURITY["source_modules"])
 # The IO halves of packages that are pure otherwise.
-DRIVERS = ("/driver.py", "consensus/asking.py", "orca/specs/files.py")
+DRIVERS = ("/driver.py", "consensus/proposals_and_reads.py", "orca/specs/file_loader.py")
 # Where `await` may stand, beside every `driver.py`.
 ASYNC_PLACES = (
     "orca/http/",
@@ -146,7 +72,7 @@ class Module:
     @property
     def is_core(self) -> bool:
         """Whether it has to be pure."""
-        return self.path.startswith(CORES) and not self.path.endswith(DRIVERS)
+        return f"{self.name}.".startswith(CORES) and not self.path.endswith(DRIVERS)
 
 
 def read_modules(root: Path) -> list[Module]:
@@ -218,8 +144,8 @@ def bare_set_iterations(module: Module) -> Iterator[str]:
 
 
 def sleeps(module: Module) -> Iterator[str]:
-    """A test does not sleep: it moves the virtual clock, or polls with a deadline."""
-    if not module.is_test:
+    """A test does not sleep: it moves the virtual clock, or polls with a deadline. Benchmarks may."""
+    if not module.is_test or module.path.startswith("tests/bench/"):
         return
     for node in ast.walk(module.tree):
         is_call = isinstance(node, ast.Attribute) and node.attr == "sleep" and _name(node.value) == "time"
@@ -257,7 +183,9 @@ def orphans(modules: Iterable[Module], entry_points: Iterable[str], texts: Itera
             if used != module.name:
                 users[used].add(module.name)
     for module in kept:
-        is_program = module.path.startswith("simulations/bench/") and '__name__ == "__main__"' in module.text
+        is_program = (
+            module.path.startswith(("simulations/bench/", "tests/bench/")) and '__name__ == "__main__"' in module.text
+        )
         is_program |= module.path.startswith("orca/examples/")
         is_started = module.stem in {"__init__", "__main__", "conftest"} or module.stem.startswith("test_")
         if is_started or is_program or module.name in entries or any(module.name in text for text in texts):

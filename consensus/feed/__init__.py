@@ -1,38 +1,38 @@
-"""Committed entries for nodes without a vote: from any node that has them, to any node that asks.
+"""The feed: streams committed entries from any node that has them to non-voters.
 
-Who asks says where its own copy ends (`Follow`: index and term of its last committed
-entry, epoch). Who answers sends what comes after, for ever: entries while it still has
-them, else its newest snapshot in pieces and the entries behind that, and when there is
-nothing new a word on how current it is (`Current`) once a second. Only committed entries
-travel, so it does not matter who sends them: two senders cannot contradict each other within one
-epoch, and a reader may change its source at any entry, or go on in the middle of a
-snapshot when the new source has the very same one.
+A reader opens with `Follow`: its epoch and the index and term of its last committed entry. The source then streams what
+follows indefinitely: entries if it still has them, otherwise its latest snapshot in chunks and the entries after it.
+When idle it sends `Current` once a second to report how fresh it is. Only committed entries are sent, so sources cannot
+contradict each other within an epoch. A reader can switch sources at any entry, or in the middle of a snapshot if the
+new source has the same one.
 
-Pressure comes from the stream: a source makes the next piece when the one before was
-taken, and keeps nothing for a reader but its place (`Cursor`).
+The stream provides backpressure: a source builds the next message only after the previous one was accepted, and keeps
+nothing per reader except a `Cursor`.
 
-What is *not* here: votes and acknowledgements. A reader promises nothing to anybody; when
-the leader wants it as a voter it becomes a learner, and its copy is a log that Raft can
-go on with.
+The feed has no votes or acknowledgements, and a reader promises nothing. If the leader selects a reader as a voter, it
+becomes a learner and Raft continues from its log.
 
-Age. The leader knows everything that is committed: 0. A voter knows what the leader knew
-when it last spoke. A reader's age is its source's age when that spoke, and the time since.
+Staleness. The leader knows every commit, so its age is 0. A voter is as old as the last message from the leader. A
+reader's age is the age that its source last reported, plus the time since.
 """
 
-from consensus.feed.copy import Copy, fed_for_s, is_fed
+from typing import TYPE_CHECKING
+
 from consensus.feed.cursor import Cursor, Source
+from consensus.feed.log_source import LocalLog, fed_for_s, is_fed
 from consensus.feed.messages import (
     Committed,
     Current,
     FeedMessage,
     Follow,
-    Place,
     SnapshotBegun,
     SnapshotPart,
+    SnapshotPosition,
     decode_feed,
     encode_feed,
 )
-from consensus.feed.reader import FeedReader, Install, Learn, News
+from consensus.feed.reader import FeedReader, FeedUpdate, Install, Learn
+from orca import compat
 
 __all__ = [
     "Committed",
@@ -41,16 +41,23 @@ __all__ = [
     "Cursor",
     "FeedMessage",
     "FeedReader",
+    "FeedUpdate",
     "Follow",
     "Install",
     "Learn",
+    "LocalLog",
     "News",
     "Place",
     "SnapshotBegun",
     "SnapshotPart",
+    "SnapshotPosition",
     "Source",
     "decode_feed",
     "encode_feed",
     "fed_for_s",
     "is_fed",
 ]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,23 +1,23 @@
-"""One reader's place in a source."""
+"""A feed reader's position in a source."""
 
 import zlib
 from typing import Final, Protocol
 
-from consensus.feed.messages import Committed, FeedMessage, Follow, Place, SnapshotBegun, SnapshotPart
-from consensus.storage import Entry, Snapshot
+from consensus.feed.messages import Committed, FeedMessage, Follow, SnapshotBegun, SnapshotPart, SnapshotPosition
+from consensus.log_store_interface import Entry, Snapshot
 from orca.model.ids import LogIndex, Term
 
 BATCH_BYTES: Final = 256 * 1024
-"""A piece that is on its way in a few milliseconds, and large enough to fill a link."""
+"""Small enough to send in a few milliseconds, and large enough to saturate a link."""
 BATCH_ENTRIES: Final = 512
 
 
 class Source(Protocol):
-    """A copy of the committed log."""
+    """A committed log that readers can follow."""
 
     @property
     def epoch(self) -> int:
-        """Which life of the group it belongs to."""
+        """The epoch of the log."""
         ...
 
     @property
@@ -26,23 +26,23 @@ class Source(Protocol):
         ...
 
     def term_at(self, index: LogIndex) -> Term | None:
-        """The term of entry `index`; None for one that it does not have (any more, or yet).
+        """Return the term of entry `index`, or None if it is compacted or not yet received.
 
-        That of index 0 is 0 as long as nothing was compacted.
+        Index 0 has term 0 until the first compaction.
         """
         ...
 
     def committed(self, first: LogIndex, last: LogIndex) -> tuple[Entry, ...]:
-        """Entries `first` to `last`, both included, all of which it has."""
+        """Return entries `first` to `last` inclusive, all of which must be present."""
         ...
 
     def snapshot(self) -> Snapshot | None:
-        """The newest snapshot."""
+        """Return the latest snapshot."""
         ...
 
 
 class Cursor:
-    """What to send next to a reader that asked to follow."""
+    """Produces the messages for one reader."""
 
     def __init__(self, follow: Follow) -> None:
         self._follow: Follow | None = follow
@@ -54,16 +54,16 @@ class Cursor:
 
     @property
     def index(self) -> LogIndex:
-        """The last entry that the reader has, or will have with what was sent."""
+        """The last entry that the reader has or has been sent."""
         return self._index
 
     def next(self, source: Source) -> FeedMessage | None:
-        """The next piece; None while the reader has everything."""
+        """Return the next message, or None if the reader is up to date."""
         if self._sending is not None:
             return self._next_part()
         is_same_life = self._epoch == source.epoch or (not self._index and self._epoch < source.epoch)
         if self._epoch > source.epoch or (is_same_life and self._index > source.commit_index):
-            return None  # the reader knows more than this source: it must wait, or ask another
+            return None  # the reader is ahead of this source and must wait or switch
         is_known = is_same_life and source.term_at(self._index) == self._term
         if not is_known:
             return self._begin(source)
@@ -75,7 +75,9 @@ class Cursor:
         if snapshot is None or (snapshot.meta.last_index <= self._index and self._epoch == source.epoch):
             return None
         self._epoch = source.epoch
-        whole = Place(meta=snapshot.meta, size=len(snapshot.payload), checksum=zlib.crc32(snapshot.payload), offset=0)
+        whole = SnapshotPosition(
+            meta=snapshot.meta, size=len(snapshot.payload), checksum=zlib.crc32(snapshot.payload), offset=0
+        )
         partial = None if self._follow is None else self._follow.partial
         self._follow = None
         is_same = partial is not None and (partial.meta, partial.size, partial.checksum) == (
@@ -85,11 +87,11 @@ class Cursor:
         )
         self._offset = min(partial.offset, whole.size) if partial is not None and is_same else 0
         self._sending = snapshot
-        place = Place(meta=whole.meta, size=whole.size, checksum=whole.checksum, offset=self._offset)
+        place = SnapshotPosition(meta=whole.meta, size=whole.size, checksum=whole.checksum, offset=self._offset)
         return SnapshotBegun(epoch=source.epoch, place=place)
 
     def _next_part(self) -> SnapshotPart:
-        assert self._sending is not None, "no snapshot is on its way"
+        assert self._sending is not None, "no snapshot transfer in progress"
         payload = self._sending.payload
         part = SnapshotPart(offset=self._offset, data=payload[self._offset : self._offset + BATCH_BYTES])
         self._offset += len(part.data)

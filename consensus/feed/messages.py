@@ -1,16 +1,17 @@
-"""What a source and its reader say to each other, and its bytes."""
+"""Feed messages and their encoding."""
 
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
-from consensus.storage import Entry, SnapshotMeta
+from consensus.log_store_interface import Entry, SnapshotMeta
+from orca import compat
 from orca.errors import UNREADABLE, PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
 
 
-class Place(msgspec.Struct, frozen=True, kw_only=True):
-    """How much of which snapshot a reader holds: `offset` bytes of `size` with that checksum (CRC-32)."""
+class SnapshotPosition(msgspec.Struct, frozen=True, kw_only=True):
+    """Progress through a snapshot: `offset` of `size` bytes, identified by a CRC-32 `checksum`."""
 
     meta: SnapshotMeta
     size: int
@@ -19,37 +20,37 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Follow(msgspec.Struct, frozen=True, kw_only=True, tag="follow"):
-    """Give me what comes after entry `after` of `term`; of a snapshot I have so much already."""
+    """Request for everything after entry `after` of `term`; `partial` is a snapshot to resume."""
 
     epoch: int
     after: LogIndex
     term: Term
-    partial: Place | None = None
+    partial: SnapshotPosition | None = None
 
 
 class SnapshotBegun(msgspec.Struct, frozen=True, kw_only=True, tag="snapshot"):
-    """A snapshot comes in pieces, from `place.offset` on; what was read of another is void."""
+    """Start of a chunked snapshot at `place.offset`. Invalidates any other partial snapshot."""
 
     epoch: int
-    place: Place
+    place: SnapshotPosition
 
 
 class SnapshotPart(msgspec.Struct, frozen=True, kw_only=True, tag="part"):
-    """Bytes of the snapshot that was begun."""
+    """A chunk of the current snapshot."""
 
     offset: int
     data: bytes
 
 
 class Committed(msgspec.Struct, frozen=True, kw_only=True, tag="committed"):
-    """Committed entries that follow the last ones without a gap."""
+    """Committed entries that directly follow the previous ones."""
 
     epoch: int
     entries: tuple[Entry, ...]
 
 
 class Current(msgspec.Struct, frozen=True, kw_only=True, tag="current"):
-    """Nothing is newer than `commit_index`, as far as this source knew `age_ms` ago."""
+    """Heartbeat: as of `age_ms` ago, the source knew of nothing after `commit_index`."""
 
     epoch: int
     commit_index: LogIndex
@@ -65,13 +66,17 @@ _decoder: msgspec.msgpack.Decoder[FeedMessage] = msgspec.msgpack.Decoder(FeedMes
 
 
 def encode_feed(message: FeedMessage) -> bytes:
-    """Its payload in a frame."""
+    """Encode `message` as a frame payload."""
     return _encoder.encode(message)
 
 
 def decode_feed(payload: bytes) -> FeedMessage:
-    """What `payload` says; raises PeerProtocolError for anything else."""
+    """Decode a frame payload; raise PeerProtocolError if it is invalid."""
     try:
         return _decoder.decode(payload)
     except UNREADABLE as error:
-        raise PeerProtocolError(f"a peer that streams intent said something unknown: {error}") from error
+        raise PeerProtocolError(f"invalid feed message from peer: {error}") from error
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,4 +1,4 @@
-"""How a group behaves, with the reasons."""
+"""Raft tuning parameters and their rationale."""
 
 import msgspec
 
@@ -8,34 +8,29 @@ _OVERHEAD_BYTES_MAX = 2**20
 
 
 class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """How a group behaves.
+    """Raft timeouts and limits.
 
-    Times. A follower that hears nothing from a leader for `election_timeout_s` to twice that,
-    drawn anew each time, campaigns. The leader says that it lives each `heartbeat_s`.
-    The sum for "the leader is killed, the next write succeeds within 2 s": of the two
-    followers that are left the first one's timer ends, in 95 of 100 cases, within 0.75 s +
-    0.78 * 0.75 s = 1.33 s; a PreVote and a vote cost two round trips and one sync each, some 20 ms; a
-    new entry another; the client tries again every 0.1 s. In one election of forty both
-    followers' timers end within those 20 ms and neither wins; who was refused by a
-    quorum tries again after 0.2 to 1 times the timeout. Smaller is worse: 0.75 s is what a busy
-    disk needs for a sync now and then, and a leader with a stalled disk is silent meanwhile. Heartbeats
-    at 0.3 s cost a leader of three 7 messages a second and their answers, which is most of what a quiet group
-    costs, and leave a leader 0.45 s to be late in. How soon a dead one is found does not depend on them.
+    Timing. A follower campaigns after hearing nothing from a leader for a random time between `election_timeout_s` and
+    twice that. The leader sends a heartbeat every `heartbeat_s`. The goal is that a write succeeds within 2 s of the
+    leader being killed: 95% of the time, the first of the two remaining followers times out within 0.75 s + 0.78 * 0.75
+    s = 1.33 s; PreVote and vote take two round trips and a sync each, about 20 ms; so does a new entry; and the client
+    retries every 0.1 s. In one election in forty, both followers time out within those 20 ms and split the vote; a
+    candidate that a quorum rejected retries after 0.2 to 1 timeouts. A shorter timeout is worse: a busy disk
+    occasionally needs 0.75 s to sync, and the leader is silent meanwhile. Heartbeats every 0.3 s cost a leader of three
+    7 messages per second plus replies, which is most of an idle group's cost, and let the leader be 0.45 s late. They
+    do not affect how fast a dead leader is detected.
 
-    Flow. `append_bytes_max` and `append_entries_max` bound one append: 512 KiB are 4 ms at
-    1 Gbit/s. Of those `inflight_appends_max` and `inflight_bytes_max` may be unanswered at once:
-    8 MiB fill 64 ms of such a link, and bound what a slow follower can make this
-    node's transport hold. `snapshot_chunk_bytes` go at a time, each answered.
+    Flow control. `append_bytes_max` and `append_entries_max` limit one append: 512 KiB takes 4 ms at 1 Gbit/s.
+    `inflight_appends_max` and `inflight_bytes_max` limit unacknowledged appends: 8 MiB fills such a link for 64 ms and
+    bounds what the transport buffers for a slow follower. Snapshots are sent in acknowledged chunks of
+    `snapshot_chunk_bytes`.
 
-    Memory. `payload_bytes_max`: larger proposals are rejected; 4 MiB is far above any spec and
-    keeps one write below a second on a slow disk. `uncommitted_entries_max` and
-    `uncommitted_bytes_max`: without a quorum a leader takes so much, then it says busy.
-    `trailing_entries_max` and `trailing_bytes_max`: so much of what a snapshot covers stays in memory
-    for followers that are only a little behind. `snapshot_bytes_max`: a larger snapshot is refused.
-    `reads_max` and `forwards_max`: reads and forwarded requests under way at once. A forwarded request
-    that is not answered for `forward_timeout_s` is given up.
-    `apply_entries_max`: entries in one `Apply`, so that a driver can let others run between
-    two of them while a long log is applied after a restart.
+    Memory. Proposals above `payload_bytes_max` are rejected; 4 MiB far exceeds any spec and keeps a write under a
+    second on a slow disk. Beyond `uncommitted_entries_max` or `uncommitted_bytes_max` the leader reports that it is
+    busy. `trailing_entries_max` and `trailing_bytes_max` limit the compacted entries kept in memory for slightly
+    lagging followers. Snapshots above `snapshot_bytes_max` are rejected. `reads_max` and `forwards_max` limit pending
+    reads and forwarded requests; a forwarded request is abandoned after `forward_timeout_s`. `apply_entries_max` limits
+    one `Apply`, so that a driver can yield while it replays a long log after a restart.
     """
 
     heartbeat_s: float = 0.3
@@ -58,14 +53,12 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if any(getattr(self, field) <= 0 for field in self.__struct_fields__):
-            raise ValueError(f"every number of a raft config is positive, these are not: {self}")
+            raise ValueError(f"all Raft settings must be positive: {self}")
         if self.heartbeat_s * 2 > self.election_timeout_s:
             raise ValueError(
-                f"two heartbeats fit into one election timeout, or followers campaign against a living leader: "
-                f"{self.heartbeat_s} s and {self.election_timeout_s} s"
+                "two heartbeats must fit into one election timeout, or followers would disrupt a live leader: "
+                f"got {self.heartbeat_s} s and {self.election_timeout_s} s"
             )
         largest = max(self.payload_bytes_max, self.append_bytes_max, self.snapshot_chunk_bytes)
         if largest + _OVERHEAD_BYTES_MAX > MESSAGE_BYTES_MAX:
-            raise ValueError(
-                f"{largest} bytes at once do not fit into a message of {MESSAGE_BYTES_MAX} with what stands around them"
-            )
+            raise ValueError(f"{largest} bytes plus overhead do not fit into a message of {MESSAGE_BYTES_MAX} bytes")

@@ -1,61 +1,62 @@
-"""What the machine wants done, in list order."""
+"""Effects that the Raft machine asks its driver to perform, in list order."""
 
 from collections.abc import Sequence
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
+from consensus.log_store_interface import Entry, HardState, LogWrite, Membership, Snapshot
 from consensus.raft.messages import Message
-from consensus.raft.requests import ProposalId, ReadId, RejectReason
-from consensus.storage import Entry, HardState, LogWrite, Membership, Snapshot
+from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
+from orca import compat
 from orca.model.ids import LogIndex, NodeId, Term
 
 
 class SaveHardState(msgspec.Struct, frozen=True, kw_only=True):
-    """Barrier: make term, vote and epoch durable before what follows."""
+    """Barrier: persist the term, vote and epoch before later effects."""
 
     hard_state: HardState
 
 
 class SaveEntries(msgspec.Struct, frozen=True, kw_only=True):
-    """Barrier: remove the log from `truncate_from` on, then append `entries`, durably."""
+    """Barrier: durably truncate the log at `truncate_from`, then append `entries`."""
 
     entries: tuple[Entry, ...]
     truncate_from: LogIndex | None = None
 
 
 class SaveSnapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """Barrier: keep the snapshot and drop the entries that it covers, durably."""
+    """Barrier: durably store the snapshot and drop the entries that it covers."""
 
     snapshot: Snapshot
 
 
 class SendMessage(msgspec.Struct, frozen=True, kw_only=True):
-    """Send `message` to `to`; it may get lost. Before the saves of a step it need not wait for them."""
+    """Send `message` to `to`, best effort. If it precedes the step's saves, it need not wait for them."""
 
     to: NodeId
     message: Message
 
 
 class RestoreSnapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """The replicated state is the one of `snapshot` from now on, whatever it was before."""
+    """Replace the replicated state with `snapshot`."""
 
     snapshot: Snapshot
 
 
 class Apply(msgspec.Struct, frozen=True, kw_only=True):
-    """`entries` are committed: apply them in order.
+    """Apply the committed `entries` in order.
 
-    One with an empty payload, or of kind MEMBERSHIP, changes nothing in the replicated state.
+    Empty and MEMBERSHIP entries do not change the replicated state.
     """
 
     entries: tuple[Entry, ...]
 
 
 class Accepted(msgspec.Struct, frozen=True, kw_only=True):
-    """The proposal is entry `index` of `term`; applying that entry gives its outcome.
+    """The proposal was appended at `index` in `term`; applying that entry yields its outcome.
 
-    When an entry of another term is applied at `index`, the proposal is lost.
+    If an entry of another term is applied at `index`, the proposal is lost.
     """
 
     proposal_id: ProposalId
@@ -64,7 +65,7 @@ class Accepted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ProposalRejected(msgspec.Struct, frozen=True, kw_only=True):
-    """The proposal did not happen and never will; `leader` is who may take it, where known."""
+    """The proposal will never be applied. `leader`, if known, is where to retry."""
 
     proposal_id: ProposalId
     reason: RejectReason
@@ -73,15 +74,15 @@ class ProposalRejected(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ProposalLost(msgspec.Struct, frozen=True, kw_only=True):
-    """Nobody here will learn what became of the proposal: it may have happened, or may yet."""
+    """The proposal's outcome is unknown: it may have been applied, or may still be."""
 
     proposal_id: ProposalId
 
 
 class ReadReady(msgspec.Struct, frozen=True, kw_only=True):
-    """A state that has applied entry `index` answers the read linearizably (§6.4).
+    """The read is linearizable once entry `index` is applied (§6.4).
 
-    The state of this node may still be behind: wait until it has come so far.
+    The local state may still lag; the caller must wait for it.
     """
 
     read_id: ReadId
@@ -89,7 +90,7 @@ class ReadReady(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReadRejected(msgspec.Struct, frozen=True, kw_only=True):
-    """The node asked cannot say what was committed; `leader` can, where known."""
+    """The commit index cannot be confirmed here. `leader`, if known, is where to retry."""
 
     read_id: ReadId
     reason: RejectReason
@@ -97,16 +98,16 @@ class ReadRejected(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LeaderChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """Who leads in `term`, as this node knows it; None for nobody."""
+    """The leader of `term` changed; None means that no leader is known."""
 
     term: Term
     leader: NodeId | None
 
 
 class MembershipChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """The group is `membership` as of entry `index`, from the moment it is in the log (§4.1).
+    """Entry `index` changed the membership, effective as soon as it is appended (§4.1).
 
-    The entry may still be replaced; another MembershipChanged then takes it back.
+    If the entry is later overwritten, another MembershipChanged reverts it.
     """
 
     membership: Membership
@@ -114,16 +115,16 @@ class MembershipChanged(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Outranked(msgspec.Struct, frozen=True, kw_only=True):
-    """The group was started anew as `epoch`: this node's log belongs to another past and must be set aside.
+    """A new quorum was forced as `epoch`, so this node's log has diverged and must be archived.
 
-    The machine does nothing any more.
+    The machine stops participating.
     """
 
     epoch: int
 
 
-class Noted(msgspec.Struct, frozen=True, kw_only=True):
-    """Something worth a line in the log of the node."""
+class LogMessage(msgspec.Struct, frozen=True, kw_only=True):
+    """A message for the node's log."""
 
     message: str
 
@@ -142,20 +143,18 @@ Effect: TypeAlias = (
     | LeaderChanged
     | MembershipChanged
     | Outranked
-    | Noted
+    | LogMessage
 )
 
 
 def collect_write(
     effects: Sequence[Effect], commit_index: LogIndex | None = None
 ) -> tuple[list[SendMessage], LogWrite | None, list[Effect]]:
-    """The effects of one step as a driver performs them: before its write, the write, after it.
+    """Split a step's effects into messages to send first, the write, and effects to perform afterwards.
 
-    `commit_index` is the machine's after the step: a write takes it along, since it costs nothing there.
-
-    What comes before are messages that need not wait for this node's disk. The saves are one
-    transaction, None when there are none; then every effect is in the third part. A step gives at most one
-    save of each kind.
+    The write also carries `commit_index`, the machine's commit index after the step, because that is free. A step has
+    at most one save of each kind, and they form one transaction. Without saves the write is None and all effects are in
+    the third part.
     """
     hard_state: HardState | None = None
     saved_entries: SaveEntries | None = None
@@ -165,24 +164,24 @@ def collect_write(
     for position, effect in enumerate(effects):
         match effect:
             case SaveHardState():
-                assert hard_state is None, "a step saves one hard state"
+                assert hard_state is None, "more than one SaveHardState in a step"
                 hard_state = effect.hard_state
             case SaveEntries():
-                assert saved_entries is None, "a step saves entries once"
+                assert saved_entries is None, "more than one SaveEntries in a step"
                 saved_entries = effect
             case SaveSnapshot():
-                assert snapshot is None, "a step saves one snapshot"
+                assert snapshot is None, "more than one SaveSnapshot in a step"
                 snapshot = effect.snapshot
             case _:
                 continue
-        assert first is None or position == end, f"{effect} comes after {effects[position - 1]}: saves stand together"
+        assert first is None or position == end, f"{effect} follows {effects[position - 1]}: saves must be adjacent"
         first = position if first is None else first
         end = position + 1
     if first is None:
         return [], None, list(effects)
     before: list[SendMessage] = []
     for effect in effects[:first]:
-        assert isinstance(effect, SendMessage), f"{effect} comes before the saves: only messages do"
+        assert isinstance(effect, SendMessage), f"{effect} precedes the saves: only messages may"
         before.append(effect)
     write = LogWrite(
         hard_state=hard_state,
@@ -192,3 +191,7 @@ def collect_write(
         commit_index=commit_index,
     )
     return before, write, list(effects[end:])
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,59 +1,59 @@
-"""What happens to the machine."""
+"""Input events of the Raft machine."""
 
 from typing import TypeAlias
 
 import msgspec
 
+from consensus.log_store_interface import Entry, Snapshot
 from consensus.raft.messages import Message
-from consensus.raft.requests import ProposalId, ReadId
-from consensus.storage import Entry, Snapshot
+from consensus.raft.request_ids_and_rejections import ProposalId, ReadId
 from orca.model.ids import LogIndex, NodeId, Term
 
 
 class Tick(msgspec.Struct, frozen=True, kw_only=True):
-    """The time that `deadline()` named has come; an early or late one does no harm."""
+    """The time returned by `deadline()` has passed. Early or late ticks are harmless."""
 
 
 class MessageReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """`sender`, whom the transport knows, sent `message`."""
+    """A message from `sender`, as identified by the transport."""
 
     sender: NodeId
     message: Message
 
 
 class MessagesReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """Several messages at once, in order of arrival: one write serves them all."""
+    """A batch of messages in arrival order, persisted in one write."""
 
     messages: tuple[MessageReceived, ...]
 
 
 class Proposed(msgspec.Struct, frozen=True, kw_only=True):
-    """Somebody wants `payload` (not empty) in the log."""
+    """A request to append the non-empty `payload` to the log."""
 
     proposal_id: ProposalId
     payload: bytes
 
 
 class ProposedMany(msgspec.Struct, frozen=True, kw_only=True):
-    """Several proposals at once: they are saved in one write, in this order."""
+    """A batch of proposals, persisted in order in one write."""
 
     proposals: tuple[Proposed, ...]
 
 
-class AddLearner(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """`node` gets the log, and no vote (§4.2.1)."""
+class AddLearner(msgspec.Struct, frozen=True, kw_only=True, tag="AddLearner"):
+    """Add `node` as a learner, which receives the log but does not vote (§4.2.1)."""
 
     node: NodeId
 
 
-class Promote(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """The learner `node`, which has caught up, becomes a voter."""
+class Promote(msgspec.Struct, frozen=True, kw_only=True, tag="Promote"):
+    """Promote the caught-up learner `node` to voter."""
 
     node: NodeId
 
 
-class Remove(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """`node`, voter or learner, is a member no more."""
+class Remove(msgspec.Struct, frozen=True, kw_only=True, tag="Remove"):
+    """Remove the voter or learner `node`."""
 
     node: NodeId
 
@@ -62,9 +62,9 @@ MembershipChange: TypeAlias = AddLearner | Promote | Remove
 
 
 class MembershipProposed(msgspec.Struct, frozen=True, kw_only=True):
-    """Somebody wants the group changed, by one member (§4.1); only a leader takes it.
+    """A request for a single-node membership change (§4.1). Only the leader accepts it.
 
-    Accepted like any proposal; done when the entry is applied.
+    Like any proposal, it completes when its entry is applied.
     """
 
     proposal_id: ProposalId
@@ -72,27 +72,27 @@ class MembershipProposed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TransferRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """The leader shall hand over to the voter `to`; None for whoever has most of the log (§3.10)."""
+    """A request to transfer leadership to `to`, or to the most up-to-date voter if None (§3.10)."""
 
     to: NodeId | None = None
 
 
 class PeerUnreachable(msgspec.Struct, frozen=True, kw_only=True):
-    """Messages to `node` were dropped; a hint, which may be wrong."""
+    """A hint, possibly wrong, that messages to `node` were dropped."""
 
     node: NodeId
 
 
 class ReadRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Somebody wants to read what was committed up to now."""
+    """A request for a linearizable read."""
 
     read_id: ReadId
 
 
 class SnapshotTaken(msgspec.Struct, frozen=True, kw_only=True):
-    """`payload` is the replicated state after entry `upto`, which was applied.
+    """`payload` is the replicated state after applying entry `upto`.
 
-    The log up to there is no longer needed. `upto` lies after the last snapshot.
+    The log up to `upto`, which must be after the last snapshot, can be discarded.
     """
 
     upto: LogIndex
@@ -100,7 +100,7 @@ class SnapshotTaken(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EntriesLearned(msgspec.Struct, frozen=True, kw_only=True):
-    """Committed entries of `epoch`, from whoever has them; `leader` leads `term`, as far as that one knows."""
+    """Committed entries of `epoch` from the feed. According to the source, `leader` leads `term`."""
 
     epoch: int
     term: Term
@@ -109,17 +109,17 @@ class EntriesLearned(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SnapshotLearned(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot of the committed state of `epoch`, from whoever has it."""
+    """A snapshot of the committed state of `epoch` from the feed."""
 
     epoch: int
     snapshot: Snapshot
 
 
 class SaveFailed(msgspec.Struct, frozen=True, kw_only=True):
-    """The saves of the last step did not reach the disk, none of them.
+    """None of the last step's saves reached the disk.
 
-    Only for a store that said so (`StoreFullError`): after any other error nobody knows what is on disk, so no
-    effect of this step may be performed, and the log has to be loaded again.
+    Valid only if the store guarantees that (`StoreFullError`). After any other error the disk contents are unknown: no
+    effect of this step may be performed, and the log must be reloaded.
     """
 
     detail: str

@@ -1,8 +1,7 @@
-"""The machine: hands each event to its part, and closes the step."""
+"""Top layer of the Raft machine: dispatches events and finishes each step."""
 
 from typing import assert_never
 
-from consensus.raft.core import NO_TIMER, Role
 from consensus.raft.effects import Effect
 from consensus.raft.events import (
     EntriesLearned,
@@ -20,7 +19,8 @@ from consensus.raft.events import (
     Tick,
     TransferRequested,
 )
-from consensus.raft.learning import Learning
+from consensus.raft.feed_catchup import FeedCatchup
+from consensus.raft.machine_base import NO_TIMER, Role
 from consensus.raft.messages import (
     AppendEntries,
     AppendReply,
@@ -40,32 +40,32 @@ from consensus.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from consensus.raft.quorum import Verdict
+from consensus.raft.quorum import VoteResult
 from orca.model.ids import LogIndex, NodeId
 from orca.model.units import Instant
 
 _FEW = 100
-"""Invariants that look at each entry are checked for logs up to this length."""
+"""Per-entry invariants are checked only for logs up to this length."""
 _FromLeader = AppendEntries | Heartbeat | InstallSnapshot
 _Request = AppendEntries | Heartbeat | InstallSnapshot | ForwardProposals | ForwardRead
 
 
-class RaftMachine(Learning):
-    """One node of a group; see the package docstring for the rules."""
+class RaftMachine(FeedCatchup):
+    """One node of a Raft group; see the package docstring for the rules."""
 
     def deadline(self) -> Instant | None:
-        """When it next wants a Tick; None while no timer runs."""
+        """Return when the next Tick is due, or None if no timer is running."""
         first = min(self._elect_at, self._heartbeat_at)
-        forwarded = self._forwarded.next_end()
+        forwarded = self._forwarded.next_deadline()
         if forwarded is not None:
             first = min(first, forwarded)
         return None if first == NO_TIMER else first
 
     def can_wait(self, sender: NodeId, message: Message) -> bool:
-        """Whether `message` decides nothing now, so that it may be handed in together with the next event.
+        """Return whether `message` can be deferred and delivered with the next event.
 
-        Such are nearly all that a quiet leader gets: answers to heartbeats of those that lack nothing. It counts them
-        when its next heartbeat is due, and need not wake up for each.
+        This holds for heartbeat replies from up-to-date peers, which is nearly all that an idle leader receives. It
+        needs them only at the next heartbeat, so it does not have to wake up for each.
         """
         if not isinstance(message, HeartbeatReply) or (message.epoch, message.term) != (self.epoch, self.term):
             return False
@@ -74,7 +74,7 @@ class RaftMachine(Learning):
         return is_even and not self._reads.count and self._transfer_to is None
 
     def step(self, event: Event, now: Instant) -> list[Effect]:
-        """What to do about `event`, in the order in which it must be done; see `collect_write`."""
+        """Handle `event` and return the effects to perform, in order; see `collect_write`."""
         if isinstance(event, SaveFailed):
             self._now = now
             self._on_save_failed(event.detail)
@@ -85,11 +85,11 @@ class RaftMachine(Learning):
         self._handle(event)
         if self.is_leader:
             self._lead()
-        self._match_timer()
+        self._sync_election_timer()
         return self._finish()
 
     def _start(self) -> None:
-        """The first step: an only voter need not wait for a leader."""
+        """Run on the first step. A sole voter does not wait for an election timeout."""
         self._has_started = True
         if self.membership.voters != (self.node,):
             self._restart_election_timer()
@@ -117,7 +117,7 @@ class RaftMachine(Learning):
             case EntriesLearned() | SnapshotLearned():
                 self._on_learned(event)
             case SaveFailed():
-                raise AssertionError("a failed save has its own way")
+                raise AssertionError("SaveFailed is handled in step()")
             case _:
                 assert_never(event)
 
@@ -126,13 +126,13 @@ class RaftMachine(Learning):
             self._on_heartbeat_timeout()
         if self._now >= self._elect_at:
             self._on_election_timeout()
-        self._give_up_forwarded(self._now)
+        self._abandon_forwarded(self._now)
 
     def _on_messages(self, messages: tuple[MessageReceived, ...]) -> None:
-        """One step, so one write, for all of them.
+        """Handle a batch of messages in one step, and so in one write.
 
-        What follows a whole snapshot is dropped: a write makes entries first and the snapshot then.
-        The leader sends it again.
+        Messages after a completed snapshot are dropped, because a write stores entries before the snapshot. The leader
+        resends them.
         """
         for one in messages:
             if self._restored is not None:
@@ -140,10 +140,10 @@ class RaftMachine(Learning):
             self._on_message(one.sender, one.message)
 
     def _on_message(self, sender: NodeId, message: Message) -> None:
-        """Settle epoch and term before anything else (§3.3)."""
-        if self._is_outranked or sender == self.node or not self._is_of_epoch(sender, message):
+        """Check the epoch and term before dispatching (§3.3)."""
+        if self._is_outranked or sender == self.node or not self._check_epoch(sender, message):
             return
-        # These two never make anybody change its term by themselves.
+        # These two do not automatically advance the term.
         if isinstance(message, PreVote):
             self._on_pre_vote(sender, message)
             return
@@ -153,7 +153,7 @@ class RaftMachine(Learning):
         if message.term > self.term:
             self._become_follower(message.term, None)
         elif message.term < self.term and not isinstance(message, PreVoteReply):
-            self._answer_outdated(sender, message)
+            self._reject_stale_term(sender, message)
             return
         progress = self._progress.get(sender)
         if progress is not None:
@@ -161,7 +161,7 @@ class RaftMachine(Learning):
         self._dispatch(sender, message)
 
     def _dispatch(self, sender: NodeId, message: Message) -> None:
-        """Messages of this term."""
+        """Dispatch a message of the current term."""
         match message:
             case AppendEntries() | Heartbeat() | InstallSnapshot():
                 if self._follow(sender):
@@ -179,7 +179,7 @@ class RaftMachine(Learning):
             case ForwardProposals() | ForwardReply() | ForwardRead() | ForwardReadReply():
                 self._on_forwarded(sender, message)
             case PreVote() | RequestVote() | EpochNotice():
-                pass  # settled before
+                pass  # handled in _on_message
             case _:
                 assert_never(message)
 
@@ -215,17 +215,17 @@ class RaftMachine(Learning):
             case _:
                 assert_never(message)
 
-    def _answer_outdated(self, sender: NodeId, message: Message) -> None:
-        """Who leads or follows in an earlier term learns of this one (§3.3); answers to old questions are dropped."""
+    def _reject_stale_term(self, sender: NodeId, message: Message) -> None:
+        """Report the current term to a sender in an earlier one (§3.3). Stale replies are dropped."""
         if isinstance(message, _Request):
             reply = AppendReply(term=self.term, epoch=self.epoch, is_accepted=False, index=self._log.base_index)
             self._send_late(sender, reply)
 
-    def _is_of_epoch(self, sender: NodeId, message: Message) -> bool:
-        """Whether the message belongs to the life of the group that this log belongs to.
+    def _check_epoch(self, sender: NodeId, message: Message) -> bool:
+        """Return whether the message belongs to this log's epoch.
 
-        Terms of two epochs cannot be compared: after a recovery by hand the group goes on from one log,
-        and what the others hold is another past.
+        Terms of different epochs are not comparable: after a forced recovery the group continues from one log, and the
+        other logs have diverged.
         """
         if message.epoch == self.epoch:
             return True
@@ -234,29 +234,29 @@ class RaftMachine(Learning):
                 self._send_late(sender, EpochNotice(term=self.term, epoch=self.epoch))
             return False
         if self._is_blank:
-            self._adopt(message.epoch)
+            self._adopt_epoch(message.epoch)
             return True
         self._outrank(message.epoch)
         return False
 
     def check_invariants(self) -> None:
-        """What always holds between two steps."""
+        """Assert the invariants that hold between steps."""
         log = self._log
         log.check_invariants()
         if log.tail_entries < _FEW:
             log.check_bytes()
-        assert log.last_term <= self.term, f"an entry of term {log.last_term} in term {self.term}"
+        assert log.last_term <= self.term, f"log has an entry of term {log.last_term} in term {self.term}"
         assert log.snapshot_index <= self._applied_index <= self._commit_index <= log.last_index, (
             f"snapshot {log.snapshot_index}, applied {self._applied_index}, "
             f"commit {self._commit_index} and last {log.last_index} are out of order"
         )
         term, commit_index = self._checked
-        assert self.term >= term, f"the term fell from {term} to {self.term}"
-        assert self._commit_index >= commit_index, f"commit fell from {commit_index} to {self._commit_index}"
+        assert self.term >= term, f"term decreased from {term} to {self.term}"
+        assert self._commit_index >= commit_index, f"commit index decreased from {commit_index} to {self._commit_index}"
         self._checked = (self.term, self._commit_index)
         if log.snapshot_index:
-            assert self._snapshot is not None, "the log begins after a snapshot that is not there"
-            assert self._snapshot.meta.last_index == log.snapshot_index, "the snapshot ends elsewhere than the log says"
+            assert self._snapshot is not None, "log is compacted but has no snapshot"
+            assert self._snapshot.meta.last_index == log.snapshot_index, "snapshot index does not match the log"
         self._partial.check_invariants()
         self._check_role()
 
@@ -265,41 +265,43 @@ class RaftMachine(Learning):
             case Role.LEADER:
                 self._check_leader()
             case Role.CANDIDATE:
-                assert self._hard_state.voted_for == self.node, "campaigns without its own vote"
-                assert self._tally.verdict is Verdict.PENDING, f"campaigns, and the vote is {self._tally.verdict}"
+                assert self._hard_state.voted_for == self.node, "candidate did not vote for itself"
+                assert self._tally.verdict is VoteResult.PENDING, f"still a candidate after {self._tally.verdict}"
             case Role.PRE_CANDIDATE:
-                assert self._tally.verdict is not Verdict.WON, "asks, and has its answer"
+                assert self._tally.verdict is not VoteResult.WON, "still a pre-candidate after winning the pre-vote"
             case Role.FOLLOWER:
-                assert self._leader != self.node, "follows itself"
+                assert self._leader != self.node, "follower is its own leader"
             case _:
                 assert_never(self._role)
         if self._role is Role.LEADER:
             return
-        assert not self._progress, "feeds peers and does not lead"
-        assert not self._reads.count, "holds reads and does not lead"
-        assert self._heartbeat_at == NO_TIMER, "sends heartbeats and does not lead"
+        assert not self._progress, "non-leader tracks peer progress"
+        assert not self._reads.count, "non-leader has pending reads"
+        assert self._heartbeat_at == NO_TIMER, "non-leader has a heartbeat timer"
         if self._role is not Role.FOLLOWER:
-            assert self._may_campaign, "campaigns without being a voter"
-            assert self._leader is None, f"campaigns, and believes that {self._leader} leads"
+            assert self._may_campaign, "non-voter is campaigning"
+            assert self._leader is None, f"campaigning while following {self._leader}"
         if self._may_campaign:
-            assert self._elect_at != NO_TIMER, "a voter that waits for nothing"
+            assert self._elect_at != NO_TIMER, "voter has no election timer"
 
     def _check_leader(self) -> None:
         log = self._log
-        assert self._leader == self.node, f"leads, and believes that {self._leader} does"
-        assert self._hard_state.voted_for == self.node, "leads without its own vote"
-        assert log.last_term == self.term, "leads without an entry of its term"
-        assert self._elect_at == NO_TIMER, "leads, and waits for a leader"
-        assert not self._forwarded.count, "leads, and waits for another leader's answer"
+        assert self._leader == self.node, f"leader records {self._leader} as the leader"
+        assert self._hard_state.voted_for == self.node, "leader did not vote for itself"
+        assert log.last_term == self.term, "leader has no entry of its term"
+        assert self._elect_at == NO_TIMER, "leader has an election timer"
+        assert not self._forwarded.count, "leader has forwarded requests"
         members = self.membership.members
         for peer in members:
-            assert peer == self.node or peer in self._progress, f"{peer} is a member, and is not fed"
+            assert peer == self.node or peer in self._progress, f"member {peer} has no progress record"
         for peer, progress in self._progress.items():
             progress.check_invariants(self.last_index, self.config)
-            assert (progress.departs_at is None) == (peer in members), f"{peer} is fed, and is no member"
-        assert (self._heartbeat_at == NO_TIMER) == (not self._progress), "heartbeats without peers, or peers without"
+            assert (progress.departs_at is None) == (peer in members), (
+                f"departure time of {peer} contradicts the membership"
+            )
+        assert (self._heartbeat_at == NO_TIMER) == (not self._progress), "heartbeat timer contradicts the peer list"
         if self.last_index - self._commit_index < _FEW:
             uncommitted = log.slice(LogIndex(self._commit_index + 1), self.last_index)
             assert self._uncommitted_bytes == sum(len(entry.payload) for entry in uncommitted), "uncommitted bytes"
         if self.membership.members == (self.node,):
-            assert self._commit_index == self.last_index, "an only voter commits all that it saved"
+            assert self._commit_index == self.last_index, "sole voter has uncommitted entries"

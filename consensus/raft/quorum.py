@@ -1,4 +1,4 @@
-"""Majorities: who has won, and what a majority has."""
+"""Quorum arithmetic and vote counting."""
 
 import enum
 from collections.abc import Iterable, Sequence
@@ -10,17 +10,17 @@ N = TypeVar("N", int, float)
 
 
 def quorum_size(voters: int) -> int:
-    """More than half: any two quorums share a voter (§3.6)."""
+    """Return the size of a majority; any two majorities share a voter (§3.6)."""
     return voters // 2 + 1
 
 
 def reached_by_quorum(values: Sequence[N]) -> N:
-    """The highest value that a quorum has reached, given one value a voter (§3.5)."""
+    """Return the highest value that a quorum has reached, given one value per voter (§3.5)."""
     return sorted(values)[(len(values) - 1) // 2]
 
 
-class Verdict(enum.Enum):
-    """How a vote stands."""
+class VoteResult(enum.Enum):
+    """The result of a vote so far."""
 
     PENDING = "pending"
     WON = "won"
@@ -28,25 +28,25 @@ class Verdict(enum.Enum):
 
 
 class VoteTally:
-    """Who said what in one election; only voters count, and each once."""
+    """The votes of one election. Only voters count, once each."""
 
     def __init__(self, voters: Iterable[NodeId]) -> None:
         self._votes: dict[NodeId, bool | None] = dict.fromkeys(voters)
 
     def record(self, voter: NodeId, is_granted: bool) -> None:
-        """A first answer counts; a second one, or a stranger's, does not."""
+        """Record a vote, ignoring repeats and non-voters."""
         if voter in self._votes and self._votes[voter] is None:
             self._votes[voter] = is_granted
 
     @property
-    def verdict(self) -> Verdict:
-        """WON with a quorum of grants, LOST when there can be none any more."""
+    def verdict(self) -> VoteResult:
+        """WON once a quorum has granted its vote, LOST once that is impossible."""
         votes = list(self._votes.values())
         needed = quorum_size(len(votes))
         if votes.count(True) >= needed:
-            return Verdict.WON
-        return Verdict.LOST if len(votes) - votes.count(False) < needed else Verdict.PENDING
+            return VoteResult.WON
+        return VoteResult.LOST if len(votes) - votes.count(False) < needed else VoteResult.PENDING
 
     def granted(self) -> list[NodeId]:
-        """Who voted for it."""
+        """Return the voters that granted their vote."""
         return [voter for voter, vote in self._votes.items() if vote]

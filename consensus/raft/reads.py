@@ -1,31 +1,31 @@
-"""Linearizable reads by read-index (§6.4), on the leader and passed on to it."""
+"""Linearizable reads using ReadIndex (§6.4), on the leader or forwarded to it."""
 
 from consensus.raft.effects import ReadReady, ReadRejected
 from consensus.raft.messages import ForwardRead, ForwardReadReply
-from consensus.raft.pending import PendingRead
+from consensus.raft.pending_requests import PendingRead
 from consensus.raft.quorum import reached_by_quorum
 from consensus.raft.replication import Replication
-from consensus.raft.requests import ReadId, RejectReason
+from consensus.raft.request_ids_and_rejections import ReadId, RejectReason
 from orca.model.ids import LogIndex, NodeId
 from orca.model.units import Instant
 
 
 class Reads(Replication):
-    """The part of the machine that says how far a state must have come to answer a read."""
+    """The machine layer that determines read indexes."""
 
     def _on_read(self, read_id: ReadId) -> None:
         if self.is_leader:
             self._add_read(PendingRead(None, self._session, (read_id,)))
         elif self._leader is None:
-            self._refuse_read(read_id, RejectReason.NOT_LEADER)
+            self._reject_local_read(read_id, RejectReason.NOT_LEADER)
         elif self._forwarded.count >= self.config.forwards_max:
-            self._refuse_read(read_id, RejectReason.BUSY)
+            self._reject_local_read(read_id, RejectReason.BUSY)
         else:
             self._forwarded.add_read(read_id, Instant(self._now + self.config.forward_timeout_s))
             message = ForwardRead(term=self.term, epoch=self.epoch, session=self._session, read_ids=(read_id,))
             self._send_early(self._leader, message)
 
-    def _refuse_read(self, read_id: ReadId, reason: RejectReason) -> None:
+    def _reject_local_read(self, read_id: ReadId, reason: RejectReason) -> None:
         self._read_answers.append(ReadRejected(read_id=read_id, reason=reason, leader=self._leader))
 
     def _on_forward_read(self, sender: NodeId, message: ForwardRead) -> None:
@@ -43,31 +43,30 @@ class Reads(Replication):
 
     def _on_forward_read_reply(self, message: ForwardReadReply) -> None:
         if message.session != self._session:
-            return  # an answer to an earlier life of this node, whose numbers mean something else
+            return  # a reply to an earlier incarnation of this node, whose read IDs were different
         for read_id in message.read_ids:
             if not self._forwarded.end_read(read_id):
                 continue
             if message.index is None:
-                self._refuse_read(read_id, RejectReason.NOT_LEADER)
+                self._reject_local_read(read_id, RejectReason.NOT_LEADER)
             else:
                 self._read_answers.append(ReadReady(read_id=read_id, index=message.index))
 
     def _begin_read_round(self) -> None:
-        """Reads that wait go with a new round of heartbeats, and will be answered with the commit index of now.
+        """Start a heartbeat round for the waiting reads, with the current commit index as their read index.
 
-        Not before an entry of this term is committed: until then entries that an earlier leader
-        committed may be unknown here (§6.4, step 1).
+        Waits until an entry of this term is committed; before that, the leader may not know all commits (§6.4, step 1).
         """
         if self._reads.has_waiting and self._has_committed_own:
             self._send_heartbeats()
             self._reads.begin_round(self._round, self._commit_index)
 
-    def _answer_reads(self) -> None:
-        """A quorum that answered a round followed this leader after the reads came: nobody newer led (§6.4, step 3)."""
+    def _release_reads(self) -> None:
+        """Release the reads whose round a quorum acknowledged, proving that no newer leader existed (§6.4, step 3)."""
         if not self._reads.count:
             return
         for index, read in self._reads.confirm(self._quorum_round()):
-            self._answer_read(index, read)
+            self._release_read(index, read)
 
     def _quorum_round(self) -> int:
         return reached_by_quorum(
@@ -77,7 +76,7 @@ class Reads(Replication):
             ]
         )
 
-    def _answer_read(self, index: LogIndex, read: PendingRead) -> None:
+    def _release_read(self, index: LogIndex, read: PendingRead) -> None:
         if read.origin is None:
             self._read_answers += [ReadReady(read_id=read_id, index=index) for read_id in read.read_ids]
             return
@@ -89,4 +88,4 @@ class Reads(Replication):
     def _lead(self) -> None:
         super()._lead()
         self._begin_read_round()
-        self._answer_reads()
+        self._release_reads()

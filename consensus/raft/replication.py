@@ -1,53 +1,53 @@
-"""Log replication (§3.5, §3.6): a leader feeds its peers and commits, a follower stores and follows."""
+"""Log replication (§3.5, §3.6): the leader sends and commits entries, and followers store them."""
 
-from consensus.raft.core import NO_TIMER
+from consensus.log_store_interface import Entry
+from consensus.raft.machine_base import NO_TIMER
 from consensus.raft.messages import AppendEntries, AppendReply, Heartbeat, HeartbeatReply
-from consensus.raft.progress import PeerState, Progress
+from consensus.raft.peer_progress import PeerState, Progress
 from consensus.raft.quorum import reached_by_quorum
 from consensus.raft.snapshots import Snapshots
-from consensus.storage import Entry
 from orca.model.ids import LogIndex, NodeId, Term
 
 
 class Replication(Snapshots):
-    """The part of the machine that moves the log."""
+    """The machine layer that replicates the log."""
 
-    # The leader's side.
+    # Leader side.
 
     def _append_own(self, entries: list[Entry]) -> None:
-        """Entries of a leader: they are sent, saved and counted when the step ends."""
+        """Append the leader's own entries. They are sent, saved and counted at the end of the step."""
         self._log.append(entries)
         self._uncommitted_bytes += sum([len(entry.payload) for entry in entries])
 
-    def _feed_peers(self) -> None:
-        """Send each peer what it lacks, as far as its window allows (§10.2.1).
+    def _replicate_to_peers(self) -> None:
+        """Send each peer the entries that it lacks, as far as its window allows (§10.2.1).
 
-        Peers that are equally far get the same message, so that a driver encodes it once.
+        Peers at the same index share one message object, so that the driver encodes it once.
         """
         made: dict[LogIndex, AppendEntries] = {}
         for peer, progress in self._progress.items():
-            self._feed(peer, progress, made)
+            self._replicate_to(peer, progress, made)
 
-    def _feed(self, peer: NodeId, progress: Progress, made: dict[LogIndex, AppendEntries]) -> None:
+    def _replicate_to(self, peer: NodeId, progress: Progress, made: dict[LogIndex, AppendEntries]) -> None:
         while progress.state is not PeerState.SNAPSHOT and progress.next_index <= self.last_index:
             if self._log.term_at(LogIndex(progress.next_index - 1)) is None:
                 break
-            if not progress.has_room(self.config):
+            if not progress.can_send(self.config):
                 return
             message = made.get(progress.next_index)
             if message is None:
                 message = made[progress.next_index] = self._make_append(progress.next_index)
             last_index = LogIndex(message.prev_index + len(message.entries))
             progress.sent(last_index, sum([len(entry.payload) for entry in message.entries]), self._round)
-            progress.tell(min(message.commit_index, last_index), self._round)
+            progress.record_commit_sent(min(message.commit_index, last_index), self._round)
             self._send_early(peer, message)
         if progress.state is PeerState.SNAPSHOT or progress.next_index <= self.last_index:
-            self._feed_snapshot(peer, progress)
+            self._send_snapshot(peer, progress)
 
     def _make_append(self, first: LogIndex) -> AppendEntries:
         prev_index = LogIndex(first - 1)
         prev_term = self._log.term_at(prev_index)
-        assert prev_term is not None, f"entry {prev_index} is not held"
+        assert prev_term is not None, f"entry {prev_index} is not in memory"
         return AppendEntries(
             term=self.term,
             epoch=self.epoch,
@@ -58,7 +58,7 @@ class Replication(Snapshots):
         )
 
     def _entries_for_append(self, first: LogIndex) -> tuple[Entry, ...]:
-        """Entries from `first` on that fit into one append; one at least."""
+        """Return the entries from `first` that fit into one append; always at least one."""
         last = min(self.last_index, LogIndex(first + self.config.append_entries_max - 1))
         entries = self._log.slice(first, last)
         if sum([len(entry.payload) for entry in entries]) <= self.config.append_bytes_max:
@@ -77,29 +77,26 @@ class Replication(Snapshots):
             return
         if message.is_accepted:
             if message.index > self.last_index:
-                self._note(
-                    f"{sender} says that it stores entry {message.index}, and the log ends with {self.last_index}"
-                )
+                self._note(f"{sender} acknowledged entry {message.index}, but the log ends at {self.last_index}")
                 return
             if progress.accepted(message.index):
                 progress.catch_up.observe(progress.match_index, self.last_index, self._now)
-        elif not progress.is_stale_refusal(message.index):
+        elif not progress.is_stale_rejection(message.index):
             progress.probe(self._next_probe(message))
 
     def _next_probe(self, message: AppendReply) -> LogIndex:
-        """Where to try next after a refusal: a whole term is skipped at a time (§3.5, at its end).
+        """Return the index to probe after a rejection, skipping a whole term at a time (end of §3.5).
 
-        The follower has nothing common with us after its hint; we have nothing of the hint's term or
-        an earlier one after what `newest_of_term` finds. So the logs may agree there at the latest.
+        Nothing after the follower's hint can match, and the leader has no entry of the hint's term or earlier after the
+        one that `newest_of_term` finds. That entry is therefore the last possible match.
         """
         newest = self._log.newest_of_term(message.hint_term, message.hint_index)
         return LogIndex(max(1, min(message.index, newest + 1)))
 
     def _advance_commit(self, own_index: LogIndex) -> bool:
-        """Commit what a quorum stores, if the newest of it is of this term (§3.6.2); whether that moved anything.
+        """Commit what a quorum has stored, if it ends in this term (§3.6.2); return whether the index advanced.
 
-        `own_index` is how far this node's own log is on disk. A leader that is no voter, because it
-        is being removed, does not count itself (§4.2.2).
+        `own_index` is the last locally persisted entry. A leader that is being removed does not count itself (§4.2.2).
         """
         stored = [
             own_index if voter == self.node else self._progress[voter].match_index
@@ -112,33 +109,33 @@ class Replication(Snapshots):
         return True
 
     def _may_commit(self, index: LogIndex) -> bool:
-        """Entries of earlier terms are committed only with one of this term after them (§3.6.2, figure 3.7)."""
+        """Return whether `index` is of this term; earlier terms commit only indirectly (§3.6.2, figure 3.7)."""
         return self._log.term_at(index) == self.term
 
     @property
     def _has_committed_own(self) -> bool:
-        """Whether an entry of this term is committed: only then does a leader know what is (§6.4)."""
+        """Whether an entry of this term is committed, so that the leader's commit index is current (§6.4)."""
         return self._log.term_at(self._commit_index) == self.term
 
-    def _tell_commit(self, *, is_saved: bool) -> None:
-        """Tell peers at once what is committed, unless an append told them; nobody answers this."""
+    def _announce_commit(self, *, is_saved: bool) -> None:
+        """Send the commit index to peers that no append has carried it to. They do not reply."""
         for peer, progress in self._progress.items():
             commit_index = min(self._commit_index, progress.match_index)
-            if commit_index > progress.told_commit:
-                progress.tell(commit_index, self._round)
+            if commit_index > progress.sent_commit:
+                progress.record_commit_sent(commit_index, self._round)
                 message = Heartbeat(term=self.term, epoch=self.epoch, commit_index=commit_index)
                 (self._send_early if is_saved else self._send_late)(peer, message)
 
     def _send_heartbeats(self) -> None:
-        """A new round: who answers it followed this leader when it was sent (§6.4), and got what was sent before."""
+        """Start a heartbeat round. Replies confirm leadership (§6.4) and reveal lost appends."""
         self._round += 1
         made: dict[LogIndex, Heartbeat] = {}
         for peer, progress in self._progress.items():
-            # Never more than the peer is known to store: it may have forgotten nothing, but not learnt it yet.
+            # Cap at the match index: the peer may not have the later entries yet.
             commit_index = LogIndex(min(self._commit_index, progress.match_index))
-            progress.tell(commit_index, self._round)
+            progress.record_commit_sent(commit_index, self._round)
             message = made.get(commit_index)
-            if message is None:  # one for all that are equally far, as appends
+            if message is None:  # shared by peers at the same index, like appends
                 message = made[commit_index] = Heartbeat(
                     term=self.term, epoch=self.epoch, commit_index=commit_index, round=self._round
                 )
@@ -147,23 +144,23 @@ class Replication(Snapshots):
     def _on_heartbeat_reply(self, sender: NodeId, message: HeartbeatReply) -> None:
         progress = self._progress.get(sender)
         if progress is not None and message.round <= self._round:
-            progress.answered_heartbeat(message.round)
+            progress.on_heartbeat_reply(message.round)
             progress.catch_up.observe(progress.match_index, self.last_index, self._now)
 
     def _on_peer_unreachable(self, peer: NodeId) -> None:
-        """What was on its way is lost: ask with one message instead of sending many into the void."""
+        """Treat in-flight messages as lost, and probe with one message instead of pipelining."""
         progress = self._progress.get(peer)
         if progress is not None and progress.state is PeerState.REPLICATE:
             progress.probe(LogIndex(progress.match_index + 1))
         elif peer == self._leader:
-            self._give_up_forwarded(NO_TIMER)
+            self._abandon_forwarded(NO_TIMER)
 
-    # The follower's side.
+    # Follower side.
 
     def _follow(self, sender: NodeId) -> bool:
-        """`sender` leads this term; whether that can be (§3.4: one leader a term at most)."""
+        """Follow `sender`, and return True, unless this term already has another leader (§3.4)."""
         if self.is_leader or (self._leader is not None and self._leader != sender):
-            self._note(f"{sender} claims to lead term {self.term}, which {self._leader} leads: not believed")
+            self._note(f"ignoring {sender}: it claims term {self.term}, which {self._leader} leads")
             return False
         self._become_follower(self.term, sender)
         self._leader_contact_at = self._now
@@ -176,21 +173,21 @@ class Replication(Snapshots):
             self._send_late(sender, HeartbeatReply(term=self.term, epoch=self.epoch, round=message.round))
 
     def _on_append_entries(self, sender: NodeId, message: AppendEntries) -> None:
-        """Store what follows an entry that both have; say where to look otherwise (§3.5)."""
+        """Store entries that follow a matching entry, or reject them with a hint (§3.5)."""
         if message.prev_index < self._commit_index:
-            # An old message, or a leader that does not know how far we are: what is committed is the same.
+            # A stale message, or the leader underestimates this log. Committed entries always match.
             self._acknowledge(sender, self._commit_index)
             return
         if self._log.term_at(message.prev_index) != message.prev_term:
-            self._refuse(sender, message)
+            self._reject_append(sender, message)
             return
         self._store(message.entries)
         stored = LogIndex(message.prev_index + len(message.entries))
-        # Only what this message compared is known to equal the leader's log (§3.5, step 5).
+        # Only entries covered by this message are known to match the leader's log (§3.5, step 5).
         self._commit_to(min(message.commit_index, stored))
         self._acknowledge(sender, stored)
 
-    def _refuse(self, sender: NodeId, message: AppendEntries) -> None:
+    def _reject_append(self, sender: NodeId, message: AppendEntries) -> None:
         hint = self._log.newest_of_term(message.prev_term, min(message.prev_index, self.last_index))
         hint = max(hint, self._log.base_index)
         reply = AppendReply(
@@ -204,7 +201,7 @@ class Replication(Snapshots):
         self._send_late(sender, reply)
 
     def _store(self, entries: tuple[Entry, ...]) -> None:
-        """Append what is new. An old message is no reason to forget anything: only a conflict is (§3.5, step 3)."""
+        """Append new entries. Truncate only on a conflict, never for a stale message (§3.5, step 3)."""
         known = 0
         if entries and entries[0].index <= self.last_index:
             for entry in entries:
@@ -217,18 +214,20 @@ class Replication(Snapshots):
         self._log.append(entries[known:] if known else entries)
 
     def _remove_conflict(self, first: LogIndex) -> None:
-        assert first > self._commit_index, f"entry {first} is committed up to {self._commit_index}, and conflicts"
+        assert first > self._commit_index, (
+            f"conflict at entry {first}, but the log is committed up to {self._commit_index}"
+        )
         self._log.truncate(first)
 
-    # Of a leader, at the end of each step.
+    # Runs on the leader at the end of each step.
 
     def _lead(self) -> None:
-        """Commit what was reported, feed the peers, then count what this step saves on the own disk.
+        """Advance the commit index, replicate to peers, then count the entries that this step saves locally.
 
-        Messages that leave before the save must not call committed what is on this disk only (§10.2.1).
+        Messages sent before the save must not report a commit that depends on it (§10.2.1).
         """
         self._advance_commit(self._log.saved_index(self._mark.log))
-        self._feed_peers()
-        self._tell_commit(is_saved=True)
+        self._replicate_to_peers()
+        self._announce_commit(is_saved=True)
         if self._advance_commit(self.last_index):
-            self._tell_commit(is_saved=False)
+            self._announce_commit(is_saved=False)

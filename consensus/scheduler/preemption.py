@@ -1,13 +1,12 @@
-"""Room for a copy that fits nowhere, made by copies of lower priority: only for services that ask for it (`preempts`).
+"""Evict lower-priority allocations for one that fits nowhere, if its service opts in (`preempts`).
 
-On each node that could take the copy if others were not there, those of the lowest priority go, and no more of them
-than it takes; the node where fewest go is chosen, then the one where they matter least. None goes whose priority is not
-lower by `PREEMPTION_DISTANCE`, so nobody is put out by whom he put out, directly or in a circle. A job that is never
-started a second time is left alone.
+On each node where the allocation could fit, the lowest-priority allocations are selected, and no more than necessary.
+The node with the fewest victims wins, then the one whose victims have the lowest priority. A victim's priority must be
+lower by at least `PREEMPTION_DISTANCE`, which rules out eviction cycles. Jobs that never restart are not evicted.
 
-The copies stop as any others do. Until they have, their room is kept for the copy that they go for: else their own
-successors, or somebody smaller, would be in it first, and others would have to go. Only what is wanted is worth that:
-the surplus copy of a rollout waits, or the rollout does without (`max_unavailable`).
+Victims stop normally. Meanwhile their capacity stays reserved for the preemptor; otherwise their own replacements or a
+smaller allocation would take it and force more evictions. Only missing replicas preempt: a rollout's surge replica
+waits, or the rollout proceeds without it (`max_unavailable`).
 """
 
 from collections.abc import Collection, Sequence
@@ -15,61 +14,61 @@ from typing import Final
 
 import msgspec
 
-from consensus.scheduler.feasible import Bounds, Usage, refusal
-from consensus.scheduler.fleet import Fleet
-from consensus.scheduler.reconcile import Situation, Statuses
-from consensus.scheduler.site import Site
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.feasible import AllowedNodes, Usage, check_node
+from consensus.scheduler.node_snapshot import NodeSnapshot
+from consensus.scheduler.reconcile import SchedulingContext, Statuses
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import Eviction
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.ids import AllocationId, ServiceId, display_name
 from orca.model.spec import PREEMPTION_DISTANCE, RestartPolicy, ServiceSpec
 
-AT_ONCE_MAX: Final = 20
-"""For so many copies one plan makes room; the next follows."""
-WAYS_COMPARED: Final = 200
-"""Of so many nodes with a way in the best is taken: in a large cluster the rest is not looked at."""
+PREEMPTIONS_PER_PLAN_MAX: Final = 20
+"""The number of allocations that one plan preempts for; the next plan continues."""
+CANDIDATES_MAX: Final = 200
+"""The number of candidate nodes compared; in a large cluster the rest are skipped."""
 
 
-class Way(msgspec.Struct, frozen=True):
-    """Where a copy fits once `victims` have gone, and what stops there already (`leaving`)."""
+class Preemption(msgspec.Struct, frozen=True):
+    """A node where an allocation fits once the `victims` and those already stopping (`leaving`) are gone."""
 
-    site: Site
+    site: NodeSnapshot
     victims: tuple[Allocation, ...]
     leaving: tuple[Allocation, ...]
 
     def describe(self) -> str:
-        """Who makes room, in words."""
+        """List the allocations that free the capacity."""
         names = [f"{display_name(one.service)}.{one.slot + 1}" for one in (*self.victims, *self.leaving)]
         more = f" and {len(names) - 5} more" if len(names) > 5 else ""
         return ", ".join(names[:5]) + more
 
 
-def find_way(
+def find_preemption(
     state: ClusterState,
     statuses: Statuses,
-    fleet: Fleet,
+    fleet: NodeTable,
     spec: ServiceSpec,
-    bounds: Bounds | None = None,
+    bounds: AllowedNodes | None = None,
     *,
     gone: Collection[AllocationId] = (),
     spared: Collection[ServiceId] = (),
-) -> Way | None:
-    """The best way in for one copy of `spec`; None when all copies of lower priority together are not enough.
+) -> Preemption | None:
+    """Return the best preemption for one allocation of `spec`, or None if evicting cannot free enough.
 
-    `gone` stop by this very plan. Copies of `spared` services stay. `fleet` is as before afterwards.
+    `gone` are already evicted by this plan. `spared` services are never evicted. `fleet` is left unchanged.
     """
-    best: tuple[tuple[int, int, int], Way] | None = None
+    best: tuple[tuple[int, int, int], Preemption] | None = None
     compared = 0
     for site in fleet.sites:
         here = [
             one
-            for one in state.copies.of_node(site.id).values()
+            for one in state.allocation_table.of_node(site.id).values()
             if one.service not in spared
             and ((status := statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES)
         ]
         leaving = [one for one in here if one.desired is DesiredStatus.STOPPED or one.id in gone]
-        way = _way_on(state, fleet, spec, site, bounds, here, leaving)
+        way = _preemption_on(state, fleet, spec, site, bounds, here, leaving)
         if way is None:
             continue
         priorities = [state.services[one.service].spec.priority for one in way.victims]
@@ -77,41 +76,41 @@ def find_way(
         if best is None or key < best[0]:
             best = key, way
         compared += 1
-        if compared >= WAYS_COMPARED or not priorities:
+        if compared >= CANDIDATES_MAX or not priorities:
             break
     return None if best is None else best[1]
 
 
-def _way_on(
+def _preemption_on(
     state: ClusterState,
-    fleet: Fleet,
+    fleet: NodeTable,
     spec: ServiceSpec,
-    site: Site,
-    bounds: Bounds | None,
+    site: NodeSnapshot,
+    bounds: AllowedNodes | None,
     here: Sequence[Allocation],
     leaving: Sequence[Allocation],
-) -> Way | None:
+) -> Preemption | None:
     going = {one.id for one in leaving}
-    lower = [one for one in here if one.id not in going and _may_go(state, one, spec)]
+    lower = [one for one in here if one.id not in going and _is_preemptible(state, one, spec)]
     if not leaving and not lower:
         return None
     usage = fleet.usage(site.id)
-    # The most important are let back in first, as far as there is room for them.
+    # Reprieve the highest priorities first, as long as they still fit.
     lower.sort(key=lambda one: (-state.services[one.service].spec.priority, one.service, one.slot, one.id))
     out = [*leaving, *lower]
     for one in out:
         _take_out(state, usage, one)
     victims: list[Allocation] = []
-    if is_open := refusal(spec, site, usage, bounds) is None:
+    if is_open := check_node(spec, site, usage, bounds) is None:
         for one in lower:
             _put_back(state, usage, one)
-            if refusal(spec, site, usage, bounds) is not None:
+            if check_node(spec, site, usage, bounds) is not None:
                 _take_out(state, usage, one)
                 victims.append(one)
         out = [*leaving, *victims]
     for one in out:
         _put_back(state, usage, one)
-    return Way(site, tuple(victims), tuple(leaving)) if is_open else None
+    return Preemption(site, tuple(victims), tuple(leaving)) if is_open else None
 
 
 def _take_out(state: ClusterState, usage: Usage, one: Allocation) -> None:
@@ -124,44 +123,44 @@ def _put_back(state: ClusterState, usage: Usage, one: Allocation) -> None:
     usage.gpus = usage.gpus.union(one.gpus)
 
 
-def _may_go(state: ClusterState, one: Allocation, spec: ServiceSpec) -> bool:
+def _is_preemptible(state: ClusterState, one: Allocation, spec: ServiceSpec) -> bool:
     record = state.services.get(one.service)
     if record is None or record.spec.priority + PREEMPTION_DISTANCE > spec.priority:
         return False
     return record.spec.restart.policy is not RestartPolicy.NEVER
 
 
-def make_room(
-    situation: Situation,
-    fleet: Fleet,
+def plan_evictions(
+    situation: SchedulingContext,
+    fleet: NodeTable,
     record: ServiceRecord,
-    wants: Sequence[tuple[ServiceSpec, Bounds | None]],
+    wants: Sequence[tuple[ServiceSpec, AllowedNodes | None]],
     placed: int,
 ) -> tuple[list[Eviction], str]:
-    """Who has to go for the copies `wants` that fit nowhere, and what they wait for; `placed` are placed by this plan.
+    """Return the evictions for the unplaceable `wants` and a reason for the wait; this plan has `placed` others.
 
-    Room that is made, or will be, is taken in `fleet`.
+    Reserves the freed capacity in `fleet`.
     """
     evictions: list[Eviction] = []
     reason = ""
-    for spec, bounds in _worth_it(situation, record, wants, placed)[:AT_ONCE_MAX]:
+    for spec, bounds in _missing_replicas(situation, record, wants, placed)[:PREEMPTIONS_PER_PLAN_MAX]:
         gone = {one.allocation for one in evictions}
-        way = find_way(situation.state, situation.statuses, fleet, spec, bounds, gone=gone)
+        way = find_preemption(situation.state, situation.statuses, fleet, spec, bounds, gone=gone)
         if way is None:
             break
         fleet.add(way.site.id, spec)
         evictions += [Eviction(allocation=one.id, service=record.id) for one in way.victims]
-        reason = reason or f"waits for room on {way.site.facts.name}, which {way.describe()} makes"
+        reason = reason or f"waiting for {way.describe()} to free capacity on {way.site.facts.name}"
     return evictions, reason
 
 
-def _worth_it(
-    situation: Situation,
+def _missing_replicas(
+    situation: SchedulingContext,
     record: ServiceRecord,
-    wants: Sequence[tuple[ServiceSpec, Bounds | None]],
+    wants: Sequence[tuple[ServiceSpec, AllowedNodes | None]],
     placed: int,
-) -> Sequence[tuple[ServiceSpec, Bounds | None]]:
-    """Those that are missing, and no surplus of a rollout."""
+) -> Sequence[tuple[ServiceSpec, AllowedNodes | None]]:
+    """Return the missing replicas among `wants`, excluding a rollout's surge."""
     there = [
         one.node
         for one in situation.copies.get(record.id, ())

@@ -1,26 +1,25 @@
-"""Which of the feasible nodes are best; ties go to the lower id, so plans repeat.
+"""Rank feasible nodes. Ties go to the lower ID, so plans are deterministic.
 
-Copies of one service are chosen one after the other, each time the best node as it is then. That is not done by
-looking at all nodes each time: choosing a node changes the rank of that node alone (and the count of its zone), so
-the others stay in the order in which they were sorted once, and a heap holds those that were chosen already.
+A service's allocations are placed one at a time, each on the currently best node. A placement changes only that node's
+rank and its zone's count, so the nodes are sorted once and a heap holds those already chosen.
 """
 
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import TypeAlias
 
-from consensus.scheduler.feasible import Bounds, Usage, present_refusal, refusal
-from consensus.scheduler.fleet import Fleet
-from consensus.scheduler.site import Site
-from orca.model.constraint import attribute_of, parse_constraint
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.feasible import AllowedNodes, Usage, check_current_usage, check_node
+from consensus.scheduler.node_snapshot import NodeSnapshot
 from orca.model.ids import NodeId
+from orca.model.placement_constraint import attribute_of, parse_constraint
 from orca.model.spec import PlacementStrategy, ServiceSpec
 
 Key: TypeAlias = tuple[float, ...]
 
 
-def liking(spec: ServiceSpec, site: Site) -> int:
-    """The sum of the weights of those preferences that hold for the node."""
+def preference_score(spec: ServiceSpec, site: NodeSnapshot) -> int:
+    """Return the total weight of the placement preferences that the node satisfies."""
     total = 0
     for one in spec.placement.prefer:
         constraint = parse_constraint(one.match)
@@ -29,29 +28,29 @@ def liking(spec: ServiceSpec, site: Site) -> int:
     return total
 
 
-def load_of(site: Site, usage: Usage) -> float:
-    """The larger share of its cpu and its memory that is reserved."""
+def load_of(site: NodeSnapshot, usage: Usage) -> float:
+    """Return the reserved fraction of CPU or memory, whichever is larger."""
     facts = site.facts
     return max(usage.cpu_milli / max(1, facts.cpu_milli), usage.memory_bytes / max(1, facts.memory_bytes))
 
 
-def choose_nodes(spec: ServiceSpec, fleet: Fleet, number: int, bounds: Bounds | None = None) -> list[NodeId]:
-    """Nodes for up to `number` copies of `spec`, which are added to `fleet`; fewer when no other node takes one.
+def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: AllowedNodes | None = None) -> list[NodeId]:
+    """Choose nodes for up to `number` allocations of `spec` and reserve them in `fleet`.
 
-    Best is, in this order: fewest copies in the node's part of the spread label, what is preferred, fewest copies on
-    the node (not when packing), the image is there, the smaller load (the larger one when packing).
+    Nodes are ranked by: fewest allocations in the node's spread zone, preferences, fewest allocations on the node
+    (unless bin packing), having the image, and lowest load (highest when bin packing).
     """
-    # As it is now: where a copy is only planned, the image is not yet.
-    copies, holders = fleet.copies_of(spec.id), dict(fleet.holders_of(spec))
+    # Take a snapshot: a node with only a planned allocation does not have the image yet.
+    copies, holders = fleet.replica_counts(spec.id), dict(fleet.nodes_with_source(spec))
     key = _key(spec, fleet, copies, holders)
 
     def takes(place: int) -> bool:
         site = fleet.sites[place]
-        return refusal(spec, site, fleet.usage(site.id), bounds) is None
+        return check_node(spec, site, fleet.usage(site.id), bounds) is None
 
     def still_takes(place: int) -> bool:
         site = fleet.sites[place]
-        return present_refusal(spec, site, fleet.usage(site.id)) is None
+        return check_current_usage(spec, site, fleet.usage(site.id)) is None
 
     columns = fleet.columns()
     if columns is None:
@@ -61,12 +60,12 @@ def choose_nodes(spec: ServiceSpec, fleet: Fleet, number: int, bounds: Bounds | 
         ordered = columns.order(spec, bounds, at, [fleet.index[one] for one in holders if one in fleet.index]).tolist()
     label = spec.placement.spread
     if label is None:
-        zones = {"": _Stream(iter(ordered), key, still_takes)}
+        zones = {"": _ZoneQueue(iter(ordered), key, still_takes)}
     else:
         parts: dict[str, list[int]] = {}
         for place in ordered:
             parts.setdefault(fleet.sites[place].labels[label], []).append(place)
-        zones = {zone: _Stream(iter(places), key, still_takes) for zone, places in parts.items()}
+        zones = {zone: _ZoneQueue(iter(places), key, still_takes) for zone, places in parts.items()}
     counts = dict.fromkeys(zones, 0)
     if label is not None:
         for node, count in copies.items():
@@ -91,14 +90,14 @@ def choose_nodes(spec: ServiceSpec, fleet: Fleet, number: int, bounds: Bounds | 
 
 
 def _key(
-    spec: ServiceSpec, fleet: Fleet, copies: Mapping[NodeId, int], holders: Collection[NodeId]
+    spec: ServiceSpec, fleet: NodeTable, copies: Mapping[NodeId, int], holders: Collection[NodeId]
 ) -> Callable[[int], Key]:
     packs = spec.placement.strategy is PlacementStrategy.BIN_PACK
     sites, prefers = fleet.sites, bool(spec.placement.prefer)
 
     def key(place: int) -> Key:
         site = sites[place]
-        liked = liking(spec, site) if prefers else 0
+        liked = preference_score(spec, site) if prefers else 0
         fetches = site.id not in holders
         load = load_of(site, fleet.usage(site.id))
         if packs:
@@ -108,8 +107,8 @@ def _key(
     return key
 
 
-class _Stream:
-    """Nodes of one zone, the best first: those in the order of the start, and those that were chosen since."""
+class _ZoneQueue:
+    """The nodes of one zone, best first: merges the initial order with a heap of nodes already chosen."""
 
     def __init__(self, ordered: Iterator[int], key: Callable[[int], Key], takes: Callable[[int], bool]) -> None:
         self._ordered = ordered
@@ -125,7 +124,7 @@ class _Stream:
         self._fresh = None if place is None else (self._key(place), place)
 
     def head(self) -> Key | None:
-        """The rank of the best node; None when none is left."""
+        """Return the rank of the best node, or None if none is left."""
         best = self._best()
         while best is not None and best is not self._fresh and not self._takes(best[1]):
             heapq.heappop(self._again)
@@ -138,9 +137,9 @@ class _Stream:
         return self._again[0] if self._fresh is None else min(self._again[0], self._fresh)
 
     def take(self) -> int:
-        """The best node; `put_back` it once its copy is counted."""
+        """Remove and return the best node. Call `put_back` after reserving its allocation."""
         best = self._best()
-        assert best is not None, "there is no node to take"
+        assert best is not None, "no node left"
         self._taken = best[1]
         if best is self._fresh:
             self._next()
@@ -149,5 +148,5 @@ class _Stream:
         return self._taken
 
     def put_back(self) -> None:
-        """The node that was taken may be chosen again, by the rank that it has now."""
+        """Reinsert the last node taken, with its new rank."""
         heapq.heappush(self._again, (self._key(self._taken), self._taken))

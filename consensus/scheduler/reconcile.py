@@ -1,4 +1,4 @@
-"""What one service lacks, has too much of, and should let go of."""
+"""Reconcile one service: find the allocations to place, stop and forget."""
 
 import math
 from collections.abc import Callable, Mapping
@@ -6,62 +6,70 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from consensus.scheduler.beliefs import Beliefs
-from consensus.scheduler.fleet import Fleet, fleet_of
-from consensus.scheduler.stages import Stage, copies_wanted, keeps_old_until_ms, stage_of
-from consensus.scheduler.whereabouts import HeardStatuses, Standing, Whereabouts, away_nodes
+from consensus.scheduler.capacity import NodeTable, build_node_table
+from consensus.scheduler.linux_namespace_colocation import is_left_behind
+from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.relocation_policy import (
+    NodeAvailabilityView,
+    PlacementStatus,
+    ReachableStatuses,
+    unreachable_nodes,
+)
+from consensus.scheduler.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.records import RevisionRecord
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.deploying import UpdateOrder
+from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Health, Phase
+from orca.model.connectivity import holds_host_resource
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name, singleton_lease
-from orca.model.job import counts_by_its_end
-from orca.model.spec import DependencyCondition, ServiceSpec
+from orca.model.job_derivation import is_healthy_on_completion
+from orca.model.rollout_settings import UpdateOrder
+from orca.model.spec import DependencyCondition, RestartPolicy, ServiceSpec
 from orca.model.storage import local_volumes, needs_exclusive_data, written_volumes
 from orca.model.units import WallMs
-from orca.model.view import RolloutState
 
 
 class Statuses(Protocol):
-    """What is known of copies."""
+    """A lookup of allocation statuses."""
 
     def get(self, name: AllocationId, /) -> AllocationStatus | None:
-        """The newest status; None when nothing is known."""
+        """Return the latest status, or None if it is unknown."""
         ...
 
 
 UNPROBED_HEALTHY_S: Final = 1.0
-"""A copy that nobody asks how it is counts as ready the moment it runs. What exits at once (a
-wrong command, a missing variable) does so well within a second, and its rollout must
-not have been called a success by then."""
+"""Minimum healthy time for an allocation without probes, which is ready as soon as it runs.
+
+A process that exits immediately (wrong command, missing variable) does so well within a second, and its rollout must
+not succeed first.
+"""
 
 
-class Situation(msgspec.Struct, frozen=True, kw_only=True):
-    """Intent and beliefs at one moment, with the copies of each service by slot.
+class SchedulingContext(msgspec.Struct, frozen=True, kw_only=True):
+    """The desired and observed state at one moment, with each service's allocations by slot.
 
-    `leads_since_ms` is when the one who asks became leader: before, nobody looked. `may_go`: whether another node
-    could take a copy that has to stop before its successor starts.
+    `leads_since_ms` is when this leader was elected. `may_go` returns whether another node could take an allocation
+    that must stop before its replacement starts.
     """
 
     state: ClusterState
     statuses: Statuses
     now_ms: WallMs
     leads_since_ms: WallMs
-    places: Whereabouts
+    places: NodeAvailabilityView
     may_go: Callable[[ServiceRecord, Allocation], bool] = lambda _record, _copy: True
     copies: Mapping[ServiceId, list[Allocation]]
 
 
-class Need(msgspec.Struct, frozen=True, kw_only=True):
-    """What should happen to one service now.
+class ReconcileResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The changes that one service needs now.
 
-    `slots` want a copy each. `blocked` says why wanted copies are not placed although
-    a node might take them; `awaits` is the service that it waits for, if it is that.
-    `matures_at_ms` is when the next ready copy will have been ready for long enough, `changes_at_ms` when a
-    copy will be lost or ousted. `pinned`: slots that belong on a certain node. `is_moving`: copies are to
-    leave their nodes. `base_slots` want a copy of `base`, the revision that the newest one stands beside.
-    `is_awaiting`: the copies that stand beside it are healthy, and that is all for now. `better`: where
-    slots are better off.
+    `slots` each need an allocation. `blocked` is why some are not placed although a node might take them, and `awaits`
+    the service being waited for, if any. `matures_at_ms` is when the next ready allocation becomes healthy, and
+    `changes_at_ms` when one becomes lost or is evicted by a drain. `pinned` slots must go to a given node; `better`
+    slots should. `is_moving` means that allocations must leave their nodes. `base_slots` need an allocation of `base`,
+    the revision serving during a staged rollout. `is_awaiting` means that the staged allocations are healthy and await
+    promotion.
     """
 
     slots: tuple[int, ...] = ()
@@ -81,11 +89,11 @@ class Need(msgspec.Struct, frozen=True, kw_only=True):
     better: dict[int, NodeId] = {}
 
 
-class _Copies(msgspec.Struct, kw_only=True):
-    """The copies of one service, sorted by what they are to its newest revision.
+class _ClassifiedAllocations(msgspec.Struct, kw_only=True):
+    """A service's allocations, classified relative to its latest revision.
 
-    `spent` ones ended for good as a job and belong to what is a service now, or may not stay where they are.
-    `outdated` ones are of an older revision, or leave their node. Those that are lost are in none of these.
+    `spent` ones finished as a job of what is now a service, or must stop regardless of replacement. `outdated` ones run
+    an older revision or are leaving their node. Lost allocations are omitted.
     """
 
     current: list[Allocation]
@@ -96,22 +104,22 @@ class _Copies(msgspec.Struct, kw_only=True):
     is_moving: bool = False
 
 
-class Wait(msgspec.Struct, frozen=True):
-    """A dependency that is not met: which one, and in words."""
+class UnmetDependency(msgspec.Struct, frozen=True):
+    """An unmet dependency and its description."""
 
     service: ServiceId
     reason: str
 
 
-class _Sorted(dict[ServiceId, list[Allocation]]):
-    """The copies of each service by slot, sorted out when somebody asks for them."""
+class _AllocationsByService(dict[ServiceId, list[Allocation]]):
+    """Each service's allocations by slot, computed on first access."""
 
     def __init__(self, state: ClusterState) -> None:
         super().__init__()
         self._state = state
 
     def get(self, key: ServiceId, default: Any = None) -> Any:
-        """Also of a service without copies."""
+        """Return the service's allocations, possibly none."""
         return self[key]
 
     def __missing__(self, service: ServiceId) -> list[Allocation]:
@@ -119,91 +127,109 @@ class _Sorted(dict[ServiceId, list[Allocation]]):
         return found
 
 
-def look(
+def build_context(
     state: ClusterState,
-    beliefs: Beliefs,
+    beliefs: ObservedState,
     now_ms: WallMs,
     leads_since_ms: WallMs = WallMs(0),
-    fleet: Fleet | None = None,
+    fleet: NodeTable | None = None,
     may_go: Callable[[ServiceRecord, Allocation], bool] = lambda _record, _copy: True,
-) -> Situation:
-    """The situation of this moment."""
-    away = away_nodes(state, beliefs, leads_since_ms)
-    return Situation(
+) -> SchedulingContext:
+    """Build the scheduler's view of the current moment."""
+    away = unreachable_nodes(state, beliefs, leads_since_ms)
+    return SchedulingContext(
         state=state,
-        statuses=HeardStatuses(beliefs.statuses, away) if away else beliefs.statuses,
+        statuses=ReachableStatuses(beliefs.statuses, away) if away else beliefs.statuses,
         now_ms=now_ms,
         leads_since_ms=leads_since_ms,
-        places=Whereabouts(now_ms=now_ms, fleet=fleet or fleet_of(state, beliefs), away=away),
+        places=NodeAvailabilityView(
+            now_ms=now_ms,
+            fleet=fleet or build_node_table(state, beliefs),
+            away=away,
+            host_responses=beliefs.host_responses,
+        ),
         may_go=may_go,
-        copies=_Sorted(state),
+        copies=_AllocationsByService(state),
     )
 
 
 def effective_order(spec: ServiceSpec) -> UpdateOrder:
-    """Start-first unless a new copy cannot run beside the old one."""
+    """Return the configured update order, or stop-first if old and new cannot run side by side."""
     publishes = any(port.host_port is not None for port in spec.ports)
-    is_alone = publishes or needs_exclusive_data(spec) or spec.singleton is not None
+    is_alone = publishes or needs_exclusive_data(spec) or spec.singleton is not None or holds_host_resource(spec)
     return UpdateOrder.STOP_FIRST if is_alone else spec.deploy.order
 
 
 def healthy_after_ms(spec: ServiceSpec) -> int:
-    """For how long a copy must have been ready to count."""
-    is_unprobed = spec.startup is None and spec.readiness is None
+    """Return how long an allocation must be ready before it counts as healthy."""
+    has_test = spec.healthcheck is not None and bool(spec.healthcheck.command)  # the image may have none
+    is_unprobed = spec.startup is None and spec.readiness is None and not has_test
     seconds = max(spec.deploy.min_healthy_time_s, UNPROBED_HEALTHY_S if is_unprobed else 0.0)
     return math.ceil(seconds * 1000)
 
 
 def is_healthy(status: AllocationStatus | None, spec: ServiceSpec, now_ms: WallMs) -> bool:
-    """Whether a copy counts: ready for long enough, or ended well if it is a job."""
+    """Return whether an allocation has been ready for long enough or, for a job, has completed."""
     if status is None:
         return False
     if status.phase is Phase.COMPLETED:
-        return spec.is_job
-    if counts_by_its_end(spec) or not status.is_ready or status.ready_since_ms is None:
+        return spec.may_complete
+    if is_healthy_on_completion(spec) or not status.is_ready or status.ready_since_ms is None:
         return False
     return now_ms - status.ready_since_ms >= healthy_after_ms(spec)
 
 
+def has_finished(status: AllocationStatus | None, spec: ServiceSpec) -> bool:
+    """Return whether a replica of a service that may finish has exited for good, so that nothing replaces it."""
+    if status is None or not spec.restart.may_finish:
+        return False
+    gives_up = spec.restart.policy is not RestartPolicy.ALWAYS
+    return status.phase is Phase.COMPLETED or (status.phase is Phase.FAILED and gives_up)
+
+
+def is_spent(status: AllocationStatus | None, spec: ServiceSpec) -> bool:
+    """Return whether an allocation has ended although `spec` wants it to run."""
+    return not spec.is_job and _is_terminal(status) and not has_finished(status, spec)
+
+
 def is_ready(status: AllocationStatus | None) -> bool:
-    """Whether a copy is known to take requests."""
+    """Return whether an allocation is known to accept requests."""
     return status is not None and status.is_ready
 
 
 def was_ever_ready(status: AllocationStatus | None) -> bool:
-    """Whether a copy is known to have served."""
+    """Return whether an allocation is known to have been ready."""
     return status is not None and (status.ready_since_ms is not None or status.phase is Phase.COMPLETED)
 
 
 def never_served(status: AllocationStatus | None) -> bool:
-    """Whether a copy certainly has served nobody.
+    """Return whether an allocation is known never to have been ready.
 
-    Not so while its node says nothing of it or has not looked yet (`pending`): after a
-    restart that is what the copies look like that serve everybody.
+    An unknown or `pending` status does not qualify: serving allocations look like that just after their node restarts.
     """
     return status is not None and status.phase is not Phase.PENDING and not was_ever_ready(status)
 
 
-def reconcile(situation: Situation, record: ServiceRecord) -> Need:
-    """What `record` needs, by the rules in the package docstring."""
+def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
+    """Return the changes that `record` needs, following the rules in the package docstring."""
     statuses, now_ms = situation.statuses, situation.now_ms
-    copies = _sort_copies(situation, record)
-    forgets = tuple(one.id for one in copies.stopping if _is_over(statuses.get(one.id)))
-    wanted = copies_wanted(record)
+    copies = _classify_allocations(situation, record)
+    forgets = tuple(one.id for one in copies.stopping if _is_terminal(statuses.get(one.id)))
+    wanted = desired_new_replicas(record)
     kept, surplus = _most_useful(situation, record, copies.current, wanted)
     healthy = sum(is_healthy(statuses.get(one.id), record.spec, now_ms) for one in kept)
-    wait = held_back(record) or (_unmet_dependency(situation, record) if not kept and wanted else None)
-    stage = stage_of(record, copies.outdated, frozenset(copies.movers), lambda one: _is_over(statuses.get(one.id)))
+    wait = pending_prerequisite(record) or (unmet_dependency(situation, record) if not kept and wanted else None)
+    stage = stage_of(record, copies.outdated, frozenset(copies.movers), lambda one: _is_terminal(statuses.get(one.id)))
     if stage is not None:
-        return _staged_need(situation, record, copies, stage, kept, surplus, wait)
+        return _reconcile_staged(situation, record, copies, stage, kept, surplus, wait)
     keeps_old = _keeps_old(situation, record)
     outdated_stops: list[Allocation] = []
     if not keeps_old:
         outdated_stops = _outdated_stops(situation, record, copies, healthy, is_waiting=wait is not None)
-    slots, blocked = _missing(situation, record, copies, kept, outdated_stops)
+    slots, blocked = _missing_slots(situation, record, copies, kept, outdated_stops)
     if slots and wait is not None:
         slots, blocked = (), wait.reason
-    return Need(
+    return ReconcileResult(
         slots=slots,
         stops=tuple(one.id for one in (*copies.spent, *surplus, *outdated_stops)),
         forgets=forgets,
@@ -211,25 +237,25 @@ def reconcile(situation: Situation, record: ServiceRecord) -> Need:
         is_settled=len(kept) == healthy == wanted and (keeps_old or not copies.outdated),
         blocked=blocked,
         awaits=wait.service if wait is not None else None,
-        matures_at_ms=matures_at(situation, record, kept),
+        matures_at_ms=next_healthy_at(situation, record, kept),
         changes_at_ms=_earliest(next_change(situation, record), _old_kept_until(situation, record)),
         is_moving=copies.is_moving,
         better={one.slot: one.moves_to for one in copies.outdated if one.moves_to is not None},
     )
 
 
-def _staged_need(
-    situation: Situation,
+def _reconcile_staged(
+    situation: SchedulingContext,
     record: ServiceRecord,
-    copies: _Copies,
+    copies: _ClassifiedAllocations,
     stage: Stage,
     kept: list[Allocation],
     surplus: list[Allocation],
-    wait: Wait | None,
-) -> Need:
-    """The new revision gets its few copies, or all; the one that serves is kept whole, whatever becomes of the new."""
+    wait: UnmetDependency | None,
+) -> ReconcileResult:
+    """Reconcile a staged rollout: place the new revision's share and keep the base at full count."""
     statuses, now_ms = situation.statuses, situation.now_ms
-    wanted = copies_wanted(record)
+    wanted = desired_new_replicas(record)
     well = {one.id for one in kept if is_healthy(statuses.get(one.id), record.spec, now_ms)}
     base = sorted(stage.staying, key=lambda one: _usefulness(one, stage.base.spec, situation))
     serving = sum(is_healthy(statuses.get(one.id), stage.base.spec, now_ms) for one in base[: record.replicas])
@@ -238,42 +264,42 @@ def _staged_need(
     useful.sort(key=lambda one: _usefulness(one, stage.base.spec, situation))
     useless = [one for one in stage.others if _is_useless(statuses.get(one.id))]
     stops = [*copies.spent, *surplus, *useless, *useful[stays:], *base[record.replicas :]]
-    # What still serves in place of the base counts towards what may run at once.
+    # Allocations that serve in place of the base count towards the surge limit.
     room = record.replicas + max(1, record.spec.deploy.max_surge) - len(stage.staying) - len(useful[:stays])
     missing = stage.free_slots(record.replicas)
     if UpdateOrder.STOP_FIRST in {effective_order(record.spec), effective_order(stage.base.spec)}:
-        # Only while it waits for its job: a copy of the base starts where nothing else is, or stops yet.
-        beside = [one for one in (*copies.stopping, *stops) if not _is_over(statuses.get(one.id))] + useful[:stays]
+        # Only while waiting for a pre-deploy job: the base starts only in slots where nothing runs or is stopping.
+        beside = [one for one in (*copies.stopping, *stops) if not _is_terminal(statuses.get(one.id))] + useful[:stays]
         room = record.replicas - len(stage.staying) - len(beside)
         missing = tuple(slot for slot in missing if all(one.slot != slot for one in beside))
     missing = missing[: max(0, room)]
     is_frozen = record.rollout.is_paused or record.rollout.state is RolloutState.FAILED
     taken = {one.slot for one in kept}
     slots = tuple(slot for slot in range(wanted + len(taken)) if slot not in taken)[: wanted - len(kept)]
-    return Need(
+    return ReconcileResult(
         slots=() if is_frozen or wait is not None or useful[:stays] else slots,
         base=stage.base,
         base_slots=missing,
         stops=tuple(one.id for one in stops),
-        forgets=tuple(one.id for one in copies.stopping if _is_over(statuses.get(one.id))),
+        forgets=tuple(one.id for one in copies.stopping if _is_terminal(statuses.get(one.id))),
         healthy=len(well),
         is_awaiting=len(kept) == len(well) == wanted,
         blocked="" if wait is None else wait.reason,
         awaits=None if wait is None else wait.service,
         matures_at_ms=_earliest(
-            matures_at(situation, record, kept), matures_at(situation, record, stage.staying, stage.base.spec)
+            next_healthy_at(situation, record, kept), next_healthy_at(situation, record, stage.staying, stage.base.spec)
         ),
         changes_at_ms=next_change(situation, record),
         is_moving=copies.is_moving,
     )
 
 
-def _keeps_old(situation: Situation, record: ServiceRecord) -> bool:
+def _keeps_old(situation: SchedulingContext, record: ServiceRecord) -> bool:
     until_ms = keeps_old_until_ms(record)
     return until_ms is not None and situation.now_ms < until_ms and record.base is not None
 
 
-def _old_kept_until(situation: Situation, record: ServiceRecord) -> WallMs | None:
+def _old_kept_until(situation: SchedulingContext, record: ServiceRecord) -> WallMs | None:
     return keeps_old_until_ms(record) if _keeps_old(situation, record) else None
 
 
@@ -281,59 +307,65 @@ def _earliest(*times: WallMs | None) -> WallMs | None:
     return min((at for at in times if at is not None), default=None)
 
 
-def next_change(situation: Situation, record: ServiceRecord) -> WallMs | None:
-    """When time alone loses or ousts a copy."""
+def next_change(situation: SchedulingContext, record: ServiceRecord) -> WallMs | None:
+    """Return when an allocation next becomes lost or reaches a drain deadline."""
     places = situation.places
     if not places.away and not places.fleet.is_draining:
         return None
-    return min(places.wakes(record, iter(situation.copies.get(record.id, ()))), default=None)
+    return min(places.wake_times(record, iter(situation.copies.get(record.id, ()))), default=None)
 
 
 def leftovers(state: ClusterState, statuses: Statuses) -> tuple[AllocationId, ...]:
-    """Copies of removed services that their nodes report as ended."""
-    gone = [service for service in state.copies.services() if service not in state.services]
+    """Return the terminated allocations of removed services."""
+    gone = [service for service in state.allocation_table.services() if service not in state.services]
     return tuple(
         one.id
         for service in sorted(gone)
-        for one in state.copies.of_service(service).values()
-        if _is_over(statuses.get(one.id))
+        for one in state.allocation_table.of_service(service).values()
+        if _is_terminal(statuses.get(one.id))
     )
 
 
-def _is_over(status: AllocationStatus | None) -> bool:
+def _is_terminal(status: AllocationStatus | None) -> bool:
     return status is not None and status.phase in TERMINAL_PHASES
 
 
 def _is_useless(status: AllocationStatus | None) -> bool:
-    return _is_over(status) or never_served(status)
+    return _is_terminal(status) or never_served(status)
 
 
-def _sort_copies(situation: Situation, record: ServiceRecord) -> _Copies:
-    copies = _Copies(current=[], spent=[], outdated=[], stopping=[], movers=set())
+def _classify_allocations(situation: SchedulingContext, record: ServiceRecord) -> _ClassifiedAllocations:
+    copies = _ClassifiedAllocations(current=[], spent=[], outdated=[], stopping=[], movers=set())
     places = situation.places
     is_tied = effective_order(record.spec) is UpdateOrder.STOP_FIRST or bool(local_volumes(record.spec))
-    is_calm = places.is_calm(record)
+    is_calm = places.is_undisturbed(record)
+    is_guest = bool(record.spec.placement.beside) and not record.spec.is_job
     for one in situation.copies.get(record.id, ()):
-        standing = Standing.THERE
-        if not is_calm or one.moves_to is not None:
-            standing = places.standing(
+        standing = PlacementStatus.THERE
+        is_disturbed = not is_calm or one.moves_to is not None
+        if is_disturbed and not has_finished(situation.statuses.get(one.id), record.spec):  # a move would rerun it
+            standing = places.classify(
                 record,
                 one,
-                may_go=lambda one=one: not is_tied or situation.may_go(record, one),  # type: ignore[misc] # bound now
+                may_go=lambda one=one: not is_tied or situation.may_go(record, one),  # type: ignore[misc] # bind now
             )
-            copies.is_moving |= standing is not Standing.THERE or bool(places.complaint(record, one))
+            copies.is_moving |= standing is not PlacementStatus.THERE or bool(places.move_reason(record, one))
+        if is_guest and standing is PlacementStatus.THERE and is_left_behind(situation.state, record, one):
+            standing = (
+                PlacementStatus.THERE if _is_terminal(situation.statuses.get(one.id)) else PlacementStatus.LEAVING
+            )
         if one.desired is DesiredStatus.STOPPED:
-            if standing is not Standing.LOST or _is_over(situation.statuses.get(one.id)):
+            if standing is not PlacementStatus.LOST or _is_terminal(situation.statuses.get(one.id)):
                 copies.stopping.append(one)
-        elif standing is Standing.LOST and not _is_over(situation.statuses.get(one.id)):
+        elif standing is PlacementStatus.LOST and not _is_terminal(situation.statuses.get(one.id)):
             continue
-        elif standing is Standing.OUSTED:
+        elif standing is PlacementStatus.OUSTED:
             copies.spent.append(one)
-        elif standing is Standing.LEAVING or one.template != record.current.template:
+        elif standing is PlacementStatus.LEAVING or one.template != record.current.template:
             copies.outdated.append(one)
-            if standing is Standing.LEAVING:
+            if standing is PlacementStatus.LEAVING:
                 copies.movers.add(one.id)
-        elif not record.spec.is_job and _is_over(situation.statuses.get(one.id)):
+        elif is_spent(situation.statuses.get(one.id), record.spec):
             copies.spent.append(one)
         else:
             copies.current.append(one)
@@ -341,12 +373,12 @@ def _sort_copies(situation: Situation, record: ServiceRecord) -> _Copies:
 
 
 def _most_useful(
-    situation: Situation, record: ServiceRecord, current: list[Allocation], wanted: int
+    situation: SchedulingContext, record: ServiceRecord, current: list[Allocation], wanted: int
 ) -> tuple[list[Allocation], list[Allocation]]:
-    """Up to `wanted` copies to keep, no two in one slot, and the others, which may go.
+    """Split `current` into up to `wanted` allocations to keep, one per slot, and those that can stop.
 
-    Of two in one slot the second goes on, too, as long as it serves in place of one that is missing or not healthy in
-    another slot: a node that comes back must not cost a copy that works because yet another one is lost.
+    A duplicate in a slot keeps running while it covers for a missing or unhealthy allocation in another slot, so that a
+    returning node never costs a working replica while another one is lost.
     """
     by_use = sorted(current, key=lambda one: _usefulness(one, record.spec, situation))
     kept: dict[int, Allocation] = {}
@@ -357,15 +389,21 @@ def _most_useful(
         else:
             surplus.append(one)
     if effective_order(record.spec) is UpdateOrder.STOP_FIRST or record.spec.is_job:
-        return list(kept.values()), surplus  # two in one slot would be in each other's way
+        return list(kept.values()), surplus  # two in one slot would conflict
     statuses, now_ms = situation.statuses, situation.now_ms
     lacking = wanted - sum(is_healthy(statuses.get(one.id), record.spec, now_ms) for one in kept.values())
     spare = [one for one in surplus if is_ready(statuses.get(one.id))][:lacking]
     return list(kept.values()), [one for one in surplus if one not in spare]
 
 
-def _usefulness(one: Allocation, spec: ServiceSpec, situation: Situation) -> tuple[bool, bool, bool, bool, int, int]:
-    """Sorts those that serve most to the front, then the lowest slots, then the newest; of a singleton who may run."""
+def _usefulness(
+    one: Allocation, spec: ServiceSpec, situation: SchedulingContext
+) -> tuple[bool, bool, bool, bool, int, bool, int]:
+    """Return a sort key: singleton lease holder first, then healthiest, lowest slot, reachable and newest.
+
+    Of two that are not known to have been ready, the older one may be a healthy container that its restarted daemon is
+    about to adopt.
+    """
     status = situation.statuses.get(one.id)
     ready = status is not None and (status.is_ready or status.phase is Phase.COMPLETED)
     lease = None if spec.singleton is None else situation.state.leases.get(singleton_lease(one.service))
@@ -375,18 +413,24 @@ def _usefulness(one: Allocation, spec: ServiceSpec, situation: Situation) -> tup
         not ready,
         not was_ever_ready(status),
         one.slot,
-        -one.created_at_ms,
+        one.node in situation.places.away,
+        -one.created_at_ms if was_ever_ready(status) else one.created_at_ms,
     )
 
 
 def _outdated_stops(
-    situation: Situation, record: ServiceRecord, copies: _Copies, healthy: int, *, is_waiting: bool
+    situation: SchedulingContext,
+    record: ServiceRecord,
+    copies: _ClassifiedAllocations,
+    healthy: int,
+    *,
+    is_waiting: bool,
 ) -> list[Allocation]:
-    """Copies of older revisions that may go now; those that serve least go first."""
+    """Return the outdated allocations that can stop now, choosing the least useful."""
     if record.rollout.state is RolloutState.FAILED:
         return []
     outdated = copies.outdated
-    if record.rollout.is_paused:  # only those go that cannot stay where they are
+    if record.rollout.is_paused:  # stop only those that must leave their node
         outdated = [one for one in outdated if one.id in copies.movers]
     if record.spec.is_job and not is_waiting:
         return outdated
@@ -396,21 +440,21 @@ def _outdated_stops(
     if effective_order(record.spec) is UpdateOrder.STOP_FIRST:
         unavailable = max(1, unavailable)
     if is_waiting:
-        # No new copy may start yet: stopping an old one would only take it away.
+        # No replacement can start yet, so stopping an old allocation would only reduce capacity.
         unavailable = 0
     keep = max(0, record.replicas - unavailable - healthy - (len(copies.outdated) - len(outdated)))
     serving.sort(key=lambda one: _usefulness(one, record.spec, situation))
     return useless + serving[keep:]
 
 
-def _missing(
-    situation: Situation,
+def _missing_slots(
+    situation: SchedulingContext,
     record: ServiceRecord,
-    copies: _Copies,
+    copies: _ClassifiedAllocations,
     kept: list[Allocation],
     outdated_stops: list[Allocation],
 ) -> tuple[tuple[int, ...], str]:
-    """The slots that want a copy now, and why some wanted ones must wait."""
+    """Return the slots that need an allocation now, and why any others must wait."""
     wanted = record.replicas
     lacking = wanted - len(kept)
     if lacking <= 0:
@@ -418,18 +462,18 @@ def _missing(
     if record.rollout.state is RolloutState.FAILED and copies.outdated:
         return (), record.rollout.message
     stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
-    if record.rollout.is_paused:  # what is lost is made again, and no more
+    if record.rollout.is_paused:  # only replace what is lost
         lacking -= sum(one.id not in copies.movers for one in copies.outdated)
     if copies.outdated or stop_first:
         leaving = [*copies.stopping, *outdated_stops] if stop_first else []
-        still_there = sum(not _is_over(situation.statuses.get(one.id)) for one in leaving)
+        still_there = sum(not _is_terminal(situation.statuses.get(one.id)) for one in leaving)
         occupied = len(kept) + len(copies.outdated) - len(outdated_stops) + still_there
         limit = wanted if stop_first else wanted + _surge(record.spec)
         lacking = min(lacking, limit - occupied)
     taken = {one.slot for one in kept}
     if stop_first and written_volumes(record.spec):
-        # Two copies in one slot would write to one volume, and a slot beyond the wanted ones has another.
-        leaving = [one for one in copies.stopping if not _is_over(situation.statuses.get(one.id))]
+        # Two allocations in one slot would share a volume, and a slot beyond `wanted` has a different one.
+        leaving = [one for one in copies.stopping if not _is_terminal(situation.statuses.get(one.id))]
         taken |= {one.slot for one in (*copies.outdated, *leaving)}
         free = (slot for slot in range(wanted) if slot not in taken)
         return tuple(slot for slot, _ in zip(free, range(max(0, lacking)), strict=False)), ""
@@ -438,29 +482,33 @@ def _missing(
 
 
 def _surge(spec: ServiceSpec) -> int:
-    """How many copies may exist above the wanted number; with no way to move at all, one."""
+    """Return the allowed surge, or one if the rollout could otherwise make no progress."""
     return spec.deploy.max_surge if spec.deploy.max_surge or spec.deploy.max_unavailable else 1
 
 
-def held_back(record: ServiceRecord) -> Wait | None:
-    """The service that has to be complete before any copy of the newest revision starts."""
+def pending_prerequisite(record: ServiceRecord) -> UnmetDependency | None:
+    """Return the service that must complete before the latest revision can start, if any."""
     other = record.rollout.waits_for
     if other is None:
         return None
     is_over = record.rollout.state is RolloutState.FAILED
-    return Wait(other, record.rollout.message if is_over else f"waits for {display_name(other)} to be completed")
+    return UnmetDependency(
+        other, record.rollout.message if is_over else f"waiting for {display_name(other)} to be completed"
+    )
 
 
-def _unmet_dependency(situation: Situation, record: ServiceRecord) -> Wait | None:
-    """Dependencies order a start, as in Compose. Replacements for lost or moving replicas do not wait for them."""
+def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> UnmetDependency | None:
+    """Return the first unmet dependency. As in Compose, they order only the start, not later replacements."""
     was_running = any(one.desired is DesiredStatus.RUNNING for one in situation.copies.get(record.id, ()))
     if was_running and record.rollout.state is RolloutState.COMPLETED and not record.spec.is_job:
         return None
     for dependency in record.spec.depends_on:
         needed = type(record.id)(f"{record.spec.project}/{dependency.service}")
         other = situation.state.services.get(needed)
+        if not dependency.is_required and (other is None or _will_not_come(situation, other)):
+            continue
         if other is None:
-            return Wait(needed, f"waits for {dependency.service}, which does not exist")
+            return UnmetDependency(needed, f"waiting for {dependency.service}, which does not exist")
         seen = [
             status
             for one in situation.copies.get(needed, ())
@@ -468,7 +516,9 @@ def _unmet_dependency(situation: Situation, record: ServiceRecord) -> Wait | Non
             and one.desired is DesiredStatus.RUNNING
             and (status := situation.statuses.get(one.id)) is not None
         ]
-        started = [one for one in seen if one.phase in {Phase.RUNNING, Phase.COMPLETED}]
+        started = [
+            one for one in seen if one.phase in {Phase.RUNNING, Phase.COMPLETED} or has_finished(one, other.spec)
+        ]
         ready = [one for one in seen if one.is_ready or one.phase is Phase.COMPLETED]
         completed = [one for one in seen if one.phase is Phase.COMPLETED]
         met = {
@@ -477,16 +527,22 @@ def _unmet_dependency(situation: Situation, record: ServiceRecord) -> Wait | Non
             DependencyCondition.COMPLETED: bool(completed) and len(completed) >= other.replicas,
         }
         if not met[dependency.condition]:
-            return Wait(needed, f"waits for {display_name(needed)} to be {dependency.condition.value}")
+            return UnmetDependency(needed, f"waiting for {display_name(needed)} to be {dependency.condition.value}")
     return None
 
 
-def matures_at(
-    situation: Situation, record: ServiceRecord, kept: list[Allocation], spec: ServiceSpec | None = None
+def _will_not_come(situation: SchedulingContext, record: ServiceRecord) -> bool:
+    statuses = (situation.statuses.get(one.id) for one in situation.copies.get(record.id, ()))
+    is_unhealthy = any(status is not None and status.health is Health.UNHEALTHY for status in statuses)
+    return is_unhealthy or not record.replicas or record.rollout.state is RolloutState.FAILED
+
+
+def next_healthy_at(
+    situation: SchedulingContext, record: ServiceRecord, kept: list[Allocation], spec: ServiceSpec | None = None
 ) -> WallMs | None:
-    """When the next ready copy will have been ready for long enough; `spec` is that of `kept`, if not the newest."""
+    """Return when the next ready allocation becomes healthy. `spec` is that of `kept`, by default the latest."""
     spec = spec or record.spec
-    if counts_by_its_end(spec):
+    if is_healthy_on_completion(spec):
         return None
     needed_ms = healthy_after_ms(spec)
     pending = [

@@ -1,21 +1,21 @@
 """Place replicas where their data is.
 
 A replica on another node would start with an empty volume, which is worse than not starting. The state records where
-each slot wrote (`consensus.state.volumes`), even after its service is removed. If that data is lost, no node is
+each slot wrote (`consensus.state.volume_queries`), even after its service is removed. If that data is lost, no node is
 feasible until the user restores it or accepts an empty volume.
 """
 
-from consensus.scheduler.feasible import Bounds
+from consensus.scheduler.feasible import AllowedNodes
 from consensus.state.cluster import ClusterState
-from consensus.state.volumes import data_nodes
+from consensus.state.volume_queries import data_nodes
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.storage import Volume, VolumeKind, local_volumes
 
 
-def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> Bounds | None:
-    """The nodes where replica `slot` of `spec` finds its data; None if it may start anywhere."""
+def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedNodes | None:
+    """Return the nodes that have the data of replica `slot` of `spec`, or None if it may start anywhere."""
     allowed: frozenset[NodeId] | None = None
     reasons = []
     for volume in local_volumes(spec, slot):
@@ -30,12 +30,12 @@ def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> Bounds |
         if nodes:
             nodes -= lost
             allowed = nodes if allowed is None else allowed & nodes
-            reasons.append(f"volume {volume.label}: {_whereabouts(state, nodes)}")
-    return None if allowed is None else Bounds(allowed, f"does not have the data of {', or of '.join(reasons)}")
+            reasons.append(f"volume {volume.label}: {_describe_location(state, nodes)}")
+    return None if allowed is None else AllowedNodes(allowed, f"does not have the data of {', or of '.join(reasons)}")
 
 
 def _untracked_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: Volume) -> frozenset[NodeId]:
-    """Where an unrecorded volume belongs: with the replica being replaced, or with the other services that mount it."""
+    """Locate an unrecorded volume: with the replica being replaced, or with other services that mount it."""
     if volume.mount.read_only:
         return frozenset()
     for one in reversed(state.allocations_of(spec.id)):
@@ -44,7 +44,7 @@ def _untracked_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: 
     nodes: set[NodeId] = set()
     for other in state.services.values():
         if other.spec.project == spec.project and other.id != spec.id and _mounts(other.spec, volume):
-            placed = state.copies.of_service(other.id).values()
+            placed = state.allocation_table.of_service(other.id).values()
             nodes.update(one.node for one in placed if one.desired is DesiredStatus.RUNNING)
             nodes.update(node for one in local_volumes(other.spec) for node in data_nodes(state, other.spec, 0, one))
     return frozenset(nodes & state.nodes.keys())
@@ -60,6 +60,6 @@ def _mounts(spec: ServiceSpec, volume: Volume) -> bool:
     return any(one.source == volume.mount.source for one in spec.mounts)
 
 
-def _whereabouts(state: ClusterState, nodes: frozenset[NodeId]) -> str:
+def _describe_location(state: ClusterState, nodes: frozenset[NodeId]) -> str:
     names = sorted(state.nodes[one].name if one in state.nodes else str(one) for one in nodes)
-    return f"that is on {', '.join(names[:3])}" if names else "that is lost"
+    return f"it is on {', '.join(names[:3])}" if names else "it is lost"

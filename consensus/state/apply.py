@@ -1,78 +1,90 @@
-"""apply(state, index, command) -> Outcome: total, deterministic, the only writer."""
+"""Apply a command to the state. Total, deterministic, and the state's only writer."""
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias, get_args
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, get_args
 
-from consensus.state.applying.alerts import apply_alert
-from consensus.state.applying.auditing import apply_deed, note
-from consensus.state.applying.authorities import apply_authority
-from consensus.state.applying.backups import apply_backup
-from consensus.state.applying.group import apply_group
-from consensus.state.applying.images import pin_image
-from consensus.state.applying.leases import apply_lease
-from consensus.state.applying.locks import apply_lock
-from consensus.state.applying.nodes import apply_node
-from consensus.state.applying.notices import apply_notice
-from consensus.state.applying.orders import apply_order
-from consensus.state.applying.plans import apply_plan
-from consensus.state.applying.quotas import apply_quota
-from consensus.state.applying.results import NAME_MAX, Done, Refusal, check_text, check_time
-from consensus.state.applying.revisions import REVISIONS_KEPT
-from consensus.state.applying.scaling import adjust_copies
-from consensus.state.applying.sealed import apply_secret
-from consensus.state.applying.services import apply_service, is_settled_by
-from consensus.state.applying.tokens import apply_token
-from consensus.state.applying.volumes import apply_volume
-from consensus.state.applying.webhooks import apply_webhook
 from consensus.state.cluster import (
     REQUEST_CHANGES_KEPT,
     REQUESTS_KEPT,
-    TRIMMED_AT_ONCE,
+    TRIM_BATCH,
     ClusterState,
     FrozenState,
     Outcome,
 )
 from consensus.state.commands import (
-    AdjustCopies,
     AdmitNode,
     AlertCommand,
     AuditCommand,
     AuthorityCommand,
+    Autoscale,
     BackupCommand,
     Change,
+    ClaimSubnet,
+    ClusterCommand,
     Command,
     CommitPlan,
-    GroupCommand,
     LeaseCommand,
     LockCommand,
     NodeCommand,
-    NoticeCommand,
+    NotificationCommand,
     OrderCommand,
     PinImage,
     QuotaCommand,
     SecretCommand,
     ServiceCommand,
+    SetTunnel,
     TokenCommand,
     VolumeCommand,
     WebhookCommand,
 )
+from consensus.state.handlers.acme_orders import apply_order
+from consensus.state.handlers.alerts import apply_alert
+from consensus.state.handlers.audit import apply_audit_event, record_audit
+from consensus.state.handlers.backups import apply_backup
+from consensus.state.handlers.certificate_authorities import apply_authority
+from consensus.state.handlers.cluster_settings import apply_cluster_command
+from consensus.state.handlers.deploy_locks import apply_lock
+from consensus.state.handlers.git_webhooks import apply_webhook
+from consensus.state.handlers.image_pins import pin_image
+from consensus.state.handlers.leases import apply_lease
+from consensus.state.handlers.network import claim_subnet, set_tunnel
+from consensus.state.handlers.nodes import apply_node
+from consensus.state.handlers.notifications import apply_notification
+from consensus.state.handlers.plans import apply_plan
+from consensus.state.handlers.quotas import apply_quota
+from consensus.state.handlers.results_and_validation import (
+    NAME_MAX,
+    CommandRejected,
+    HandlerResult,
+    check_text,
+    check_time,
+)
+from consensus.state.handlers.revisions import REVISIONS_KEPT
+from consensus.state.handlers.scaling import apply_autoscale
+from consensus.state.handlers.secrets import apply_secret
+from consensus.state.handlers.services import apply_service, is_up_to_date
+from consensus.state.handlers.tokens import apply_token
+from consensus.state.handlers.volumes import apply_volume
 from consensus.state.schema import explain_lag, schema_of
+from orca import compat
 from orca.model.ids import LogIndex, RequestId, StateRevision
 
-_Handler: TypeAlias = Callable[[ClusterState, StateRevision, Any], Done]
-_ASKED: Final = (Change, AdmitNode)
+_Handler: TypeAlias = Callable[[ClusterState, StateRevision, Any], HandlerResult]
+_REQUEST_TYPES: Final = (Change, AdmitNode)
 
 
 def _handlers() -> dict[type, _Handler]:
-    """Who carries out each kind of command.
+    """Return the handler for each command type.
 
-    A table, since to ask for one union after the other took two thirds of the time of a command.
+    A table, because a chain of `isinstance` checks took two thirds of a command's time.
     """
     by_noun: tuple[tuple[Any, _Handler], ...] = (
         (ServiceCommand, apply_service),
         (CommitPlan, apply_plan),
-        (AdjustCopies, adjust_copies),
+        (Autoscale, apply_autoscale),
         (PinImage, pin_image),
+        (ClaimSubnet, claim_subnet),
+        (SetTunnel, set_tunnel),
         (NodeCommand, apply_node),
         (TokenCommand, apply_token),
         (AuthorityCommand, apply_authority),
@@ -81,37 +93,37 @@ def _handlers() -> dict[type, _Handler]:
         (LockCommand, apply_lock),
         (QuotaCommand, apply_quota),
         (AlertCommand, apply_alert),
-        (NoticeCommand, apply_notice),
+        (NotificationCommand, apply_notification),
         (OrderCommand, apply_order),
         (BackupCommand, apply_backup),
         (VolumeCommand, apply_volume),
         (LeaseCommand, apply_lease),
-        (GroupCommand, apply_group),
-        (AuditCommand, lambda _state, _at, command: apply_deed(command)),
+        (ClusterCommand, apply_cluster_command),
+        (AuditCommand, lambda _state, _at, command: apply_audit_event(command)),
     )
     return {kind: handler for noun, handler in by_noun for kind in get_args(noun) or (noun,)}
 
 
 _HANDLERS: Final = _handlers()
-assert _HANDLERS.keys() == set(get_args(Command)), "a kind of command has nobody who carries it out"
+assert _HANDLERS.keys() == set(get_args(Command)), "a command type has no handler"
 
 
 def apply(state: ClusterState, index: LogIndex, command: Command) -> Outcome:
-    """Carry out `command`, the log's entry at `index`, on `state`."""
-    assert not isinstance(state, FrozenState), "a frozen state is for reading"
-    asked = command if isinstance(command, _ASKED) else None
+    """Apply `command`, the log entry at `index`, to `state`."""
+    assert not isinstance(state, FrozenState), "a frozen state is read-only"
+    asked = command if isinstance(command, _REQUEST_TYPES) else None
     request_id = None if asked is None else asked.request_id
     if request_id is not None and request_id in state.requests:
         return state.requests[request_id]
     try:
         _check_stamps(state, command, request_id)
         done = _dispatch(state, StateRevision(int(index)), command)
-    except Refusal as refusal:
+    except CommandRejected as refusal:
         outcome = Outcome(revision=state.revision, error=refusal.error, message=refusal.message)
     else:
         outcome = Outcome(revision=state.revision, changes=done.changes, leases=done.leases, secrets=done.secrets)
     if asked is not None:
-        note(state, index, asked, outcome)
+        record_audit(state, index, asked, outcome)
     if request_id is not None and len(request_id) <= NAME_MAX:
         _remember(state, request_id, outcome)
     return outcome
@@ -120,17 +132,19 @@ def apply(state: ClusterState, index: LogIndex, command: Command) -> Outcome:
 def _check_stamps(state: ClusterState, command: Command, request_id: RequestId | None) -> None:
     needed = schema_of(command)
     if needed > state.schema:
-        lag = explain_lag(state, needed) or "wait until the leader has raised it"
-        raise Refusal("not_available", f"this needs schema {needed} and {state.schema} is in force; {lag}")
+        lag = explain_lag(state, needed) or "wait for the leader to upgrade the schema"
+        raise CommandRejected(
+            "not_available", f"this needs schema {needed}, but the cluster runs schema {state.schema}; {lag}"
+        )
     check_time("at_ms", command.at_ms)
     if request_id is not None:
         check_text("request_id", request_id)
-    if isinstance(command, _ASKED):
+    if isinstance(command, _REQUEST_TYPES):
         check_text("the actor", command.actor, may_be_empty=True)
         check_text("the origin", command.origin, may_be_empty=True)
 
 
-def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Done:
+def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> HandlerResult:
     return _HANDLERS[type(command)](state, at, command)
 
 
@@ -138,7 +152,7 @@ def _remember(state: ClusterState, request_id: RequestId, outcome: Outcome) -> N
     state.requests[request_id] = outcome
     state.request_changes += len(outcome.changes)
     surplus = len(state.requests) - REQUESTS_KEPT
-    if surplus < TRIMMED_AT_ONCE and state.request_changes <= REQUEST_CHANGES_KEPT:
+    if surplus < TRIM_BATCH and state.request_changes <= REQUEST_CHANGES_KEPT:
         return
     for oldest in list(state.requests)[:-1]:
         if surplus <= 0 and state.request_changes <= REQUEST_CHANGES_KEPT:
@@ -147,4 +161,8 @@ def _remember(state: ClusterState, request_id: RequestId, outcome: Outcome) -> N
         surplus -= 1
 
 
-__all__ = ["REVISIONS_KEPT", "apply", "is_settled_by"]
+__all__ = ["REVISIONS_KEPT", "apply", "is_up_to_date"]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,28 +1,30 @@
-"""The replicated state as a whole: its tables, a frozen view of them, what must always hold."""
+"""The whole replicated state: its tables, a frozen view of them, and its invariants."""
 
-from itertools import islice
-from typing import Any
+from ipaddress import IPv4Network
+from itertools import islice, pairwise
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from consensus.state.allocations import AllocationTable
-from consensus.state.backups import BackupsRecord
-from consensus.state.orders import IssuerRecord, OrderRecord
+from consensus.state.allocation_table import AllocationTable
 from consensus.state.records import (
     AlertMarkRecord,
     ApiTokenRecord,
     AuditRecord,
     AuthorityRecord,
+    BackupsRecord,
     CertificateRecord,
     ChannelRecord,
     ClusterSettings,
     DataKeyRecord,
     DrainRecord,
+    IssuerRecord,
     JoinTokenRecord,
     LeaseRecord,
     LockRecord,
     NodeRecord,
-    NoticeRecord,
+    NotificationRecord,
+    OrderRecord,
     Outcome,
     QuotaRecord,
     Redemption,
@@ -34,10 +36,12 @@ from consensus.state.records import (
     ServiceRecord,
     SilenceRecord,
     VolumeRecord,
-    notice_key,
+    WebhookRecord,
+    notification_key,
 )
-from consensus.state.webhooks import WebhookRecord
+from orca import compat
 from orca.model.allocation import Allocation, DesiredStatus
+from orca.model.custom_alert_rule import OwnRule
 from orca.model.ids import (
     AllocationId,
     ChannelName,
@@ -53,33 +57,30 @@ from orca.model.ids import (
     TokenId,
     WebhookId,
 )
-from orca.model.own_rule import OwnRule
+from orca.model.roles_and_ca_states import AuthorityState
 from orca.model.secrets import certificate_secret
 from orca.model.spec import ServiceSpec
-from orca.model.trust import AuthorityState
 
 REQUESTS_KEPT = 4_096
-"""How many answers are remembered for callers that ask twice."""
+"""The number of outcomes kept for deduplicating retried requests."""
 REQUEST_CHANGES_KEPT = 100_000
-"""How many changes of services these answers may name in all: a large deploy has thousands."""
-TRIMMED_AT_ONCE = 256
-"""A table whose oldest records go is cut when it is so much longer: finding the first key of a dict costs more the
-more were taken from its front."""
+"""The total number of service changes in those outcomes; one large deploy can have thousands."""
+TRIM_BATCH = 256
+"""Tables are trimmed in batches, because finding a dict's first key slows down as keys are removed from the front."""
 AUDIT_KEPT = 10_000
 MARKS_KEPT = 2_000
-"""What people said about so many alerts, the newest."""
+"""The number of alerts whose acknowledgement or resolution is kept."""
 REFUSALS_KEPT = 2_000
-"""Refusals that nodes report are kept apart from what was done: no flood of them pushes that out."""
+"""Denied requests that nodes report are kept separately, so that a flood of them cannot evict the audit log."""
 
 
 class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """Everything that the log has built. Only `apply` changes it.
+    """The state built from the log. Only `apply` modifies it.
 
-    `revision` is the index of the last command that changed something that people or
-    nodes act on: all but the audit, the answers, and leases that were only prolonged.
-    `plan_revision` is the last that changed what plans are made from; a plan based on an earlier
-    state is void. `schema` is explained in `consensus.state.schema`. `epoch` counts how often the
-    group began anew. `clock_ms` is lease time, see `consensus.state.applying.leases`.
+    `revision` is the index of the last command that changed something that users or nodes act on, which excludes the
+    audit log, stored outcomes and lease renewals. `plan_revision` is the last that changed the scheduler's inputs;
+    plans based on an earlier state are invalid. `epoch` counts forced new quorums. For `schema` see
+    `consensus.state.schema`, and for the lease clock `clock_ms` see `consensus.state.handlers.leases`.
     """
 
     revision: StateRevision = StateRevision(0)
@@ -109,7 +110,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     alert_marks: dict[str, AlertMarkRecord] = {}
     own_rules: dict[str, OwnRule] = {}
     channels: dict[ChannelName, ChannelRecord] = {}
-    notices: dict[str, NoticeRecord] = {}
+    notices: dict[str, NotificationRecord] = {}
     orders: dict[str, OrderRecord] = {}
     leases: dict[LeaseName, LeaseRecord] = {}
     audit: dict[LogIndex, AuditRecord] = {}
@@ -122,16 +123,15 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             self.allocations = AllocationTable(self.allocations)
 
     @property
-    def copies(self) -> AllocationTable:
-        """`allocations`, with those of one service and of one node at hand. Not of a frozen state."""
-        assert isinstance(self.allocations, AllocationTable), "a frozen state has its copies in a plain table"
+    def allocation_table(self) -> AllocationTable:
+        """`allocations`, with its indexes by service and node. Not available on a frozen state."""
+        assert isinstance(self.allocations, AllocationTable), "a frozen state has no allocation indexes"
         return self.allocations
 
     def freeze(self) -> "FrozenState":
-        """The state as it is now, for another thread: what is applied later does not show in it.
+        """Return a point-in-time view of the state for another thread.
 
-        It shares the records, which never change, and copies the tables: a few milliseconds
-        for a hundred thousand allocations.
+        It copies the tables and shares the immutable records, which takes a few milliseconds for 100,000 allocations.
         """
         fields: dict[str, Any] = {}
         for name in self.__struct_fields__:
@@ -140,12 +140,12 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return FrozenState(**fields)
 
     def allocations_of(self, service: ServiceId) -> list[Allocation]:
-        """The copies of `service`, by slot, older ones first."""
-        found = self.copies.of_service(service).values()
+        """Return the allocations of `service`, sorted by slot and then by revision."""
+        found = self.allocation_table.of_service(service).values()
         return sorted(found, key=lambda one: (one.slot, one.revision, one.id))
 
     def spec_of(self, allocation: Allocation) -> ServiceSpec:
-        """The spec that `allocation` was placed for, also after its service was removed."""
+        """Return the spec that `allocation` was placed with, even if its service has been removed."""
         record = self.services.get(allocation.service)
         found = record.find(allocation.revision) if record is not None else None
         if found is not None:
@@ -155,113 +155,121 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for revision in kept:
             if revision.revision == allocation.revision and revision.template == allocation.template:
                 return revision.spec
-        raise AssertionError(f"allocation {allocation.id} of {allocation.service} has lost its spec")
+        raise AssertionError(f"allocation {allocation.id} of {allocation.service} has no spec")
 
     @property
     def known_backups(self) -> BackupsRecord:
-        """What is known of backups that are made by themselves, also before there was anything."""
+        """The scheduled backup record, or an empty one."""
         return self.backups or BackupsRecord()
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the state contradicts itself."""
-        assert self.plan_revision <= self.revision, "plans are made from more than there is"
+        """Raise AssertionError if the state is inconsistent."""
+        assert self.plan_revision <= self.revision, "plan_revision is ahead of revision"
         self._check_services()
         self._check_alerts()
         self._check_nodes()
         self._check_trust()
-        assert len(self.audit) <= AUDIT_KEPT + TRIMMED_AT_ONCE, "the audit has grown"
-        assert len(self.refusals) <= REFUSALS_KEPT + TRIMMED_AT_ONCE, "the audit of refusals has grown"
+        assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"
+        assert len(self.refusals) <= REFUSALS_KEPT + TRIM_BATCH, "denied request log exceeds its limit"
         for table in (self.audit, self.refusals):
-            assert list(table) == sorted(table), "the audit is out of order"
-        assert len(self.requests) <= REQUESTS_KEPT + TRIMMED_AT_ONCE, "the window of requests has grown"
+            assert list(table) == sorted(table), "audit log is out of order"
+        assert len(self.requests) <= REQUESTS_KEPT + TRIM_BATCH, "request table exceeds its limit"
         counted = sum(len(outcome.changes) for outcome in self.requests.values())
-        assert self.request_changes == counted, f"{self.request_changes} changes in answers, {counted} counted"
+        assert self.request_changes == counted, f"request_changes is {self.request_changes}, but counted {counted}"
 
     def _check_services(self) -> None:
-        self.copies.check_invariants()
+        self.allocation_table.check_invariants()
         for service, record in self.services.items():
-            assert record.id == service, f"{service} is filed under another name"
+            assert record.id == service, f"{service} is stored under the wrong key"
             numbers = [one.revision for one in record.revisions]
-            assert numbers == sorted(set(numbers)), f"{service}: revisions {numbers} do not grow"
-            assert record.rollout.revision == record.current.revision, f"{service}: rollout of another revision"
+            assert numbers == sorted(set(numbers)), f"{service}: revisions {numbers} are not increasing"
+            assert record.rollout.revision == record.current.revision, (
+                f"{service}: rollout is not for the current revision"
+            )
             scale, copies = record.spec.scale, record.spec.replicas
-            assert scale is None or scale.copies_min <= copies <= scale.copies_max, f"{service}: {copies} copies"
+            assert scale is None or scale.copies_min <= copies <= scale.copies_max, f"{service}: {copies} replicas"
         for name, allocation in self.allocations.items():
-            assert allocation.id == name, f"{name} is filed under another id"
+            assert allocation.id == name, f"{name} is stored under the wrong key"
             is_wanted = allocation.desired is DesiredStatus.RUNNING
-            assert not is_wanted or allocation.service in self.services, f"{name}: a copy of a removed service runs"
+            assert not is_wanted or allocation.service in self.services, (
+                f"{name}: running allocation of a removed service"
+            )
             assert allocation.node not in self.revoked, f"{name} is on the removed node {allocation.node}"
             self.spec_of(allocation)
         for volume, kept in self.volumes.items():
-            assert kept.id == volume, f"volume {volume} is filed under another name"
+            assert kept.id == volume, f"volume {volume} is stored under the wrong key"
             intact = (home.node for home in kept.homes if home.node not in kept.lost)
             assert all(node not in self.revoked for node in intact), f"{volume} is on a removed node"
-            assert self.schema > 1 or not (kept.path or kept.locations), f"{volume} has fields of schema 2"
+            assert self.schema > 1 or not (kept.path or kept.locations or kept.engine_name), (
+                f"{volume} has fields of schema 2"
+            )
         for service, removed in self.removed.items():
-            assert removed.service == service, f"removed {service} is filed under another name"
+            assert removed.service == service, f"removed {service} is stored under the wrong key"
         for project, lock in self.locks.items():
-            assert lock.project == project, f"the lock of {project} is filed under another name"
+            assert lock.project == project, f"lock of {project} is stored under the wrong key"
         for project, quota in self.quotas.items():
-            assert quota.project == project, f"the quota of {project} is filed under another name"
+            assert quota.project == project, f"quota of {project} is stored under the wrong key"
         for hook in self.webhooks.values():
             assert hook.secret in self.secrets, f"webhook {hook.id} has no secret"
 
     def _check_alerts(self) -> None:
         for number, silence in self.silences.items():
-            assert silence.id == number, f"silence {number} is filed under another id"
-        assert len(self.alert_marks) <= MARKS_KEPT, "the marks of alerts have grown"
+            assert silence.id == number, f"silence {number} is stored under the wrong key"
+        assert len(self.alert_marks) <= MARKS_KEPT, "alert mark table exceeds its limit"
         for alert, mark in self.alert_marks.items():
-            assert mark.alert == alert, f"the mark of {alert} is filed under another name"
+            assert mark.alert == alert, f"mark of {alert} is stored under the wrong key"
         for called, rule in self.own_rules.items():
-            assert rule.name == called, f"the alert rule {called} is filed under another name"
+            assert rule.name == called, f"alert rule {called} is stored under the wrong key"
         for key, notice in self.notices.items():
-            assert key == notice_key(notice.channel, notice.alert), f"notice {key} is filed under another name"
-            assert notice.channel in self.channels, f"{notice.channel} was told something and is no channel"
+            assert key == notification_key(notice.channel, notice.alert), f"notification {key} has the wrong key"
+            assert notice.channel in self.channels, f"notification for unknown channel {notice.channel}"
         for channel in self.channels.values():
-            assert channel.secret in self.secrets, f"the address of {channel.name} is gone"
+            assert channel.secret in self.secrets, f"secret of channel {channel.name} is missing"
 
     def _check_nodes(self) -> None:
         names: dict[str, NodeId] = {}
         for node, record in self.nodes.items():
-            assert record.id == node, f"{node} is filed under another id"
+            assert record.id == node, f"{node} is stored under the wrong key"
             assert node not in self.revoked, f"{node} is admitted and revoked"
-            assert names.setdefault(record.name, node) == node, f"two nodes are called {record.name}"
-            assert record.schema >= self.schema, f"{node} knows schema {record.schema}, {self.schema} is in force"
+            assert names.setdefault(record.name, node) == node, f"two nodes are named {record.name}"
+            assert record.schema >= self.schema, f"{node} supports schema {record.schema}, below {self.schema}"
+        subnets = sorted(IPv4Network(one) for record in self.nodes.values() for one in record.subnets)
+        assert not any(one.overlaps(following) for one, following in pairwise(subnets)), "node subnets overlap"
         for token in self.join_tokens.values():
             assert token.uses_left >= 0, f"join token {token.id} was used too often"
         for name, lease in self.leases.items():
-            assert lease.name == name, f"lease {name} is filed under another name"
+            assert lease.name == name, f"lease {name} is stored under the wrong key"
             assert lease.renewed_clock_ms <= self.clock_ms, f"lease {name} was renewed in the future"
 
     def _check_trust(self) -> None:
         for version, key in self.data_keys.items():
-            assert key.wrapped, f"nobody can open data key {version}"
+            assert key.wrapped, f"data key {version} is not wrapped for any node"
             for node in key.wrapped:
-                assert node in self.nodes, f"data key {version} is wrapped for {node}, which is no node"
+                assert node in self.nodes, f"data key {version} is wrapped for unknown node {node}"
         for fingerprint, authority in self.authorities.items():
-            assert authority.fingerprint == fingerprint, f"authority {fingerprint} is filed under another name"
-            assert authority.key_version in self.data_keys, f"the data key of authority {fingerprint} is gone"
+            assert authority.fingerprint == fingerprint, f"CA {fingerprint} is stored under the wrong key"
+            assert authority.key_version in self.data_keys, f"data key of CA {fingerprint} is missing"
         signing = [one for one in self.authorities.values() if one.state is AuthorityState.SIGNING]
-        assert len(signing) == min(1, len(self.authorities)), f"{len(signing)} authorities sign"
+        assert len(signing) == min(1, len(self.authorities)), f"{len(signing)} CAs are signing"
         served = self.ingress_authority
-        assert served is None or served.key_version in self.data_keys, "the data key of the ingress CA is gone"
+        assert served is None or served.key_version in self.data_keys, "data key of the ingress CA is missing"
         for secret in self.secrets.values():
-            assert secret.key_version in self.data_keys, f"the key of {secret.id} is gone"
+            assert secret.key_version in self.data_keys, f"data key of {secret.id} is missing"
         for domain, order in self.orders.items():
-            assert order.domain == domain, f"the order for {domain} is filed under another name"
+            assert order.domain == domain, f"order for {domain} is stored under the wrong key"
             has_it = certificate_secret(domain) in self.secrets
-            assert has_it == (order.until_ms is not None), f"the certificate of {domain} and its order do not agree"
+            assert has_it == (order.until_ms is not None), f"certificate of {domain} does not match its order"
 
 
 def trim(table: dict[Any, Any], kept: int) -> None:
-    """Take the oldest away once there are `TRIMMED_AT_ONCE` more than `kept`."""
-    if len(table) >= kept + TRIMMED_AT_ONCE:
+    """Drop the oldest records once the table exceeds `kept` by `TRIM_BATCH`."""
+    if len(table) >= kept + TRIM_BATCH:
         for key in list(islice(table, len(table) - kept)):
             del table[key]
 
 
-class FrozenState(ClusterState, frozen=True):  # type: ignore[misc] # msgspec can, dataclasses cannot
-    """A state at one moment, for readers in other threads; `apply` refuses it."""
+class FrozenState(ClusterState, frozen=True):  # type: ignore[misc] # msgspec allows this, dataclasses do not
+    """A point-in-time state for readers in other threads. `apply` rejects it."""
 
 
 __all__ = [
@@ -270,7 +278,7 @@ __all__ = [
     "REFUSALS_KEPT",
     "REQUESTS_KEPT",
     "REQUEST_CHANGES_KEPT",
-    "TRIMMED_AT_ONCE",
+    "TRIM_BATCH",
     "AlertMarkRecord",
     "ApiTokenRecord",
     "AuditRecord",
@@ -286,7 +294,7 @@ __all__ = [
     "LeaseRecord",
     "LockRecord",
     "NodeRecord",
-    "NoticeRecord",
+    "NotificationRecord",
     "Outcome",
     "QuotaRecord",
     "Redemption",
@@ -298,3 +306,10 @@ __all__ = [
     "ServiceRecord",
     "SilenceRecord",
 ]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)
+
+
+compat.alias_methods(__name__)

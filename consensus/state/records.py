@@ -1,12 +1,15 @@
-"""What the state is made of: frozen records, one kind a noun.
+"""The frozen records that make up the state.
 
-All are immutable, mappings in them too by agreement: `apply` replaces a record and never
-changes one, so a copy of the tables is a consistent picture of the whole state.
+Records are immutable, and by convention so are the mappings in them. `apply` only replaces records, so a shallow copy
+of the tables is a consistent view of the whole state.
 """
+
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from orca.model.deploying import DeployStrategy
+from orca import compat
+from orca.model.core_api_view import RolloutState, ServiceChange
 from orca.model.event import Severity
 from orca.model.ids import (
     ChannelName,
@@ -21,25 +24,25 @@ from orca.model.ids import (
     SpecRevision,
     StateRevision,
     TokenId,
+    WebhookId,
 )
-from orca.model.node import NodeAddresses, NodeAvailability
+from orca.model.node import NodeAddresses, NodeAvailability, Transport
 from orca.model.rebalance_view import Rebalancing
+from orca.model.roles_and_ca_states import ApiRole, AuthorityState, NodeRole
+from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import MountKind, ServiceSpec
-from orca.model.trust import ApiRole, AuthorityState, NodeRole
 from orca.model.units import WallMs
-from orca.model.view import RolloutState, ServiceChange
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True, gc=False):
-    """A part of the state; a field that this release does not know is an error, never dropped.
+    """A record in the state. Unknown fields are an error, never silently dropped.
 
-    `gc=False`: records hold values only, so no cycle can go through one, and a million of them cost the
-    collector nothing.
+    Records cannot form reference cycles, so `gc=False` spares the collector from tracking millions of them.
     """
 
 
 class RevisionRecord(Record, frozen=True, kw_only=True):
-    """One accepted version of a service's spec and why it was made."""
+    """One accepted version of a service's spec, and its cause."""
 
     revision: SpecRevision
     spec: ServiceSpec
@@ -51,13 +54,12 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
 
 
 class RolloutRecord(Record, frozen=True, kw_only=True):
-    """How the newest revision is doing, as the leader last recorded it.
+    """The rollout status of the latest revision, as last recorded by the leader.
 
-    `healthy` is the largest number of healthy new copies so far; each time it grows
-    `deadline_at_ms` moves on. `base` is the last revision that was complete before. `promoted_at_ms`: since when a
-    revision that stood beside it replaces it. `is_way_back`: the cluster went back to it by itself. `waits_for`: the
-    service that has to be complete before a copy starts (`applying.deploy_jobs`). `step`: how many steps of a canary
-    are over.
+    `healthy` is the highest number of healthy new replicas so far; each increase extends `deadline_at_ms`. `base` is
+    the last complete revision. `promoted_at_ms` is when a staged revision was promoted. `is_way_back` marks an
+    automatic rollback. `waits_for` is the service that must complete before a replica starts (`handlers.deploy_jobs`).
+    `step` is the number of completed canary steps.
     """
 
     revision: SpecRevision
@@ -76,7 +78,7 @@ class RolloutRecord(Record, frozen=True, kw_only=True):
 
 
 class MaintenanceRecord(Record, frozen=True, kw_only=True):
-    """Since when, by whom and why requests for a service are answered with a page."""
+    """The start, actor and message of a service's maintenance mode."""
 
     since_ms: WallMs
     actor: str
@@ -84,9 +86,9 @@ class MaintenanceRecord(Record, frozen=True, kw_only=True):
 
 
 class ScalingRecord(Record, frozen=True, kw_only=True):
-    """Why a service that scales itself has as many copies as it has.
+    """The reason for an autoscaled service's replica count.
 
-    Who set them by hand is `actor`. It would have `wanted`, and `limit` says what is in the way of that.
+    `actor` is set after a manual change. `wanted` is the unconstrained count, and `limit` what prevents it.
     """
 
     at_ms: WallMs
@@ -97,9 +99,9 @@ class ScalingRecord(Record, frozen=True, kw_only=True):
 
 
 class ServiceRecord(Record, frozen=True, kw_only=True):
-    """One service. `revisions` are those that one can go back to, oldest first.
+    """One service. `revisions` are those available for rollback, oldest first.
 
-    The last of them is the present one.
+    The last one is the current revision.
     """
 
     id: ServiceId
@@ -113,49 +115,49 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
 
     @property
     def current(self) -> RevisionRecord:
-        """The revision that is wanted now."""
+        """The current revision."""
         return self.revisions[-1]
 
     @property
     def spec(self) -> ServiceSpec:
-        """The spec that is wanted now."""
+        """The current spec."""
         return self.revisions[-1].spec
 
     @property
     def replicas(self) -> int:
-        """How many copies are wanted now. What runs by a schedule has none of its own: its runs are jobs."""
+        """The desired replica count. A scheduled service has none; its runs are separate jobs."""
         return 0 if self.is_stopped or self.spec.schedule is not None else self.spec.replicas
 
     @property
     def sleeps(self) -> bool:
-        """Whether it has no copies until somebody asks for it."""
+        """Whether the service is scaled to zero until a request arrives."""
         scale = self.spec.scale
         return scale is not None and scale.may_sleep and not self.spec.replicas and not self.is_stopped
 
     @property
     def base(self) -> RevisionRecord | None:
-        """The last complete revision, when the present one is another and not complete itself."""
+        """The last complete revision, if its template differs from the current one."""
         base = None if self.rollout.base is None else self.find(self.rollout.base)
         return None if base is None or base.template == self.current.template else base
 
     @property
     def is_staged(self) -> bool:
-        """Whether the present revision stands beside the one before it, and has not been promoted.
+        """Whether the current revision runs alongside the previous one and is not yet promoted.
 
-        One that waits for its job does so, too, with no copy yet.
+        This includes a revision that is waiting for its pre-deploy job and has no replicas yet.
         """
         spec, base = self.spec, self.base
         if base is None or not self.replicas or self.rollout.promoted_at_ms is not None:
             return False
-        # What only starts afresh (a restart, another secret) is what runs already.
+        # A restart or secret change runs the same spec, so it is not staged.
         is_afresh = _hash_of(base.template) == _hash_of(self.current.template)
         if self.rollout.waits_for is None and (spec.deploy.strategy is DeployStrategy.ROLLING or is_afresh):
             return False
         return all(one.replicas and not (one.is_job or one.is_global) for one in (base.spec, spec))
 
     def find(self, revision: SpecRevision) -> RevisionRecord | None:
-        """The record of `revision`, or None when it is not kept."""
-        for record in reversed(self.revisions):  # mostly the newest, twice for each copy that is placed
+        """Return the record of `revision`, or None if it is not kept."""
+        for record in reversed(self.revisions):  # usually the latest; called twice per placement
             if record.revision == revision:
                 return record
         return None
@@ -166,16 +168,16 @@ def _hash_of(template: str) -> str:
 
 
 class RemovedSpec(Record, frozen=True, kw_only=True):
-    """What is still needed of a removed service: how to stop its last copies."""
+    """The revisions of a removed service that are still needed to stop its last allocations."""
 
     service: ServiceId
     revisions: tuple[RevisionRecord, ...]
 
 
 class CertificateRecord(Record, frozen=True, kw_only=True):
-    """A certificate that the cluster's CA gave a node: serial and SHA-256 of the whole, both in hex.
+    """A node certificate from the cluster CA: its serial and SHA-256 fingerprint, both in hex.
 
-    `authority` is the fingerprint of the CA that signed it.
+    `authority` is the fingerprint of the signing CA.
     """
 
     serial: str
@@ -185,7 +187,7 @@ class CertificateRecord(Record, frozen=True, kw_only=True):
 
 
 class DrainRecord(Record, frozen=True, kw_only=True):
-    """Who cordoned or drained a node, when and why; `deadline_at_ms` is when a drain stops waiting."""
+    """The actor, time and reason of a cordon or drain. A drain stops waiting at `deadline_at_ms`."""
 
     since_ms: WallMs
     actor: str
@@ -193,14 +195,22 @@ class DrainRecord(Record, frozen=True, kw_only=True):
     deadline_at_ms: WallMs | None = None
 
 
-class NodeRecord(Record, frozen=True, kw_only=True):
-    """A node that belongs to the cluster.
+class TunnelEndpoint(Record, frozen=True, kw_only=True):
+    """Where a node accepts tunnel traffic: an IP address and a UDP port. `public_key` is WireGuard's, in base64."""
 
-    `key` is the SHA-256 of its public key in hex, `wrap_key` the X25519 key that data keys are wrapped
-    for; both are empty until they are told. Only `certificates`
-    are good; one that is not listed is not, even if our CA signed it. `labels` are those that
-    people set here, beside those of the node's own configuration. `schema` is the newest that
-    its release knows.
+    transport: Transport
+    host: str
+    port: int
+    public_key: str = ""
+
+
+class NodeRecord(Record, frozen=True, kw_only=True):
+    """A member of the cluster.
+
+    `key` is the hex SHA-256 of its public key, and `wrap_key` the X25519 key that data keys are wrapped for; both are
+    empty until reported. Only the listed `certificates` are valid, even if the cluster CA signed others. `labels` are
+    set by operators, in addition to those in the node's configuration. `schema` is the latest that its release
+    supports. `subnets` are the parts of the cluster network that are routed to it, through `tunnel` if it has one.
     """
 
     id: NodeId
@@ -216,10 +226,12 @@ class NodeRecord(Record, frozen=True, kw_only=True):
     drain: DrainRecord | None = None
     schema: int = 1
     release: str = ""
+    subnets: tuple[str, ...] = ()
+    tunnel: TunnelEndpoint | None = None
 
 
 class RevokedNode(Record, frozen=True, kw_only=True):
-    """A node that was removed: its identity never comes back."""
+    """A removed node, whose identity can never be admitted again."""
 
     id: NodeId
     name: str
@@ -231,7 +243,7 @@ class RevokedNode(Record, frozen=True, kw_only=True):
 
 
 class Redemption(Record, frozen=True, kw_only=True):
-    """A node that came in by a join token."""
+    """One use of a join token."""
 
     node: NodeId
     key: str
@@ -239,7 +251,7 @@ class Redemption(Record, frozen=True, kw_only=True):
 
 
 class JoinTokenRecord(Record, frozen=True, kw_only=True):
-    """A join token; only the SHA-256 of its secret is known here."""
+    """A join token. Only the SHA-256 of its secret is stored."""
 
     id: TokenId
     secret_hash: bytes
@@ -253,7 +265,7 @@ class JoinTokenRecord(Record, frozen=True, kw_only=True):
 
 
 class ApiTokenRecord(Record, frozen=True, kw_only=True):
-    """An API token; only the SHA-256 of its secret is known here. No `projects` means all."""
+    """An API token. Only the SHA-256 of its secret is stored. Empty `projects` means all."""
 
     id: TokenId
     name: str
@@ -268,9 +280,9 @@ class ApiTokenRecord(Record, frozen=True, kw_only=True):
 class AuthorityRecord(Record, frozen=True, kw_only=True):
     """A certificate authority of the cluster.
 
-    `fingerprint` is the SHA-256 of `certificate` (DER, self-signed) in hex. `sealed_key` is its private key,
-    sealed under data key `key_version`. `cross` is a certificate for the same key that the authority before
-    it signed: who was away during a change of authority believes the new one by it. Empty for the first.
+    `fingerprint` is the hex SHA-256 of `certificate` (DER, self-signed). `sealed_key` is its private key, encrypted
+    with data key `key_version`. `cross` is a certificate for the same key signed by the previous CA, so that a node
+    that missed a rotation can trust the new one; the first CA has none.
     """
 
     fingerprint: str
@@ -283,9 +295,9 @@ class AuthorityRecord(Record, frozen=True, kw_only=True):
 
 
 class DataKeyRecord(Record, frozen=True, kw_only=True):
-    """A version of the key that seals secrets, wrapped for each node that may open it.
+    """A version of the key that encrypts secrets, wrapped for each node that may use it.
 
-    `is_exposed`: a node that was removed could open it, so it is to be replaced.
+    `is_exposed` means that a removed node had access to it, so it must be rotated.
     """
 
     version: int
@@ -295,7 +307,7 @@ class DataKeyRecord(Record, frozen=True, kw_only=True):
 
 
 class SecretRecord(Record, frozen=True, kw_only=True):
-    """A sealed value. `version` is the revision of the state that set it: never the same twice."""
+    """An encrypted value. `version` is the state revision that set it, so it never repeats."""
 
     id: SecretId
     version: StateRevision
@@ -307,7 +319,7 @@ class SecretRecord(Record, frozen=True, kw_only=True):
 
 
 class LockRecord(Record, frozen=True, kw_only=True):
-    """Who holds back deploys to `project`; `id` is what a deploy names to be let through."""
+    """A deploy lock on `project`. A deploy must present `id` to proceed."""
 
     id: str
     project: ProjectName
@@ -319,7 +331,7 @@ class LockRecord(Record, frozen=True, kw_only=True):
 
 
 class QuotaRecord(Record, frozen=True, kw_only=True):
-    """What the copies of `project` may take together; None: as much as there is."""
+    """Limits on the total resources of `project`; None means unlimited."""
 
     project: ProjectName
     cpu_milli: int | None = None
@@ -327,8 +339,8 @@ class QuotaRecord(Record, frozen=True, kw_only=True):
     copies: int | None = None
 
 
-class AlertDeedRecord(Record, frozen=True, kw_only=True):
-    """Who said something about an alert, when and why; it holds until `ends_at_ms`, None: until the alert is over."""
+class AlertActionRecord(Record, frozen=True, kw_only=True):
+    """An acknowledgement or resolution, valid until `ends_at_ms` or, if None, until the alert ends."""
 
     at_ms: WallMs
     actor: str
@@ -337,15 +349,15 @@ class AlertDeedRecord(Record, frozen=True, kw_only=True):
 
 
 class AlertMarkRecord(Record, frozen=True, kw_only=True):
-    """What was said about `alert`: that somebody sees to it, and that it is over."""
+    """The acknowledgement and resolution of `alert`."""
 
     alert: str
-    acknowledged: AlertDeedRecord | None = None
-    resolved: AlertDeedRecord | None = None
+    acknowledged: AlertActionRecord | None = None
+    resolved: AlertActionRecord | None = None
 
 
 class SilenceRecord(Record, frozen=True, kw_only=True):
-    """Until `ends_at_ms` nobody is told of alerts that all its given fields fit."""
+    """Suppresses notifications until `ends_at_ms` for alerts that match all non-empty fields."""
 
     id: SilenceId
     created_at_ms: WallMs
@@ -359,7 +371,7 @@ class SilenceRecord(Record, frozen=True, kw_only=True):
 
 
 class ChannelRecord(Record, frozen=True, kw_only=True):
-    """Who is told of alerts of at least `severity`; the address is the value of `secret`."""
+    """A notification channel for alerts of at least `severity`. Its URL is the value of `secret`."""
 
     name: ChannelName
     secret: SecretId
@@ -369,38 +381,38 @@ class ChannelRecord(Record, frozen=True, kw_only=True):
     project: ProjectName | None = None
 
 
-class NoticeState(Record, frozen=True, kw_only=True):
-    """What a channel is told of an alert: that it fires since when and how bad it is, or that it is over."""
+class NotificationState(Record, frozen=True, kw_only=True):
+    """The content of a notification: the alert is firing, with its severity and start time, or has resolved."""
 
     is_firing: bool
     severity: Severity
     since_ms: WallMs
 
 
-class NoticeClaim(Record, frozen=True, kw_only=True):
-    """`node` began to tell it at `at_ms`."""
+class NotificationClaim(Record, frozen=True, kw_only=True):
+    """A claim to send a notification, taken by `node` at `at_ms`."""
 
     node: NodeId
     at_ms: WallMs
-    state: NoticeState
+    state: NotificationState
 
 
-class NoticeRecord(Record, frozen=True, kw_only=True):
-    """What `channel` was told of `alert`, and what somebody is about to tell."""
+class NotificationRecord(Record, frozen=True, kw_only=True):
+    """The last notification delivered to `channel` for `alert`, and any pending claim."""
 
     channel: ChannelName
     alert: str
-    told: NoticeState | None = None
-    claim: NoticeClaim | None = None
+    told: NotificationState | None = None
+    claim: NotificationClaim | None = None
 
 
-def notice_key(channel: ChannelName, alert: str) -> str:
-    """Where the state keeps what `channel` was told of `alert`; names of channels have no spaces."""
+def notification_key(channel: ChannelName, alert: str) -> str:
+    """Return the table key for `channel` and `alert`. Channel names contain no spaces."""
     return f"{channel} {alert}"
 
 
 class LeaseRecord(Record, frozen=True, kw_only=True):
-    """Who holds a lease. Lease times are the cluster's own clock, not the time of day."""
+    """A granted lease. Its times are on the lease clock, not wall time."""
 
     name: LeaseName
     epoch: LeaseEpoch
@@ -411,14 +423,14 @@ class LeaseRecord(Record, frozen=True, kw_only=True):
 
     @property
     def expires_clock_ms(self) -> int:
-        """The lease time from which it may be declared expired."""
+        """The lease clock time from which it may be expired."""
         return self.renewed_clock_ms + self.ttl_ms
 
 
 class AuditRecord(Record, frozen=True, kw_only=True):
-    """Who asked for what, from where, and what came of it: `result` is `ok` or an error's code.
+    """An audit log entry. `result` is `ok` or an error code.
 
-    `count`: how many like it this one stands for.
+    `count` is the number of identical occurrences that it represents.
     """
 
     index: LogIndex
@@ -433,7 +445,7 @@ class AuditRecord(Record, frozen=True, kw_only=True):
 
 
 class VolumeHome(Record, frozen=True, kw_only=True):
-    """Copy `slot` of `service` wrote to the volume on `node`."""
+    """Replica `slot` of `service` wrote to the volume on `node`."""
 
     service: ServiceId
     slot: int
@@ -454,18 +466,20 @@ class VolumeLocation(Record, frozen=True, kw_only=True):
 
 
 class VolumeRecord(Record, frozen=True, kw_only=True):
-    """Where the data of a volume is: `id` is `<project>/<name>`, as each node has its own volume of that name.
+    """The location of a volume's data. `id` is `<project>/<name>`; each node has its own volume of that name.
 
-    `path` (the host path of a bind mount) and `locations` exist since schema 2.
+    `path` (the host path of a bind mount), `locations` and `engine_name` (the exact name of a Docker volume that was
+    adopted or named by the user) exist since schema 2.
     """
 
     id: str
     homes: tuple[VolumeHome, ...]
     path: str = ""
     locations: tuple[VolumeLocation, ...] = ()
+    engine_name: str = ""
 
     def location(self, node: NodeId) -> VolumeLocation | None:
-        """The location on `node`, if there is one."""
+        """Return the location on `node`, if there is one."""
         return next((one for one in self.locations if one.node == node), None)
 
     @property
@@ -475,7 +489,7 @@ class VolumeRecord(Record, frozen=True, kw_only=True):
 
 
 def volume_ids(spec: ServiceSpec) -> tuple[str, ...]:
-    """The named volumes that a replicated service writes to: the only storage that schema 1 tracks."""
+    """Return the named volumes that a replicated service writes to: the only storage that schema 1 tracks."""
     if spec.is_global:
         return ()
     writable = (one for one in spec.mounts if one.kind is MountKind.VOLUME and not one.read_only)
@@ -483,11 +497,11 @@ def volume_ids(spec: ServiceSpec) -> tuple[str, ...]:
 
 
 class ClusterSettings(Record, frozen=True, kw_only=True):
-    """Settings of the whole cluster; `voters` None is: as many as its size asks for.
+    """Cluster-wide settings. If `voters` is None, the count follows the cluster's size.
 
-    `gossip_key_removals`: how many nodes were removed when gossip got its last key because of that. `is_moving`: copies
-    move for a better spread until none would gain by it; `moved_at_ms`: when that last began, went on or ended.
-    `backup_recipient`: the public half of the key that opens backups, of age; empty while there is none.
+    `gossip_key_removals` is the number of removed nodes as of the last gossip key rotation for a removal. `is_moving`
+    means that a rebalancing round is in progress, and `moved_at_ms` is when one last started, advanced or ended.
+    `backup_recipient` is the age public key that backups are encrypted to, if any.
     """
 
     name: str = ""
@@ -501,9 +515,9 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
 
 
 class Outcome(Record, frozen=True, kw_only=True):
-    """What a command did. `error` is a code of `orca.errors`, empty on success.
+    """The result of a command. `error` is a code from `orca.errors`, or empty on success.
 
-    `leases` are those that its proposer holds now, `secrets` those that were set or removed.
+    `leases` are those that the proposer now holds, and `secrets` those that were set or removed.
     """
 
     revision: StateRevision
@@ -512,3 +526,120 @@ class Outcome(Record, frozen=True, kw_only=True):
     message: str = ""
     leases: tuple[LeaseRecord, ...] = ()
     secrets: tuple[SecretId, ...] = ()
+
+
+class WebhookRecord(Record, frozen=True, kw_only=True):
+    """A Git branch that is deployed to `project` whenever its host reports a change.
+
+    The webhook arrives at `domain` and is authenticated with `secret`. Nodes fetch the branch with `credentials`. It
+    has its creator's permissions: `projects`, or all if empty. `commit` is the last one deployed.
+    """
+
+    id: WebhookId
+    project: ProjectName
+    repository: str
+    branch: str
+    domain: str
+    secret: SecretId
+    created_at_ms: WallMs
+    created_by: str
+    credentials: SecretId | None = None
+    projects: tuple[ProjectName, ...] = ()
+    prune: bool = False
+    commit: str = ""
+
+
+class BackupClaim(Record, frozen=True, kw_only=True):
+    """A backup of `volume` or the cluster that `node` started at `began_ms` and last confirmed at `seen_ms`."""
+
+    node: NodeId
+    began_ms: WallMs
+    seen_ms: WallMs
+    volume: str = ""
+
+
+class BackupRecord(Record, frozen=True, kw_only=True):
+    """A completed backup. `place` is a path on `node`, or the program that uploaded it."""
+
+    at_ms: WallMs
+    node: NodeId
+    place: str
+    size_bytes: int
+
+
+class SavedVolume(Record, frozen=True, kw_only=True):
+    """A volume's latest backup, and the error of the last attempt if it failed."""
+
+    made: BackupRecord | None = None
+    failure: str = ""
+
+
+class BackupsRecord(Record, frozen=True, kw_only=True):
+    """`plans` holds each participating node's backup interval in ms; backups have been enabled since `since_ms`.
+
+    `made` lists recent cluster backups, oldest first, and `failure` is the error of the last attempt if it failed.
+    `volumes` is keyed by `<project>/<name>@<node>`, ordered by last attempt.
+    """
+
+    plans: dict[NodeId, int] = msgspec.field(default_factory=dict)
+    since_ms: WallMs = WallMs(0)
+    claim: BackupClaim | None = None
+    made: tuple[BackupRecord, ...] = ()
+    failure: str = ""
+    volumes: dict[str, SavedVolume] = msgspec.field(default_factory=dict)
+
+    @property
+    def every_ms(self) -> int | None:
+        """The shortest interval that any node requests, or None if none does."""
+        return min(self.plans.values(), default=None)
+
+    @property
+    def due_at_ms(self) -> int | None:
+        """The time the next backup is due (immediately for the first), or None if backups are disabled."""
+        if self.every_ms is None:
+            return None
+        return max(self.since_ms, self.made[-1].at_ms + self.every_ms) if self.made else self.since_ms
+
+
+class IssuerRecord(Record, frozen=True, kw_only=True):
+    """The public CA, identified by its ACME directory URL. The user who set it agreed to its terms.
+
+    `roots` (PEM) replace the host's trust store for the CA's HTTPS endpoint. `key_id` and `binding_secret` are for CAs
+    that require external account binding (RFC 8555 §7.3.4).
+    """
+
+    directory: str
+    agreed_at_ms: WallMs
+    agreed_by: str
+    contacts: tuple[str, ...] = ()
+    roots: str = ""
+    key_id: str = ""
+    binding_secret: SecretId | None = None
+
+
+class OrderClaim(Record, frozen=True, kw_only=True):
+    """A claim on an order, held by `node` since `at_ms`."""
+
+    node: NodeId
+    at_ms: WallMs
+
+
+class OrderRecord(Record, frozen=True, kw_only=True):
+    """The status of the certificate for `domain`.
+
+    The next order is due at `next_at_ms`. The current certificate, signed by `issuer`, expires at `until_ms`.
+    `failures` counts consecutive failures; the last one was `failure`, at `failed_at_ms`.
+    """
+
+    domain: str
+    next_at_ms: WallMs
+    claim: OrderClaim | None = None
+    issuer: str = ""
+    until_ms: WallMs | None = None
+    failures: int = 0
+    failure: str = ""
+    failed_at_ms: WallMs | None = None
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,23 +1,20 @@
-"""Which release understands what: the schema of commands, and when it may be raised.
+"""Compatibility between releases: the command schema and when it may be raised.
 
-A *schema* is the set of commands and fields that `apply` knows, and what they do. Each
-release knows all up to `commands.base.SCHEMA`; the state carries the one in force, which starts at 1 and only
-`RaiseSchema` raises. Until then the newer release behaves like the older one:
+A *schema* is the set of commands and fields that `apply` knows, and their effects. A release supports all schemas up to
+`commands.base.SCHEMA`. The state holds the active one, which starts at 1 and changes only with `RaiseSchema`. Until
+then a newer release behaves like the older one:
 
-1. Whoever starts tells the cluster the newest schema that its release knows (`AdmitNode`,
-   `RedeemJoinToken`), and the state keeps it. A node that knows less than what is
-   in force is not admitted.
-2. The leader proposes `RaiseSchema(to)` when `raisable_schema` names one: every admitted
-   node knows it, the dead ones too (remove a node that will not come back). `apply` checks the
-   same once more, on the state and on nothing else.
-3. A command, or a field of one, that is newer than what is in force is not proposed
-   (`check_proposable`), and `apply` refuses it if it comes nevertheless.
-4. A release that meets what it does not know (a tag, a field, a schema) stops applying
-   there. It must never skip what others carry out.
+1. On startup a node reports the latest schema that it supports (`AdmitNode`, `RedeemJoinToken`). A node that does not
+   support the active schema is not admitted.
+2. The leader proposes `RaiseSchema(to)` once every admitted node supports it, including dead ones (`raisable_schema`;
+   remove a node that will not return). `apply` checks this again, using only the state.
+3. A command or field newer than the active schema is not proposed (`check_proposable`), and `apply` rejects it if it
+   is.
+4. A node that meets an unknown tag, field or schema stops applying. It must never skip what others apply.
 
-What needs a new schema: a new command, a new field in one or in a record that `apply`
-writes, and any other doing of `apply` for a command that exists, limits included. Such a
-doing asks for `state.schema` first, so that all releases do the same at one place of the log.
+A new schema is needed for a new command, a new field in a command or record, and any change to what `apply` does for an
+existing command, including its limits. Such a change must check `state.schema` first, so that all releases behave the
+same at the same log index.
 """
 
 import msgspec
@@ -25,22 +22,23 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import base
 from consensus.state.commands.base import CommandStruct
-from consensus.state.commands.services import PutServices
+from consensus.state.commands.services_and_plans import PutServices
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec import ContainerImage, ServiceSpec, without_lifecycle_options
 from orca.model.storage import without_storage_options
 
 
 def schema_of_spec(spec: ServiceSpec) -> int:
-    """The oldest schema that has every field that `spec` uses."""
+    """Return the oldest schema that has every field that `spec` uses."""
     source = spec.source
     is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes or source.origin)
-    return 2 if is_resolved or spec != without_storage_options(spec) else 1
+    has_options = spec.network is not None or (isinstance(source, ContainerImage) and source.options is not None)
+    return 2 if is_resolved or has_options or spec != without_lifecycle_options(without_storage_options(spec)) else 1
 
 
 def schema_of(command: CommandStruct) -> int:
-    """The schema that must be in force for `command`."""
+    """Return the schema that `command` requires."""
     needed = command.since
     if isinstance(command, PutServices):
         needed = max([needed, *(schema_of_spec(entry.spec) for entry in command.entries)])
@@ -54,36 +52,39 @@ def schema_of(command: CommandStruct) -> int:
 
 
 def lagging_nodes(state: ClusterState, schema: int) -> list[NodeId]:
-    """The admitted nodes whose release does not know `schema`, by id."""
+    """Return the sorted IDs of admitted nodes that do not support `schema`."""
     return sorted(node for node, record in state.nodes.items() if record.schema < schema)
 
 
 def raisable_schema(state: ClusterState) -> int | None:
-    """The schema to raise to now, None when there is none: the newest that all nodes know."""
+    """Return the latest schema that all nodes support, or None if it is already active."""
     if state.schema >= base.SCHEMA:
-        return None  # mostly; asked at each turn of the leader
+        return None  # the usual case; called on every leader loop iteration
     newest = min([base.SCHEMA, *(record.schema for record in state.nodes.values())])
     return newest if state.nodes and newest > state.schema else None
 
 
 def explain_lag(state: ClusterState, schema: int) -> str:
-    """Which nodes hold schema `schema` back, in words; empty when none does."""
+    """Describe the nodes that block `schema`, or return an empty string."""
     lagging = lagging_nodes(state, schema)
     if not lagging:
         return ""
-    names = ", ".join(f"{state.nodes[node].name or node} (knows {state.nodes[node].schema})" for node in lagging[:10])
+    names = ", ".join(
+        f"{state.nodes[node].name or node} (supports {state.nodes[node].schema})" for node in lagging[:10]
+    )
     more = f" and {len(lagging) - 10} more" if len(lagging) > 10 else ""
-    return f"update {names}{more}, or remove what will not come back"
+    return f"update {names}{more}, or remove nodes that will not return"
 
 
 def check_proposable(state: ClusterState, command: CommandStruct) -> None:
-    """Raise NotAvailableError when a node of this cluster would not understand `command`.
+    """Raise NotAvailableError if any node of this cluster might not support `command`.
 
-    For the leader, before it proposes: in the log such a command would stop older nodes.
+    Call this before proposing, because such a command in the log would stop older nodes.
     """
     needed = schema_of(command)
     if needed > state.schema:
-        lag = explain_lag(state, needed) or "wait until the leader has raised it"
+        lag = explain_lag(state, needed) or "wait for the leader to upgrade the schema"
         raise NotAvailableError(
-            f"this needs schema {needed} and the cluster runs schema {state.schema} until every node knows it; {lag}"
+            f"this needs schema {needed}, but the cluster runs schema {state.schema} until every node supports "
+            f"it; {lag}"
         )

@@ -1,16 +1,13 @@
-"""Versioned, compressed, checksummed bytes of a whole `ClusterState`.
+"""The versioned, compressed and checksummed encoding of a `ClusterState`.
 
-    "orca-state" | format (1) | SHA-256 of the rest (32) | schema (4) | zlib stream of pieces
+    "orca-state" | format (1) | SHA-256 of the rest (32) | schema (4) | zlib stream of chunks
 
-The stream holds pieces, each with its length (4 bytes) in front: first the values that are no
-tables, then each table in order, cut into pieces of at most `_PIECE_RECORDS` records, last
-an empty piece. Pieces exist for the sake of other threads: msgspec encodes and decodes with
-the interpreter locked, so one call for a large state would hold up every other task of the
-node for as long; between pieces, and while zlib works, others run.
+Each chunk has a 4-byte length prefix. The scalar fields come first, then each table in order in chunks of at most
+`_CHUNK_RECORDS` records, then an empty chunk. Chunking lets other threads run: msgspec holds the GIL, so encoding or
+decoding a large state in one call would stall the whole node.
 
-The SHA-256 says that these are the bytes that were written, also when two nodes sent parts
-of one snapshot. The schema stands in clear, so that an older release knows what it looks
-at before it reads any of it.
+The SHA-256 verifies the bytes, even if parts of the snapshot came from different nodes. The schema is uncompressed so
+that an older release can check it before reading anything else.
 """
 
 import hashlib
@@ -29,14 +26,14 @@ _FORMAT: Final = 2
 _HASH_AT: Final = len(_MAGIC) + 1
 _SCHEMA_AT: Final = _HASH_AT + 32
 _BODY_AT: Final = _SCHEMA_AT + 4
-_PIECE_RECORDS: Final = 256
+_CHUNK_RECORDS: Final = 256
 _SIZE_MAX: Final = 1 << 30
 _READ_BYTES: Final = 64 * 1024
-_WAY_OUT: Final = "restore the store from a backup, or start the node with an empty data directory and join again"
+_RECOVERY_HINT: Final = "restore the store from a backup, or start the node with an empty data directory and join again"
 
 _FIELDS: Final = {field.name: field.type for field in msgspec.structs.fields(ClusterState)}
 _MAY_BE_ABSENT: Final = {field.name for field in msgspec.structs.fields(ClusterState) if field.default is None}
-"""Came later: a snapshot that was written before has none of it."""
+"""Fields added later, which older snapshots lack."""
 _TABLES: Final[dict[str, msgspec.msgpack.Decoder[dict[Any, Any]]]] = {
     name: msgspec.msgpack.Decoder(kind) for name, kind in _FIELDS.items() if get_origin(kind) is dict
 }
@@ -57,19 +54,17 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def encode_snapshot(state: ClusterState) -> bytes:
-    """The bytes of `state`; in a thread, of a frozen one.
+    """Encode `state`. In a thread, pass a frozen state.
 
-    Raises StoreFullError for a state that is larger than any release reads back.
+    Raises StoreFullError if it is too large for any release to read back.
     """
     deflater = zlib.compressobj(level=1)
     parts: list[bytes] = []
     size = 0
-    for piece in _pieces(state):
+    for piece in _chunks(state):
         size += 4 + len(piece)
         if size > _SIZE_MAX:
-            raise StoreFullError(
-                f"the cluster's state is larger than {_SIZE_MAX} bytes and cannot be kept; remove services"
-            )
+            raise StoreFullError(f"the cluster state exceeds {_SIZE_MAX} bytes and cannot be stored; remove services")
         parts.append(deflater.compress(len(piece).to_bytes(4, "big")))
         parts.append(deflater.compress(piece))
     parts.append(deflater.compress(bytes(4)))
@@ -78,41 +73,45 @@ def encode_snapshot(state: ClusterState) -> bytes:
     return b"".join((_MAGIC, bytes([_FORMAT]), hashlib.sha256(body).digest(), body))
 
 
-def _pieces(state: ClusterState) -> Iterator[bytes]:
+def _chunks(state: ClusterState) -> Iterator[bytes]:
     yield _encoder.encode(_VALUES(**{name: getattr(state, name) for name in _FIELDS if name not in _TABLES}))
     for name in _TABLES:
         items = list(getattr(state, name).items())
-        for start in range(0, len(items), _PIECE_RECORDS):
-            yield _encoder.encode((name, dict(items[start : start + _PIECE_RECORDS])))
+        for start in range(0, len(items), _CHUNK_RECORDS):
+            yield _encoder.encode((name, dict(items[start : start + _CHUNK_RECORDS])))
 
 
 def decode_snapshot(snapshot: bytes) -> ClusterState:
-    """The state in `snapshot`.
+    """Decode a snapshot.
 
-    Raises StoreCorruptError for bytes that are none, are damaged, or come from a newer
-    release; it never guesses.
+    Raises StoreCorruptError if it is not a snapshot, is corrupt, or comes from a newer release.
     """
     if snapshot[: len(_MAGIC)] != _MAGIC:
-        raise StoreCorruptError(f"this is no snapshot of an Orca cluster's state; {_WAY_OUT}")
+        raise StoreCorruptError(f"not a snapshot of an Orca cluster's state; {_RECOVERY_HINT}")
     if len(snapshot) < _BODY_AT:
-        raise StoreCorruptError(f"the snapshot ends after {len(snapshot)} bytes, inside its head; {_WAY_OUT}")
+        raise StoreCorruptError(
+            f"the snapshot is truncated in its header, after {len(snapshot)} bytes; {_RECOVERY_HINT}"
+        )
     written = snapshot[len(_MAGIC)]
     if written != _FORMAT:
-        mend = "update this node" if written > _FORMAT else "only releases before the first one wrote that"
+        mend = "update this node" if written > _FORMAT else "only pre-release versions wrote that format"
         raise StoreCorruptError(f"the snapshot has format {written}, this release reads {_FORMAT}; {mend}")
     if hashlib.sha256(memoryview(snapshot)[_SCHEMA_AT:]).digest() != snapshot[_HASH_AT:_SCHEMA_AT]:
-        raise StoreCorruptError(f"the snapshot's checksum does not match its content; {_WAY_OUT}")
+        raise StoreCorruptError(f"the snapshot's checksum does not match its content; {_RECOVERY_HINT}")
     schema = int.from_bytes(snapshot[_SCHEMA_AT:_BODY_AT], "big")
     if schema > base.SCHEMA:
         raise StoreCorruptError(
-            f"the snapshot has schema {schema}, this release knows {base.SCHEMA}; update this node, its data is whole"
+            f"the snapshot has schema {schema}, but this release supports {base.SCHEMA}; update this node, its "
+            "data is intact"
         )
     try:
-        state = _read_state(_read_pieces(memoryview(snapshot)[_BODY_AT:]))
+        state = _read_state(_read_chunks(memoryview(snapshot)[_BODY_AT:]))
     except (zlib.error, *UNREADABLE) as error:
-        raise StoreCorruptError(f"the snapshot cannot be read: {error}; {_WAY_OUT}") from error
+        raise StoreCorruptError(f"the snapshot cannot be read: {error}; {_RECOVERY_HINT}") from error
     if state.schema != schema:
-        raise StoreCorruptError(f"the snapshot says schema {schema} outside and {state.schema} inside; {_WAY_OUT}")
+        raise StoreCorruptError(
+            f"the snapshot has schema {schema} in its header and {state.schema} in its body; {_RECOVERY_HINT}"
+        )
     return state
 
 
@@ -122,14 +121,14 @@ def _read_state(pieces: Iterator[bytes]) -> ClusterState:
     for piece in pieces:
         name, records = _piece_decoder.decode(piece)
         if name not in _TABLES:
-            raise StoreCorruptError(f"the snapshot has a table {name!r:.80} that its schema does not know; {_WAY_OUT}")
+            raise StoreCorruptError(f"the snapshot has an unknown table {name!r:.80}; {_RECOVERY_HINT}")
         tables[name].update(_TABLES[name].decode(records))
     fields: dict[str, Any] = {**msgspec.structs.asdict(values), **tables}
     return ClusterState(**fields)
 
 
-def _read_pieces(body: memoryview) -> Iterator[bytes]:
-    """The pieces in `body`, one after the other: it is never unpacked as a whole."""
+def _read_chunks(body: memoryview) -> Iterator[bytes]:
+    """Yield the chunks in `body`, decompressing incrementally."""
     inflater = zlib.decompressobj()
     buffer = bytearray()
     place, total, is_whole = 0, 0, False
@@ -142,7 +141,7 @@ def _read_pieces(body: memoryview) -> Iterator[bytes]:
         while len(buffer) >= 4 and not is_whole:
             length = int.from_bytes(buffer[:4], "big")
             if length > _SIZE_MAX or total > _SIZE_MAX + 4:
-                raise StoreCorruptError(f"the snapshot holds more than {_SIZE_MAX} bytes; {_WAY_OUT}")
+                raise StoreCorruptError(f"the snapshot exceeds {_SIZE_MAX} bytes; {_RECOVERY_HINT}")
             if len(buffer) < 4 + length:
                 break
             is_whole = length == 0
@@ -150,4 +149,4 @@ def _read_pieces(body: memoryview) -> Iterator[bytes]:
                 yield bytes(memoryview(buffer)[4 : 4 + length])
             del buffer[: 4 + length]
     if not is_whole or buffer or not inflater.eof or inflater.unused_data:
-        raise StoreCorruptError(f"the snapshot does not end where it should; {_WAY_OUT}")
+        raise StoreCorruptError(f"the snapshot is truncated or has trailing data; {_RECOVERY_HINT}")

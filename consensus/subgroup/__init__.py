@@ -1,62 +1,66 @@
-"""Which peers vote: the choice that the leader makes, as a function of what it knows.
+"""Voter selection: the leader's choice of Raft voters, as a pure function of what it knows.
 
-The group has as many voters as the cluster's size asks for: 1 for one or two nodes, 3
-from three, 5 from seven, 7 from twenty-five; `wanted` of the configuration overrides
-that. Workers, which were admitted to carry work only, never get a seat and do not count.
-More voters survive more failures and make every write wait for more disks.
+The number of voters follows the cluster's size: 1 for one or two nodes, 3 from three, 5 from seven and 7 from
+twenty-five, unless `wanted` overrides it. Workers never vote and do not count. More voters tolerate more failures, but
+every write waits for more disks.
 
-`next_change` looks at the group as it is and at the candidates, and names the one change
-to make now, or none. Called again after each change (and when beliefs change) it walks
-the group to where it should be; it keeps no memory of its own, so a new leader goes on
-where the old one stopped. The order of its rules:
+`next_change` returns the single change to make now, if any. Called after each change, and whenever the observed state
+changes, it converges on the target. It is stateless, so a new leader continues where the old one stopped. Its rules, in
+order:
 
-1. A learner that died is dropped; nobody waits for it.
-2. A learner that has caught up and is needed is promoted. While the group grows from an
-   even number of voters would follow (1 to 3), promotion waits until enough learners have
-   caught up to get past the even size, which survives no more failures than the odd one
-   below it; it waits `pair_wait_s` at most.
-3. A surplus voter goes: the dead before the leaving before the least suitable. The
-   leader goes last, and hands leadership over before it does.
-4. A voter that is leaving, became a worker, or is believed dead for `replace_after_s`, gets a substitute: first
-   a learner, then (rule 2) its promotion, and only then (rule 3) the removal. One that lives and answers the leader
-   nothing, for its disk failed, is as good as dead.
-5. When nobody can take its seat, a dead voter keeps it, since it may come back. It goes all the same where
-   those that are left can lose one more without it (three of five live), and where somebody wants to leave:
-   who goes anyway must not take the quorum along.
-6. A seat that was never filled gets a learner.
-7. A group that stands in fewer zones than it could, for a while, swaps one voter of
-   a crowded zone for a peer of an empty one. Only when everybody is alive.
+1. A dead learner is removed.
+2. A caught-up learner that is needed is promoted. While the group is growing (1 to 3), promotion waits up to
+   `pair_wait_s` for a second learner, because an even size tolerates no more failures than the odd one below it.
+3. A surplus voter is removed: dead ones first, then leaving ones, then the least suitable. The leader goes last and
+   transfers leadership first.
+4. A voter that is leaving, has become a worker or has been dead for `replace_after_s` is replaced: a learner is added,
+   then promoted (rule 2), and only then is the voter removed (rule 3). A live voter that does not respond to the
+   leader, for example after a disk failure, counts as dead.
+5. Without a replacement a dead voter stays, since it may return. It is still removed if that lets the group tolerate
+   one more failure (three of five alive), or if a voter is leaving, so that its departure cannot break quorum.
+6. A vacancy gets a learner.
+7. If the voters have spanned fewer zones than possible for a while, and all are alive, a voter in a crowded zone is
+   swapped for a node in an empty one.
 
-Suitable is who spreads the group over the most zones, then who has lived longest (in
-powers of two of minutes, so that a few seconds decide nothing), then who carries least
-load (in quarters), then the smallest node id: every leader would choose the same.
+Candidates are ranked by zone spread, then uptime (in powers of two of minutes, so that seconds do not matter), then
+load (in quarters), then node ID, so every leader makes the same choice.
 
-Nothing is removed that leaves fewer voters alive than a quorum of what remains: such a
-change could never be committed, or would be the last one. Gossip needs seconds to find a death, so the machine
-refuses such a removal too, by whom it has heard within an election timeout.
+No removal may leave fewer live voters than a quorum of the rest: it could never commit, or would be the last change
+that does. Gossip takes seconds to detect a failure, so the Raft machine also rejects such a removal, based on contact
+within an election timeout.
 
-So a cluster of one or two nodes decides as long as its one voter lives, and the death of any other node costs it
-nothing, also of one that has just got a vote: a group of two, which exists for moments only, survives the
-death of the one that does not lead. From three nodes on any one may die.
+A cluster of one or two nodes therefore stays available while its one voter is alive, and is unaffected by the failure
+of any other node, even a newly promoted one: the transient group of two survives the loss of its follower. With three
+or more nodes, any one may fail.
 
-When a quorum of the voters is gone for good no rule helps, and a person starts the group anew from
-a survivor; `objections` says what speaks against it.
+If a quorum is permanently lost, an operator must force a new one from a survivor; `objections` lists the reasons not
+to.
 """
 
-from consensus.subgroup.choice import Change, ChangeKind, SubgroupConfig, next_change, target_size
-from consensus.subgroup.peers import Peer, Seat
-from consensus.subgroup.recovery import Objection, Standing, objections, standing_of
+from typing import TYPE_CHECKING
+
+from consensus.subgroup.candidates import Peer, RaftRole
+from consensus.subgroup.forced_quorum_checks import Objection, RecoveryStatus, objections, recovery_status
+from consensus.subgroup.voter_selection import Change, ChangeKind, SubgroupConfig, next_change, target_size
+from orca import compat
 
 __all__ = [
     "Change",
     "ChangeKind",
     "Objection",
     "Peer",
+    "RaftRole",
+    "RecoveryStatus",
     "Seat",
     "Standing",
     "SubgroupConfig",
     "next_change",
     "objections",
+    "recovery_status",
     "standing_of",
     "target_size",
 ]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

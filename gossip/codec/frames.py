@@ -1,10 +1,22 @@
-"""Single messages of memberlist: a type byte and a body (WIRE.md §2)."""
+"""Encoding of single memberlist messages: a type byte and a body."""
 
 from collections.abc import Callable
 from typing import Any, Final
 
-from gossip.codec.dialect import CodecError, Fields, blob, flag, host_bytes, host_text, pack, text, to_raw, uint, unpack
-from gossip.messages import (
+from gossip.codec.go_msgpack import (
+    CodecError,
+    Fields,
+    blob,
+    flag,
+    host_bytes,
+    host_text,
+    pack,
+    text,
+    to_raw,
+    uint,
+    unpack,
+)
+from gossip.swim_and_serf_messages import (
     Ack,
     Address,
     Alive,
@@ -34,12 +46,12 @@ ERROR: Final = 13
 HAS_LABEL: Final = 244
 
 META_BYTES_MAX: Final = 1300
-"""Senders keep to 512; real agents take more, up to what a packet carries."""
+"""Senders stay within 512 bytes, but real agents accept as much as fits in a packet."""
 ACK_BYTES_MAX: Final = 1300
 
 
 def encode_message(message: PacketMessage) -> bytes:
-    """Type byte and body."""
+    """Encode `message` as its type byte and body."""
     match message:
         case Ping():
             return b"\x00" + pack({"SeqNo": message.sequence, "Node": to_raw(message.node), **_source(message)})
@@ -79,7 +91,7 @@ def encode_message(message: PacketMessage) -> bytes:
 
 
 def decode_message(frame: bytes) -> PacketMessage:
-    """The message in `frame`; raises CodecError."""
+    """Decode the message in `frame`; raise CodecError if it is invalid."""
     if not frame:
         raise CodecError("empty")
     if frame[0] == USER:
@@ -110,7 +122,7 @@ def _read_source(fields: Fields) -> Address | None:
 
 
 def read_ping(fields: Fields) -> Ping:
-    """A ping, in a packet or on a stream."""
+    """Decode a ping from a packet or stream."""
     return Ping(
         sequence=uint(fields, b"SeqNo"),
         node=text(fields, b"Node"),
@@ -120,10 +132,10 @@ def read_ping(fields: Fields) -> Ping:
 
 
 def read_ack(fields: Fields) -> Ack:
-    """An ack, in a packet or on a stream."""
+    """Decode an ack from a packet or stream."""
     payload = blob(fields, b"Payload")
     if len(payload) > ACK_BYTES_MAX:
-        raise CodecError("too_long", f"an ack with {len(payload)} bytes")
+        raise CodecError("too_long", f"ack payload of {len(payload)} bytes is too long")
     return Ack(sequence=uint(fields, b"SeqNo"), payload=payload)
 
 
@@ -149,18 +161,18 @@ def _read_alive(fields: Fields) -> Alive:
 
 
 def read_meta(fields: Fields) -> bytes:
-    """The encoded tags of a member."""
+    """Return a member's encoded tags."""
     meta = blob(fields, b"Meta")
     if len(meta) > META_BYTES_MAX:
-        raise CodecError("too_long", f"tags of {len(meta)} bytes")
+        raise CodecError("too_long", f"tags of {len(meta)} bytes are too long")
     return meta
 
 
 def read_version(fields: Fields) -> bytes:
-    """Six bytes, or fewer of an old peer; what is too short for the rules is the machine's to judge."""
+    """Return the protocol versions: six bytes, or fewer from an old peer, which the machine validates."""
     version = blob(fields, b"Vsn")
     if len(version) > 6:
-        raise CodecError("bad_version", f"versions of {len(version)} bytes")
+        raise CodecError("bad_version", f"protocol version list of {len(version)} bytes is too long")
     return version
 
 

@@ -1,31 +1,30 @@
-"""LZW as Go's `compress/lzw` reads and writes it: least significant bit first, eight-bit literals.
+"""LZW compatible with Go's `compress/lzw`: least significant bit first, eight-bit literals.
 
-Codes start at nine bits; 256 clears the table, 257 ends. The width grows when the next
-free code needs it, up to twelve bits; a full table stays until it is cleared.
+Codes start at nine bits; 256 clears the table and 257 ends the data. The width grows when the next free code needs it,
+up to twelve bits. A full table stays until it is cleared.
 """
 
 from collections.abc import Generator
 from typing import Final
 
-from gossip.codec.dialect import CodecError
+from gossip.codec.go_msgpack import CodecError
 
 _CLEAR: Final = 256
 _END: Final = 257
 _FIRST_FREE: Final = 258
 _FIRST_WIDTH: Final = 9
 _CODES_MAX: Final = 1 << 12
-TURN_BYTES: Final = 256
-"""Of compressed bytes: some 0.3 ms, and at most 1 MiB expanded."""
+SLICE_BYTES: Final = 256
+"""Compressed bytes per slice of work: about 0.3 ms, and at most 1 MiB of output."""
 _LITERALS: Final = [bytes((value,)) for value in range(256)] + [b"", b""]
 
 
-def expand(data: bytes, bytes_max: int) -> bytes:
-    """What `data` was before it was compressed.
+def decompress(data: bytes, bytes_max: int) -> bytes:
+    """Decompress `data`.
 
-    Raises CodecError for what the encoder cannot have written, and as soon as the result
-    would be longer than `bytes_max`.
+    Raises CodecError on invalid input, and as soon as the output would exceed `bytes_max`.
     """
-    turns = expanding(data, bytes_max)
+    turns = decompress_incrementally(data, bytes_max)
     while True:
         try:
             next(turns)
@@ -33,16 +32,16 @@ def expand(data: bytes, bytes_max: int) -> bytes:
             return bytes(end.value)
 
 
-def expanding(data: bytes, bytes_max: int) -> Generator[bool, bytes, bytes]:
-    """`expand` in turns of `TURN_BYTES`, for those who have something else to do in between; yields True."""
+def decompress_incrementally(data: bytes, bytes_max: int) -> Generator[bool, bytes, bytes]:
+    """Like `decompress`, but yield True after every `SLICE_BYTES` so that other tasks can run."""
     table = list(_LITERALS)
     out: list[bytes] = []
     size = 0
     width, limit = _FIRST_WIDTH, 1 << _FIRST_WIDTH
     bits = held = 0
     last = b""
-    for start in range(0, len(data), TURN_BYTES):
-        for byte in data[start : start + TURN_BYTES]:
+    for start in range(0, len(data), SLICE_BYTES):
+        for byte in data[start : start + SLICE_BYTES]:
             bits |= byte << held
             held += 8
             if held < width:
@@ -73,20 +72,20 @@ def expanding(data: bytes, bytes_max: int) -> Generator[bool, bytes, bytes]:
             if size > bytes_max:
                 raise CodecError("too_large", f"more than {bytes_max} bytes after decompression")
         yield True
-    raise CodecError("truncated", "compressed bytes end without an end")
+    raise CodecError("truncated", "compressed data has no end code")
 
 
 def compress(data: bytes) -> bytes:
-    """`data` in codes, with a clear at the start and whenever the table is full; about 0.3 ms for each kilobyte.
+    """Compress `data`, emitting a clear code first and whenever the table fills; about 0.3 ms per kilobyte.
 
-    The writer keeps one code in hand, so the width grows with the code that is written next, and
-    the table is cleared before its last code, as Go's own writer does.
+    As in Go's writer, one code is held back, so the width grows with the next code written and the table is cleared
+    before its last code is used.
     """
     out = bytearray()
     bits, held = _CLEAR, _FIRST_WIDTH
     width, limit, high = _FIRST_WIDTH, 1 << _FIRST_WIDTH, _END
     table: dict[int, int] = {}
-    code = -1  # of the longest word that ends here and is in the table
+    code = -1  # code of the longest match so far
     for value in data:
         if code < 0:
             code = value

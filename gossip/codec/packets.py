@@ -1,36 +1,36 @@
-"""Datagrams: label, seal, checksum, compound, compression (WIRE.md §3)."""
+"""Encoding of memberlist datagrams: label, encryption, checksum, compound messages and compression."""
 
 import zlib
 from collections.abc import Sequence
 from typing import Final
 
-from gossip.codec.dialect import CodecError, Fields, blob, uint, unpack
+from gossip.codec.encryption import OVERHEAD_BYTES, Keyring
 from gossip.codec.frames import COMPOUND, COMPRESS, HAS_CRC, HAS_LABEL, decode_message
-from gossip.codec.lzw import expand
-from gossip.codec.sealing import OVERHEAD_BYTES, Keyring
-from gossip.messages import PacketMessage
+from gossip.codec.go_msgpack import CodecError, Fields, blob, uint, unpack
+from gossip.codec.lzw import decompress
+from gossip.swim_and_serf_messages import PacketMessage
 
 PACKET_BYTES_MAX: Final = 1400
-"""Of plain bytes in a datagram that we send; fits every link without fragments."""
+"""Plaintext limit for outgoing datagrams, which avoids fragmentation on common links."""
 PARTS_MAX: Final = 255
 EXPANDED_BYTES_MAX: Final = 65_536
-"""A datagram holds no more than that uncompressed either."""
+"""The most that an uncompressed datagram could hold."""
 NESTING_MAX: Final = 4
-"""A compound in a compression in a compound is what a real sender comes to."""
+"""Real senders nest at most a compound in a compressed message in a compound."""
 MESSAGES_MAX: Final = 1024
 LABEL_BYTES_MAX: Final = 255
 
 
 class PacketCodec:
-    """What a member and its peers agreed on: keys and label.
+    """Encodes and decodes datagrams with the cluster's keyring and label.
 
-    Without a keyring everything is plain. With one, plain packets are dropped unless
-    `verifies_incoming` is off, which is for the time in which a cluster gets its first key.
+    Without a keyring nothing is encrypted. With one, plaintext packets are dropped unless `verifies_incoming` is off,
+    which is meant for the transition to a cluster's first key.
     """
 
     def __init__(self, keyring: Keyring | None = None, label: bytes = b"", *, verifies_incoming: bool = True) -> None:
         if len(label) > LABEL_BYTES_MAX:
-            raise ValueError(f"a label of {len(label)} bytes; {LABEL_BYTES_MAX} is the most")
+            raise ValueError(f"label of {len(label)} bytes exceeds the limit of {LABEL_BYTES_MAX}")
         self.keyring = keyring
         self.label = label
         self.verifies_incoming = verifies_incoming
@@ -38,11 +38,11 @@ class PacketCodec:
 
     @property
     def overhead_bytes(self) -> int:
-        """What label and seal add to a datagram."""
+        """The bytes that the label and encryption add to a datagram."""
         return len(self._label_head) + (OVERHEAD_BYTES if self.keyring is not None else 0)
 
     def pack(self, frames: Sequence[bytes], *, has_crc: bool = False) -> bytes:
-        """A datagram of `frames`, which the caller kept to `PACKET_BYTES_MAX` in sum; at most 255."""
+        """Encode up to 255 `frames` as a datagram. The caller keeps their total within `PACKET_BYTES_MAX`."""
         plain = frames[0] if len(frames) == 1 else _compound(frames)
         if has_crc:
             plain = bytes((HAS_CRC,)) + zlib.crc32(plain).to_bytes(4, "big") + plain
@@ -51,30 +51,30 @@ class PacketCodec:
         return self._label_head + plain
 
     def unpack(self, datagram: bytes) -> tuple[list[PacketMessage], list[str]]:
-        """The messages in a datagram, and the cause of each part that was dropped."""
+        """Return the messages in a datagram, and the cause for each part that was dropped."""
         messages: list[PacketMessage] = []
         drops: list[str] = []
         try:
-            plain = self._opened(self.unlabelled(datagram))
+            plain = self._decrypt(self.unlabelled(datagram))
             if plain[:1] == bytes((HAS_CRC,)):
-                plain = _checked(plain)
+                plain = _verify_crc(plain)
             _collect(plain, messages, drops, NESTING_MAX)
         except CodecError as error:
             drops.append(error.cause)
         return messages, drops
 
     def unlabelled(self, data: bytes) -> bytes:
-        """`data` behind its label, which must be ours. Raises CodecError."""
+        """Check and remove the label; raise CodecError if it does not match."""
         if not self.label:
             if data[:1] == bytes((HAS_LABEL,)):
-                # A sealed message may begin with any byte but this one: the versions of the seal are 0 and 1.
-                raise CodecError("bad_label", "a label came, and this cluster has none")
+                # This cannot be an encrypted message, which starts with version 0 or 1.
+                raise CodecError("bad_label", "received a label, but this cluster has none")
             return data
         if not data.startswith(self._label_head):
-            raise CodecError("bad_label", "the label of another cluster, or none")
+            raise CodecError("bad_label", "the label is missing or belongs to another cluster")
         return data[len(self._label_head) :]
 
-    def _opened(self, data: bytes) -> bytes:
+    def _decrypt(self, data: bytes) -> bytes:
         if self.keyring is None:
             return data
         try:
@@ -91,7 +91,7 @@ def _compound(frames: Sequence[bytes]) -> bytes:
     return bytes((COMPOUND, len(frames))) + lengths + b"".join(frames)
 
 
-def _checked(plain: bytes) -> bytes:
+def _verify_crc(plain: bytes) -> bytes:
     if len(plain) < 6:
         raise CodecError("truncated")
     if zlib.crc32(plain[5:]) != int.from_bytes(plain[1:5], "big"):
@@ -100,7 +100,7 @@ def _checked(plain: bytes) -> bytes:
 
 
 def _collect(frame: bytes, messages: list[PacketMessage], drops: list[str], depth: int) -> None:
-    """Add what is in `frame` to `messages` and why something is not to `drops`."""
+    """Append the messages in `frame` to `messages`, and the causes of any failures to `drops`."""
     try:
         if len(messages) >= MESSAGES_MAX or not depth:
             raise CodecError("too_many", "too many messages in one datagram")
@@ -109,7 +109,7 @@ def _collect(frame: bytes, messages: list[PacketMessage], drops: list[str], dept
             for part in _parts(frame, drops):
                 _collect(part, messages, drops, depth - 1)
         elif kind == COMPRESS:
-            _collect(expanded(frame[1:], EXPANDED_BYTES_MAX), messages, drops, depth - 1)
+            _collect(decompress_frame(frame[1:], EXPANDED_BYTES_MAX), messages, drops, depth - 1)
         else:
             messages.append(decode_message(frame))
     except CodecError as error:
@@ -117,15 +117,15 @@ def _collect(frame: bytes, messages: list[PacketMessage], drops: list[str], dept
             drops.append(error.cause)
 
 
-def expanded(body: bytes, bytes_max: int) -> bytes:
-    """The frame inside a compressed one. Raises CodecError."""
-    return expand(compressed_bytes(unpack(body)), bytes_max)
+def decompress_frame(body: bytes, bytes_max: int) -> bytes:
+    """Decompress the body of a compressed frame; raise CodecError if it is invalid."""
+    return decompress(compressed_bytes(unpack(body)), bytes_max)
 
 
 def compressed_bytes(fields: Fields) -> bytes:
-    """What is to be expanded, in the body of a compressed frame. Raises CodecError."""
+    """Return the payload of a compressed frame; raise CodecError if it is invalid."""
     if uint(fields, b"Algo", 8) != 0:
-        raise CodecError("compression", "an algorithm that nobody uses")
+        raise CodecError("compression", "unsupported compression algorithm")
     return blob(fields, b"Buf")
 
 
@@ -134,7 +134,7 @@ def _parts(frame: bytes, drops: list[str]) -> list[bytes]:
         raise CodecError("truncated")
     count = frame[1]
     if not count:
-        raise CodecError("empty", "a compound of nothing")
+        raise CodecError("empty", "empty compound message")
     place = 2 + 2 * count
     if len(frame) < place:
         raise CodecError("truncated")

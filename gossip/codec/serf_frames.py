@@ -1,11 +1,11 @@
-"""What Serf puts into user messages: a type byte and a body (WIRE.md §6)."""
+"""Encoding of Serf messages, which memberlist carries as user messages: a type byte and a body."""
 
 from collections.abc import Callable
 from typing import Any, Final
 
 import msgpack
 
-from gossip.codec.dialect import (
+from gossip.codec.go_msgpack import (
     CodecError,
     Fields,
     as_fields,
@@ -19,7 +19,7 @@ from gossip.codec.dialect import (
     uint,
     unpack,
 )
-from gossip.messages import (
+from gossip.swim_and_serf_messages import (
     Address,
     ConflictMember,
     CoordinatePayload,
@@ -68,7 +68,7 @@ _LOCAL_ONLY_FLAG: Final = 2
 
 
 def encode_serf(message: SerfMessage) -> bytes:
-    """Serf's type byte and the body; memberlist's own type byte goes in front of it."""
+    """Encode `message` as Serf's type byte and body, without memberlist's own type byte."""
     match message:
         case LeaveIntent():
             return b"\x00" + pack({"LTime": message.ltime, "Node": to_raw(message.node), "Prune": message.is_prune})
@@ -91,7 +91,7 @@ def encode_serf(message: SerfMessage) -> bytes:
 
 
 def decode_serf(payload: bytes) -> SerfMessage:
-    """The Serf message in `payload`; raises CodecError."""
+    """Decode the Serf message in `payload`; raise CodecError if it is invalid."""
     if not payload:
         raise CodecError("empty")
     if payload[0] == RELAY:
@@ -153,7 +153,7 @@ def _sequence(fields: Fields, key: bytes, count_max: int) -> tuple[Any, ...]:
     if value is None:
         return ()
     if not isinstance(value, tuple) or len(value) > count_max:
-        raise CodecError("bad_list", f"{key.decode()} is no list of at most {count_max}")
+        raise CodecError("bad_list", f"{key.decode()} is not a list of at most {count_max} items")
     return value
 
 
@@ -172,7 +172,7 @@ def _read_join(fields: Fields) -> JoinIntent:
 def _read_state(fields: Fields) -> SerfState:
     times = fields.get(b"StatusLTimes")
     if times is not None and (not isinstance(times, dict) or len(times) > MEMBERS_MAX):
-        raise CodecError("bad_list", "the times of members cannot be read")
+        raise CodecError("bad_list", "invalid member status times")
     slots = []
     for slot in _sequence(fields, b"Events", RING_SLOTS):
         if slot is None:
@@ -228,7 +228,7 @@ def _read_filter(value: object) -> Filter:
     if value[0] == 1:
         fields = unpack(value[1:])
         return TagFilter(tag=text(fields, b"Tag"), expression=text(fields, b"Expr"))
-    raise CodecError("bad_filter", f"a filter of type {value[0]}")
+    raise CodecError("bad_filter", f"unknown filter type {value[0]}")
 
 
 def _read_response(fields: Fields) -> QueryResponse:
@@ -264,7 +264,7 @@ _DECODERS: Final[dict[int, Callable[[Fields], SerfMessage]]] = {
 
 
 def encode_tags(tags: dict[str, str]) -> bytes:
-    """A member's meta: `ff` and a map."""
+    """Encode tags as a member's meta: `ff` followed by a map."""
     packed: bytes = msgpack.packb(
         {to_raw(key): to_raw(value) for key, value in sorted(tags.items())}, use_bin_type=False
     )
@@ -272,7 +272,7 @@ def encode_tags(tags: dict[str, str]) -> bytes:
 
 
 def decode_tags(meta: bytes) -> dict[str, str]:
-    """The tags in a member's meta; a bare text is the role, as before Serf had tags."""
+    """Decode a member's meta. Bare text is the role, as it was before Serf had tags."""
     if not meta:
         return {}
     if meta[0] != _TAGS_MARK:
@@ -284,17 +284,17 @@ def decode_tags(meta: bytes) -> dict[str, str]:
 
 
 def encode_key_request(request: KeyRequest) -> bytes:
-    """The payload of a key query."""
+    """Encode the payload of a key query."""
     return bytes((KEY_REQUEST,)) + pack({"Key": request.key})
 
 
 def decode_key_request(payload: bytes) -> KeyRequest:
-    """What a key query asks; raises CodecError."""
+    """Decode the payload of a key query; raise CodecError if it is invalid."""
     return KeyRequest(key=blob(_body(payload, KEY_REQUEST), b"Key"))
 
 
 def encode_key_response(response: KeyResponse) -> bytes:
-    """The payload of the answer to a key query."""
+    """Encode the response to a key query."""
     return bytes((KEY_RESPONSE,)) + pack(
         {
             "Result": response.is_success,
@@ -306,7 +306,7 @@ def encode_key_response(response: KeyResponse) -> bytes:
 
 
 def decode_key_response(payload: bytes) -> KeyResponse:
-    """What a member answered to a key query; raises CodecError."""
+    """Decode the response to a key query; raise CodecError if it is invalid."""
     fields = _body(payload, KEY_RESPONSE)
     return KeyResponse(
         is_success=flag(fields, b"Result"),
@@ -317,7 +317,7 @@ def decode_key_response(payload: bytes) -> KeyResponse:
 
 
 def encode_conflict_member(member: ConflictMember) -> bytes:
-    """The payload of the answer to a conflict query: Serf's own struct of a member."""
+    """Encode the response to a conflict query, which is Serf's member struct."""
     version = member.version + bytes(6 - len(member.version))
     names = ("ProtocolMin", "ProtocolMax", "ProtocolCur", "DelegateMin", "DelegateMax", "DelegateCur")
     return bytes((CONFLICT_RESPONSE,)) + pack(
@@ -333,7 +333,7 @@ def encode_conflict_member(member: ConflictMember) -> bytes:
 
 
 def decode_conflict_member(payload: bytes) -> ConflictMember:
-    """Whom a member believes to own a name; raises CodecError."""
+    """Decode the response to a conflict query; raise CodecError if it is invalid."""
     fields = _body(payload, CONFLICT_RESPONSE)
     tags = as_fields(fields.get(b"Tags") or {})
     names = (b"ProtocolMin", b"ProtocolMax", b"ProtocolCur", b"DelegateMin", b"DelegateMax", b"DelegateCur")
@@ -348,12 +348,12 @@ def decode_conflict_member(payload: bytes) -> ConflictMember:
 
 def _body(payload: bytes, kind: int) -> Fields:
     if not payload or payload[0] != kind:
-        raise CodecError("unknown_type", f"type {payload[:1].hex() or 'none'} where {kind:02x} belongs")
+        raise CodecError("unknown_type", f"expected type {kind:02x}, got {payload[:1].hex() or 'none'}")
     return unpack(memoryview(payload)[1:])
 
 
 def encode_coordinate(coordinate: CoordinatePayload) -> bytes:
-    """The payload of an ack."""
+    """Encode a coordinate as the payload of an ack."""
     return bytes((COORDINATE_VERSION,)) + pack(
         {
             "Vec": coordinate.vector,
@@ -365,9 +365,9 @@ def encode_coordinate(coordinate: CoordinatePayload) -> bytes:
 
 
 def decode_coordinate(payload: bytes) -> CoordinatePayload:
-    """The coordinate in an ack; raises CodecError. Its numbers may be anything."""
+    """Decode an ack's coordinate without validating its values; raise CodecError if it is malformed."""
     if payload[:1] != bytes((COORDINATE_VERSION,)):
-        raise CodecError("coordinate_version", f"version {payload[:1].hex() or 'none'} of coordinates")
+        raise CodecError("coordinate_version", f"unsupported coordinate version {payload[:1].hex() or 'none'}")
     fields = unpack(memoryview(payload)[1:])
     vector = _sequence(fields, b"Vec", DIMENSIONS)
     return CoordinatePayload(
@@ -380,7 +380,7 @@ def decode_coordinate(payload: bytes) -> CoordinatePayload:
 
 def _number(value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise CodecError("bad_number", f"{value!r:.40} is no number")
+        raise CodecError("bad_number", f"{value!r:.40} is not a number")
     try:
         return float(value)
     except OverflowError as error:

@@ -1,4 +1,4 @@
-"""Streams: push/pull, reliable user messages, pings (WIRE.md §5). One message a direction."""
+"""Encoding of memberlist TCP streams: push/pull, reliable user messages and pings. One message each way."""
 
 from collections.abc import Generator
 from typing import Any, Final
@@ -6,19 +6,7 @@ from typing import Any, Final
 import msgpack
 import msgspec
 
-from gossip.codec.dialect import (
-    CodecError,
-    Fields,
-    as_fields,
-    blob,
-    flag,
-    host_bytes,
-    host_text,
-    pack,
-    text,
-    to_raw,
-    uint,
-)
+from gossip.codec.encryption import OVERHEAD_BYTES
 from gossip.codec.frames import (
     ACK,
     COMPRESS,
@@ -34,10 +22,22 @@ from gossip.codec.frames import (
     read_ping,
     read_version,
 )
-from gossip.codec.lzw import compress, expanding
+from gossip.codec.go_msgpack import (
+    CodecError,
+    Fields,
+    as_fields,
+    blob,
+    flag,
+    host_bytes,
+    host_text,
+    pack,
+    text,
+    to_raw,
+    uint,
+)
+from gossip.codec.lzw import compress, decompress_incrementally
 from gossip.codec.packets import PacketCodec, compressed_bytes
-from gossip.codec.sealing import OVERHEAD_BYTES
-from gossip.messages import (
+from gossip.swim_and_serf_messages import (
     Ack,
     Address,
     Ping,
@@ -50,28 +50,28 @@ from gossip.messages import (
 )
 
 STREAM_BYTES_MAX: Final = 20 * 2**20
-"""memberlist's own limit on what is sealed; two thousand members with large tags are 1 MiB."""
+"""memberlist's limit on an encrypted stream. Two thousand members with large tags take 1 MiB."""
 EXPANDED_BYTES_MAX: Final = 8 * 2**20
-"""Decompression is slow enough to be felt: 8 MiB are twenty thousand members."""
+"""Kept lower because decompression is slow; 8 MiB holds twenty thousand members."""
 NODES_MAX: Final = 32_768
 ERROR_BYTES_MAX: Final = 1024
 COMPRESSED_FROM_BYTES: Final = 512
-"""Less fits the packet that the stream costs anyhow."""
+"""Anything smaller fits in the one packet that the stream needs anyway."""
 _COMPRESSED_MAX: Final = 24 * 1024
-"""More would keep the loop for longer than 5 ms: beyond some 250 members bytes are cheaper than that."""
+"""Compressing more (about 250 members) would block the event loop for over 5 ms, which is not worth the bytes."""
 _HEADER_TEXT_MAX: Final = 4096
 
-_NODES_A_TURN: Final = 128
-"""Of a push/pull: some 2 ms."""
+_NODES_PER_SLICE: Final = 128
+"""Push/pull nodes decoded per slice of work: about 2 ms."""
 
-_Turns = Generator[bool, bytes, "StreamMessage | None"]
-"""Yields True to let others run; it goes on without more bytes."""
-_Needs = Generator[bool, bytes, StreamMessage]
-"""The same, and yields False when it needs more bytes first."""
+_Incremental = Generator[bool, bytes, "StreamMessage | None"]
+"""Yields True to let other tasks run; it can continue without more input."""
+_Parsing = Generator[bool, bytes, StreamMessage]
+"""The same, but also yields False when it needs more input."""
 
 
 def encode_stream(message: StreamMessage, codec: PacketCodec) -> bytes:
-    """All bytes of one side of a stream."""
+    """Encode one side of a stream."""
     plain = _plain(message)
     is_worth_it = COMPRESSED_FROM_BYTES <= len(plain) <= _COMPRESSED_MAX
     if isinstance(message, PushPull) and message.is_compressed and is_worth_it:
@@ -113,9 +113,9 @@ def _node(node: PushPullNode) -> bytes:
 
 
 class StreamReader:
-    """Collects the bytes of one side of a stream until they are a message.
+    """Buffers one side of a stream until it holds a complete message.
 
-    What comes after the message is ignored. After a CodecError the stream is of no use.
+    Trailing bytes are ignored. After a CodecError the stream is unusable.
     """
 
     def __init__(self, codec: PacketCodec) -> None:
@@ -125,7 +125,7 @@ class StreamReader:
         self._plain: _PlainReader | None = None
 
     def feed(self, data: bytes) -> StreamMessage | None:
-        """The message as soon as it is whole. Raises CodecError when it never will be."""
+        """Add `data` and return the message once it is complete; raise CodecError if it is invalid."""
         turns = self.feeding(data)
         while True:
             try:
@@ -134,8 +134,8 @@ class StreamReader:
                 found: StreamMessage | None = end.value
                 return found
 
-    def feeding(self, data: bytes) -> _Turns:
-        """`feed` in turns of a few milliseconds, whatever the size; yields True after each."""
+    def feeding(self, data: bytes) -> _Incremental:
+        """Like `feed`, but yield True every few milliseconds so that other tasks can run."""
         self._size += len(data)
         if self._size > STREAM_BYTES_MAX + _HEADER_TEXT_MAX:
             raise CodecError("too_large", f"more than {STREAM_BYTES_MAX} bytes on a stream")
@@ -144,13 +144,13 @@ class StreamReader:
         self._head += data
         return (yield from self._unwrap())
 
-    def _unwrap(self) -> _Turns:
-        """Label and seal, while they stand in front."""
+    def _unwrap(self) -> _Incremental:
+        """Remove the label and encryption, then parse what they contain."""
         codec = self._codec
         label_bytes = 2 + len(codec.label) if codec.label else 0
         if len(self._head) < max(1, label_bytes):
             if codec.label and self._head and self._head[0] != HAS_LABEL:
-                raise CodecError("bad_label", "a stream without a label")
+                raise CodecError("bad_label", "stream has no label")
             return None
         codec.unlabelled(bytes(self._head[: label_bytes + 1]))
         head = bytes(self._head[label_bytes : label_bytes + 5])
@@ -159,37 +159,37 @@ class StreamReader:
         is_sealed = head[0] == ENCRYPT
         if codec.keyring is None or (not is_sealed and not codec.verifies_incoming):
             if is_sealed:
-                raise CodecError("sealed", "a sealed stream came, and this cluster has no key")
+                raise CodecError("sealed", "received an encrypted stream, but this cluster has no key")
             body = bytes(self._head[label_bytes:])
             self._head.clear()
             self._plain = _PlainReader()
             return (yield from self._plain.feeding(body))
         if not is_sealed:
-            raise CodecError("plain", "a plain stream came, and this cluster has a key")
+            raise CodecError("plain", "received a plaintext stream, but this cluster is encrypted")
         if len(head) < 5:
             return None
         length = int.from_bytes(head[1:5], "big")
         if length > STREAM_BYTES_MAX:
-            raise CodecError("too_large", f"{length} sealed bytes are announced")
+            raise CodecError("too_large", f"declared encrypted length of {length} bytes is too large")
         place = label_bytes + 5
         if len(self._head) < place + length:
             return None
         plain = codec.keyring.open(bytes(self._head[place : place + length]), head + codec.label)
-        return (yield from _PlainReader().reading(plain, "sealed"))
+        return (yield from _PlainReader().read_complete(plain, "encrypted"))
 
 
 class _PlainReader:
-    """The message behind label and seal, read as it comes.
+    """Incrementally parses the message inside the label and encryption.
 
-    Nothing that it holds points back at it, so that what half a message takes is free as soon as the reader is.
+    It has no reference cycles, so a partial message is freed as soon as the reader is.
     """
 
     def __init__(self, depth: int = 0) -> None:
         self._parser = _Parser(depth)
-        self._parse: _Needs | None = None
+        self._parse: _Parsing | None = None
 
-    def feeding(self, data: bytes) -> _Turns:
-        """The message when it is whole."""
+    def feeding(self, data: bytes) -> _Incremental:
+        """Add `data` and return the message once it is complete."""
         try:
             if self._parse is None:
                 if not data:
@@ -205,16 +205,16 @@ class _PlainReader:
             raise CodecError("too_large") from error
         return None
 
-    def reading(self, data: bytes, what: str) -> _Needs:
-        """The message in `data`, which is all there is."""
+    def read_complete(self, data: bytes, what: str) -> _Parsing:
+        """Parse `data`, which must hold a complete message."""
         message = yield from self.feeding(data)
         if message is None:
-            raise CodecError("truncated", f"the {what} message is not whole")
+            raise CodecError("truncated", f"the {what} message is truncated")
         return message
 
 
 class _Parser:
-    """What is done with the bytes that the unpacker has."""
+    """Parses a stream message from the unpacker's buffer."""
 
     def __init__(self, depth: int) -> None:
         self._depth = depth
@@ -230,8 +230,8 @@ class _Parser:
             max_ext_len=_HEADER_TEXT_MAX,
         )
 
-    def parse(self, kind: int) -> _Needs:
-        """A message of that kind; raises CodecError when there is none."""
+    def parse(self, kind: int) -> _Parsing:
+        """Return a parser for message type `kind`; raise CodecError if it is unknown."""
         match kind:
             case 6:
                 return self._push_pull()
@@ -245,7 +245,7 @@ class _Parser:
                 raise CodecError("unknown_type", f"type {kind} on a stream")
 
     def _value(self) -> Generator[bool, bytes, Any]:
-        """The next msgpack value."""
+        """Read the next msgpack value."""
         while True:
             try:
                 return self.unpacker.unpack()
@@ -259,7 +259,7 @@ class _Parser:
         return as_fields((yield from self._value()))
 
     def _bytes(self, count: int) -> Generator[bool, bytes, bytes]:
-        """The next `count` bytes as they are."""
+        """Read the next `count` raw bytes."""
         pieces: list[bytes] = []
         while count:
             piece = self.unpacker.read_bytes(count)
@@ -269,27 +269,29 @@ class _Parser:
                 yield False
         return b"".join(pieces)
 
-    def _push_pull(self) -> _Needs:
+    def _push_pull(self) -> _Parsing:
         header = yield from self._struct()
         count, state_bytes = uint(header, b"Nodes"), uint(header, b"UserStateLen")
         if count > NODES_MAX or state_bytes > STREAM_BYTES_MAX:
-            raise CodecError("too_large", f"{count} nodes and {state_bytes} bytes of state are announced")
+            raise CodecError(
+                "too_large", f"declared {count} nodes and {state_bytes} bytes of state, which is too large"
+            )
         nodes = []
         for number in range(1, count + 1):
             nodes.append(_read_node((yield from self._struct())))
-            if number % _NODES_A_TURN == 0:
+            if number % _NODES_PER_SLICE == 0:
                 yield True
         state = yield from self._bytes(state_bytes)
         return PushPull(nodes=tuple(nodes), user_state=state, is_join=flag(header, b"Join"))
 
-    def _user(self) -> _Needs:
+    def _user(self) -> _Parsing:
         header = yield from self._struct()
         length = uint(header, b"UserMsgLen")
         if length > STREAM_BYTES_MAX:
-            raise CodecError("too_large", f"a user message of {length} bytes is announced")
+            raise CodecError("too_large", f"declared user message of {length} bytes is too large")
         return User(payload=(yield from self._bytes(length)))
 
-    def _single(self, kind: int) -> _Needs:
+    def _single(self, kind: int) -> _Parsing:
         fields = yield from self._struct()
         if kind == PING:
             return read_ping(fields)
@@ -297,12 +299,12 @@ class _Parser:
             return read_ack(fields)
         return StreamError(message=text(fields, b"Error", ERROR_BYTES_MAX))
 
-    def _compressed(self) -> _Needs:
+    def _compressed(self) -> _Parsing:
         if self._depth:
-            raise CodecError("too_many", "a compression inside a compression")
+            raise CodecError("too_many", "nested compression")
         fields = yield from self._struct()
-        plain = yield from expanding(compressed_bytes(fields), EXPANDED_BYTES_MAX)
-        message = yield from _PlainReader(self._depth + 1).reading(plain, "compressed")
+        plain = yield from decompress_incrementally(compressed_bytes(fields), EXPANDED_BYTES_MAX)
+        message = yield from _PlainReader(self._depth + 1).read_complete(plain, "compressed")
         return msgspec.structs.replace(message, is_compressed=True) if isinstance(message, PushPull) else message
 
 

@@ -1,15 +1,15 @@
-"""What the facts machine wants done, and what it has learned."""
+"""Effects of the facts machine."""
 
 from typing import TypeAlias
 
 import msgspec
 
-from gossip.effects import Noted
-from gossip.messages import Address
+from gossip.effects import LogMessage
+from gossip.swim_and_serf_messages import Address
 
 
 class Fact(msgspec.Struct, frozen=True, kw_only=True):
-    """One thing that a node says. `version` counts all that it said in this life."""
+    """One fact. `version` counts all updates of its writer's incarnation."""
 
     key: str
     version: int
@@ -18,7 +18,7 @@ class Fact(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FactLearned(msgspec.Struct, frozen=True, kw_only=True):
-    """`writer` says `value` about `key`, or (None) nothing any more. Our own facts come too."""
+    """`writer` set `key` to `value`, or removed it (None). Also emitted for local facts."""
 
     writer: str
     key: str
@@ -27,7 +27,7 @@ class FactLearned(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SendFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """Send `payload` in a user message of a packet, once."""
+    """Send `payload` once, as a user message in a packet."""
 
     node: str
     to: Address
@@ -35,7 +35,7 @@ class SendFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SendBulk(msgspec.Struct, frozen=True, kw_only=True):
-    """Send `payload` as a user message over a stream; nothing comes back on it."""
+    """Send `payload` as a user message over a stream, without a response."""
 
     node: str
     to: Address
@@ -43,9 +43,9 @@ class SendBulk(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class IncarnationRaised(msgspec.Struct, frozen=True, kw_only=True):
-    """Peers knew a later life of ours than we: ours is this one now, and the next start must be above it."""
+    """The local incarnation was raised because peers knew a later one. The next start must exceed it."""
 
     incarnation: int
 
 
-FactsEffect: TypeAlias = FactLearned | SendFacts | SendBulk | IncarnationRaised | Noted
+FactsEffect: TypeAlias = FactLearned | SendFacts | SendBulk | IncarnationRaised | LogMessage

@@ -1,56 +1,57 @@
-"""What the facts machine is told."""
+"""Input events of the facts machine."""
 
 from typing import TypeAlias
 
 import msgspec
 
 from gossip.events import Tick
-from gossip.messages import Address
+from gossip.swim_and_serf_messages import Address
 
 
 class FactWritten(msgspec.Struct, frozen=True, kw_only=True):
-    """From now on this node says `value` about `key`.
+    """Set the local fact `key` to `value`.
 
-    `ttl_s`: so long after this node is gone nobody shows it any more; None: as long as
-    facts of departed nodes are held at all.
+    It is hidden `ttl_s` after this node departs; if None, it stays as long as a departed node's facts are kept.
+    `is_urgent` pushes it without waiting for the next interval.
     """
 
     key: str
     value: bytes
     ttl_s: float | None = None
+    is_urgent: bool = False
 
 
 class FactRemoved(msgspec.Struct, frozen=True, kw_only=True):
-    """From now on this node says nothing about `key`."""
+    """Remove the local fact `key`."""
 
     key: str
 
 
 class FrameReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """A user payload that begins with 0xF0, from a packet or from a stream."""
+    """A user payload that starts with 0xF0, from a packet or a stream."""
 
     payload: bytes
 
 
 class PeerAppeared(msgspec.Struct, frozen=True, kw_only=True):
-    """A member that speaks facts (it carries the tag `orca`) is alive, at `address`."""
+    """A member that exchanges facts (it has the `orca` tag) is alive at `address`."""
 
     node: str
     address: Address
 
 
 class PeerDeparted(msgspec.Struct, frozen=True, kw_only=True):
-    """It failed, left, or lost the tag."""
+    """A peer failed, left or lost the tag."""
 
     node: str
 
 
 class Paused(msgspec.Struct, frozen=True, kw_only=True):
-    """The kill switch: nothing is sent or taken in, and what is known stays. Our own facts can still be written."""
+    """Kill switch: stop sending and accepting facts, keeping those stored. Local facts can still be written."""
 
 
 class Resumed(msgspec.Struct, frozen=True, kw_only=True):
-    """The exchange goes on."""
+    """Resume after `Paused`."""
 
 
 FactsEvent: TypeAlias = (

@@ -1,8 +1,8 @@
-"""What nodes tell each other about facts, and its bytes.
+"""Messages of the facts protocol and their encoding.
 
-A frame is the byte 0xF0, which no Serf message begins with, and msgpack: schema, sender,
-messages. Messages are tagged arrays: new fields are appended with a default, older nodes
-skip them. A frame of another schema is dropped and counted.
+A frame is the byte 0xF0, which no Serf message starts with, followed by msgpack: schema, sender, messages. Messages are
+tagged arrays; new fields are appended with a default, and older nodes skip them. Frames of another schema are dropped
+and counted.
 """
 
 from collections.abc import Iterable, Sequence
@@ -21,7 +21,7 @@ MESSAGES_MAX: Final = 4096
 
 
 class FrameError(ValueError):
-    """Bytes that are no frame of ours; `cause` is a short stable word for counters."""
+    """The payload is not a valid frame. `cause` is a short, stable label for counters."""
 
     def __init__(self, cause: str, message: str) -> None:
         super().__init__(message)
@@ -29,7 +29,7 @@ class FrameError(ValueError):
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True):
-    """One fact as it travels; value None: it was removed. `ttl_s` None: held as long as its owner's other facts."""
+    """One fact on the wire. A None `value` is a tombstone; a None `ttl_s` means no separate expiry."""
 
     key: str
     version: int
@@ -37,10 +37,10 @@ class Item(msgspec.Struct, frozen=True, array_like=True):
     ttl_s: float | None = None
 
 
-class Reach(msgspec.Struct, frozen=True, array_like=True):
-    """How far somebody knows a writer: everything up to `version` of that incarnation.
+class WriterVersion(msgspec.Struct, frozen=True, array_like=True):
+    """The extent of a node's knowledge of a writer: everything up to `version` of that incarnation.
 
-    `gc_version`: removals up to it may have been forgotten.
+    Tombstones up to `gc_version` may have been collected.
     """
 
     writer: str
@@ -50,22 +50,22 @@ class Reach(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True, tag="s"):
-    """A hash of all reaches, in buckets of 4 bytes by writer; a power of two of them."""
+    """A hash of all writer versions, in a power-of-two number of 4-byte buckets."""
 
     buckets: bytes
 
 
 class Digest(msgspec.Struct, frozen=True, array_like=True, tag="d"):
-    """Reaches of the sender. With `is_answer` it asks for what is missing there and offers nothing."""
+    """The sender's writer versions. With `is_answer`, it only requests missing updates."""
 
-    reaches: tuple[Reach, ...]
+    reaches: tuple[WriterVersion, ...]
     is_answer: bool = False
 
 
 class Delta(msgspec.Struct, frozen=True, array_like=True, tag="u"):
-    """All facts of a writer with versions above `from_version` and up to `to_version`, in order.
+    """A writer's facts with versions after `from_version` and up to `to_version`, in order.
 
-    `is_push`: news, to be passed on; else it was asked for.
+    With `is_push` it is a fresh update to pass on; otherwise it was requested.
     """
 
     writer: str
@@ -93,23 +93,23 @@ _MESSAGES: Final = msgspec.msgpack.Decoder(tuple[FactMessage, ...])
 
 
 def encode_message(message: FactMessage | Item) -> bytes:
-    """One message, or one item to measure it, ready for `encode_frame`."""
+    """Encode a message for `encode_frame`, or an item to measure its size."""
     return _ENCODER.encode(message)
 
 
 def encode_frame(sender: str, messages: Sequence[bytes]) -> bytes:
-    """A frame of messages that `encode_message` made."""
+    """Build a frame from messages encoded by `encode_message`."""
     raw = [msgspec.Raw(message) for message in messages]
     return bytes((FRAME_TYPE,)) + _ENCODER.encode((SCHEMA, sender, raw))
 
 
 def frame_overhead_bytes(sender: str) -> int:
-    """What a frame costs beside its messages."""
+    """Return a frame's size apart from its messages."""
     return len(encode_frame(sender, ())) + 4  # the array of messages may need a longer header
 
 
 def frame_sender(payload: bytes) -> str:
-    """Who a frame says that it comes from; empty when it cannot be read."""
+    """Return the sender that a frame claims, or an empty string if it is malformed."""
     try:
         return _OUTER.decode(memoryview(payload)[1:])[1]
     except UNREADABLE:
@@ -117,19 +117,19 @@ def frame_sender(payload: bytes) -> str:
 
 
 def decode_frame(payload: bytes) -> Frame:
-    """The frame, checked in itself: sizes, order of versions, ranges. FrameError for anything else."""
+    """Decode a frame and validate its sizes, version order and ranges; raise FrameError otherwise."""
     if not payload or payload[0] != FRAME_TYPE:
-        raise FrameError("not_a_frame", "the payload does not begin with 0xF0")
+        raise FrameError("not_a_frame", "the payload does not start with 0xF0")
     try:
         schema, sender, raw = _OUTER.decode(memoryview(payload)[1:])
     except UNREADABLE as error:
-        raise FrameError("bad_msgpack", f"no frame: {error}") from error
+        raise FrameError("bad_msgpack", f"invalid frame: {error}") from error
     if schema != SCHEMA:
-        raise FrameError("schema", f"schema {schema}; this node speaks {SCHEMA}")
+        raise FrameError("schema", f"unsupported schema {schema}; this node uses {SCHEMA}")
     try:
         messages = _MESSAGES.decode(raw)
     except UNREADABLE as error:
-        raise FrameError("bad_message", f"a message of {sender!r} cannot be read: {error}") from error
+        raise FrameError("bad_message", f"invalid message from {sender!r}: {error}") from error
     if len(messages) > MESSAGES_MAX:
         raise FrameError("too_many", f"{len(messages)} messages in one frame, at most {MESSAGES_MAX}")
     for message in messages:
@@ -145,10 +145,10 @@ def decode_frame(payload: bytes) -> Frame:
 
 
 def check_summary(summary: Summary) -> None:
-    """FrameError unless it is a power of two of whole buckets."""
+    """Raise FrameError unless the summary has a power-of-two number of whole buckets."""
     count, rest = divmod(len(summary.buckets), BUCKET_BYTES)
     if rest or not 1 <= count <= BUCKETS_MAX or count & (count - 1):
-        raise FrameError("bad_summary", f"{len(summary.buckets)} bytes are no power of two of buckets")
+        raise FrameError("bad_summary", f"{len(summary.buckets)} bytes is not a power-of-two number of buckets")
 
 
 def _check_delta(delta: Delta) -> None:
@@ -163,9 +163,9 @@ def _check_delta(delta: Delta) -> None:
         if item.value is not None and len(item.value) > VALUE_BYTES_MAX:
             raise FrameError("bad_value", f"a value of {len(item.value)} bytes, at most {VALUE_BYTES_MAX} are allowed")
         if item.ttl_s is not None and not 0 <= item.ttl_s < float("inf"):
-            raise FrameError("bad_ttl", f"a time to live of {item.ttl_s} s")
+            raise FrameError("bad_ttl", f"invalid TTL of {item.ttl_s} s")
     if delta.incarnation == 0 or delta.to_version <= delta.from_version:
-        raise FrameError("bad_order", f"a delta from {delta.from_version} to {delta.to_version} says nothing")
+        raise FrameError("bad_order", f"empty delta from {delta.from_version} to {delta.to_version}")
 
 
 def _check_numbers(numbers: Iterable[int]) -> None:

@@ -1,4 +1,4 @@
-"""The facts of all writers, their sizes, and a hash that tells whether two nodes know the same."""
+"""The facts of all writers, with size accounting and a hash for comparing two nodes' stores."""
 
 import hashlib
 import itertools
@@ -6,17 +6,16 @@ import struct
 from typing import Final
 
 from gossip.facts.frames import BUCKET_BYTES, BUCKETS_MAX, Summary
-from gossip.facts.writer import WriterState
+from gossip.facts.writer_state import WriterState
 
 WRITERS_PER_BUCKET: Final = 8
-"""A difference in one bucket costs a digest of so many writers."""
+"""A mismatch in one bucket costs a digest of about this many writers."""
 
 
 class FactStore:
     """Writer states by name.
 
-    Only *present* writers count in the hash: whoever has gone is forgotten by each node in
-    its own time.
+    Only *present* writers are hashed, because each node deletes departed ones at a different time.
     """
 
     def __init__(self) -> None:
@@ -33,25 +32,25 @@ class FactStore:
         return writer in self._states
 
     def writers(self) -> list[str]:
-        """Everybody of whom facts are held, by name."""
+        """Return the sorted names of all stored writers."""
         return sorted(self._states)
 
-    def some(self, start: int, count: int) -> list[WriterState]:
-        """States in the order they came, from number `start` on."""
+    def page(self, start: int, count: int) -> list[WriterState]:
+        """Return up to `count` states from position `start`, in insertion order."""
         return list(itertools.islice(self._states.values(), start, start + count))
 
     def get(self, writer: str) -> WriterState:
-        """What is known of `writer`; nothing at all is a state too."""
+        """Return the state of `writer`, which is empty if it is unknown."""
         return self._states.get(writer) or WriterState(writer)
 
     def put(self, state: WriterState, bytes_before: int) -> None:
-        """Hold `state`, which took `bytes_before` until now."""
+        """Store `state`, whose previous size was `bytes_before`."""
         self._states[state.writer] = state
         self.bytes += state.bytes - bytes_before
         self._rehash(state.writer)
 
     def erase(self, writer: str) -> WriterState | None:
-        """Forget all of a writer's facts."""
+        """Delete a writer's facts."""
         state = self._states.pop(writer, None)
         if state is not None:
             self.bytes -= state.bytes
@@ -59,14 +58,14 @@ class FactStore:
         return state
 
     def appear(self, writer: str) -> None:
-        """The writer is a member now."""
+        """Mark the writer as a member."""
         if writer not in self._present:
             self._present[writer] = 0
             self._members[bucket_of(writer)][writer] = None
             self._rehash(writer)
 
     def depart(self, writer: str) -> None:
-        """The writer is no member any more; its facts stay for now."""
+        """Mark the writer as departed, keeping its facts for now."""
         known = self._present.pop(writer, None)
         if known is not None:
             bucket = bucket_of(writer)
@@ -74,23 +73,18 @@ class FactStore:
             del self._members[bucket][writer]
 
     def is_present(self, writer: str) -> bool:
-        """Whether the writer is a member."""
+        """Return whether the writer is a member."""
         return writer in self._present
 
-    @property
-    def present_count(self) -> int:
-        """How many writers are members."""
-        return len(self._present)
-
     def summary(self) -> Summary:
-        """The hash, in as many buckets as make a difference cheap to find."""
+        """Return the hash, with enough buckets to make a mismatch cheap to locate."""
         count = 1
         while count < BUCKETS_MAX and count * WRITERS_PER_BUCKET < len(self._present):
             count *= 2
         return Summary(self._folded(count))
 
     def differing(self, summary: Summary) -> list[str]:
-        """The present writers among whom we and the sender of `summary` differ; empty when we know the same."""
+        """Return the present writers in the buckets that differ from `summary`."""
         count = len(summary.buckets) // BUCKET_BYTES
         ours = self._folded(count)
         writers: list[str] = []
@@ -102,15 +96,15 @@ class FactStore:
         return sorted(writers)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when sizes or hashes are counted wrong."""
+        """Raise AssertionError if sizes or hashes are wrong."""
         for writer, state in self._states.items():
-            assert state.writer == writer, f"{writer} stands for {state.writer}"
+            assert state.writer == writer, f"{state.writer} is stored under {writer}"
             state.check_invariants()
-        assert self.bytes == sum(state.bytes for state in self._states.values()), "bytes of all writers add up"
+        assert self.bytes == sum(state.bytes for state in self._states.values()), "total size is wrong"
         hashes = [0] * BUCKETS_MAX
         for writer in self._present:
             hashes[bucket_of(writer)] ^= _state_hash(self.get(writer))
-        assert hashes == self._hashes, "the hash fits what is known"
+        assert hashes == self._hashes, "bucket hashes are wrong"
 
     def _folded(self, count: int) -> bytes:
         folded = [0] * count
@@ -126,12 +120,12 @@ class FactStore:
 
 
 def bucket_of(writer: str) -> int:
-    """Where a writer is counted; the same on every node."""
+    """Return the writer's bucket, which is the same on every node."""
     return hashlib.blake2b(writer.encode(), digest_size=1).digest()[0] % BUCKETS_MAX
 
 
 def _state_hash(state: WriterState) -> int:
-    """0 for a state that says nothing, so that not knowing a writer and knowing nothing of it are the same."""
+    """Hash a writer's state. An empty state hashes to 0, the same as an unknown writer."""
     if state.version == 0:
         return 0
     text = f"{state.writer}\0{state.incarnation}\0{state.version}"

@@ -1,32 +1,25 @@
-"""Serf's RPC, both sides: theory of operation.
+"""Client and server for Serf's RPC protocol.
 
-A Serf agent has, beside its gossip port, one for programs of the same computer (the `serf`
-command line, for example): TCP, values of msgpack, a handshake, a key, then requests and
-replies, and streams of records. Here are
+Besides its gossip port, a Serf agent has an RPC port for local programs such as the `serf` CLI. It carries msgpack over
+TCP: a handshake, authentication, then requests, replies and streams of records. This package has:
 
-- a client (`driver.connect`) of all twenty commands, with streams as bounded trio channels;
-- a server (`server.RpcServer`): the same port on our node, opt-in with a key, so that the
-  real `serf` works against it; it serves from an `RpcBackend` (`backend`);
-- two memberships (`gossip.membership`), held to one contract: our own gossip
-  (`embedded.GossipMembership`, which is the server's backend too) and one that leaves the
-  gossip to an agent beside the node (`delegate.SerfMembership`).
+- a client (`driver.connect`) for all twenty commands, with streams as bounded trio channels;
+- a server (`server.RpcServer`), enabled by setting a key, so that the real `serf` CLI works against an Orca node. It
+  serves an `RpcBackend` (`backend_interface`);
+- both implementations of `gossip.membership_interface`: embedded gossip (`embedded.GossipMembership`, also the server's
+  backend) and an external Serf agent (`delegate.SerfMembership`).
 
-What is pure: `protocol` (values, headers, limits), `requests` and `records` (bodies as
-structs), `conversation` (the client's half of a connection) and `server.session` (the
-server's half), `server.selection` and `delegate.differences`. Bytes from outside meet only
-those; whatever cannot be read is a `CodecError`, in the client a `PeerProtocolError`, and
-ends the one connection on which it came, because after it nobody knows where the next value
-begins. Files named driver.py do the IO.
+Only the modules named `driver` do I/O. Network input is parsed by `protocol` (values, headers, limits), `requests` and
+`reply_codec` (bodies), `client_session` and `server.session`. Invalid input raises `CodecError`, or `PeerProtocolError`
+in the client, and closes that connection, because the start of the next value is then unknown.
 
-        client                                     server
-    Conversation.begin -> header, body   ->   Session.receive -> Say | Perform | HangUp
-    Conversation.receive -> Reply, Record  <- header (error), body or record
+        client                                    server
+    ClientSession.begin -> header, body     ->  Session.receive -> Send | Perform | Close
+    ClientSession.receive -> Reply, Record  <-  header (error), body or record
 
-Whether a body follows a header is known from the command alone, and an error of the
-command itself does not change it, while one that comes before the command is looked at (no
-handshake, no key) has no body; Serf's own client hangs when a server does otherwise.
+Whether a body follows a header depends only on the command. A command's own error still has a body, while an error
+raised before dispatch (no handshake, no key) has none. Serf's client hangs if a server does otherwise.
 
-No reader of a stream can hold up anything: the client ends a stream whose reader is behind
-by a thousand records, the server ends a connection with a megabyte of them waiting. Serf
-drops single records in silence; we would rather be known to be incomplete.
+A slow stream reader blocks nothing: the client ends a stream that is a thousand records behind, and the server closes a
+connection with a megabyte queued. Serf instead drops records silently, which hides the loss.
 """

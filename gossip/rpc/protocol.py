@@ -1,19 +1,19 @@
-"""Serf's RPC as bytes: values of msgpack one after the other, nothing around them.
+"""The Serf RPC wire format: a sequence of msgpack values without framing.
 
-A request is a header `{Command, Seq}` and, for most commands, a body; a reply is a header
-`{Seq, Error}` and, for some, a body. Nothing tells where a value ends but the value itself,
-and nothing tells whether a body follows but the command: a reader that loses count is lost
-for good. What cannot be read raises `CodecError`, and nothing else does.
+A request is a `{Command, Seq}` header and, for most commands, a body. A reply is a `{Seq, Error}` header and, for some
+commands, a body. Only the command determines whether a body follows, so a reader that loses its position cannot
+recover. Invalid input raises `CodecError` and nothing else.
 
-We write strings and bytes as msgpack of 2013 does (str8, bin), as Serf's agents and clients
-do here; all of them, and we, read the older raw family for both as well.
+Strings and bytes are written in the 2013 msgpack format (str8, bin), as Serf's agents and clients do. All of them, like
+this module, also read the older raw family.
 """
 
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import msgpack
 
-from gossip.codec.dialect import CodecError, Fields, as_fields, text, uint
+from gossip.codec.go_msgpack import CodecError, Fields, as_fields, text, uint
+from orca import compat
 
 __all__ = [
     "AUTH_REQUIRED",
@@ -22,7 +22,6 @@ __all__ = [
     "COMMANDS_WITH_REPLY",
     "COMMANDS_WITH_STREAM",
     "DUPLICATE_HANDSHAKE",
-    "GREETING_LIMITS",
     "HANDSHAKE_REQUIRED",
     "INVALID_AUTH",
     "INVALID_FILTER",
@@ -31,6 +30,7 @@ __all__ = [
     "RPC_VERSION",
     "SERVER_LIMITS",
     "STREAM_EXISTS",
+    "UNAUTHENTICATED_LIMITS",
     "UNSUPPORTED_COMMAND",
     "UNSUPPORTED_VERSION",
     "CodecError",
@@ -62,11 +62,11 @@ COMMANDS_WITH_REPLY: Final = frozenset(
         "get-coordinate",
     }
 )  # fmt: skip
-"""Whose replies have a body, also when the header carries an error of the command itself."""
+"""Commands whose replies have a body, even if the header carries the command's own error."""
 COMMANDS_WITH_STREAM: Final = frozenset({"stream", "monitor", "query"})
-"""Whose reply may be followed by any number of headers of the same number, each with a record."""
+"""Commands whose reply may be followed by any number of headers with the same `Seq`, each with a record."""
 
-# Serf's own words: its command line shows them, and its clients compare them.
+# Serf's exact messages: its CLI displays them and its clients compare them.
 UNSUPPORTED_COMMAND: Final = "Unsupported command"
 UNSUPPORTED_VERSION: Final = "Unsupported IPC version"
 DUPLICATE_HANDSHAKE: Final = "Handshake already performed"
@@ -80,28 +80,28 @@ INVALID_AUTH: Final = "Invalid authentication token"
 
 _COMMAND_BYTES_MAX: Final = 64
 _ERROR_BYTES_MAX: Final = 64 * 1024
-"""The error of a key command lists what every member said."""
+"""The error of a key command lists every member's message."""
 
 
 class Limits(NamedTuple):
-    """How much one value may be: bytes as encoded, and the entries of one list or map."""
+    """Limits on one value: its encoded size, and the entries per list or map."""
 
     value_bytes: int
     entries: int
 
 
-GREETING_LIMITS: Final = Limits(4096, 64)
-"""For a client that has not shown the key; a handshake and a key fit in 200 bytes."""
+UNAUTHENTICATED_LIMITS: Final = Limits(4096, 64)
+"""Limits before authentication; a handshake and a key fit in 200 bytes."""
 SERVER_LIMITS: Final = Limits(256 * 1024, 4096)
-"""For a request; the largest sensible ones name some thousand nodes."""
+"""Limits for requests; the largest reasonable ones name a few thousand nodes."""
 CLIENT_LIMITS: Final = Limits(16 * 2**20, 32_768)
-"""For a reply; the list of 32,768 members with 512 bytes each."""
+"""Limits for replies: a list of 32,768 members of 512 bytes each."""
 
 _Value: TypeAlias = Any
 
 
 class ValueReader:
-    """Cuts a stream of bytes into values, whatever pieces it comes in."""
+    """Splits a byte stream into msgpack values, however it is chunked."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -110,7 +110,7 @@ class ValueReader:
         self._unpacker = self._new_unpacker()
 
     def change_limits(self, limits: Limits) -> None:
-        """Other limits from now on; only right after a value."""
+        """Switch to `limits`. Valid only directly after a complete value."""
         rest: bytes = self._unpacker.read_bytes(self.pending_bytes)
         self._limits = limits
         self._fed = self._read = 0
@@ -119,27 +119,28 @@ class ValueReader:
 
     @property
     def pending_bytes(self) -> int:
-        """How much is fed that no value was made of yet."""
+        """The number of bytes fed but not yet decoded."""
         return self._fed - self._read
 
     def feed(self, data: bytes) -> None:
-        """Take in more of the stream."""
+        """Add bytes from the stream."""
         try:
             self._unpacker.feed(data)
         except (ValueError, TypeError, msgpack.UnpackException) as error:
-            raise CodecError("too_large", "more bytes than a value may have") from error
+            raise CodecError("too_large", "value exceeds the size limit") from error
         self._fed += len(data)
 
     def next(self) -> tuple[_Value] | None:
-        """The next value in a tuple of one, None when more bytes are needed for it."""
+        """Return the next value as a 1-tuple, or None if it is incomplete."""
         try:
             value = self._unpacker.unpack()
         except msgpack.OutOfData:
-            # What a half-read list or map has used up is no longer in the unpacker's buffer, so its own
-            # limit does not see it.
+            # A partly read list or map has already left the unpacker's buffer, so the unpacker's own limit does not
+            # cover it.
             if self.pending_bytes > self._limits.value_bytes:
                 raise CodecError(
-                    "too_large", f"a value of over {self.pending_bytes} bytes, at most {self._limits.value_bytes}"
+                    "too_large",
+                    f"value of over {self.pending_bytes} bytes exceeds the limit of {self._limits.value_bytes}",
                 ) from None
             return None
         except (ValueError, TypeError, OverflowError, msgpack.UnpackException) as error:
@@ -147,7 +148,7 @@ class ValueReader:
         end = self._unpacker.tell()
         size, self._read = end - self._read, end
         if size > self._limits.value_bytes:
-            raise CodecError("too_large", f"a value of {size} bytes, at most {self._limits.value_bytes}")
+            raise CodecError("too_large", f"value of {size} bytes exceeds the limit of {self._limits.value_bytes}")
         return (value,)
 
     def _new_unpacker(self) -> msgpack.Unpacker:
@@ -166,56 +167,60 @@ class ValueReader:
 
 
 class RequestHeader(NamedTuple):
-    """What a client wants; `seq` is its own number for it."""
+    """A request's command and its client-assigned sequence number."""
 
     command: str
     seq: int
 
 
 class ReplyHeader(NamedTuple):
-    """To which request something belongs; `error` is empty when all went well."""
+    """The sequence number that a reply or record belongs to. `error` is empty on success."""
 
     seq: int
     error: str
 
 
 def pack_value(value: object) -> bytes:
-    """One value; text that came from bytes which are no UTF-8 becomes those bytes again."""
+    """Encode one value, restoring any invalid UTF-8 that its text was decoded from."""
     packed: bytes = msgpack.packb(value, use_bin_type=True, unicode_errors="surrogateescape")
     return packed
 
 
 def pack_map_head(entries: int) -> bytes:
-    """The start of a map whose keys and values follow."""
+    """Encode the header of a map whose keys and values follow."""
     packed: bytes = msgpack.Packer().pack_map_header(entries)
     return packed
 
 
 def pack_list_head(entries: int) -> bytes:
-    """The start of a list whose elements follow."""
+    """Encode the header of a list whose elements follow."""
     packed: bytes = msgpack.Packer().pack_array_header(entries)
     return packed
 
 
 def encode_request_header(header: RequestHeader) -> bytes:
-    """A request's first value."""
+    """Encode a request header."""
     return pack_value({"Command": header.command, "Seq": header.seq})
 
 
 def decode_request_header(value: object) -> RequestHeader:
-    """Reads a request's first value."""
+    """Decode a request header."""
     fields = as_fields(value)
     return RequestHeader(text(fields, b"Command", _COMMAND_BYTES_MAX), uint(fields, b"Seq", 64))
 
 
 def encode_reply_header(seq: int, error: str = "") -> bytes:
-    """A reply's first value, or what precedes a record of a stream."""
+    """Encode the header of a reply or stream record."""
     return pack_value({"Seq": seq, "Error": error})
 
 
 def decode_reply_header(value: object) -> ReplyHeader:
-    """Reads a reply's first value."""
+    """Decode the header of a reply or stream record."""
     fields = as_fields(value)
     if b"Seq" not in fields:
-        raise CodecError("no_header", "a value without Seq stands where the header of a reply should")
+        raise CodecError("no_header", "expected a reply header, got a value without Seq")
     return ReplyHeader(uint(fields, b"Seq", 64), text(fields, b"Error", _ERROR_BYTES_MAX))
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,4 +1,4 @@
-"""The twenty commands of Serf's RPC as structs, and their bodies on the wire."""
+"""The twenty Serf RPC commands as structs, and their wire encoding."""
 
 import base64
 import binascii
@@ -7,30 +7,30 @@ from typing import Any, Final, TypeAlias, assert_never
 
 import msgspec
 
-from gossip.codec.dialect import blob, flag, text, uint
-from gossip.membership import KeyOperation, Question
-from gossip.messages import Filter, NodeFilter, TagFilter
+from gossip.codec.go_msgpack import blob, flag, text, uint
+from gossip.membership_interface import KeyOperation, QueryParams
 from gossip.rpc.protocol import COMMANDS_WITH_BODY, CodecError, Fields, RequestHeader, encode_request_header, pack_value
+from gossip.swim_and_serf_messages import Filter, NodeFilter, TagFilter
 
 TEXT_BYTES_MAX: Final = 4096
-"""For names, tags, addresses and expressions; each is judged again by whoever acts on it."""
+"""Limit for names, tags, addresses and expressions; each consumer validates them further."""
 _NS_PER_S: Final = 1_000_000_000
 
 
 class Handshake(msgspec.Struct, frozen=True, kw_only=True):
-    """The first request of a connection."""
+    """The first request on a connection."""
 
     version: int
 
 
 class Auth(msgspec.Struct, frozen=True, kw_only=True):
-    """The second one, where the agent has a key."""
+    """The second request, if the agent requires a key."""
 
     key: str
 
 
 class SendEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """Tell everybody."""
+    """Broadcast a user event."""
 
     name: str
     payload: bytes = b""
@@ -38,25 +38,25 @@ class SendEvent(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ForceLeave(msgspec.Struct, frozen=True, kw_only=True):
-    """Declare a failed member gone; `is_prune` forgets it at once."""
+    """Mark a failed member as left; `is_prune` removes it immediately."""
 
     node: str
     is_prune: bool = False
 
 
 class Join(msgspec.Struct, frozen=True, kw_only=True):
-    """Meet whoever answers at these addresses."""
+    """Join through these addresses."""
 
     addresses: tuple[str, ...]
     is_replaying: bool = False
 
 
 class ListMembers(msgspec.Struct, frozen=True, kw_only=True):
-    """All members."""
+    """List all members."""
 
 
 class FilterMembers(msgspec.Struct, frozen=True, kw_only=True):
-    """The members whom all of these expressions match as a whole; empty ones match everybody."""
+    """List the members that match all of these anchored expressions. An empty `status` or `node` matches any."""
 
     tags: Mapping[str, str] = {}
     status: str = ""
@@ -64,65 +64,65 @@ class FilterMembers(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FollowEvents(msgspec.Struct, frozen=True, kw_only=True):
-    """A stream of what happens; `kinds` is Serf's filter, such as `member-join,user:deploy`."""
+    """Stream events. `kinds` is Serf's filter, such as `member-join,user:deploy`."""
 
     kinds: str = "*"
 
 
 class FollowLog(msgspec.Struct, frozen=True, kw_only=True):
-    """A stream of the agent's log from `level` upwards."""
+    """Stream the agent's log at `level` and above."""
 
     level: str
 
 
 class StopStream(msgspec.Struct, frozen=True, kw_only=True):
-    """End the stream that request `seq` began."""
+    """Stop the stream started by request `seq`."""
 
     seq: int
 
 
 class LeaveCluster(msgspec.Struct, frozen=True, kw_only=True):
-    """Leave gracefully; a Serf agent then ends."""
+    """Leave gracefully; a Serf agent then exits."""
 
 
 class ChangeKeys(msgspec.Struct, frozen=True, kw_only=True):
-    """Do one thing to the keyrings of all members; `key` is base64, and empty for a listing."""
+    """Run a keyring operation on all members. `key` is base64, and empty for a listing."""
 
     operation: KeyOperation
     key: str = ""
 
 
 class ChangeTags(msgspec.Struct, frozen=True, kw_only=True):
-    """Take away the tags `removed`, then set `tags`."""
+    """Delete the `removed` tags, then set `tags`."""
 
     tags: Mapping[str, str] = {}
     removed: tuple[str, ...] = ()
 
 
-class Ask(msgspec.Struct, frozen=True, kw_only=True):
-    """Ask everybody, and stream what comes back."""
+class SendQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Send a query and stream the results."""
 
-    question: Question
+    question: QueryParams
 
 
 class Respond(msgspec.Struct, frozen=True, kw_only=True):
-    """Answer a query that came by an event stream of this connection."""
+    """Respond to a query received on one of this connection's event streams."""
 
     query_id: int
     payload: bytes = b""
 
 
 class ReadStats(msgspec.Struct, frozen=True, kw_only=True):
-    """What the agent counts."""
+    """Get the agent's statistics."""
 
 
 class ReadCoordinate(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a node is in Vivaldi's space."""
+    """Get a node's Vivaldi coordinate."""
 
     node: str
 
 
-Streaming: TypeAlias = FollowEvents | FollowLog | Ask
+Streaming: TypeAlias = FollowEvents | FollowLog | SendQuery
 Request: TypeAlias = (
     Handshake
     | Auth
@@ -153,7 +153,7 @@ _COMMANDS: Final[Mapping[type[Request], str]] = {
     StopStream: "stop",
     LeaveCluster: "leave",
     ChangeTags: "tags",
-    Ask: "query",
+    SendQuery: "query",
     Respond: "respond",
     ReadStats: "stats",
     ReadCoordinate: "get-coordinate",
@@ -161,46 +161,46 @@ _COMMANDS: Final[Mapping[type[Request], str]] = {
 
 
 def command_of(request: Request) -> str:
-    """Its name on the wire."""
+    """Return the request's command name on the wire."""
     if isinstance(request, ChangeKeys):
         return request.operation.value
     return _COMMANDS[type(request)]
 
 
 def encode_request(seq: int, request: Request) -> bytes:
-    """Header and body."""
+    """Encode a request's header and body."""
     command = command_of(request)
     head = encode_request_header(RequestHeader(command, seq))
     return head + pack_value(_body(request)) if command in COMMANDS_WITH_BODY else head
 
 
 def decode_request(command: str, fields: Fields) -> Request:
-    """The request `command` with this body, which is empty where it has none."""
+    """Decode the body of `command`; `fields` is empty if it has none."""
     reader = _READERS.get(command)
     if reader is None:
-        raise CodecError("unknown_command", f"no command {command!r:.80}")
+        raise CodecError("unknown_command", f"unknown command {command!r:.80}")
     return reader(fields)
 
 
 def is_command(command: str) -> bool:
-    """Whether there is such a command."""
+    """Return whether `command` is a known command."""
     return command in _READERS
 
 
 def key_text(key: bytes) -> str:
-    """A key as the wire has it."""
+    """Encode a key as base64."""
     return base64.b64encode(key).decode("ascii")
 
 
 def key_bytes(words: str) -> bytes:
-    """A key from the wire; ValueError when it is no base64."""
+    """Decode a base64 key; raise ValueError if it is invalid."""
     try:
         return base64.b64decode(words.encode("ascii", "strict"), validate=True)
     except (binascii.Error, UnicodeEncodeError) as error:
-        raise ValueError(f"the key is no base64: {error}") from error
+        raise ValueError(f"the key is not valid base64: {error}") from error
 
 
-def _body(request: Request) -> dict[str, object]:  # noqa: C901, PLR0911, PLR0912 - one case a command
+def _body(request: Request) -> dict[str, object]:  # noqa: C901, PLR0911, PLR0912 - one case per command
     match request:
         case Handshake():
             return {"Version": request.version}
@@ -224,8 +224,8 @@ def _body(request: Request) -> dict[str, object]:  # noqa: C901, PLR0911, PLR091
             return {"Key": request.key}
         case ChangeTags():
             return {"Tags": dict(request.tags), "DeleteTags": request.removed}
-        case Ask(question=question):
-            return _question_body(question)
+        case SendQuery(question=question):
+            return _query_body(question)
         case Respond():
             return {"ID": request.query_id, "Payload": request.payload}
         case ReadCoordinate():
@@ -236,7 +236,7 @@ def _body(request: Request) -> dict[str, object]:  # noqa: C901, PLR0911, PLR091
             assert_never(request)
 
 
-def _question_body(question: Question) -> dict[str, object]:
+def _query_body(question: QueryParams) -> dict[str, object]:
     nodes: list[str] = []
     tags: dict[str, str] = {}
     for one in question.filters:
@@ -258,11 +258,11 @@ def _question_body(question: Question) -> dict[str, object]:
     }
 
 
-def _read_question(fields: Fields) -> Ask:
+def _read_query(fields: Fields) -> SendQuery:
     nodes = texts(fields, b"FilterNodes")
     filters: list[Filter] = [NodeFilter(nodes=nodes)] if nodes else []
     filters += [TagFilter(tag=tag, expression=words) for tag, words in text_map(fields, b"FilterTags").items()]
-    question = Question(
+    question = QueryParams(
         name=text(fields, b"Name", TEXT_BYTES_MAX),
         payload=blob(fields, b"Payload"),
         filters=tuple(filters),
@@ -270,11 +270,11 @@ def _read_question(fields: Fields) -> Ask:
         relay_factor=uint(fields, b"RelayFactor", 8),
         timeout_s=uint(fields, b"Timeout", 63) / _NS_PER_S,
     )
-    return Ask(question=question)
+    return SendQuery(question=question)
 
 
 def texts(fields: Fields, key: bytes) -> tuple[str, ...]:
-    """A list of texts; empty when it is missing or nil."""
+    """Return a list-of-strings field, empty if it is missing or nil."""
     value = fields.get(key)
     if value is None:
         return ()
@@ -284,12 +284,12 @@ def texts(fields: Fields, key: bytes) -> tuple[str, ...]:
 
 
 def text_map(fields: Fields, key: bytes) -> dict[str, str]:
-    """A map of texts; empty when it is missing or nil."""
+    """Return a string map field, empty if it is missing or nil."""
     return plain_map(fields.get(key), key)
 
 
 def plain_map(value: object, key: bytes, bytes_max: int = TEXT_BYTES_MAX) -> dict[str, str]:
-    """`value` as a map of texts; `key` names it in the error."""
+    """Return `value` as a string map; `key` names it in errors."""
     if value is None:
         return {}
     if not isinstance(value, dict):
@@ -299,7 +299,7 @@ def plain_map(value: object, key: bytes, bytes_max: int = TEXT_BYTES_MAX) -> dic
 
 def _text(value: Any, key: bytes, bytes_max: int = TEXT_BYTES_MAX) -> str:
     if type(value) is not bytes or len(value) > bytes_max:
-        raise CodecError("bad_text", f"{key.decode()} has {value!r:.40} in it")
+        raise CodecError("bad_text", f"{key.decode()} contains invalid text {value!r:.40}")
     return value.decode("utf-8", "surrogateescape")
 
 
@@ -332,7 +332,7 @@ _READERS: Final[Mapping[str, Callable[[Fields], Request]]] = {
     "stop": lambda fields: StopStream(seq=uint(fields, b"Stop", 64)),
     "leave": lambda fields: LeaveCluster(),
     "tags": _read_tags,
-    "query": _read_question,
+    "query": _read_query,
     "respond": lambda fields: Respond(query_id=uint(fields, b"ID", 64), payload=blob(fields, b"Payload")),
     "stats": lambda fields: ReadStats(),
     "get-coordinate": lambda fields: ReadCoordinate(node=text(fields, b"Node")),
@@ -341,7 +341,7 @@ _READERS: Final[Mapping[str, Callable[[Fields], Request]]] = {
 
 
 def _version(fields: Fields) -> int:
-    """The version asked for; a negative one is none, and just as unsupported."""
+    """Return the requested version. A negative one is unsupported, not malformed."""
     value = fields.get(b"Version", 0)
     if type(value) is not int:
         raise CodecError("bad_number", f"Version is {value!r:.40}")

@@ -1,20 +1,17 @@
-"""What Serf adds to SWIM: purpose, order and conversation. Theory of operation.
+"""The Serf layer on top of SWIM: join and leave intents, user events, queries and coordinates.
 
-SWIM (`gossip.swim`) knows who answers. This layer knows who *meant* to go, tells everybody
-small things in an agreed order, asks everybody and gathers answers, and estimates distances.
-On the wire it is HashiCorp Serf's, message for message (WIRE.md §6), so a `serf agent` is a
-member like any other. It is a pure machine and SWIM's delegate: SWIM calls it, it never
-calls SWIM; what it wants is an effect.
+SWIM (`gossip.swim`) detects which members respond. This layer tells a graceful leave from a failure, broadcasts ordered
+events, runs queries and estimates round-trip times. It is wire-compatible with HashiCorp Serf, so a `serf agent` is an
+ordinary member. It does no I/O and is SWIM's delegate: SWIM calls it, and it responds only with effects.
 
-Time. Three Lamport clocks, for members, events and queries (`clock`). Whoever hears a time
-is later than it. A time absurdly far ahead is refused, so that nobody can use up the clock.
+Time. There are three Lamport clocks, for members, events and queries (`lamport_clock`). A time implausibly far ahead is
+rejected, so that no peer can exhaust a clock.
 
-Status. A member is *alive*, *leaving* (it said that it goes), *left* or *failed*. Every
-status stands on the time of an intent; a newer intent wins, an older one is ignored and not
-passed on, which is what ends its travel. When SWIM loses a member, leaving becomes left and
-alive becomes failed: only the intent makes the difference. An intent for an unknown member
-waits five minutes for it. A leave intent about us that we did not make, from an earlier life
-for instance, is answered with a newer join intent. In a push/pull the departed come first.
+Status. A member is *alive*, *leaving*, *left* or *failed*. Each status carries the Lamport time of an intent. A newer
+intent wins; an older one is ignored and not rebroadcast, which ends its spread. When SWIM declares a member dead,
+leaving becomes left and alive becomes failed. An intent for an unknown member is buffered for five minutes. A leave
+intent about the local node that it did not send, such as from an earlier run, is refuted with a newer join intent. A
+push/pull merges left members first.
 
         join intent, SWIM joined              leave intent
     .--------------------------> ALIVE ----------------------> LEAVING
@@ -22,36 +19,34 @@ for instance, is answered with a newer join intent. In a push/pull the departed 
     |                              v        leave intent          v
     `--------------------------- FAILED --------------------->  LEFT
 
-One departure from Serf: a member whose farewell SWIM heard has left, even if its intent was
-lost on the way. Serf's agents hear the same from our next push/pull with them.
+Unlike in Serf, a member whose SWIM leave message arrived counts as left even if its intent was lost. Serf agents learn
+this from the next push/pull.
 
-Leaving. Intent, spread until its transmissions are used up or 5 s are over; then SWIM's own
-farewell (`LeaveSwim`, answered by `SwimLeft`); then 1 s of answering probes; then `Left`.
+Leaving. The intent is broadcast until its retransmit limit or for 5 s. SWIM then leaves (`LeaveSwim`, completed by
+`SwimLeft`), the node acknowledges probes for 1 s more, and `Left` is emitted.
 
-Events and queries (`user_events`, `queries`). Rings of 512 times tell what was seen. A joiner
-may refuse events from before it came. What is new is delivered once and passed on as the
-bytes that came. A query is answered at most once, straight to the asker, before its deadline,
-and through others as well when the asker wants it. Filters are regular expressions of
-strangers: `patterns` matches them in linear time, and what it does not understand does
-not match and is counted. Names that begin with `_serf_` are between agents (`internal`):
-ping, the owner of a name, and the keyring, which `serf keys` can therefore change on our nodes.
-`keys.Rotation` replaces a key in the order that cuts nobody off.
+Events and queries (`user_events`, `queries`). Ring buffers of 512 Lamport times detect duplicates. A joining node may
+ignore earlier events. A new message is delivered once and rebroadcast unchanged. A query gets at most one response,
+before its deadline, sent directly and through relays if requested. `filter_regex` matches filters in linear time; an
+invalid filter matches nothing and is counted. Names that start with `_serf_` are internal (`internal_queries`): ping,
+name conflicts and the keyring, so `serf keys` works on Orca nodes. `key_management.Rotation` replaces a key without
+cutting off any member.
 
-Peers that are lost (`redial`). Serf gives up on them, memberlist sooner still; here they are
-dialled for ever, so that any partition heals within a minute of its repair. `PersistPeers`
-carries peers and clocks over a restart: the node then looks for its old peers by itself, and
-does not deliver old events again. Changes gather for a second, so a crash may repeat the
-events of its last second: delivery is at least once across a crash, exactly once otherwise.
+Lost peers (`reconnect`). Serf and memberlist eventually give up on them; here they are retried indefinitely, so a
+partition heals within a minute of its repair. `PersistPeers` saves peers and clocks across a restart, so the node
+rejoins automatically and does not redeliver old events. Changes are batched for a second, so a crash may repeat that
+second's events: delivery is at least once across a crash, and exactly once otherwise.
 
-Distance (`coordinates`). Vivaldi, carried in acks.
+Coordinates (`coordinates`). Vivaldi coordinates, carried in acks.
 
-Nothing grows without limit: queues of 4,096 broadcasts, rings bounded in entries and bytes,
-tables of members, intents, queries and lost peers with a named maximum each. What cannot be
-read or believed is counted in `drops`, by cause.
+All state is bounded: queues hold 4,096 broadcasts, rings are limited in entries and bytes, and every table has a named
+maximum. Invalid input is counted in `drops`, by cause.
 
-Left out: encrypted tags, protocol versions before memberlist 1 and Serf delegate 3 (bare role
-strings as tags are the codec's to read), and Serf's snapshot file, whose role LMDB has.
+Not implemented: encrypted tags, protocol versions before memberlist 1 and Serf delegate 3 (the codec does read bare
+role strings as tags), and Serf's snapshot file, which LMDB replaces.
 """
+
+from typing import TYPE_CHECKING
 
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import (
@@ -65,10 +60,10 @@ from gossip.serf.effects import (
     NameLost,
     PersistPeers,
     QueryAcked,
-    QueryAnswer,
     QueryEnded,
     QueryKey,
     QueryReceived,
+    QueryResponseReceived,
     QueryStarted,
     Rejoin,
     RotationEnded,
@@ -87,17 +82,18 @@ from gossip.serf.events import (
     JoinStarted,
     KeyCommandRequested,
     LeaveRequested,
-    QueryAnswered,
     QueryClosed,
     QueryRequested,
+    RespondRequested,
     RotationRequested,
     SerfEvent,
     SwimLeft,
     TagsChanged,
 )
-from gossip.serf.members import MemberStatus, SerfMember, StatusChange
+from gossip.serf.machine import Serf, Stage
+from gossip.serf.member_table import MemberStatus, SerfMember, StatusChange
 from gossip.serf.queries import Identity
-from gossip.serf.serf import Serf, Stage
+from orca import compat
 
 __all__ = [
     "ChangeMeta",
@@ -125,8 +121,10 @@ __all__ = [
     "QueryKey",
     "QueryReceived",
     "QueryRequested",
+    "QueryResponseReceived",
     "QueryStarted",
     "Rejoin",
+    "RespondRequested",
     "RotationEnded",
     "RotationProgressed",
     "RotationRequested",
@@ -145,3 +143,7 @@ __all__ = [
     "TagsChanged",
     "UserEventReceived",
 ]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,14 +1,13 @@
-"""Many news of one kind become one: only the last word on each member, only the newest event of a name.
+"""Coalesce bursts: keep only the latest change per member and the latest event per name.
 
-What arrives is held until nothing more came for a quiet time, or until the first has waited
-for the whole period. Off (a period of 0) by default: every delay here is one more second
-until a dead node's traffic goes elsewhere.
+Input is held until there is a quiet period, or until the first item has waited the full period. This is off by default
+(a period of 0), because any delay here also delays moving traffic away from a dead node.
 """
 
 from typing import Final
 
 from gossip.serf.effects import StatusChanged, UserEventReceived
-from gossip.serf.members import SerfMember, StatusChange
+from gossip.serf.member_table import SerfMember, StatusChange
 from orca.model.units import Instant
 
 EVENTS_HELD_MAX: Final = 4096
@@ -16,7 +15,7 @@ _NEVER: Final = Instant(float("inf"))
 
 
 class _Window:
-    """Until when news are held."""
+    """The coalescing window."""
 
     def __init__(self, period_s: float, quiet_s: float) -> None:
         self._period_s = period_s
@@ -25,27 +24,27 @@ class _Window:
         self._quiet_at = _NEVER
 
     def extend(self, now: Instant) -> None:
-        """Something came."""
+        """Record new input."""
         if self._ends_at == _NEVER:
             self._ends_at = Instant(now + self._period_s)
         self._quiet_at = Instant(now + self._quiet_s)
 
     def deadline(self) -> Instant:
-        """When what is held is due."""
+        """Return when to flush."""
         return min(self._ends_at, self._quiet_at)
 
     def close(self) -> None:
-        """Nothing is held any more."""
+        """Reset the window."""
         self._ends_at = self._quiet_at = _NEVER
 
 
 class MemberCoalescer:
-    """Holds changes of members; on flush one `StatusChanged` for each kind, without what was said before."""
+    """Holds member changes and flushes one `StatusChanged` per kind, omitting repeats."""
 
     def __init__(self, period_s: float, quiet_s: float) -> None:
         self._window = _Window(period_s, quiet_s)
         self._latest: dict[str, tuple[StatusChange, SerfMember]] = {}
-        self._told: dict[str, StatusChange] = {}
+        self._reported: dict[str, StatusChange] = {}
 
     def add(self, kind: StatusChange, member: SerfMember, now: Instant) -> None:
         """Hold one change."""
@@ -53,19 +52,19 @@ class MemberCoalescer:
         self._window.extend(now)
 
     def deadline(self) -> Instant:
-        """When to flush."""
+        """Return when to flush."""
         return self._window.deadline()
 
     def flush(self) -> list[StatusChanged]:
-        """What is news, by kind, members in order of name."""
+        """Return the new changes, grouped by kind, with members sorted by name."""
         by_kind: dict[StatusChange, list[SerfMember]] = {}
         for node, (kind, member) in sorted(self._latest.items()):
-            if self._told.get(node) is kind and kind is not StatusChange.UPDATED:
+            if self._reported.get(node) is kind and kind is not StatusChange.UPDATED:
                 continue
-            self._told[node] = kind
+            self._reported[node] = kind
             by_kind.setdefault(kind, []).append(member)
             if kind is StatusChange.REAPED:
-                del self._told[node]
+                del self._reported[node]
         self._latest.clear()
         self._window.close()
         return [
@@ -75,7 +74,7 @@ class MemberCoalescer:
 
 
 class EventCoalescer:
-    """Holds user events that allow it; on flush only those of the newest time of each name."""
+    """Holds coalescable user events and flushes those with the latest Lamport time per name."""
 
     def __init__(self, period_s: float, quiet_s: float) -> None:
         self._window = _Window(period_s, quiet_s)
@@ -83,7 +82,7 @@ class EventCoalescer:
         self._count = 0
 
     def add(self, event: UserEventReceived, now: Instant) -> None:
-        """Hold one event; an older one than the newest of its name is dropped."""
+        """Hold one event, dropping any older ones with its name."""
         held = self._latest.get(event.name, [])
         if not held or held[0].ltime < event.ltime:
             self._latest[event.name] = [event]
@@ -94,11 +93,11 @@ class EventCoalescer:
         self._window.extend(now)
 
     def deadline(self) -> Instant:
-        """When to flush: at once when too many are held."""
+        """Return when to flush: immediately if too many events are held."""
         return Instant(float("-inf")) if self._count >= EVENTS_HELD_MAX else self._window.deadline()
 
     def flush(self) -> list[UserEventReceived]:
-        """The events that are left, in order of name."""
+        """Return the remaining events, sorted by name."""
         events = [event for name in sorted(self._latest) for event in self._latest[name]]
         self._latest.clear()
         self._count = 0

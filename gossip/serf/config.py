@@ -1,4 +1,4 @@
-"""How the Serf layer behaves; the defaults are Serf's own."""
+"""Settings for the Serf layer, with Serf's own defaults."""
 
 from typing import Final
 
@@ -8,28 +8,26 @@ from gossip.transmit_queue import PAYLOAD_BYTES_MAX
 
 DAY_S: Final = 86_400.0
 META_BYTES_MAX: Final = 512
-"""memberlist's limit on encoded tags, checked by whoever sets them."""
+"""memberlist's limit on encoded tags, enforced when they are set."""
 
 
 class SerfConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """Times in seconds, sizes in bytes.
+    """Settings for the Serf layer. Times are in seconds and sizes in bytes.
 
-    `retransmit_multiplier`: a broadcast is put into this times log10(n + 1) packets; take
-    it from the SWIM profile, where 2 leaves tails of many seconds and 4 does not.
-    `gossip_interval_s`, `query_timeout_multiplier`: a query waits by default
-    interval x multiplier x log10(n + 1), the time an epidemic needs with much to spare.
-    `broadcast_timeout_s`: how long a leave waits for its own transmissions.
-    `leave_propagate_s`: how long a node that left stays up to answer the probes of those
-    who have not heard it yet.
-    `failed_keep_s`, `left_keep_s`: when a failed or a departed member is forgotten.
-    `intent_keep_s`: how long an intent waits for the member it is about.
-    `user_event_bytes_max`: name with payload, and encoded; Serf allows up to 9 KiB, but what
-    does not fit a packet never leaves the queue.
-    `query_bytes_max`, `response_bytes_max`: encoded.
-    `member_coalesce_s`, `member_quiet_s`, `event_coalesce_s`, `event_quiet_s`: see
-    `gossip.serf.coalesce`; 0 is off.
-    `resolves_conflicts`: ask the cluster who owns our name when somebody else claims it.
-    `persist_interval_s`: how long changes of peers and clocks gather before they are written.
+    `retransmit_multiplier`: a broadcast is sent this x log10(n + 1) times. Take it from the SWIM profile; 2 leaves tail
+    latencies of many seconds, and 4 does not.
+    `gossip_interval_s`, `query_timeout_multiplier`: the default query timeout is interval x multiplier x log10(n + 1),
+    a generous bound on the dissemination time.
+    `broadcast_timeout_s`: how long a leave waits for its broadcast to finish.
+    `leave_propagate_s`: how long a node that has left keeps acknowledging probes from members that do not know yet.
+    `failed_keep_s`, `left_keep_s`: how long until a failed or left member is reaped.
+    `intent_keep_s`: how long an intent for an unknown member is buffered.
+    `user_event_bytes_max`: the encoded size of an event. Serf allows up to 9 KiB, but anything that does not fit a
+    packet is never sent.
+    `query_bytes_max`, `response_bytes_max`: encoded sizes.
+    `member_coalesce_s`, `member_quiet_s`, `event_coalesce_s`, `event_quiet_s`: see `gossip.serf.coalesce`; 0 is off.
+    `resolves_conflicts`: query the cluster for the owner of this node's name when another node claims it.
+    `persist_interval_s`: how long changes to peers and clocks are batched before they are persisted.
     """
 
     retransmit_multiplier: int = 4
@@ -65,12 +63,10 @@ class SerfConfig(msgspec.Struct, frozen=True, kw_only=True):
         }
         for name, number in positive.items():
             if not number > 0:
-                raise ValueError(f"{name} is {number}; it has to be positive")
+                raise ValueError(f"{name} is {number}; must be positive")
         for name in ("user_event_bytes_max", "query_bytes_max", "response_bytes_max"):
             if not 0 < getattr(self, name) <= PAYLOAD_BYTES_MAX:
-                raise ValueError(
-                    f"{name} is {getattr(self, name)}; it has to be 1 to {PAYLOAD_BYTES_MAX}, what fits a packet"
-                )
+                raise ValueError(f"{name} is {getattr(self, name)}; must be 1 to {PAYLOAD_BYTES_MAX} to fit a packet")
         for name in ("leave_propagate_s", "member_coalesce_s", "member_quiet_s", "event_coalesce_s", "event_quiet_s"):
             if not getattr(self, name) >= 0:
-                raise ValueError(f"{name} is {getattr(self, name)}; it has to be 0 or more")
+                raise ValueError(f"{name} is {getattr(self, name)}; must be 0 or more")

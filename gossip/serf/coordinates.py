@@ -1,21 +1,19 @@
-"""Network coordinates: how far two members are from each other without their having met.
+"""Network coordinates, which estimate the round-trip time between any two members.
 
-Vivaldi (Dabek et al., SIGCOMM 2004) with a height and with Serf's three additions: a median
-over the last few round trips of a peer (Ledlie et al., *Network Coordinates in the Wild*,
-NSDI 2007, as are the next two), an adjustment that absorbs what no geometry explains, and a
-weak gravity against drift of the whole cloud. All numbers are seconds.
+Implements Vivaldi (Dabek et al., SIGCOMM 2004) with height and Serf's three additions from Ledlie et al., *Network
+Coordinates in the Wild* (NSDI 2007): a median filter over each peer's recent round trips, an adjustment for
+non-Euclidean error, and weak gravity against drift. All values are in seconds.
 
-A peer's coordinate is used only when it has our number of dimensions and every number in it
-is finite, not negative where that makes no sense, and below `MAGNITUDE_MAX_S`, so that no
-peer can push us out of what floats can hold.
+A peer's coordinate is used only if it has the right dimensions and its values are finite, non-negative where required
+and within `MAGNITUDE_MAX_S`, so that no peer can cause an overflow.
 """
 
 import math
 from collections import deque
 from typing import Final
 
-from gossip.messages import CoordinatePayload
-from orca.sources import Rng
+from gossip.swim_and_serf_messages import CoordinatePayload
+from orca.clock_rng_ids import Rng
 
 DIMENSIONS: Final = 8
 ERROR_MAX: Final = 1.5
@@ -35,11 +33,11 @@ ORIGIN: Final = CoordinatePayload(
     adjustment=0.0,
     height=HEIGHT_MIN_S,
 )
-"""Where everybody starts."""
+"""The initial coordinate."""
 
 
 def is_usable(coordinate: CoordinatePayload) -> bool:
-    """Whether a coordinate may move us: right dimensions, finite, within bounds."""
+    """Return whether a coordinate has the right dimensions and finite values within bounds."""
     numbers = (*coordinate.vector, coordinate.error, coordinate.adjustment, coordinate.height)
     return (
         len(coordinate.vector) == DIMENSIONS
@@ -50,19 +48,19 @@ def is_usable(coordinate: CoordinatePayload) -> bool:
 
 
 def raw_distance_s(one: CoordinatePayload, other: CoordinatePayload) -> float:
-    """Distance of the two points plus both heights, without the adjustments."""
+    """Return the distance between the points plus both heights, without adjustments."""
     return math.dist(one.vector, other.vector) + one.height + other.height
 
 
 def distance_s(one: CoordinatePayload, other: CoordinatePayload) -> float:
-    """The round trip between two members as their coordinates estimate it."""
+    """Return the estimated round-trip time between two coordinates."""
     raw = raw_distance_s(one, other)
     adjusted = raw + one.adjustment + other.adjustment
     return adjusted if adjusted > 0 else raw
 
 
 class Coordinates:
-    """Our own coordinate, moved by every measured round trip, and the last one of each peer."""
+    """The local coordinate, updated by each measured round trip, and each peer's latest one."""
 
     def __init__(self, rng: Rng) -> None:
         self._rng = rng
@@ -74,15 +72,15 @@ class Coordinates:
 
     @property
     def own(self) -> CoordinatePayload:
-        """Where we are."""
+        """The local coordinate."""
         return self._own
 
     def peer(self, node: str) -> CoordinatePayload | None:
-        """Where `node` said it was when we last measured it."""
+        """Return the coordinate that `node` reported in its last ack."""
         return self._peers.get(node)
 
     def update(self, node: str, coordinate: CoordinatePayload, rtt_s: float) -> bool:
-        """Move ourselves after a round trip of `rtt_s` to `node`; False when either is not usable."""
+        """Update from a round trip of `rtt_s` to `node`; return False if the input is unusable."""
         if not is_usable(coordinate) or not 0.0 <= rtt_s <= RTT_MAX_S:
             return False
         self._peers[node] = coordinate
@@ -90,14 +88,14 @@ class Coordinates:
         self._attract(coordinate, typical_s)
         self._adjust(coordinate, typical_s)
         pull = -((distance_s(ORIGIN, self._own) / GRAVITY_RHO) ** 2)
-        self._own = self._pushed(pull, ORIGIN)
+        self._own = self._apply_force(pull, ORIGIN)
         if not is_usable(self._own):
             self.reset_count += 1
             self._own = ORIGIN
         return True
 
     def forget(self, node: str) -> None:
-        """Keep nothing of a member that is gone."""
+        """Drop the data for a departed member."""
         self._peers.pop(node, None)
         self._recent_s.pop(node, None)
 
@@ -107,7 +105,7 @@ class Coordinates:
         return sorted(recent)[len(recent) // 2]
 
     def _attract(self, other: CoordinatePayload, rtt_s: float) -> None:
-        """One step of Vivaldi: a spring of rest length `rtt_s`, stiffer when the other is surer than we."""
+        """Take one Vivaldi step: a spring of rest length `rtt_s`, stiffer if the peer's error is lower."""
         expected_s = distance_s(self._own, other)
         measured_s = max(rtt_s, _NEAR_ZERO)
         confidence = self._own.error / max(self._own.error + other.error, _NEAR_ZERO)
@@ -115,14 +113,14 @@ class Coordinates:
         gain = ERROR_GAIN * confidence
         error = min(ERROR_MAX, gain * miss + (1.0 - gain) * self._own.error)
         self._own = self._with(error=error)
-        self._own = self._pushed(FORCE_GAIN * confidence * (measured_s - expected_s), other)
+        self._own = self._apply_force(FORCE_GAIN * confidence * (measured_s - expected_s), other)
 
     def _adjust(self, other: CoordinatePayload, rtt_s: float) -> None:
         self._residuals.append(rtt_s - raw_distance_s(self._own, other))
         self._own = self._with(adjustment=math.fsum(self._residuals) / (2.0 * ADJUSTMENT_WINDOW))
 
-    def _pushed(self, force: float, other: CoordinatePayload) -> CoordinatePayload:
-        """Our coordinate after `force` seconds away from `other` (towards it when negative)."""
+    def _apply_force(self, force: float, other: CoordinatePayload) -> CoordinatePayload:
+        """Return the local coordinate moved `force` seconds away from `other` (towards it if negative)."""
         own = self._own
         away = [mine - theirs for mine, theirs in zip(own.vector, other.vector, strict=True)]
         length = math.hypot(*away)
@@ -130,7 +128,7 @@ class Coordinates:
         if length > _NEAR_ZERO:
             direction = [part / length for part in away]
             height = max(HEIGHT_MIN_S, height + (height + other.height) * force / length)
-        else:  # on the same spot: any direction will do, as long as not everybody takes the same
+        else:  # same position: pick a random direction so that nodes separate
             direction = self._random_direction()
         vector = tuple(mine + part * force for mine, part in zip(own.vector, direction, strict=True))
         return CoordinatePayload(vector=vector, error=own.error, adjustment=own.adjustment, height=height)

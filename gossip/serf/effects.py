@@ -1,32 +1,33 @@
-"""What the Serf layer wants done, and what it has to tell; in list order."""
+"""Effects and notifications of the Serf layer, in list order."""
 
 import enum
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
-from gossip.effects import Noted
-from gossip.messages import Address
-from gossip.serf.members import SerfMember, StatusChange
+from gossip.effects import LogMessage
+from gossip.serf.member_table import SerfMember, StatusChange
+from gossip.swim_and_serf_messages import Address
+from orca import compat
 from orca.model.units import Instant
 
 
 class QueryKey(msgspec.Struct, frozen=True):
-    """Which query: its time and the number that its asker drew."""
+    """Identifies a query by its Lamport time and its sender's random ID."""
 
     ltime: int
     query_id: int
 
 
 class StatusChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """The same thing happened to these members; more than one only when changes are coalesced."""
+    """The same change happened to these members; there are several only when coalescing."""
 
     change: StatusChange
     members: tuple[SerfMember, ...]
 
 
 class UserEventReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """An event for everybody, our own included."""
+    """A user event, including this node's own."""
 
     ltime: int
     name: str
@@ -35,7 +36,7 @@ class UserEventReceived(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueryReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """A question to this node; `QueryAnswered` with the same key before `deadline` answers it, once."""
+    """An incoming query. Respond at most once, with the same `key`, before `deadline`."""
 
     key: QueryKey
     name: str
@@ -45,7 +46,7 @@ class QueryReceived(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueryStarted(msgspec.Struct, frozen=True, kw_only=True):
-    """Our query `handle` is on its way; `expected` members may answer until `deadline`."""
+    """The local query `handle` was sent; `expected` members may respond until `deadline`."""
 
     handle: int
     key: QueryKey
@@ -54,14 +55,14 @@ class QueryStarted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueryAcked(msgspec.Struct, frozen=True, kw_only=True):
-    """`node` has our query `handle`."""
+    """`node` acknowledged the local query `handle`."""
 
     handle: int
     node: str
 
 
-class QueryAnswer(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer of `node` to our query `handle`; one a node."""
+class QueryResponseReceived(msgspec.Struct, frozen=True, kw_only=True):
+    """The response from `node` to the local query `handle`; at most one per node."""
 
     handle: int
     node: str
@@ -69,7 +70,7 @@ class QueryAnswer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueryEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """Nothing more comes for our query `handle`."""
+    """The local query `handle` has ended."""
 
     handle: int
     acks: int
@@ -78,7 +79,7 @@ class QueryEnded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class KeyOperation(enum.Enum):
-    """What is done to the keyrings of all members; the values are Serf's."""
+    """A keyring operation on all members, with Serf's values."""
 
     INSTALL = "install-key"
     USE = "use-key"
@@ -87,11 +88,11 @@ class KeyOperation(enum.Enum):
 
 
 class KeyReport(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of one key operation.
+    """The result of one key operation.
 
-    `failures`: what members that answered could not do; `silent`: who did not answer, as far as
-    that is known by name (a Serf agent asked for it only counts them). `keys` and
-    `primary_keys` (base64) tell how many members have each; both only after a listing.
+    `failures` has the errors that members reported. `silent` lists members that did not respond, if their names are
+    known (a Serf agent reports only counts). For a listing, `keys` and `primary_keys` (base64) count the members that
+    have each key.
     """
 
     operation: KeyOperation
@@ -104,12 +105,12 @@ class KeyReport(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_complete(self) -> bool:
-        """Whether every member answered, and none had a complaint."""
+        """Whether every member responded without an error."""
         return not self.failures and not self.silent and self.answered >= self.expected
 
 
 class KeyCommandEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """The key command `handle` is over."""
+    """The key command `handle` has finished."""
 
     handle: int
     report: KeyReport
@@ -127,7 +128,7 @@ class RotationStep(enum.Enum):
 
 
 class RotationProgressed(msgspec.Struct, frozen=True, kw_only=True):
-    """One attempt at one step of the key rotation is over."""
+    """One attempt at one step of the key rotation has finished."""
 
     step: RotationStep
     attempt: int
@@ -135,7 +136,7 @@ class RotationProgressed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RotationEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """The key rotation is done, or stopped at `step` because of `reason`; it may be started again."""
+    """The key rotation finished, or stopped at `step` because of `reason`. It can be restarted."""
 
     is_done: bool
     step: RotationStep
@@ -143,42 +144,41 @@ class RotationEnded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SendUser(msgspec.Struct, frozen=True, kw_only=True):
-    """Send `payload` in a memberlist user message straight to a member, once."""
+    """Send `payload` once, directly to a member, as a memberlist user message."""
 
     to: Address
     payload: bytes
 
 
 class Rejoin(msgspec.Struct, frozen=True, kw_only=True):
-    """Exchange states with a lost peer, as a join does."""
+    """Push/pull with a lost peer, as for a join."""
 
     node: str
     address: Address
 
 
 class ChangeMeta(msgspec.Struct, frozen=True, kw_only=True):
-    """Our tags changed: announce `meta()` with the next incarnation."""
+    """The local tags changed: announce `meta()` with the next incarnation."""
 
 
 class KeyringChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """Barrier: keep the keyring durably, primary first, before the answer that follows says it is done."""
+    """Barrier: persist the keyring, primary first, before the following response reports success."""
 
     keys: tuple[bytes, ...]
 
 
 class SavedPeer(msgspec.Struct, frozen=True, kw_only=True):
-    """A member to look for after a restart."""
+    """A member to reconnect to after a restart."""
 
     node: str
     address: Address
 
 
 class PersistPeers(msgspec.Struct, frozen=True, kw_only=True):
-    """Keep this for the next start of the node, in place of what was kept before.
+    """Persist this for the node's next start, replacing the previous value.
 
-    The times are those that the next thing said would carry. Events and queries before
-    them are not delivered again. `incarnation`: SWIM's, which this layer does not know; the machine
-    that has both puts it in (0: it did not).
+    The times are the next values of the clocks; earlier events and queries are not redelivered. `incarnation` is
+    SWIM's, filled in by `gossip.machine` (0 if it was not).
     """
 
     peers: tuple[SavedPeer, ...]
@@ -189,15 +189,15 @@ class PersistPeers(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LeaveSwim(msgspec.Struct, frozen=True, kw_only=True):
-    """The intent to leave is spread: leave SWIM now, and step `SwimLeft` when that is done."""
+    """The leave intent has been broadcast: leave SWIM now, then step `SwimLeft`."""
 
 
 class Left(msgspec.Struct, frozen=True, kw_only=True):
-    """The graceful leave is over: the node may close."""
+    """The graceful leave is complete, and the node may shut down."""
 
 
 class NameLost(msgspec.Struct, frozen=True, kw_only=True):
-    """Most of the cluster believes that our name belongs to `owner`: this node must stop, or change its name."""
+    """A majority considers `owner` the owner of this node's name, so it must stop or be renamed."""
 
     owner: Address
     matching: int
@@ -210,7 +210,7 @@ SerfEffect: TypeAlias = (
     | QueryReceived
     | QueryStarted
     | QueryAcked
-    | QueryAnswer
+    | QueryResponseReceived
     | QueryEnded
     | KeyCommandEnded
     | RotationProgressed
@@ -223,5 +223,9 @@ SerfEffect: TypeAlias = (
     | LeaveSwim
     | Left
     | NameLost
-    | Noted
+    | LogMessage
 )
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,16 +1,17 @@
-"""What the node asks of the Serf layer; what peers say comes through the delegate calls."""
+"""Requests from the node to the Serf layer. Peer messages arrive through the delegate methods instead."""
 
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
 from gossip.events import Tick
-from gossip.messages import Filter
 from gossip.serf.effects import KeyOperation, QueryKey
+from gossip.swim_and_serf_messages import Filter
+from orca import compat
 
 
 class EventRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Tell everybody."""
+    """Broadcast a user event."""
 
     name: str
     payload: bytes = b""
@@ -18,9 +19,9 @@ class EventRequested(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueryRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Ask everybody whom the filters let through. `handle`: the caller's number, not below 0, for the answers.
+    """Query all members that match the filters. `handle` is the caller's non-negative ID for the results.
 
-    `timeout_s` 0 is the default, which grows with the group.
+    A `timeout_s` of 0 selects the default, which grows with the cluster.
     """
 
     handle: int
@@ -33,53 +34,53 @@ class QueryRequested(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueryClosed(msgspec.Struct, frozen=True, kw_only=True):
-    """Answers to our query `handle` are no longer wanted."""
+    """Stop collecting responses to the local query `handle`."""
 
     handle: int
 
 
-class QueryAnswered(msgspec.Struct, frozen=True, kw_only=True):
-    """What this node says to a query that it received."""
+class RespondRequested(msgspec.Struct, frozen=True, kw_only=True):
+    """Respond to an incoming query."""
 
     key: QueryKey
     payload: bytes
 
 
 class TagsChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """The tags of this node are these now."""
+    """Replace this node's tags."""
 
     tags: dict[str, str]
 
 
 class JoinStarted(msgspec.Struct, frozen=True, kw_only=True):
-    """SWIM is about to join; with `ignores_old`, events from before that are not wanted."""
+    """SWIM is about to join. With `ignores_old`, earlier events are not delivered."""
 
     ignores_old: bool = False
 
 
 class JoinEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """SWIM's join is over; `joined` of the addresses answered."""
+    """SWIM's join has finished; `joined` addresses responded."""
 
     joined: int
 
 
 class LeaveRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Leave the cluster gracefully; `Left` says when the node may close."""
+    """Leave the cluster gracefully. `Left` signals when the node may shut down."""
 
 
 class SwimLeft(msgspec.Struct, frozen=True, kw_only=True):
-    """SWIM has said farewell, or could not in time."""
+    """SWIM's leave has finished or timed out."""
 
 
 class ForceLeaveRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """A failed member will not come back; `is_prune` forgets it at once."""
+    """Mark a failed member as left; `is_prune` removes it immediately."""
 
     node: str
     is_prune: bool = False
 
 
 class KeyCommandRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Do one thing to the keyrings of all members; `key` is raw and empty for a listing."""
+    """Run a keyring operation on all members. `key` is raw bytes, and empty for a listing."""
 
     handle: int
     operation: KeyOperation
@@ -88,27 +89,30 @@ class KeyCommandRequested(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RotationRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Replace all keys of the cluster by `key`, step by step.
+    """Replace all of the cluster's keys with `key`, step by step.
 
-    Members that have failed would not understand anybody when they come back, so there must
-    be none, unless `allows_absent`.
+    Failed members would be locked out when they return, so there must be none unless `allows_absent` is set.
     """
 
     key: bytes
     allows_absent: bool = False
 
 
-Passage: TypeAlias = JoinStarted | JoinEnded | LeaveRequested | SwimLeft
-"""Coming and going of this node."""
+LifecycleEvent: TypeAlias = JoinStarted | JoinEnded | LeaveRequested | SwimLeft
+"""Events about this node joining or leaving."""
 Request: TypeAlias = (
     EventRequested
     | QueryRequested
     | QueryClosed
-    | QueryAnswered
+    | RespondRequested
     | TagsChanged
     | ForceLeaveRequested
     | KeyCommandRequested
     | RotationRequested
 )
-"""What the node wants done while it is a member."""
-SerfEvent: TypeAlias = Tick | Passage | Request
+"""Requests that the node makes while it is a member."""
+SerfEvent: TypeAlias = Tick | LifecycleEvent | Request
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

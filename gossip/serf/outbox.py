@@ -1,11 +1,11 @@
-"""What leaves the Serf layer: broadcasts in three queues, effects in order, and counts of what was dropped."""
+"""Output of the Serf layer: three broadcast queues, ordered effects and drop counters."""
 
 from gossip.serf.effects import SerfEffect
 from gossip.transmit_queue import TransmitQueue
 
 
 class Outbox:
-    """Shared by the parts of the layer."""
+    """The output buffers shared by all components of the layer."""
 
     def __init__(self) -> None:
         self.intents = TransmitQueue()
@@ -15,24 +15,24 @@ class Outbox:
         self._effects: list[SerfEffect] = []
 
     def emit(self, effect: SerfEffect) -> None:
-        """Have `effect` performed after those that are there; what one step gives is bounded by its input."""
+        """Append `effect`. The number of effects per step is bounded by its input."""
         self._effects.append(effect)
 
     def drop(self, cause: str) -> None:
-        """Count something that was thrown away; `cause` is a short stable word."""
+        """Count a dropped input. `cause` is a short, stable label."""
         self.drops[cause] = self.drops.get(cause, 0) + 1
 
     def drain(self) -> list[SerfEffect]:
-        """The effects since the last call."""
+        """Remove and return the buffered effects."""
         effects, self._effects = self._effects, []
         return effects
 
     def has_broadcasts(self) -> bool:
-        """Whether anything waits for a packet."""
+        """Return whether any broadcasts are queued."""
         return bool(len(self.intents) or len(self.queries) or len(self.events))
 
     def broadcasts(self, overhead_bytes: int, room_bytes: int, limit: int) -> list[bytes]:
-        """Payloads for one packet: intents first, then queries, then events, as Serf does."""
+        """Return payloads for one packet: intents, then queries, then events, as in Serf."""
         payloads: list[bytes] = []
         for queue in (self.intents, self.queries, self.events):
             if not len(queue):
@@ -43,6 +43,6 @@ class Outbox:
         return payloads
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when a queue is out of order."""
+        """Raise AssertionError if a queue is inconsistent."""
         for queue in (self.intents, self.queries, self.events):
             queue.check_invariants()

@@ -1,56 +1,51 @@
-"""Who answers: SWIM with Lifeguard, exactly as HashiCorp's memberlist speaks it (WIRE.md §4, §5).
+"""Failure detection: SWIM with Lifeguard, wire-compatible with HashiCorp's memberlist.
 
-Sources: Das, Gupta, Motivala, *SWIM* (DSN 2002); Dadgar, Phillips, Currey, *Lifeguard*
-(arXiv 1707.00788); memberlist where they leave something open.
+Sources: Das, Gupta, Motivala, *SWIM* (DSN 2002); Dadgar, Phillips, Currey, *Lifeguard* (arXiv 1707.00788); and
+memberlist where they leave something open.
 
-Belief. Each member has a state, *alive*, *suspect*, *dead* or *left*, and an incarnation
-that only it raises. Claims travel: `Alive` needs a higher incarnation than the one known,
-`Suspect` and `Dead` at least the same. So at one incarnation alive < suspect < dead, and
-a member that hears an accusation refutes it with the next incarnation. `Dead` that a
-member says of itself means that it left.
+State. Each member is *alive*, *suspect*, *dead* or *left*, and has an incarnation that only it raises. An `Alive`
+update needs a higher incarnation than the known one; `Suspect` and `Dead` need at least the same. So within an
+incarnation alive < suspect < dead, and a member refutes an accusation with the next incarnation. A `Dead` message from
+the member itself means that it left.
 
-              Alive, higher inc.             Suspect                       timer, Dead
+                  Alive, higher inc.             Suspect                       timer, Dead
     (unknown) -----------------> ALIVE -------------------> SUSPECT -------------------> DEAD
                                    ^   Alive, higher inc.      |                           |
                                    `---------------------------+---------------------------'
-                                   Dead by itself, from any state: LEFT
+                                   Dead from the member itself, in any state: LEFT
 
-Probing. Members are probed in turn from a shuffled list, one at a time. No ack within the
-probe timeout: `indirect_checks` others are asked to ping on our behalf, and a stream is tried
-in case only datagrams are blocked. No word of life until the end of the probe: suspicion.
+Probing. Members are probed one at a time, round-robin over a shuffled list. Without an ack within the probe timeout,
+`indirect_checks` other members are asked to ping the target, and TCP is tried in case only UDP is blocked. Without any
+ack by the end of the probe, the member is suspected.
 
-Lifeguard. *Awareness*: a member that misses nacks, has to refute, or whose own loop stalls
-takes itself to be slow, and gives its probes more time. *Suspicion*: the first accuser alone
-waits long; each independent confirmation shortens the wait, logarithmically, to the
-minimum. *Buddy*: whoever pings a suspect tells it so, that it may refute at once.
+Lifeguard. *Awareness*: a member that misses nacks, has to refute or stalls assumes that it is slow, and lengthens its
+probes. *Suspicion*: the timeout starts long, and each independent confirmation shortens it logarithmically towards the
+minimum. *Buddy system*: a ping to a suspect includes the suspicion, so that it can refute immediately.
 
-Dissemination. Claims ride on every packet, each a limited number of times, the least sent
-first (`gossip.transmit_queue`). What is left goes to a few random members, among them the
-freshly dead, who may want to refute: at once after a silence, then once a gossip interval,
-and nothing wakes a member that has nothing to say. Every so often all is exchanged with one
-member over a stream (push/pull), which also is how one joins. There, what a third
-party holds for dead is only suspected.
+Dissemination. Updates are piggybacked on every packet, a limited number of times each, least sent first
+(`gossip.transmit_queue`). They are also gossiped to a few random members, including recently dead ones that may want to
+refute: immediately after an idle period, then once per gossip interval. A member with nothing to send does not wake up.
+Periodically the full state is exchanged with one member over TCP (push/pull), which is also how a node joins. A member
+reported dead in a push/pull is only suspected.
 
-Upwards. A `Delegate` gives the tags, the payload of acks, broadcasts and state of the
-layer above, and hears of members and messages. Calls return at once and never call back.
+Upper layer. A `Delegate` supplies tags, ack payloads, broadcasts and state, and is notified of members and messages.
+Its methods never block or call back.
 
-Beyond memberlist: two more push/pulls with random members after a join, because then a
-burst of joins settles in a second; a loop that stalled accuses nobody before it has read
-what waited; a claim that fits no packet is refused instead of queued for ever; in every
-profile a claim is sent at least four times log n, since at two an epidemic sometimes dies;
-`coordinate_every` leaves coordinates out of most acks, which pays for probing twice as often.
-A suspicion waits for no confirmation by the dead, so a crash that follows others is found as fast.
-Who still spreads an accusation that was refuted is answered with the refutation; and a round trip
-before it buries somebody a member repeats the accusation to the suspect and two others (*last call*),
-so that a refutation which passed it by is not fatal.
-Everything is bounded: members, suspicions' accusers, relays, exchanges.
+Differences from memberlist: two extra push/pulls follow a join, so that a burst of joins converges in a second. After a
+stall, a node reads its queued packets before it accuses any member. An update that cannot fit a packet is rejected
+instead of queued forever. Every profile retransmits at least 4 log n times, because at 2 an update sometimes dies out.
+`coordinate_every` omits coordinates from most acks, which pays for probing twice as often. A suspicion expects no
+confirmations from dead members, so a crash that follows others is detected just as fast. A member that spreads a
+refuted accusation is sent the refutation. One round trip before it declares a suspect dead, a member repeats the
+accusation to the suspect and two others (*last call*), so that a missed refutation is not fatal.
 
-Left out: memberlist's per-member protocol versions below 2, and its user-level
-acknowledged messages, which Serf does not use.
+All state is bounded: members, accusers per suspicion, relays and exchanges.
+
+Not implemented: memberlist protocol versions below 2, and its acknowledged user messages, which Serf does not use.
 """
 
 from gossip.swim.config import LAN, LOCAL, ORCA, PROFILES, WAN, SwimConfig
-from gossip.swim.delegate import Delegate
+from gossip.swim.delegate_interface import Delegate
 from gossip.swim.effects import (
     ChangeKind,
     JoinEnded,

@@ -1,4 +1,4 @@
-"""How a member probes and gossips: memberlist's profiles, and ours."""
+"""SWIM settings: memberlist's profiles and Orca's own."""
 
 from typing import Final
 
@@ -8,33 +8,33 @@ from gossip.codec.packets import PACKET_BYTES_MAX
 
 
 class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """Times in seconds; the defaults are memberlist's for a local network.
+    """SWIM settings, in seconds. The defaults are memberlist's LAN profile.
 
-    `probe_interval_s`, `probe_timeout_s`: one member is probed each interval; after the
-    timeout others are asked. The timeout should be above the 99th percentile of round trips.
-    `indirect_checks`: how many are asked.
-    `suspicion_multiplier`: the least wait of a suspicion is this x max(1, log10 n) x interval.
-    `suspicion_max_multiplier`: without confirmations it waits so many times longer.
-    `confirmations_max`: confirmations that bring the wait down to the least; 0 in groups too
-    small to give them, and fewer while too few are up.
-    `awareness_max`: a slow member stretches its probes up to so many times.
-    `has_buddy_system`: whoever pings a suspect tells it of the suspicion first.
-    `has_corrections`: who missed a refutation is told it, and asks before it buries; neither SWIM nor Lifeguard
-    has that.
-    `gossip_interval_s`, `gossip_nodes`: so many random members get news each interval.
-    `gossip_to_dead_s`: for how long the dead get news too, and are remembered.
-    `retransmit_multiplier`: a claim is sent this x ceil(log10(n + 1)) times by each member.
-    `push_pull_interval_s`: for up to 32 members; it grows with the logarithm above.
-    `stream_timeout_s`: for a whole exchange.
-    `leave_timeout_s`: how long a leave waits until it has been said often enough.
-    `dead_reclaim_s`: when a dead member's name may be taken at another address; 0 is never.
-    `extra_push_pulls`: with random members, after a join.
-    `coordinate_every`: every so many acks carry the payload of the layer above.
-    `members_max`: claims about more are dropped.
-    `packet_bytes_max`: of plain bytes in a packet.
+    `probe_interval_s`, `probe_timeout_s`: one member is probed per interval, and indirect probes start after the
+    timeout, which should exceed the 99th percentile round-trip time.
+    `indirect_checks`: the number of members asked to probe indirectly.
+    `suspicion_multiplier`: the minimum suspicion timeout is this x max(1, log10 n) x interval.
+    `suspicion_max_multiplier`: without confirmations, the timeout is this many times longer.
+    `confirmations_max`: confirmations that reduce the timeout to the minimum; 0 in clusters too small to provide them,
+    and fewer while too few members are up.
+    `awareness_max`: the maximum factor by which a slow member lengthens its probes.
+    `has_buddy_system`: include the suspicion in pings to a suspect.
+    `has_corrections`: resend missed refutations, and make a last call before declaring a member dead; not part of SWIM
+    or Lifeguard.
+    `gossip_interval_s`, `gossip_nodes`: this many random members are sent updates per interval.
+    `gossip_to_dead_s`: how long dead members are kept and still sent updates.
+    `retransmit_multiplier`: each member sends an update this x ceil(log10(n + 1)) times.
+    `push_pull_interval_s`: the interval for up to 32 members; it grows logarithmically beyond that.
+    `stream_timeout_s`: the timeout for a whole exchange.
+    `leave_timeout_s`: how long a leave waits for its broadcast to finish.
+    `dead_reclaim_s`: when a dead member's name can be reused at another address; 0 is never.
+    `extra_push_pulls`: additional push/pulls with random members after a join.
+    `coordinate_every`: one in this many acks carries the delegate's payload.
+    `members_max`: updates about further members are dropped.
+    `packet_bytes_max`: the plaintext size of a packet.
 
-    SWIM without a part of Lifeguard: `awareness_max` 1 (LHA-Probe); `suspicion_max_multiplier` 1 with
-    `confirmations_max` 0 (LHA-Suspicion); `has_buddy_system` False.
+    To disable parts of Lifeguard: `awareness_max` 1 (LHA-Probe); `suspicion_max_multiplier` 1 with `confirmations_max`
+    0 (LHA-Suspicion); `has_buddy_system` False.
     """
 
     probe_interval_s: float = 1.0
@@ -71,17 +71,17 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
             "leave_timeout_s",
         ):
             if not getattr(self, name) > 0:
-                raise ValueError(f"{name} is {getattr(self, name)}; it has to be positive")
+                raise ValueError(f"{name} is {getattr(self, name)}; must be positive")
         if not self.probe_timeout_s <= self.probe_interval_s:
             raise ValueError(
-                f"probe_timeout_s is {self.probe_timeout_s} and probe_interval_s {self.probe_interval_s}; "
-                "a probe has to end before the next one"
+                f"probe_timeout_s is {self.probe_timeout_s} and probe_interval_s {self.probe_interval_s}; a "
+                "probe must end before the next one"
             )
         for name in ("suspicion_max_multiplier", "awareness_max", "retransmit_multiplier", "coordinate_every"):
             if not getattr(self, name) >= 1:
-                raise ValueError(f"{name} is {getattr(self, name)}; it has to be 1 or more")
+                raise ValueError(f"{name} is {getattr(self, name)}; must be 1 or more")
         if not 512 <= self.packet_bytes_max <= 65_000:
-            raise ValueError(f"packet_bytes_max is {self.packet_bytes_max}; it has to be 512 to 65000")
+            raise ValueError(f"packet_bytes_max is {self.packet_bytes_max}; must be 512 to 65000")
 
 
 LAN: Final = SwimConfig()
@@ -106,7 +106,7 @@ LOCAL: Final = SwimConfig(
     push_pull_interval_s=15.0,
     stream_timeout_s=1.0,
 )
-"""memberlist's, but for `retransmit_multiplier`: it has 2, and with 2 some news takes half a minute."""
+"""memberlist's local profile, except for its `retransmit_multiplier` of 2, with which some updates take 30 s."""
 
 ORCA: Final = SwimConfig(
     probe_interval_s=0.5,
@@ -119,19 +119,19 @@ ORCA: Final = SwimConfig(
     stream_timeout_s=5.0,
     coordinate_every=4,
 )
-"""Finds a crash in half of `LAN`'s time with no more false positives; `python -m simulations profiles` measures it.
+"""Detects a crash in half of `LAN`'s time with no more false positives; see `python -m simulations profiles`.
 
-- `probe_interval_s`, `probe_timeout_s`: half of LAN's; a quarter of a second is still far above a round trip.
-- `suspicion_multiplier`: the least wait is 7/16 of LAN's. With it and the shorter probe half of LAN's time is kept with
-  some to spare; with 3 members that stand still for two seconds in three are buried, with 4 it gets close to the half.
-- `confirmations_max`: one more than LAN's. Members that are deaf together accuse the same healthy ones, and two or
-  three of them must not be enough; with four, groups of five could confirm nothing.
-- `suspicion_max_multiplier`: alone, an accuser waits 28 s x log10 n, a little longer than LAN's 24: it probes twice as
-  often, so one that is slow accuses twice as many.
-- `awareness_max`: for the same reason a member that hears nothing probes every 16 s in the end, LAN's every 8.
-- `push_pull_interval_s`, `stream_timeout_s`: what packets missed is made up for sooner, and a peer that is gone is
-  given up sooner; both cost little.
-- `coordinate_every`: coordinates in a quarter of the acks pay for most of the additional probes.
+- `probe_interval_s`, `probe_timeout_s`: half of LAN's; a quarter of a second still far exceeds a round trip.
+- `suspicion_multiplier`: the minimum timeout is 7/16 of LAN's, which meets the goal with some margin. At 3, members
+  that stall for two seconds in three are declared dead; at 4 the margin is nearly gone.
+- `confirmations_max`: one more than LAN's. Members that lose connectivity together accuse the same healthy ones, so two
+  or three must not suffice; at four, a cluster of five could confirm nothing.
+- `suspicion_max_multiplier`: a lone accuser waits 28 s x log10 n, slightly longer than LAN's 24, because a slow member
+  that probes twice as often accuses twice as many.
+- `awareness_max`: for the same reason, an isolated member slows to a probe every 16 s, against LAN's 8.
+- `push_pull_interval_s`, `stream_timeout_s`: missed updates are repaired, and dead peers abandoned, sooner; both cost
+  little.
+- `coordinate_every`: sending coordinates in only a quarter of the acks pays for most of the extra probes.
 """
 
 PROFILES: Final = {"lan": LAN, "wan": WAN, "local": LOCAL, "orca": ORCA}

@@ -1,17 +1,17 @@
-"""What the SWIM machine wants done."""
+"""Effects of the SWIM machine."""
 
 import enum
 from typing import TypeAlias
 
 import msgspec
 
-from gossip.effects import Noted
-from gossip.messages import Address, StreamMessage
+from gossip.effects import LogMessage
 from gossip.swim.members import MemberView
+from gossip.swim_and_serf_messages import Address, StreamMessage
 
 
 class SendPacket(msgspec.Struct, frozen=True, kw_only=True):
-    """Send `frames` in one datagram; `has_crc` when the peer is known to read checksums."""
+    """Send `frames` in one datagram, with a checksum if the peer supports it (`has_crc`)."""
 
     to: Address
     frames: tuple[bytes, ...]
@@ -19,7 +19,7 @@ class SendPacket(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OpenStream(msgspec.Struct, frozen=True, kw_only=True):
-    """Say `message` to `to` over a stream; with `wants_reply` the answer or the failure comes back."""
+    """Send `message` to `to` over a stream. With `wants_reply`, report the response or failure."""
 
     exchange: int
     to: Address
@@ -29,14 +29,14 @@ class OpenStream(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReplyStream(msgspec.Struct, frozen=True, kw_only=True):
-    """Answer a stream and end it; None just ends it."""
+    """Send `message`, if any, on an incoming stream and close it."""
 
     stream: int
     message: StreamMessage | None = None
 
 
 class ChangeKind(enum.Enum):
-    """What happened to a member, as this node sees it."""
+    """The kind of change to a member, as seen by this node."""
 
     JOINED = "joined"
     UPDATED = "updated"
@@ -48,14 +48,14 @@ class ChangeKind(enum.Enum):
 
 
 class MemberChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """Belief about `member` changed; it is shown as it is after the change."""
+    """A member changed; `member` is its new state."""
 
     kind: ChangeKind
     member: MemberView
 
 
 class JoinEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """Of the addresses of join `handle`, so many answered; `failures` says why the others did not."""
+    """The join `handle` finished: `joined` addresses responded, and `failures` explains the rest."""
 
     handle: int
     joined: int
@@ -63,7 +63,7 @@ class JoinEnded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LeaveEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """The farewell was said often enough, or its time is over."""
+    """The leave broadcast finished or timed out."""
 
 
-SwimEffect: TypeAlias = SendPacket | OpenStream | ReplyStream | MemberChanged | JoinEnded | LeaveEnded | Noted
+SwimEffect: TypeAlias = SendPacket | OpenStream | ReplyStream | MemberChanged | JoinEnded | LeaveEnded | LogMessage

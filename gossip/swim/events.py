@@ -1,37 +1,37 @@
-"""What happens to the SWIM machine."""
+"""Input events of the SWIM machine."""
 
 from typing import TypeAlias
 
 import msgspec
 
-from gossip.events import StallNoticed, StreamFailed, StreamReceived, StreamReplied, Tick
-from gossip.messages import Address, PacketMessage
+from gossip.events import StallDetected, StreamFailed, StreamReceived, StreamReplied, Tick
+from gossip.swim_and_serf_messages import Address, PacketMessage
 
 
 class PacketReceived(msgspec.Struct, frozen=True, kw_only=True):
-    """A datagram from `source`, decoded."""
+    """A decoded datagram from `source`."""
 
     source: Address
     messages: tuple[PacketMessage, ...]
 
 
 class JoinRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Exchange states with each of `addresses`; `JoinEnded` with the same `handle` tells how that went."""
+    """Push/pull with each of `addresses`. `JoinEnded` with the same `handle` reports the result."""
 
     handle: int
     addresses: tuple[Address, ...]
 
 
 class LeaveRequested(msgspec.Struct, frozen=True, kw_only=True):
-    """Say farewell; `LeaveEnded` tells when it has been said often enough."""
+    """Broadcast a leave message. `LeaveEnded` signals completion."""
 
 
 class MetaChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """The delegate's `meta` is another: tell everybody."""
+    """The delegate's `meta` changed and must be broadcast."""
 
 
 class UserSent(msgspec.Struct, frozen=True, kw_only=True):
-    """Send `payload` straight to `to`, once; over a stream when it fits no packet."""
+    """Send `payload` once, directly to `to`; over a stream if it does not fit a packet."""
 
     to: Address
     payload: bytes
@@ -47,5 +47,5 @@ SwimEvent: TypeAlias = (
     | LeaveRequested
     | MetaChanged
     | UserSent
-    | StallNoticed
+    | StallDetected
 )

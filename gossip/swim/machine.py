@@ -1,32 +1,32 @@
-"""The machine: dispatch of events and timers to the parts, gossip ticks, leaving."""
+"""The SWIM state machine: dispatches events and timers, gossips and leaves."""
 
 from collections.abc import Iterator
 from typing import assert_never
 
 from gossip.codec.packets import PACKET_BYTES_MAX
-from gossip.events import StallNoticed, StreamFailed, StreamReceived, StreamReplied, Tick
-from gossip.messages import Ack, Address, Alive, Dead, IndirectPing, Nack, Ping, Suspect, User
-from gossip.swim.claims import Claims
+from gossip.events import StallDetected, StreamFailed, StreamReceived, StreamReplied, Tick
 from gossip.swim.config import SwimConfig
-from gossip.swim.core import Core
-from gossip.swim.delegate import Delegate
+from gossip.swim.delegate_interface import Delegate
 from gossip.swim.effects import LeaveEnded, SwimEffect
 from gossip.swim.events import JoinRequested, LeaveRequested, MetaChanged, PacketReceived, SwimEvent, UserSent
-from gossip.swim.exchange import Exchanges
+from gossip.swim.machine_context import Core
 from gossip.swim.members import Member, MemberState, MemberView
 from gossip.swim.probing import Probing
+from gossip.swim.push_pull import PushPuller
+from gossip.swim.state_transitions import StateTransitions
+from gossip.swim_and_serf_messages import Ack, Address, Alive, Dead, IndirectPing, Nack, Ping, Suspect, User
+from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
-from orca.sources import Rng
 
 
 class Swim:
-    """One member; see the package docstring for the rules.
+    """One SWIM member; see the package docstring for the rules.
 
-    `incarnation`: start above the one of the life before, when it is known. `codec_overhead_bytes`:
-    what label and seal add to a packet. Until the first step nothing is sent.
+    `incarnation` should exceed that of the previous run, if it is known. `codec_overhead_bytes` is what the label and
+    encryption add to a packet. Nothing is sent before the first step.
     """
 
-    def __init__(  # noqa: PLR0913 - what a member is made of
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         config: SwimConfig,
         node: str,
@@ -38,8 +38,8 @@ class Swim:
         incarnation: int = 1,
         codec_overhead_bytes: int = 0,
     ) -> None:
-        assert incarnation >= 1, "incarnation 0 is what others give to those they have not heard of"
-        assert codec_overhead_bytes < PACKET_BYTES_MAX // 2, "label and seal leave no room"
+        assert incarnation >= 1, "incarnation 0 is reserved for unknown members"
+        assert codec_overhead_bytes < PACKET_BYTES_MAX // 2, "codec overhead leaves no room in a packet"
         self._core = Core(
             config,
             node,
@@ -49,41 +49,41 @@ class Swim:
             incarnation=incarnation,
             codec_overhead_bytes=codec_overhead_bytes,
         )
-        self._claims = Claims(self._core)
-        self._probing = Probing(self._core, self._claims)
-        self._exchanges = Exchanges(self._core, self._claims)
+        self._transitions = StateTransitions(self._core)
+        self._probing = Probing(self._core, self._transitions)
+        self._exchanges = PushPuller(self._core, self._transitions)
         self._has_left = False
-        self._claims.begin(now)
+        self._transitions.begin(now)
         self._probing.begin(now)
         self._exchanges.begin(now)
         self._gossip_at = now
 
-    # ---------------------------------------------------------------------------- reads
+    # Read access.
 
     @property
     def node(self) -> str:
-        """Our name."""
+        """The local member's name."""
         return self._core.node
 
     @property
     def incarnation(self) -> int:
-        """Of our claim to be alive; the next life should begin above it."""
+        """The local incarnation; the next run should start above it."""
         return self._core.incarnation
 
     @property
     def awareness_score(self) -> int:
-        """How slow we take ourselves to be; 0 is well."""
+        """The local health score; 0 is healthy."""
         return self._core.awareness.score
 
     @property
     def counts(self) -> dict[str, int]:
-        """Counters since the start, by name; our incarnation, and the sizes of queues as they are now."""
+        """Counters since startup, plus the current incarnation and queue sizes, by name."""
         core = self._core
         sizes = {
             "incarnation": core.incarnation,
             "members": len(core.members),
-            "claims_queued": core.queued_claims,
-            "suspects": self._claims.suspicions,
+            "claims_queued": core.queued_updates,
+            "suspects": self._transitions.suspicions,
         }
         return {**core.counts, **sizes}
 
@@ -91,23 +91,23 @@ class Swim:
         return len(self._core.members)
 
     def members(self) -> Iterator[MemberView]:
-        """All members that are remembered, ourselves included, in no order."""
+        """Yield all known members, including this node, in no particular order."""
         return (member.view() for member in self._core.members)
 
     def member(self, node: str) -> MemberView | None:
-        """The member called `node`."""
+        """Return the member named `node`, if any."""
         found = self._core.members.get(node)
         return None if found is None else found.view()
 
     def deadline(self) -> Instant:
-        """When the machine next wants a Tick."""
+        """Return when the next Tick is due."""
         due = self._core.timers.deadline()
         return min(due, self._gossip_at) if self._wants_gossip() else due
 
-    # ---------------------------------------------------------------------------- steps
+    # Steps.
 
     def step(self, event: SwimEvent, now: Instant) -> list[SwimEffect]:
-        """What to do about `event`, in order."""
+        """Handle `event` and return the effects to perform, in order."""
         match event:
             case Tick():
                 self._on_tick(now)
@@ -115,7 +115,7 @@ class Swim:
                 for message in messages:
                     self._on_message(message, source, now)
                 if self._core.config.has_corrections:
-                    self._claims.correct(messages, source)
+                    self._transitions.correct(messages, source)
             case StreamReceived(stream=stream, source=source, message=message):
                 self._exchanges.on_stream(stream, source, message, now)
             case StreamReplied(exchange=exchange, message=message):
@@ -126,19 +126,19 @@ class Swim:
             case JoinRequested(handle=handle, addresses=addresses):
                 self._exchanges.join(handle, addresses)
             case _:
-                self._on_order(event, now)
+                self._on_local_event(event, now)
         self._probing.resume(now)
         return self._core.drain()
 
-    def _on_order(self, event: LeaveRequested | MetaChanged | UserSent | StallNoticed, now: Instant) -> None:
+    def _on_local_event(self, event: LeaveRequested | MetaChanged | UserSent | StallDetected, now: Instant) -> None:
         match event:
             case LeaveRequested():
                 self._leave(now)
             case MetaChanged():
-                self._claims.announce(now)
+                self._transitions.announce(now)
             case UserSent(to=to, payload=payload):
                 self._send_user(to, payload)
-            case StallNoticed(stall_s=stall_s):
+            case StallDetected(stall_s=stall_s):
                 self._on_stall(stall_s, now)
             case _:
                 assert_never(event)
@@ -150,11 +150,11 @@ class Swim:
             case Ping() | IndirectPing() | Ack() | Nack():
                 self._probing.on_message(message, source, now)
             case Alive():
-                self._claims.on_alive(message, now)
+                self._transitions.on_alive(message, now)
             case Suspect():
-                self._claims.on_suspect(message, now)
+                self._transitions.on_suspect(message, now)
             case Dead():
-                self._claims.on_dead(message, now)
+                self._transitions.on_dead(message, now)
             case User():
                 self._core.delegate.user_message(message.payload, source, now)
             case _:
@@ -165,38 +165,37 @@ class Swim:
         while (key := timers.pop(now)) is not None:
             match key:
                 case "probe":
-                    self._probing.on_turn(now)
+                    self._probing.on_probe_timer(now)
                 case "probe_timeout":
                     self._probing.on_timeout(now)
                 case "probe_end":
                     self._probing.on_end(now)
                 case "push_pull":
-                    self._exchanges.on_turn(now)
+                    self._exchanges.on_push_pull_timer(now)
                 case "extra_push_pull":
-                    self._exchanges.on_extra_turn(now)
+                    self._exchanges.on_extra_timer(now)
                 case "leave":
                     self._end_leave()
                 case ("suspicion", str(node)):
-                    self._claims.on_suspicion_over(node, now)
+                    self._transitions.on_suspicion_timeout(node, now)
                 case ("relay", int(sequence)):
-                    self._probing.on_relay_over(sequence)
+                    self._probing.on_relay_timeout(sequence)
                 case _:
-                    raise AssertionError(f"nobody set the timer {key!r}")
+                    raise AssertionError(f"unknown timer {key!r}")
         if now >= self._gossip_at and self._wants_gossip():
             self._gossip(now)
 
-    # -------------------------------------------------------------------------- gossip
+    # Gossip.
 
     def _wants_gossip(self) -> bool:
-        """Whether there is news, and somebody to tell it to."""
-        return len(self._core.members) > 1 and self._core.has_news()
+        """Return whether there are both broadcasts and peers."""
+        return len(self._core.members) > 1 and self._core.has_broadcasts()
 
     def _gossip(self, now: Instant) -> None:
-        """News to a few random members, among them those who died lately and may want to refute.
+        """Send broadcasts to a few random members, including recently dead ones that may want to refute.
 
-        No more often than once an interval, and only while there is news: the first that comes
-        after a silence goes on at once, so that a claim crosses an idle cluster as fast as its
-        packets do, and silence costs nothing.
+        Runs at most once per interval, and only while broadcasts are queued. The first one after an idle period is sent
+        immediately, so an update crosses an idle cluster at network speed and idling costs nothing.
         """
         core, config = self._core, self._core.config
         self._gossip_at = Instant(now + config.gossip_interval_s)
@@ -209,7 +208,7 @@ class Swim:
             return member.state is MemberState.DEAD and now - member.changed_at <= config.gossip_to_dead_s
 
         for member in core.members.sample(config.gossip_nodes, is_listening):
-            if not core.send_news(member):
+            if not core.send_broadcasts(member):
                 return
 
     def _send_user(self, to: Address, payload: bytes) -> None:
@@ -220,16 +219,16 @@ class Swim:
         else:
             core.open_stream(to, message, wants_reply=False)
 
-    # --------------------------------------------------------------------- this node
+    # The local member.
 
     def _on_stall(self, stall_s: float, now: Instant) -> None:
-        """Our loop stood still: we are the slow one, and what answers us may lie unread."""
+        """Handle an event loop stall: this node is the slow one, and acks may be waiting unread."""
         core = self._core
         core.counts["stalls"] += 1
         core.awareness.add(1)
         until = Instant(now + min(stall_s, core.config.probe_interval_s))
-        self._probing.grant(until, now)
-        self._claims.allow_refutations(until)
+        self._probing.extend_probe(until, now)
+        self._transitions.allow_refutations(until)
 
     def _leave(self, now: Instant) -> None:
         core = self._core
@@ -237,7 +236,7 @@ class Swim:
             return
         core.is_leaving = True
         claim = Dead(incarnation=core.incarnation, node=core.node, accuser=core.node)
-        self._claims.on_dead(claim, now)
+        self._transitions.on_dead(claim, now)
         others = any(core.is_probe_target(member) for member in core.members)
         if not others:
             self._end_leave()
@@ -246,15 +245,15 @@ class Swim:
         core.broadcast(claim, self._end_leave)
 
     def _end_leave(self) -> None:
-        """Said often enough, or not in time; whichever comes first."""
+        """Finish leaving when the broadcast completes or times out, whichever is first."""
         if not self._has_left:
             self._has_left = True
             self._core.timers.cancel("leave")
             self._core.emit(LeaveEnded())
 
     def check_invariants(self) -> None:
-        """What always holds between two steps."""
-        self._claims.check_invariants()
+        """Assert the invariants that hold between steps."""
+        self._transitions.check_invariants()
         self._probing.check_invariants()
         self._exchanges.check_invariants()
-        assert not self._core.effects, "effects are drained at the end of each step"
+        assert not self._core.effects, "effects were not drained"

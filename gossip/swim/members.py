@@ -1,17 +1,17 @@
-"""The member table: who is known, in which order they are probed, and random samples of them."""
+"""The SWIM member table, with the probe order and random sampling."""
 
 import enum
 from collections.abc import Callable, Iterator
 
 import msgspec
 
-from gossip.messages import Address
+from gossip.swim_and_serf_messages import Address
+from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
-from orca.sources import Rng
 
 
 class MemberState(enum.Enum):
-    """What is believed of a member."""
+    """A member's state in the local view."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -20,10 +20,10 @@ class MemberState(enum.Enum):
 
 
 class MemberView(msgspec.Struct, frozen=True, kw_only=True):
-    """A member at one moment.
+    """An immutable snapshot of a member.
 
-    `changed_at`: since when it is in its state. `heard_at`: when it last said something to
-    us itself. `rtt_s`: of the last probes, smoothed; None before the first answer.
+    `changed_at` is when it entered its state, and `heard_at` when it last sent this node a packet. `rtt_s` is the
+    smoothed probe round-trip time, or None before the first ack.
     """
 
     node: str
@@ -38,7 +38,7 @@ class MemberView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Member(msgspec.Struct):
-    """A member, changed in place."""
+    """A mutable member record."""
 
     node: str
     address: Address
@@ -52,16 +52,16 @@ class Member(msgspec.Struct):
 
     @property
     def is_up(self) -> bool:
-        """Alive as far as we know, suspected or not."""
+        """Whether the member is alive or suspect."""
         return self.state is MemberState.ALIVE or self.state is MemberState.SUSPECT
 
     @property
     def protocol_max(self) -> int:
-        """The newest protocol that it understands; 0 when it did not say."""
+        """The highest protocol version that it supports, or 0 if it is unknown."""
         return self.version[1] if len(self.version) > 1 else 0
 
     def view(self) -> MemberView:
-        """It as it is now."""
+        """Return an immutable snapshot."""
         return MemberView(
             node=self.node,
             address=self.address,
@@ -76,12 +76,12 @@ class Member(msgspec.Struct):
 
 
 class MemberTable:
-    """All members, ourselves included."""
+    """All members, including this node."""
 
     def __init__(self, rng: Rng) -> None:
         self._rng = rng
         self._members: dict[str, Member] = {}
-        # For sampling in constant time; a removed member's place is taken by the last one.
+        # For constant-time sampling; removal swaps in the last member.
         self._places: dict[str, int] = {}
         self._order: list[Member] = []
         self._probe_order: list[str] = []
@@ -94,19 +94,19 @@ class MemberTable:
         return iter(self._order)
 
     def get(self, node: str) -> Member | None:
-        """The member called `node`."""
+        """Return the member named `node`, if any."""
         return self._members.get(node)
 
     def add(self, member: Member) -> None:
-        """A new one; it is probed at a random place of this round, or the next."""
-        assert member.node not in self._members, f"{member.node} is known"
+        """Add a member at a random position in the probe order, so it is probed this round or the next."""
+        assert member.node not in self._members, f"{member.node} is already known"
         self._members[member.node] = member
         self._places[member.node] = len(self._order)
         self._order.append(member)
         self._probe_order.insert(int(self._rng.random() * (len(self._probe_order) + 1)), member.node)
 
     def remove(self, node: str) -> None:
-        """Forget one."""
+        """Remove a member."""
         del self._members[node]
         place = self._places.pop(node)
         last = self._order.pop()
@@ -115,9 +115,9 @@ class MemberTable:
             self._places[last.node] = place
 
     def next_to_probe(self, is_due: Callable[[Member], bool]) -> tuple[Member | None, bool]:
-        """The next member in turn for whom `is_due`, and whether the list came to its end on the way.
+        """Return the next member that satisfies `is_due`, and whether the probe list wrapped around.
 
-        At the end the list is shuffled anew, once a call: with nobody to probe this ends too.
+        The list is reshuffled at most once per call, so this terminates even if no member is due.
         """
         has_wrapped = False
         checked = 0
@@ -145,9 +145,9 @@ class MemberTable:
         self._probe_place = 0
 
     def sample(self, count: int, fits: Callable[[Member], bool]) -> list[Member]:
-        """Up to `count` different random members for whom `fits`.
+        """Return up to `count` distinct random members that satisfy `fits`.
 
-        As memberlist does: so many random tries, and no search for the last one that fits.
+        As in memberlist, the number of attempts is limited, so a matching member may be missed.
         """
         found: dict[str, Member] = {}
         size = len(self._order)
@@ -160,8 +160,8 @@ class MemberTable:
         return list(found.values())
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the tables do not fit each other."""
-        assert len(self._order) == len(self._members) == len(self._places), "every member has one place"
+        """Raise AssertionError if the tables are inconsistent."""
+        assert len(self._order) == len(self._members) == len(self._places), "table sizes differ"
         for place, member in enumerate(self._order):
-            assert self._members[member.node] is member, f"{member.node} is filed under its name"
-            assert self._places[member.node] == place, f"{member.node} stands at its place"
+            assert self._members[member.node] is member, f"{member.node} is stored under the wrong name"
+            assert self._places[member.node] == place, f"{member.node} has the wrong position"

@@ -1,16 +1,16 @@
-"""Probes of ours and answers to those of others (WIRE.md §4.1, §4.2)."""
+"""Send direct and indirect probes, and respond to those of other members."""
 
 import math
 from typing import Final
 
 import msgspec
 
-from gossip.effects import NoteLevel
-from gossip.messages import Ack, Address, IndirectPing, Nack, PacketMessage, Ping, Suspect
-from gossip.swim.claims import Claims
-from gossip.swim.core import Core
+from gossip.effects import MessageLevel
+from gossip.swim.machine_context import Core
 from gossip.swim.members import Member, MemberState
+from gossip.swim.state_transitions import StateTransitions
 from gossip.swim.timers import NEVER
+from gossip.swim_and_serf_messages import Ack, Address, IndirectPing, Nack, PacketMessage, Ping, Suspect
 from orca.model.units import Instant
 
 NACK_PROTOCOL: Final = 4
@@ -19,7 +19,7 @@ RTT_WEIGHT: Final = 0.2
 
 
 class _Probe(msgspec.Struct):
-    """The probe that is running. `incarnation`: the member's when it was pinged; silence says nothing of a later."""
+    """The running probe. `incarnation` is the target's when pinged; a timeout says nothing about a later one."""
 
     sequence: int
     node: str
@@ -34,7 +34,7 @@ class _Probe(msgspec.Struct):
 
 
 class _Relay(msgspec.Struct, frozen=True):
-    """A ping that we sent for somebody else."""
+    """A ping sent on behalf of another member."""
 
     requester: Address
     sequence: int
@@ -42,9 +42,9 @@ class _Relay(msgspec.Struct, frozen=True):
 
 
 class Probing:
-    """One probe at a time, and the relays of others."""
+    """Runs one probe at a time, and relays the indirect probes of other members."""
 
-    def __init__(self, core: Core, claims: Claims) -> None:
+    def __init__(self, core: Core, claims: StateTransitions) -> None:
         self._core = core
         self._claims = claims
         self._probe: _Probe | None = None
@@ -52,16 +52,16 @@ class Probing:
         self._relays: dict[int, _Relay] = {}
 
     def begin(self, now: Instant) -> None:
-        """Start within one interval, so that members that started together spread out."""
+        """Schedule the first probe at random within one interval, to stagger members that start together."""
         interval_s = self._core.config.probe_interval_s
         self._core.timers.set("probe", Instant(now + self._core.rng.random() * interval_s))
 
-    # -------------------------------------------------------------------- our probes
+    # Outgoing probes.
 
-    def on_turn(self, now: Instant) -> None:
-        """Probe the next member, unless a probe still runs: then as soon as it ends.
+    def on_probe_timer(self, now: Instant) -> None:
+        """Probe the next member, or as soon as the running probe ends.
 
-        Who is alone takes no turns until there is somebody: see `resume`.
+        A node without peers stops the timer; see `resume`.
         """
         core = self._core
         self._turn_at = now
@@ -77,7 +77,7 @@ class Probing:
             self._start(member, now)
 
     def resume(self, now: Instant) -> None:
-        """Take turns again if we are alone no more, in the rhythm of before."""
+        """Restart the probe timer on its previous schedule once there are peers again."""
         core = self._core
         if len(core.members) > 1 and core.timers.at("probe") == NEVER:
             interval_s = core.config.probe_interval_s
@@ -98,7 +98,7 @@ class Probing:
         core.counts["probes"] += 1
         ping = self._ping(probe.sequence, member.node)
         if config.has_buddy_system and member.state is MemberState.SUSPECT:
-            # The buddy system: whoever is suspected hears it first, and alone.
+            # Buddy system: send the suspicion with the ping, and nothing else.
             suspect = Suspect(incarnation=member.incarnation, node=member.node, accuser=core.node)
             core.send_to(member, (ping, suspect), with_news=False)
         else:
@@ -107,15 +107,15 @@ class Probing:
         core.timers.set("probe_end", ends_at)
 
     def _ping(self, sequence: int, node: str) -> Ping:
-        """A ping of ours, without our address: the answer goes to where the packet came from.
+        """Return a ping without a source address, so that the ack goes to the packet's source.
 
-        That is the same for who binds the address that it advertises, the only right one behind
-        a translation of addresses, and a third of the packet less.
+        That is equivalent when the bound and advertised addresses match, is the only correct choice behind NAT, and
+        makes the packet a third smaller.
         """
         return Ping(sequence=sequence, node=node, source_node=self._core.node)
 
     def on_timeout(self, now: Instant) -> None:
-        """No direct answer yet: others ask, and a stream is tried."""
+        """Fall back to indirect probes and TCP, because no direct ack arrived in time."""
         core, probe = self._core, self._probe
         member = None if probe is None else core.members.get(probe.node)
         if probe is None or member is None:
@@ -142,7 +142,7 @@ class Probing:
         probe.exchange = core.open_stream(member.address, ping, timeout_s=max(0.001, probe.ends_at - now))
 
     def on_end(self, now: Instant) -> None:
-        """The probe's time is over."""
+        """End the probe, and suspect the member if it never responded."""
         core, probe = self._core, self._probe
         if probe is None:
             return
@@ -152,9 +152,9 @@ class Probing:
             return
         if probe.is_reached_by_stream:
             core.counts["reached_by_stream_only"] += 1
-            core.note(
-                f"{member.node} answers on a stream and not to datagrams; is UDP port {member.address.port} open?",
-                NoteLevel.WARNING,
+            core.log(
+                f"{member.node} responds over TCP but not UDP; is UDP port {member.address.port} open?",
+                MessageLevel.WARNING,
             )
         else:
             self._accuse(member, probe, now)
@@ -168,7 +168,7 @@ class Probing:
         self._claims.on_suspect(Suspect(incarnation=probe.incarnation, node=member.node, accuser=core.node), now)
 
     def _catch_up(self, probe: _Probe, now: Instant) -> None:
-        """A probe that took longer than its turn makes the next one due at once."""
+        """Start the next probe immediately if this one overran its interval."""
         core = self._core
         due = Instant(probe.started_at + core.config.probe_interval_s)
         if core.timers.at("probe") > max(now, due):
@@ -191,8 +191,8 @@ class Probing:
             core.members.remove(node)
         core.counts["forgotten"] += len(gone)
 
-    def grant(self, until: Instant, now: Instant) -> None:
-        """Our loop stood still: the probe that ran meanwhile gets time to be answered."""
+    def extend_probe(self, until: Instant, now: Instant) -> None:
+        """Extend the running probe after an event loop stall, so that its ack can still be read."""
         probe, timers = self._probe, self._core.timers
         if probe is None:
             return
@@ -201,10 +201,10 @@ class Probing:
         if timers.at("probe_timeout") <= now:
             timers.set("probe_timeout", Instant(now + self._core.config.probe_timeout_s))
 
-    # ----------------------------------------------------------------------- answers
+    # Incoming messages.
 
     def on_message(self, message: PacketMessage, source: Address, now: Instant) -> None:
-        """Pings, acks and nacks."""
+        """Handle a ping, indirect ping, ack or nack."""
         match message:
             case Ping():
                 self._on_ping(message, source, now)
@@ -217,7 +217,7 @@ class Probing:
                 if self._probe is not None and self._probe.sequence == message.sequence:
                     self._probe.nacks = min(self._probe.nacks + 1, self._probe.nacks_expected)
             case _:
-                raise AssertionError(f"{message} is no matter of probing")
+                raise AssertionError(f"{message} is not a probe message")
 
     def _on_ping(self, ping: Ping, source: Address, now: Instant) -> None:
         core = self._core
@@ -225,7 +225,7 @@ class Probing:
             core.counts["pings_misdirected"] += 1
             return
         if ping.source_node:
-            core.heard(ping.source_node, source, now)
+            core.record_contact(ping.source_node, source, now)
         core.counts["pings_answered"] += 1
         core.send(ping.source or source, (Ack(sequence=ping.sequence, payload=core.ack_payload()),))
 
@@ -241,8 +241,8 @@ class Probing:
         ping = self._ping(sequence, request.node)
         core.send(request.target, (ping,))
 
-    def on_relay_over(self, sequence: int) -> None:
-        """Whom we pinged for somebody did not answer in time."""
+    def on_relay_timeout(self, sequence: int) -> None:
+        """Send a nack, if requested, because a relayed ping timed out."""
         relay = self._relays.pop(sequence, None)
         if relay is not None and relay.wants_nack:
             self._core.send(relay.requester, (Nack(sequence=relay.sequence),))
@@ -262,7 +262,7 @@ class Probing:
         core.awareness.add(-1)
         self._clear()
         member = core.members.get(probe.node)
-        # A host with several addresses may answer from another one; a helper answers only when it was asked.
+        # A multihomed host may ack from another address; a relay acks only after an indirect probe.
         if member is not None and (member.address == source or not probe.asks_others):
             rtt_s = max(0.0, now - probe.started_at)
             member.heard_at = now
@@ -271,7 +271,7 @@ class Probing:
         self._catch_up(probe, now)
 
     def on_stream_reply(self, exchange: int, message: object) -> bool:
-        """The answer of a stream that a probe opened; False when none of ours."""
+        """Handle the response to a TCP probe; return False if `exchange` is not one."""
         probe = self._probe
         if probe is None or probe.exchange != exchange:
             return False
@@ -280,10 +280,10 @@ class Probing:
         return True
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the tables do not fit each other."""
+        """Raise AssertionError if the state is inconsistent."""
         timers = self._core.timers
-        assert len(self._relays) <= RELAYS_MAX, "relays are bounded"
+        assert len(self._relays) <= RELAYS_MAX, "too many relays"
         for sequence in self._relays:
-            assert timers.at(("relay", sequence)) < NEVER, f"relay {sequence} ends"
-        assert (self._probe is None) or timers.at("probe_end") < NEVER, "a probe ends"
-        assert len(self._core.members) < 2 or timers.at("probe") < NEVER, "who is not alone takes turns"
+            assert timers.at(("relay", sequence)) < NEVER, f"relay {sequence} has no timer"
+        assert (self._probe is None) or timers.at("probe_end") < NEVER, "probe has no end timer"
+        assert len(self._core.members) < 2 or timers.at("probe") < NEVER, "has peers but no probe timer"

@@ -1,4 +1,4 @@
-"""How long a suspect has to refute (Lifeguard, LHA-Suspicion). Pure arithmetic and one record."""
+"""The suspicion timeout (Lifeguard, LHA-Suspicion). No I/O."""
 
 import math
 
@@ -8,16 +8,16 @@ from orca.model.units import Instant
 
 
 def suspicion_min_s(multiplier: float, members: int, probe_interval_s: float) -> float:
-    """The least wait: multiplier x max(1, log10 n) x interval, in whole milliseconds."""
+    """Return the minimum timeout, multiplier x max(1, log10 n) x interval, rounded down to milliseconds."""
     scale = max(1.0, math.log10(max(1.0, members)))
     return math.floor(multiplier * scale * probe_interval_s * 1000) / 1000
 
 
 def suspicion_timeout_s(confirmations: int, expected: int, minimum_s: float, maximum_s: float) -> float:
-    """Seconds a suspect has, counted from the first accusation.
+    """Return the seconds that a suspect has to refute, from the first accusation.
 
-    Falls from `maximum_s` to `minimum_s` as independent confirmations arrive. With
-    `expected == 0` the group is too small to confirm anything and the answer is `minimum_s`.
+    Falls from `maximum_s` to `minimum_s` as independent confirmations arrive. With `expected == 0` the cluster is too
+    small for confirmations, and the result is `minimum_s`.
     """
     if expected < 1:
         return minimum_s
@@ -27,7 +27,7 @@ def suspicion_timeout_s(confirmations: int, expected: int, minimum_s: float, max
 
 
 class Suspicion(msgspec.Struct):
-    """A running suspicion: who accused, and what that means for its end. The first accuser confirms nothing."""
+    """A running suspicion. The first of its `accusers` does not count as a confirmation."""
 
     incarnation: int
     started_at: Instant
@@ -38,7 +38,7 @@ class Suspicion(msgspec.Struct):
     is_last_call_made: bool = False
 
     def confirm(self, accuser: str) -> bool:
-        """Take in another accuser; False when that is nothing new."""
+        """Record another accuser and return whether it counts as a new confirmation."""
         if len(self.accusers) - 1 >= self.expected or accuser in self.accusers:
             return False
         self.accusers.append(accuser)
@@ -46,7 +46,7 @@ class Suspicion(msgspec.Struct):
 
     @property
     def ends_at(self) -> Instant:
-        """When the suspect is declared dead."""
+        """The time at which the suspect is declared dead."""
         confirmations = len(self.accusers) - 1
         wait_s = suspicion_timeout_s(confirmations, self.expected, self.minimum_s, self.maximum_s)
         return Instant(self.started_at + wait_s)

@@ -1,4 +1,4 @@
-"""Named points in time of one machine."""
+"""Named timers for a state machine."""
 
 import heapq
 from collections.abc import Hashable
@@ -10,7 +10,7 @@ NEVER: Final = Instant(float("inf"))
 
 
 class Timers:
-    """At most one time for each key; setting it again moves it. Ties go by the order of setting."""
+    """At most one deadline per key; setting a key again moves it. Ties fire in the order set."""
 
     def __init__(self) -> None:
         self._due: dict[Hashable, tuple[Instant, int]] = {}
@@ -18,31 +18,31 @@ class Timers:
         self._serial = 0
 
     def set(self, key: Hashable, at: Instant) -> None:
-        """`key` is due at `at`."""
+        """Schedule `key` for `at`."""
         self._serial += 1
         self._due[key] = (at, self._serial)
         heapq.heappush(self._heap, (at, self._serial, key))
-        if len(self._heap) > 64 + 4 * len(self._due):  # what was moved often leaves its old times behind
+        if len(self._heap) > 64 + 4 * len(self._due):  # rescheduling leaves stale heap entries
             self._heap = [(at, serial, key) for key, (at, serial) in self._due.items()]
             heapq.heapify(self._heap)
 
     def cancel(self, key: Hashable) -> None:
-        """`key` is not due any more."""
+        """Cancel `key`."""
         self._due.pop(key, None)
 
     def at(self, key: Hashable) -> Instant:
-        """When `key` is due; never, when it is not set."""
+        """Return when `key` is due, or infinity if it is not set."""
         return self._due.get(key, (NEVER, 0))[0]
 
     def deadline(self) -> Instant:
-        """The first time of all."""
+        """Return the earliest deadline."""
         heap = self._heap
         while heap and self._due.get(heap[0][2]) != heap[0][:2]:
             heapq.heappop(heap)
         return heap[0][0] if heap else NEVER
 
     def pop(self, now: Instant) -> Hashable | None:
-        """The first key that is due, which then is no longer set; None when none is."""
+        """Remove and return the earliest key that is due, or None."""
         if self.deadline() > now:
             return None
         _, _, key = heapq.heappop(self._heap)

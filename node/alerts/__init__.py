@@ -1,31 +1,30 @@
-"""What is wrong, worked out of the histories of all nodes when somebody asks.
+"""Alerts, evaluated on demand from the event logs of all nodes.
 
-An alert is a function of events, of what people said, and of now, so nothing else is kept: every node that sees the
-same history names the same alerts, a restart loses none, two halves of a cluster that find together again have no
-duplicates to settle, and a node whose alerts nobody asks for works none out. Looked at are the newest thousand events,
-and of the older ones those that alerts still rest on, which each node keeps apart (`standing.py`). So an alert outlives
-any number of other events; what was over before the newest thousand may be missing, and the answer says so.
+An alert is a function of events, operator actions and the current time; no other alert state is stored. Nodes that see
+the same events therefore report the same alerts, a restart loses none, a healed partition leaves no duplicates, and a
+node does no work until asked. Evaluation reads the newest 1,000 events plus the older ones that alerts depend on, which
+each node retains separately (`event_retention.py`). An alert thus outlives any number of other events. Alerts that
+resolved before the newest 1,000 may be missing, and the response says so.
 
-A rule (`rules.py`) names the kinds of event that raise it and those that clear it, how many within which window it
-takes, how long they have to hold, and after how long a calm it is over by itself. It counts for each copy, and
-groups by service or by member, so that forty copies or forty observers make one alert. A copy that is killed for want
-of memory is counted by that rule and not as a crash loop too.
+A rule (`builtin_rules.py`, evaluated by `rule_engine.py`) lists the event kinds that raise and clear it, the count
+required within a window, a hold time, and a quiet period after which it resolves. It counts per replica and groups by
+service or member, so 40 replicas or 40 observers produce one alert. An out-of-memory kill is not also counted as a
+crash loop.
 
-Sentences (`wording.py`, `causes.py`) are templates over counts, names and exit codes. Words that come from elsewhere,
-the messages of runtimes and engines, are only ever quoted, and pass `evidence.py` first.
+Alert text (`templates.py`, `possible_causes.py`) comes from templates over counts, names and exit codes. Untrusted
+text, such as runtime messages, is only quoted, after `node.core.redaction`.
 
-A node that failed stands for everything that happened on it and nowhere else: forty alerts about the copies of a dead
-node say nothing that the one about the node does not. What stands in for others names them.
+A failed node inhibits every alert that concerns only that node, since 40 alerts about its replicas would add nothing.
+An inhibiting alert lists the alerts that it replaces.
 
-What people say about alerts is intent (`consensus.state.applying.alerts`): that somebody sees to one, that one is
-over, that nobody need be told of some until a time. `handling.py` puts it into the answer. What was said to be over
-takes part in the working out: events up to then do not count any more, those after it count anew.
+Acknowledgements, manual resolutions and silences are desired state (`consensus.state.handlers.alerts`), which
+`acknowledgements.py` merges into the response. A manual resolution also affects evaluation: earlier events no longer
+count, and later ones start from zero.
 
-A runtime is missed only where the history says that it was there: a node without Docker is a node like others.
+A runtime is reported down only if the events show that it was once up: a node without Docker is not a fault.
 
-Figures (memory, disks, errors and latency of services, clocks, certificates) come as events, too: each node tells
-when one of its own has gone too far and when that is over (`node.figures`), with hold and hysteresis where they are
-measured.
+Metrics (memory, disks, error rates, latency, clocks, certificates) also arrive as events. Each node applies hold times
+and hysteresis to its own metrics and records when one crosses a threshold or recovers (`node.monitoring.timeseries`).
 
-Left out: a Serf agent beside a node tells it neither of suspicions nor of refutations, so these two rules are silent.
+Limitation: an external Serf agent reports neither suspicions nor refutations, so those two rules never fire with it.
 """

@@ -1,32 +1,32 @@
-"""Which of the safe actions may help against an alert. Pure.
+"""Suggest safe remedies for an alert. No I/O.
 
-*Safe* means that the cluster keeps its promises meanwhile: each is a change that a person could order, carried out by
-the same rollout, which lets nothing go that works before its successor is healthy, and which can be taken back.
+A *safe* remedy is a reversible change that a user could make. It goes through the normal rollout, which stops no
+working replica before its replacement is healthy.
 
-- Go back to the last revision whose rollout was completed, when the alert came with a newer one or soon after.
-- Twice the memory limit, when copies reach it.
-- Half as many copies again, when they have more to do than they can.
-- Fresh copies, when they run and do not answer.
+- Roll back to the last completed revision, if the alert started with or soon after a newer one.
+- Double the memory limit, if replicas reach it.
+- Add 50% more replicas, if they are overloaded.
+- Replace the replicas, if they are running but not responding.
 
-What is not on this list, or not of a service, has the commands of its possible causes and nobody who does it for you.
+Other alerts, including all that concern no service, only get the commands of their possible causes.
 """
 
 from collections.abc import Collection
 from typing import Final
 
 from orca.model.alert import AlertRule, AlertState, AlertView
-from orca.model.deploying import DeployStrategy
+from orca.model.core_api_view import ServiceView
 from orca.model.ids import SpecRevision, display_name
 from orca.model.remedy import Remedy, RemedyAction
+from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
 from orca.model.units import Bytes, format_bytes
-from orca.model.view import ServiceView
 
 LATELY_MS: Final = 600_000
-"""What begins so soon after a deploy may come from it."""
+"""An alert that starts within this time after a deploy may be caused by it."""
 MEMORY_BYTES_MAX: Final = 2**36
-COPIES_MAX: Final = 100
-_OF_REVISION: Final = frozenset(
+REPLICAS_MAX: Final = 100
+_ROLLBACK_RULES: Final = frozenset(
     {
         AlertRule.CRASH_LOOP,
         AlertRule.OUT_OF_MEMORY,
@@ -39,21 +39,21 @@ _OF_REVISION: Final = frozenset(
         AlertRule.MEMORY_PRESSURE,
     }
 )
-_OF_MEMORY: Final = frozenset({AlertRule.OUT_OF_MEMORY, AlertRule.MEMORY_PRESSURE})
-_OF_LOAD: Final = frozenset({AlertRule.QUEUE_FULL, AlertRule.SLOW_ANSWERS})
-_OF_COPIES: Final = frozenset({AlertRule.UNHEALTHY, AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS})
+_MEMORY_RULES: Final = frozenset({AlertRule.OUT_OF_MEMORY, AlertRule.MEMORY_PRESSURE})
+_SCALE_RULES: Final = frozenset({AlertRule.QUEUE_FULL, AlertRule.SLOW_ANSWERS})
+_RESTART_RULES: Final = frozenset({AlertRule.UNHEALTHY, AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS})
 
 
 def remedies_of(
     alert: AlertView, service: ServiceView, spec: ServiceSpec, completed: Collection[SpecRevision]
 ) -> tuple[Remedy, ...]:
-    """What may help, the likeliest first. `completed`: revisions that are kept and once were wholly rolled out."""
+    """Return the applicable remedies, most promising first. `completed` lists retained, fully rolled out revisions."""
     if alert.state is not AlertState.FIRING or service.is_stopped:
         return ()
     found = [_rollback(alert, service, completed), _raise_memory(alert, service, spec), _scale(alert, service, spec)]
-    if alert.rule in _OF_COPIES and not service.is_job:
-        text = f"replace all copies of {display_name(service.id)} by fresh ones"
-        because = "they run, and do not answer as they should"
+    if alert.rule in _RESTART_RULES and not service.is_job:
+        text = f"replace all replicas of {display_name(service.id)}"
+        because = "they are running but not responding correctly"
         found.append(Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because))
     return tuple(one for one in found if one is not None)
 
@@ -62,27 +62,27 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
     before = max((one for one in completed if one < service.revision), default=None)
     began_ms = service.rollout.started_at_ms
     is_new = 0 <= alert.since_ms - began_ms <= LATELY_MS or alert.rule is AlertRule.ROLLOUT_FAILED
-    if before is None or not is_new or alert.rule not in _OF_REVISION or service.rollout.is_way_back:
+    if before is None or not is_new or alert.rule not in _ROLLBACK_RULES or service.rollout.is_way_back:
         return None
     return Remedy(
         action=RemedyAction.ROLLBACK,
         service=service.id,
-        text=f"bring revision {before} of {display_name(service.id)} back, the last that was wholly rolled out",
-        because=f"it began soon after revision {service.revision} was deployed",
+        text=f"roll {display_name(service.id)} back to revision {before}, the last one that was fully rolled out",
+        because=f"the alert started soon after revision {service.revision} was deployed",
         revision=before,
     )
 
 
 def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
     limit = spec.resources.memory_bytes
-    if limit is None or alert.rule not in _OF_MEMORY or limit * 2 > MEMORY_BYTES_MAX:
+    if limit is None or alert.rule not in _MEMORY_RULES or limit * 2 > MEMORY_BYTES_MAX:
         return None
     name, more = display_name(service.id), Bytes(limit * 2)
     return Remedy(
         action=RemedyAction.RAISE_MEMORY,
         service=service.id,
-        text=f"let each copy of {name} use {format_bytes(more)} of memory instead of {format_bytes(limit)}",
-        because="copies reach their limit; write it into the service's file, too, or the next deploy takes it back",
+        text=f"raise the memory limit of {name} from {format_bytes(limit)} to {format_bytes(more)}",
+        because="replicas are reaching their limit; also update the service file, or the next deploy will revert it",
         memory_bytes=more,
     )
 
@@ -90,15 +90,15 @@ def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> 
 def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
     is_fixed = spec.is_global or spec.singleton is not None or service.is_job or bool(spec.mounts or spec.scale)
     is_fixed |= bool(service.image_volumes)
-    if alert.rule not in _OF_LOAD or is_fixed or spec.deploy.strategy is not DeployStrategy.ROLLING:
+    if alert.rule not in _SCALE_RULES or is_fixed or spec.deploy.strategy is not DeployStrategy.ROLLING:
         return None
     more = service.replicas + max(1, service.replicas // 2)
-    if service.ready < service.replicas or more > COPIES_MAX:
-        return None  # those that are wanted already are not there
+    if service.ready < service.replicas or more > REPLICAS_MAX:
+        return None  # the replicas already desired are not all ready
     return Remedy(
         action=RemedyAction.SCALE,
         service=service.id,
-        text=f"run {more} copies of {display_name(service.id)} instead of {service.replicas}",
-        because="all that are wanted are ready, and have more to do than they can",
+        text=f"scale {display_name(service.id)} from {service.replicas} to {more} replicas",
+        because="all desired replicas are ready but overloaded",
         replicas=more,
     )

@@ -1,4 +1,4 @@
-"""Who a request comes from: bearer tokens, the uid behind a unix socket, loopback."""
+"""Authenticate requests by bearer token, unix socket uid or loopback address."""
 
 import base64
 import binascii
@@ -9,54 +9,52 @@ from typing import Final, Protocol
 
 import trio
 
-from node.api.belonging import TokenControl
-from node.api.caller import Caller, Peer, PeerKind, Standing, caller_of
-from node.api.guard import Guard
-from node.api.passport import Passport, admit
-from node.api.throttle import FailureLimiter
+from node.api.auth_throttle import FailureLimiter
+from node.api.browser_guard import BrowserGuard
+from node.api.caller import Caller, Peer, PeerKind, RevocationWatcher, caller_of
+from node.api.forwarded_identity import ForwardedIdentity, verify_identity
+from node.api.token_management import ApiTokens
 from orca.errors import ForbiddenError, OrcaError, RateLimitedError, UnauthorizedError
 from orca.http import Request
 from orca.model.api_token import parse_api_token
 from orca.model.ids import NodeId, TokenId
-from orca.model.trust import ApiRole
+from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import Instant
 
 RECHECK_S: Final = 1.0
-"""A stream outlives its token by so long at most."""
+"""The longest time a stream outlives its token."""
 HEADER_MAX: Final = 4096
 _SCHEME: Final = "bearer"
 _PASSWORD: Final = "basic"  # noqa: S105 - the name of a scheme
-_HOW: Final = (
-    "show one with --token, $ORCA_TOKEN or `authorization: Bearer …`; "
-    "`orca token create --api NAME` on a node makes one"
+_AUTH_HINT: Final = (
+    "pass a token with --token, $ORCA_TOKEN or `authorization: Bearer …`; create one on a node with `orca token "
+    "create --api NAME`"
 )
 
 
-class Gate:
-    """What the doors of one node have in common.
+class Authenticator:
+    """The authentication policy shared by all listeners of a node.
 
-    `owner_uid`: whose node it is; he and root are admins through the unix socket. `trusts_loopback`:
-    whoever connects from this computer by TCP is an admin without a token.
+    `owner_uid` and root are admins on the unix socket. With `trusts_loopback`, any local TCP client is an admin without
+    a token.
     """
 
-    def __init__(
-        self, tokens: TokenControl, now: Callable[[], Instant], *, owner_uid: int, trusts_loopback: bool
-    ) -> None:
-        self._tokens = tokens
+    def __init__(self, tokens: ApiTokens, now: Callable[[], Instant], *, owner_uid: int, trusts_loopback: bool) -> None:
+        self.tokens = tokens
         self._now = now
         self._owner_uid = owner_uid
         self._trusts_loopback = trusts_loopback
         self.limiter = FailureLimiter(now())
 
     def trusts(self, peer: Peer) -> bool:
-        """Whether `peer` is let in for where it connects from, a place from which a browser connects too."""
+        """Return whether `peer` is trusted for its address alone, which a local browser shares."""
         return peer.kind is PeerKind.TCP and self._trusts_loopback and is_loopback(peer.address)
 
     def identify(self, peer: Peer, request: Request) -> Caller:
-        """Who sent `request` over a connection of `peer`.
+        """Return the caller of `request`.
 
-        A token goes before everything else: who shows one is what it says, on loopback too. Raises
-        UnauthorizedError, RateLimitedError, and ForbiddenError for a unix peer without a right.
+        A token takes precedence, even on loopback. Raises UnauthorizedError, RateLimitedError, or ForbiddenError for a
+        unix peer with the wrong uid.
         """
         shown = [value for name, value in request.headers if name == "authorization"]
         if shown:
@@ -65,13 +63,13 @@ class Gate:
             return self._by_uid(peer)
         if self.trusts(peer):
             return Caller(actor="loopback", origin=str(peer), role=ApiRole.ADMIN)
-        raise self._failed(peer, UnauthorizedError("a token is needed here", hint=_HOW))
+        raise self._failed(peer, UnauthorizedError("an API token is required", hint=_AUTH_HINT))
 
     def _by_uid(self, peer: Peer) -> Caller:
         if peer.uid not in {0, self._owner_uid}:
             raise ForbiddenError(
-                f"the user {peer.uid} has no right to this node's socket: it is for user {self._owner_uid} and root",
-                hint=_HOW,
+                f"permission denied for uid {peer.uid}: only uid {self._owner_uid} and root may use this node's socket",
+                hint=_AUTH_HINT,
             )
         return Caller(actor=str(peer), origin="local", role=ApiRole.ADMIN)
 
@@ -81,9 +79,11 @@ class Gate:
             scheme, text = _SCHEME, _password(text)
         token = parse_api_token(text.strip()) if len(shown) == 1 and len(text) <= HEADER_MAX else None
         if scheme.lower() != _SCHEME or token is None:
-            raise self._failed(peer, UnauthorizedError("the field Authorization has no API token", hint=_HOW))
+            raise self._failed(
+                peer, UnauthorizedError("the Authorization header does not contain an API token", hint=_AUTH_HINT)
+            )
         try:
-            grant = self._tokens.admit(token.id, token.secret_hash)
+            grant = self.tokens.authenticate(token.id, token.secret_hash)
         except UnauthorizedError as error:
             raise self._failed(peer, error) from None
         return caller_of(grant, str(peer))
@@ -91,124 +91,123 @@ class Gate:
     def _failed(self, peer: Peer, error: UnauthorizedError) -> OrcaError:
         if self.limiter.fail(peer.address or str(peer), self._now()):
             return error
-        return RateLimitedError("too many calls without a right token came from this address; wait a few seconds")
+        return RateLimitedError("too many failed authentication attempts from this address; retry in a few seconds")
 
-    def standing(self, caller: Caller) -> Standing:
-        """How a stream of `caller` learns that its right has ended."""
+    def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
+        """Return a function that waits until the token of `caller` is revoked or expires."""
 
         async def ended() -> OrcaError:
             if caller.token is None:
                 await trio.sleep_forever()
-            while (error := self.lapsed(caller)) is None:  # noqa: ASYNC110 - an expiry sends no event
+            while (error := self.revocation_error(caller)) is None:  # noqa: ASYNC110 - an expiry sends no event
                 await trio.sleep(RECHECK_S)
             return error
 
         return ended
 
-    def lapsed(self, caller: Caller) -> OrcaError | None:
-        """Why `caller`, who showed a token, has no right any more; None while he has."""
+    def revocation_error(self, caller: Caller) -> OrcaError | None:
+        """Return an error if the token of `caller` is no longer valid, otherwise None."""
         token: TokenId | None = caller.token
-        grant = None if token is None else self._tokens.grant(token)
+        grant = None if token is None else self.tokens.grant(token)
         if grant is None:
-            return UnauthorizedError(f"the right of {caller.actor} has ended: its token was revoked or has expired")
+            return UnauthorizedError(f"access denied for {caller.actor}: the token was revoked or has expired")
         return None
 
 
-class Entrance(Protocol):
-    """How the calls of one connection are let in: `Door`, or `NodeDoor` for those of another node."""
+class ConnectionAuth(Protocol):
+    """Authenticates the requests of one connection."""
 
     peer: Peer
 
     def check(self, request: Request) -> None:
-        """Raise ForbiddenError for what a web page of somebody else made a browser send."""
+        """Raise ForbiddenError for a cross-site browser request."""
         ...
 
     def identify(self, request: Request) -> Caller:
-        """Who sent it; raises UnauthorizedError, RateLimitedError and ForbiddenError."""
+        """Return the caller. Raises UnauthorizedError, RateLimitedError or ForbiddenError."""
         ...
 
-    def standing(self, caller: Caller) -> Standing:
-        """How a stream learns that the caller's right has ended."""
+    def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
+        """Return a function that waits until the caller loses access."""
         ...
 
 
-class Door:
-    """How one connection is let in: the guard against web pages, then who it is."""
+class ClientAuth:
+    """Authenticates a client's TCP or unix socket connection."""
 
-    def __init__(self, trust: Gate, peer: Peer, guard: Guard | None = None) -> None:
+    def __init__(self, trust: Authenticator, peer: Peer, guard: BrowserGuard | None = None) -> None:
         self._trust = trust
         self.peer = peer
         self._guard = guard
 
     def check(self, request: Request) -> None:
-        """Raise ForbiddenError for what a web page of somebody else made a browser send."""
+        """Raise ForbiddenError for a cross-site browser request."""
         if self._guard is not None:
             self._guard.check(request)
 
     def identify(self, request: Request) -> Caller:
-        """Who sent it; see `Gate.identify`."""
+        """Return the caller; see `Authenticator.identify`."""
         return self._trust.identify(self.peer, request)
 
-    def standing(self, caller: Caller) -> Standing:
-        """How a stream learns that the caller's right has ended."""
-        return self._trust.standing(caller)
+    def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
+        """Return a function that waits until the caller loses access."""
+        return self._trust.revocation_watcher(caller)
 
 
-class LentDoor:
-    """How a program is let in that works for `caller`, who proved who he is: as him, for as long as his right lasts."""
+class DelegatedAuth:
+    """Authenticates a helper process as `caller`, for as long as that caller has access."""
 
-    def __init__(self, trust: Gate, caller: Caller) -> None:
+    def __init__(self, trust: Authenticator, caller: Caller) -> None:
         self._trust = trust
         self._caller = caller
         self.peer = Peer(kind=PeerKind.UNIX, uid=os.getuid())
 
     def check(self, request: Request) -> None:
-        """No browser is at the other end."""
+        """Do nothing: the client is not a browser."""
 
     def identify(self, request: Request) -> Caller:
-        """He for whom it works."""
-        if self._caller.token is not None and (error := self._trust.lapsed(self._caller)) is not None:
+        """Return the caller that the process acts for."""
+        if self._caller.token is not None and (error := self._trust.revocation_error(self._caller)) is not None:
             raise error
         return self._caller
 
-    def standing(self, caller: Caller) -> Standing:
-        """How a stream learns that the caller's right has ended."""
-        return self._trust.standing(caller)
+    def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
+        """Return a function that waits until the caller loses access."""
+        return self._trust.revocation_watcher(caller)
 
 
-class NodeDoor:
-    """How calls of another node are let in, for whom they were made; see `passport.py`."""
+class ForwardedAuth:
+    """Authenticates requests that another node forwards; see `forwarded_identity.py`."""
 
-    def __init__(self, trust: Gate, tokens: TokenControl, node: NodeId, passport: Passport) -> None:
+    def __init__(self, trust: Authenticator, node: NodeId, passport: ForwardedIdentity) -> None:
         self._trust = trust
-        self._tokens = tokens
         self._node = node
         self._passport = passport
         self.peer = Peer(kind=PeerKind.NODE, address=node)
 
     def check(self, request: Request) -> None:
-        """No browser is at the other end."""
+        """Do nothing: the client is not a browser."""
 
     def identify(self, request: Request) -> Caller:
-        """For whom; judged by this node's own copy of the state."""
+        """Return the original caller, verified against this node's state."""
         token = self._passport.token
-        return admit(self._passport, self._node, None if token is None else self._tokens.grant(token))
+        return verify_identity(self._passport, self._node, None if token is None else self._trust.tokens.grant(token))
 
-    def standing(self, caller: Caller) -> Standing:
-        """How a stream learns that the caller's right has ended."""
-        return self._trust.standing(caller)
+    def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
+        """Return a function that waits until the caller loses access."""
+        return self._trust.revocation_watcher(caller)
 
 
 def is_for_git(request: Request) -> bool:
-    """Whether git asks, which can show a token as a password only.
+    """Return whether this is a git request, which can send a token only as a password.
 
-    Nobody else may do so: browsers repeat a password unasked.
+    Other routes reject passwords, because browsers resend them automatically.
     """
     return request.segments[:2] == ("v1", "git")
 
 
 def _password(text: str) -> str:
-    """The token in a field's `name:password` in base64 (RFC 7617), of which either may be it."""
+    """Return the token in a base64 `name:password` (RFC 7617); it may be either part."""
     try:
         name, _, password = base64.b64decode(text, validate=True).decode("ascii").partition(":")
     except (binascii.Error, UnicodeDecodeError):
@@ -217,7 +216,7 @@ def _password(text: str) -> str:
 
 
 def is_loopback(address: str) -> bool:
-    """Whether `address` is of this computer; an IPv4 address inside of IPv6 counts as what it is."""
+    """Return whether `address` is a loopback address, including an IPv4-mapped one."""
     try:
         found = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:

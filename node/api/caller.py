@@ -1,4 +1,4 @@
-"""Who calls, and what that entitles them to. Pure."""
+"""The caller of a request and its access rights. No I/O."""
 
 import enum
 from collections.abc import Awaitable, Callable
@@ -7,13 +7,13 @@ import msgspec
 
 from orca.errors import ForbiddenError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, TokenId, split_service_id
-from orca.model.trust import ApiRole, Author, TokenGrant
+from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
 
 _RANKS = {ApiRole.VIEWER: 1, ApiRole.DEPLOYER: 2, ApiRole.ADMIN: 3}
 
 
 class PeerKind(enum.Enum):
-    """Through which door a connection came."""
+    """The transport on which a connection arrived."""
 
     UNIX = "unix"
     TCP = "tcp"
@@ -21,7 +21,7 @@ class PeerKind(enum.Enum):
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
-    """The other end of a connection. `address` is an IP address or a node's id; `uid` is of a unix peer."""
+    """The remote end of a connection. `address` is an IP address or a node ID; `uid` is set for a unix peer."""
 
     kind: PeerKind
     address: str = ""
@@ -39,9 +39,9 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Caller(msgspec.Struct, frozen=True, kw_only=True):
-    """Who calls. `role` None is nobody: somebody who proved nothing, for routes that are open to all.
+    """The identity behind a request. `role` is None for an anonymous caller of a public route.
 
-    `is_relayed`: the call came from another node, which had it from `origin`; it goes no further.
+    `is_relayed` marks a request that another node received from `origin` and forwarded; it is not forwarded again.
     """
 
     actor: str
@@ -53,30 +53,30 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def author(self) -> Author:
-        """As the audit has it."""
+        """The caller as recorded in the audit log."""
         return Author(actor=self.actor, origin=self.origin)
 
-    def may(self, role: ApiRole) -> bool:
-        """Whether the caller's role includes `role`."""
+    def has_role(self, role: ApiRole) -> bool:
+        """Return whether the caller's role includes `role`."""
         return self.role is not None and _RANKS[self.role] >= _RANKS[role]
 
-    def sees(self, project: ProjectName) -> bool:
-        """Whether the caller may act on `project`."""
+    def can_access(self, project: ProjectName) -> bool:
+        """Return whether the caller may access `project`."""
         return not self.projects or project in self.projects
 
-    def sees_service(self, service: ServiceId) -> bool:
-        """Whether the caller may act on `service`."""
-        return self.sees(split_service_id(service)[0])
+    def can_access_service(self, service: ServiceId) -> bool:
+        """Return whether the caller may access `service`."""
+        return self.can_access(split_service_id(service)[0])
 
     def check_project(self, project: ProjectName) -> None:
-        """Raise ForbiddenError unless the caller may act on `project`."""
-        if not self.sees(project):
+        """Raise ForbiddenError unless the caller may access `project`."""
+        if not self.can_access(project):
             own = ", ".join(self.projects)
-            raise ForbiddenError(f"{self.actor} has no right to the project {project[:80]!r}; its projects are {own}")
+            raise ForbiddenError(f"{self.actor} has no access to project {project[:80]!r}; allowed projects: {own}")
 
 
 def caller_of(grant: TokenGrant, origin: str, *, is_relayed: bool = False) -> Caller:
-    """Who shows the token of `grant`."""
+    """Return the caller that holds the token of `grant`."""
     return Caller(
         actor=f"token:{grant.name}",
         origin=origin,
@@ -87,5 +87,5 @@ def caller_of(grant: TokenGrant, origin: str, *, is_relayed: bool = False) -> Ca
     )
 
 
-Standing = Callable[[], Awaitable[OrcaError]]
-"""Waits until the right to a call has ended, and gives the error that says so; for streams."""
+RevocationWatcher = Callable[[], Awaitable[OrcaError]]
+"""Waits until the caller loses access, and returns the error that closes its stream."""

@@ -1,15 +1,21 @@
-"""The way of one request from its head to its answer."""
+"""Dispatch a request to its handler."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from node.api.audit import AuditTrail
-from node.api.authentication import Entrance, is_for_git
-from node.api.call import (
+from node.api.audit_writer import AuditTrail
+from node.api.authentication import ConnectionAuth, is_for_git
+from node.api.caller import Caller
+from node.api.error_responses import known_error
+from node.api.meta_endpoints import MetaEndpoints
+from node.api.peer_client import PeerClients
+from node.api.permissions import Permission, authorize, subject_of
+from node.api.query_param_types import Consistency, ReadQuery
+from node.api.routing import (
     JSON,
     BodyKind,
     Call,
@@ -21,16 +27,10 @@ from node.api.call import (
     decode_query,
     json_response,
 )
-from node.api.caller import Caller
-from node.api.control import Control
-from node.api.ending import while_entitled
-from node.api.failure import known_error
-from node.api.far import FarNodes
-from node.api.params import Consistency, ReadQuery
-from node.api.permissions import RULES, Rule, authorize, subject_of
-from node.api.routes import ROUTES
-from node.api.tracing import follow_call
-from node.telemetry.spans import Tracer
+from node.api.stream_revocation import until_revoked
+from node.api.tracing import trace_request
+from node.core.state_freshness import StateReader
+from node.core.trace_spans import Tracer
 from orca.errors import (
     InvalidRequestError,
     MethodNotAllowedError,
@@ -43,31 +43,41 @@ from orca.errors import (
 from orca.http import Reply, Request, Response, StreamResponse, Upgrade, error_response
 
 _Match: TypeAlias = tuple[Route, dict[str, str]]
-_OF_THE_NODE: Final = frozenset({"", "exec"})
-"""What a node does by itself, also when its cluster has done without it: to answer, and to show what runs on it."""
+_ALLOWED_AFTER_REMOVAL: Final = frozenset({"", "exec"})
+"""Actions that a node still serves after its removal from the cluster: reads and exec."""
 
 
 class Dispatcher:
-    """Finds a request's route, checks who asks and what it brings, and calls its handler."""
+    """Routes a request, authenticates and authorizes the caller, validates the input and calls the handler."""
 
     def __init__(
-        self, control: Control, trail: AuditTrail, far: FarNodes | None = None, *, tracer: Tracer | None = None
+        self,
+        routes: Sequence[Route],
+        reader: StateReader,
+        trail: AuditTrail,
+        peers: PeerClients,
+        *,
+        check_member: Callable[[], None],
+        tracer: Tracer | None = None,
     ) -> None:
-        self._tracer = tracer
-        self._control = control
+        """`check_member` raises RemovedError on a node that was removed from its cluster."""
+        self.routes = MetaEndpoints(routes).routes
+        self.reader = reader
         self._trail = trail
-        self._far = far
+        self._peers = peers
+        self._check_member = check_member
+        self._tracer = tracer
         self.counts = Counter[tuple[str, ...]]()
-        """Calls by route and status. What has no route counts as one: callers must not be able to invent labels."""
+        """Requests by route and status. Unrouted requests share one label, so that callers cannot create labels."""
 
-    async def answer(self, entrance: Entrance, request: Request) -> Reply:
-        """The route's reply; raises errors of the tree, and whatever a bug raises."""
-        fitting = [(route, found) for route in ROUTES if (found := route.match(request.segments)) is not None]
-        chosen = next((item for item in fitting if _takes(item[0], request.method)), None)
-        answer = partial(self._answer, entrance, request, fitting, chosen)
+    async def dispatch(self, entrance: ConnectionAuth, request: Request) -> Reply:
+        """Return the route's response. Raises OrcaError, or any exception on a bug."""
+        fitting = [(route, found) for route in self.routes if (found := route.match(request.segments)) is not None]
+        chosen = next((item for item in fitting if _accepts_method(item[0], request.method)), None)
+        answer = partial(self._dispatch, entrance, request, fitting, chosen)
         if self._tracer is not None:
             path, is_write = fitting[0][0].path if fitting else "", request.method not in {"GET", "HEAD"}
-            answer = partial(follow_call, self._tracer, request, path, is_write, answer)
+            answer = partial(trace_request, self._tracer, request, path, is_write, answer)
         key = "none" if chosen is None else chosen[0].key
         try:
             reply = await answer()
@@ -77,78 +87,80 @@ class Dispatcher:
         self.counts[key, "101" if isinstance(reply, Upgrade) else str(reply.status)] += 1
         return reply
 
-    async def _answer(
-        self, entrance: Entrance, request: Request, fitting: Sequence[_Match], chosen: _Match | None
+    async def _dispatch(
+        self, entrance: ConnectionAuth, request: Request, fitting: Sequence[_Match], chosen: _Match | None
     ) -> Reply:
         entrance.check(request)
-        rule = None if chosen is None else RULES.get(chosen[0].key)
+        rule = None if chosen is None else chosen[0].permission
         caller = Caller(actor="", origin=str(entrance.peer), role=None)
         if rule is None or rule.role is not None:
             try:
                 caller = entrance.identify(request)
             except OrcaError as error:
-                # Git asks without a password first, to hear that it needs one: that is no attempt.
+                # Git's first request has no password and only fetches the challenge: it is not a failed attempt.
                 if request.header("authorization") is not None or not is_for_git(request):
-                    self._note_refusal(rule, caller, "" if chosen is None else subject_of(chosen[1], NoBody()), error)
+                    self._audit_rejection(
+                        rule, caller, "" if chosen is None else subject_of(chosen[1], NoBody()), error
+                    )
                 raise
         if not fitting:
-            raise NotFoundError(f"there is no {request.path[:200]!r} here", hint=_near(request.path))
+            raise NotFoundError(
+                f"path {request.path[:200]!r} not found", hint=_similar_paths_hint(self.routes, request.path)
+            )
         if chosen is None:
             return _not_allowed(request, [route for route, _ in fitting])
         route, path = chosen
         call: Call[Any, Any] = Call(
-            self._control,
             request,
             caller,
             path,
             NoBody(),
             NoBody(),
-            far=None if caller.is_relayed else self._far,
-            standing=entrance.standing(caller),
+            far=self._peers if self._peers.can_forward(caller) else None,
+            standing=entrance.revocation_watcher(caller),
             subject=subject_of(path, NoBody()),
         )
         try:
-            reply = await self._perform(call, route, rule)
+            reply = await self._perform(call, route)
         except OrcaError as error:
-            self._note_refusal(rule, caller, call.subject, error)
+            self._audit_rejection(rule, caller, call.subject, error)
             raise
-        if rule is not None and rule.is_deed and not caller.is_relayed and not _is_refusal(reply):
-            self._trail.did(caller, rule.action, call.subject)
+        if route.permission.is_audited_here and not caller.is_relayed and not _is_error_response(reply):
+            self._trail.record_action(caller, route.permission.action, call.subject)
         if isinstance(reply, StreamResponse) and caller.token is not None:
-            return while_entitled(reply, call.standing)
+            return until_revoked(reply, call.standing, route.encode_error)
         return reply
 
-    async def _perform(self, call: Call[Any, Any], route: Route, rule: Rule | None) -> Reply:
-        """Check the rest of `call`, and carry it out."""
+    async def _perform(self, call: Call[Any, Any], route: Route) -> Reply:
+        """Validate and authorize `call`, then run its handler."""
         call.query = decode_query(call.request, route.query)
-        authorize(call.caller, rule, call.path, call.query)
-        if rule is not None and rule.action not in _OF_THE_NODE:
-            self._control.trust.check_member()
+        authorize(call.caller, route.permission, call.path, call.query)
+        if route.permission.action not in _ALLOWED_AFTER_REMOVAL:
+            self._check_member()
         call.subject = subject_of(call.path, call.query)
         call.body = await _read_body(call.request, route)
         if isinstance(call.query, ReadQuery) and call.query.consistency is Consistency.LINEARIZABLE:
-            await self._control.catch_up()
+            await self.reader.catch_up()
         return _as_reply(await route.handler(call), route)
 
-    def _note_refusal(self, rule: Rule | None, caller: Caller, subject: str, error: OrcaError) -> None:
-        """Tell the audit of a change that was refused here; the log itself tells of those that came to it.
+    def _audit_rejection(self, rule: Permission | None, caller: Caller, subject: str, error: OrcaError) -> None:
+        """Audit a change that was rejected here; the state machine audits those that reach the log.
 
-        Of a flood, which `RateLimitedError` ends, what came before it is told. What could not be
-        done at present is no refusal.
+        Rate-limited requests and temporary failures are not recorded.
         """
         if rule is None or not rule.action or caller.is_relayed or error.is_recorded:
             return
         if error.is_definite and not isinstance(error, NotAvailableError | RateLimitedError | RemovedError):
-            self._trail.refused(caller, rule.action, subject, error)
+            self._trail.record_rejection(caller, rule.action, subject, error)
 
 
-def _is_refusal(reply: Reply) -> bool:
+def _is_error_response(reply: Reply) -> bool:
     return isinstance(reply, Response) and reply.status >= 400
 
 
-def _takes(route: Route, method: str) -> bool:
-    """HEAD is answered wherever GET gives a whole answer (RFC 9110 §9.3.2)."""
-    return method == route.method or (method == "HEAD" and route.method == "GET" and route.is_whole)
+def _accepts_method(route: Route, method: str) -> bool:
+    """Return whether `route` serves `method`. Non-streaming GET routes also serve HEAD (RFC 9110 §9.3.2)."""
+    return method == route.method or (method == "HEAD" and route.method == "GET" and route.is_buffered)
 
 
 def _as_reply(result: Result, route: Route) -> Reply:
@@ -159,11 +171,11 @@ def _as_reply(result: Result, route: Route) -> Reply:
 
 async def _read_body(request: Request, route: Route) -> msgspec.Struct:
     if route.body is BodyKind.NONE and request.has_body:
-        # An unread body would also keep a stream from noticing that its client left.
-        raise InvalidRequestError(f"{route.method} {route.path} takes no body")
+        # An unread body would also stop a stream from detecting that its client disconnected.
+        raise InvalidRequestError(f"{route.method} {route.path} does not accept a request body")
     if route.body in {BodyKind.NONE, BodyKind.RAW}:
         return NoBody()
-    assert route.request is not None, f"{route.path} takes JSON and has no type for it"
+    assert route.request is not None, f"{route.path} accepts JSON but declares no request type"
     content = await request.read(route.body_bytes_max)
     if not content and route.body is BodyKind.JSON_OR_EMPTY:
         return route.request()
@@ -173,17 +185,19 @@ async def _read_body(request: Request, route: Route) -> msgspec.Struct:
 
 def _not_allowed(request: Request, fitting: Sequence[Route]) -> Response:
     allowed = {route.method for route in fitting}
-    if any(_takes(route, "HEAD") for route in fitting):
+    if any(_accepts_method(route, "HEAD") for route in fitting):
         allowed.add("HEAD")
     listed = ", ".join(sorted(allowed))
-    error = MethodNotAllowedError(f"{request.path[:200]!r} does not take {request.method[:20]}; it takes {listed}")
+    error = MethodNotAllowedError(
+        f"method {request.method[:20]} is not allowed for {request.path[:200]!r}; allowed: {listed}"
+    )
     return error_response(error, headers=(("allow", listed),))
 
 
-def _near(path: str) -> str:
-    """The routes whose templates look most like `path`."""
+def _similar_paths_hint(routes: Sequence[Route], path: str) -> str:
+    """Return a hint with the routes most similar to `path`."""
     import difflib
 
-    paths = list(dict.fromkeys(route.path for route in ROUTES))
+    paths = list(dict.fromkeys(route.path for route in routes))
     near = difflib.get_close_matches(path[:200], paths, n=3, cutoff=0.5)
-    return f"near it: {', '.join(near)}" if near else "GET / lists all paths"
+    return f"similar paths: {', '.join(near)}" if near else "GET / lists all paths"

@@ -1,12 +1,11 @@
-"""The table of routes as an OpenAPI 3.1 document. Pure."""
+"""Generate the OpenAPI 3.1 document from the route declarations. No I/O."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import msgspec
 
-from node.api.call import BodyKind, Route, is_repeatable
-from node.api.permissions import RULES
+from node.api.routing import BodyKind, Route, is_repeatable
 from orca.errors import (
     ErrorEnvelope,
     ForbiddenError,
@@ -25,24 +24,24 @@ API_VERSION: Final = "1"
 Object = dict[str, Any]
 
 _ABOUT: Final = (
-    "Every node serves the same API and answers from what it knows: each answer says who observed it and how old "
-    'that is. Errors have one shape, `{"error": {code, message, hint, problems, is_definite}}`, with stable codes; '
-    "`is_definite` says that the change certainly did not happen. A change may carry a `request_id`: repeated under "
-    "the same id it is made once. Who calls shows an API token; without one come the owner of the node and root by its "
-    "unix socket, and programs of its computer where it trusts them. `x-orca-role` is what a route needs."
+    "Every node serves the same API from its local state; each response names the observing node and the age of its "
+    'data. Errors have the form `{"error": {code, message, hint, problems, is_definite}}` with stable codes; '
+    "`is_definite` means that the change was certainly not applied. A change may include a `request_id`, which "
+    "makes retries idempotent. Requests need an API token, except from the node's owner and root on the unix "
+    "socket, and from local clients if the node trusts loopback. `x-orca-role` is the role that a route requires."
 )
 _SCHEMES: Final[Object] = {
     "token": {
         "type": "http",
         "scheme": "bearer",
         "bearerFormat": "orca-api-<id>-<secret>",
-        "description": "An API token with a role (viewer, deployer, admin), and perhaps limited to some projects.",
+        "description": "An API token with a role (viewer, deployer, admin), optionally limited to projects.",
     }
 }
 
 
 def make_document(routes: Iterable[Route]) -> Object:
-    """The document: one operation a route, schemas from the same structs that decode and encode."""
+    """Return the document: one operation per route, with schemas from the structs that the API itself uses."""
     table = tuple(routes)
     bodies = {kind for route in table for kind in (route.reply, route.request) if kind is not None}
     kinds = [ErrorEnvelope, NodeEvent, *sorted(bodies, key=lambda kind: kind.__name__)]
@@ -60,9 +59,9 @@ def make_document(routes: Iterable[Route]) -> Object:
 
 
 def route_errors(route: Route) -> tuple[type[OrcaError], ...]:
-    """What a call of `route` may be answered with besides its reply, each class once."""
+    """Return the error classes that `route` may respond with, without duplicates."""
     found: dict[type[OrcaError], None] = {InvalidRequestError: None, ForbiddenError: None}
-    if _is_closed(route):
+    if route.permission.role is not None:
         found |= {UnauthorizedError: None, RateLimitedError: None}
     if route.body is not BodyKind.NONE:
         found[PayloadTooLargeError] = None
@@ -73,15 +72,10 @@ def route_errors(route: Route) -> tuple[type[OrcaError], ...]:
     return tuple(found)
 
 
-def _is_closed(route: Route) -> bool:
-    rule = RULES.get(route.key)
-    return rule is None or rule.role is not None
-
-
 def _security(route: Route) -> Object:
-    """What a route needs of its caller."""
-    rule = RULES.get(route.key)
-    if rule is None or rule.role is None:
+    """Return the security requirements of `route`."""
+    rule = route.permission
+    if rule.role is None:
         return {"security": []}
     return {"x-orca-role": rule.role.value, "x-orca-scope": rule.scope.value}
 
@@ -148,7 +142,7 @@ def _query_parameters(route: Route) -> list[Object]:
 
 
 def _inlined(schema: Object, components: Mapping[str, Object]) -> Object:
-    """`schema` with the choices of an enum in it: nothing else is referred to by a parameter."""
+    """Return `schema` with its enum inlined. Enums are the only references in parameters."""
     if "$ref" not in schema:
         return schema
     choices = components[schema["$ref"].rpartition("/")[2]]["enum"]
@@ -158,7 +152,7 @@ def _inlined(schema: Object, components: Mapping[str, Object]) -> Object:
 
 def _query_parameter(field: msgspec.structs.FieldInfo, schema: Object) -> Object:
     schema = dict(schema)
-    if "anyOf" in schema:  # an optional one: absent, never null
+    if "anyOf" in schema:  # optional: may be absent, but never null
         default = schema.pop("default", None)
         (schema,) = (dict(choice) for choice in schema["anyOf"] if choice != {"type": "null"})
         if default is not None:

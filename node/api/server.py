@@ -1,4 +1,4 @@
-"""The listeners of the API, and the way of one connection from its beginning to its end."""
+"""The API's listeners and connection handling."""
 
 import contextlib
 import os
@@ -12,16 +12,12 @@ from typing import Final
 import msgspec
 import trio
 
-from node.api.audit import AuditTrail
-from node.api.authentication import Door, Entrance, Gate, LentDoor, NodeDoor
+from node.api.authentication import Authenticator, ClientAuth, ConnectionAuth, DelegatedAuth, ForwardedAuth
+from node.api.browser_guard import make_guard
 from node.api.caller import Caller, Peer, PeerKind
-from node.api.control import Control
 from node.api.dispatcher import Dispatcher
-from node.api.failure import answer_failure
-from node.api.far import Connector, FarNodes
-from node.api.guard import make_guard
-from node.api.passport import read_passport
-from node.telemetry.spans import Tracer
+from node.api.error_responses import failure_response
+from node.api.forwarded_identity import decode_identity
 from orca.errors import AddressInUseError, NotAvailableError
 from orca.http import HttpLimits, error_response, listen_unix, serve_http
 from orca.model.ids import NodeId
@@ -34,18 +30,18 @@ _PEER_CREDENTIALS: Final = struct.Struct("3i")
 
 
 class ApiAddresses(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the API is reached."""
+    """The addresses on which the API listens."""
 
     tcp: tuple[tuple[str, int], ...]
     socket_path: str = ""
 
 
 class ApiListen(msgspec.Struct, frozen=True, kw_only=True):
-    """Where to listen: on `host`:`port`, on a unix socket, or both.
+    """Listener settings: TCP on `host`:`port`, a unix socket, or both.
 
-    `names` are what else this node is called in URLs; a loopback address refuses other
-    names. Above `connections_max` connections, new ones get 503. `tls` is asked for each
-    connection by TCP, so that a certificate that was renewed is used at once; None is plain HTTP.
+    `names` are additional host names of this node; a loopback listener rejects all others. Connections beyond
+    `connections_max` get 503. `tls` is called for each TCP connection, so that a renewed certificate takes effect
+    immediately; None means plain HTTP.
     """
 
     host: str | None = None
@@ -57,31 +53,18 @@ class ApiListen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Api:
-    """One node's API, whichever way it is reached. `connect` leads to other nodes, where there is a way."""
+    """A node's API server, for all transports."""
 
-    def __init__(
-        self,
-        control: Control,
-        trust: Gate,
-        trail: AuditTrail,
-        *,
-        connect: Connector | None = None,
-        limits: HttpLimits | None = None,
-        tracer: Tracer | None = None,
-    ) -> None:
-        self._control = control
+    def __init__(self, dispatcher: Dispatcher, trust: Authenticator, *, limits: HttpLimits | None = None) -> None:
+        self._dispatcher = dispatcher
         self.trust = trust
-        self._dispatcher = Dispatcher(
-            control, trail, None if connect is None else FarNodes(control, connect), tracer=tracer
-        )
-        self.counts = self._dispatcher.counts
         self._limits = limits or HttpLimits()
         self._connections = 0
 
     async def serve(
         self, listen: ApiListen, *, task_status: trio.TaskStatus[ApiAddresses] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Listen and serve until cancelled; `started` gives where. Raises `AddressInUseError` before that."""
+        """Serve until cancelled, reporting the addresses through `task_status`. Raises AddressInUseError."""
         serving: list[tuple[trio.SocketListener, Callable[[trio.SocketStream], Awaitable[None]]]] = []
         tcp: list[tuple[str, int]] = []
         has_socket = False
@@ -99,76 +82,78 @@ class Api:
                 task_status.started(ApiAddresses(tcp=tuple(tcp), socket_path=listen.socket_path or ""))
         finally:
             if has_socket and listen.socket_path is not None:
-                with contextlib.suppress(OSError):  # its directory may be gone, then nothing is left to tidy up
+                with contextlib.suppress(OSError):  # the directory may already be gone
                     os.unlink(listen.socket_path)  # noqa: PTH108
             for listener, _ in serving:
                 listener.socket.close()
 
     async def serve_node(self, node: NodeId, stream: trio.abc.Stream, subject: bytes) -> None:
-        """A stream of the mesh on which `node` makes calls for somebody, until it ends.
+        """Serve the requests that `node` forwards on a mesh stream, until it closes.
 
-        Raises PeerProtocolError when `subject` does not say for whom.
+        Raises PeerProtocolError if `subject` is not a valid identity.
         """
-        passport = read_passport(subject)
-        with trio.move_on_after(CATCH_UP_S):  # who asked may be known there by what is news here
-            await self._control.wait_state(passport.revision)
-        await self.converse(stream, NodeDoor(self.trust, self._control.tokens, node, passport))
+        passport = decode_identity(subject)
+        with trio.move_on_after(CATCH_UP_S):  # the caller's token may not have replicated here yet
+            await self._dispatcher.reader.wait_state(passport.revision)
+        await self.serve_connection(stream, ForwardedAuth(self.trust, node, passport))
 
     async def serve_as(
         self, caller: Caller, path: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Answer whoever reaches the unix socket `path` as `caller`, until cancelled: a program works for him."""
-        door = LentDoor(self.trust, caller)
+        """Serve the unix socket `path` until cancelled, treating every client as `caller`."""
+        door = DelegatedAuth(self.trust, caller)
         listener = await listen_unix(path)
         task_status.started()
-        await trio.serve_listeners(partial(self.converse, entrance=door), [listener])
+        await trio.serve_listeners(partial(self.serve_connection, entrance=door), [listener])
 
     async def _serve_tcp(self, listen: ApiListen, address: str, stream: trio.SocketStream) -> None:
         try:
             name = stream.socket.getpeername()
-        except OSError:  # it left before we looked
+        except OSError:  # already disconnected
             await trio.aclose_forcefully(stream)
             return
         peer = Peer(kind=PeerKind.TCP, address=str(name[0]), port=int(name[1]))
         guarded_as = peer.address if self.trust.trusts(peer) else address
         names = listen.names if listen.host is None else (*listen.names, listen.host)
-        await self._serve(stream, Door(self.trust, peer, make_guard(guarded_as, names)), listen)
+        await self._serve(stream, ClientAuth(self.trust, peer, make_guard(guarded_as, names)), listen)
 
     async def _serve_unix(self, listen: ApiListen, stream: trio.SocketStream) -> None:
         raw = stream.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
         _, uid, _ = _PEER_CREDENTIALS.unpack(raw)
-        await self._serve(stream, Door(self.trust, Peer(kind=PeerKind.UNIX, uid=uid)), listen)
+        await self._serve(stream, ClientAuth(self.trust, Peer(kind=PeerKind.UNIX, uid=uid)), listen)
 
-    async def _serve(self, stream: trio.SocketStream, door: Door, listen: ApiListen) -> None:
+    async def _serve(self, stream: trio.SocketStream, door: ClientAuth, listen: ApiListen) -> None:
         tls = listen.tls if door.peer.kind is PeerKind.TCP else None
         if self._connections >= listen.connections_max:
             if tls is None:
-                await _refuse(stream, listen.connections_max)
+                await _reject_over_limit(stream, listen.connections_max)
             else:
                 await trio.aclose_forcefully(stream)
             return
         self._connections += 1
         try:
             if tls is None:
-                await self.converse(stream, door)
-            elif (secured := await _secure(stream, tls())) is not None:
-                await self.converse(secured, door)
+                await self.serve_connection(stream, door)
+            elif (secured := await _tls_handshake(stream, tls())) is not None:
+                await self.serve_connection(secured, door)
         finally:
             self._connections -= 1
 
-    async def converse(self, stream: trio.abc.Stream, entrance: Entrance) -> None:
-        """Serve one connection that was let in by `entrance`, whatever it is made of."""
+    async def serve_connection(self, stream: trio.abc.Stream, entrance: ConnectionAuth) -> None:
+        """Serve one connection of any transport, authenticated by `entrance`."""
         await serve_http(
             stream,
-            partial(self._dispatcher.answer, entrance),
+            partial(self._dispatcher.dispatch, entrance),
             limits=self._limits,
             peer=str(entrance.peer),
-            on_error=answer_failure,
+            on_error=failure_response,
         )
 
 
-async def _secure(stream: trio.SocketStream, context: ssl.SSLContext) -> "trio.SSLStream[trio.SocketStream] | None":
-    """TLS on `stream`; None when the other side does not manage it, and then it is closed."""
+async def _tls_handshake(
+    stream: trio.SocketStream, context: ssl.SSLContext
+) -> "trio.SSLStream[trio.SocketStream] | None":
+    """Perform the TLS handshake. On failure, close `stream` and return None."""
     secured = trio.SSLStream(stream, context, server_side=True, https_compatible=True)
     try:
         with trio.fail_after(HANDSHAKE_S):
@@ -179,9 +164,9 @@ async def _secure(stream: trio.SocketStream, context: ssl.SSLContext) -> "trio.S
     return secured
 
 
-async def _refuse(stream: trio.SocketStream, connections_max: int) -> None:
-    """Say that the node is full, without reading, and close."""
-    error = NotAvailableError(f"the node serves {connections_max} connections already", hint="try again in a moment")
+async def _reject_over_limit(stream: trio.SocketStream, connections_max: int) -> None:
+    """Respond with 503 without parsing the request, and close the connection."""
+    error = NotAvailableError(f"too many API connections (maximum {connections_max})", hint="retry in a moment")
     answer = error_response(error)
     head = f"HTTP/1.1 503 Service Unavailable\r\ncontent-length: {len(answer.body)}\r\nretry-after: 1\r\n"
     head += "content-type: application/json\r\nconnection: close\r\n\r\n"
@@ -189,7 +174,7 @@ async def _refuse(stream: trio.SocketStream, connections_max: int) -> None:
         with trio.move_on_after(REFUSAL_TIMEOUT_S):
             await stream.send_all(head.encode("ascii") + answer.body)
             await stream.send_eof()
-            # The request is still to be taken in: closing now would reset the connection under the answer.
+            # Drain the request: closing now would reset the connection and discard the response.
             while await stream.receive_some():
                 pass
     except (trio.BrokenResourceError, trio.ClosedResourceError):
@@ -203,8 +188,8 @@ async def _listen_tcp(host: str, port: int) -> list[trio.SocketListener]:
         return await trio.open_tcp_listeners(port, host=host)
     except OSError as error:
         raise AddressInUseError(
-            f"the API cannot listen on {host}:{port}: {error.strerror or error}",
-            hint="another node or program uses it; choose another with --api-port or --port-offset",
+            f"cannot listen on {host}:{port} for the API: {error.strerror or error}",
+            hint="another node or program is using the port; choose a different one with --api-port or --port-offset",
         ) from error
 
 

@@ -1,18 +1,18 @@
-"""Calls of the API as spans."""
+"""Trace API requests."""
 
 from collections.abc import Awaitable, Callable
 
 import trio
 
-from node.telemetry.spans import Attributes, Tracer
+from node.core.trace_spans import Attributes, Tracer
 from orca.errors import OrcaError
 from orca.http import Reply, Request, Response, StreamResponse
 
 
-async def follow_call(
+async def trace_request(
     tracer: Tracer, request: Request, route: str, is_write: bool, answer: Callable[[], Awaitable[Reply]]
 ) -> Reply:
-    """What `answer` gives; changes are always followed, reads as requests of the proxy are."""
+    """Run `answer` in a span. Writes are always traced; reads are sampled like proxy requests."""
     span = tracer.begin((request.header("traceparent") or "").encode("latin-1", "replace"), is_wanted=is_write)
     if span is None:
         return await answer()

@@ -1,28 +1,24 @@
-"""Connections between nodes: mutual TLS 1.3 on one port, one connection a pair, many streams on each.
+"""Node-to-node transport: mutual TLS 1.3 on one port, one connection per pair, many streams per connection.
 
-**Who is who.** Both ends prove themselves with a certificate; `Credentials` say whose it is and
-whether it is good still. What a peer says of itself counts for nothing. Who dials checks that it
-reached the node it wanted. When certificates change, `Mesh.recheck` closes the connections whose
-are good no more. ALPN tells a node (`orca-mesh/1`) from one who wants to become one
-(`orca-join/1`): the latter has no certificate yet and is handed to the join handler, with a limit
-on bytes, time and places.
+**Identity.** Both ends present a certificate, and `Credentials` maps it to a node id and checks that it is still valid.
+Nothing that a peer claims about itself is trusted. The dialer verifies that it reached the intended node, and
+`Mesh.recheck` closes connections whose certificates have become invalid. ALPN separates members (`orca-mesh/1`) from
+joining nodes (`orca-join/1`), which have no certificate yet and go to the join handler with limits on bytes, time and
+concurrency.
 
-**Streams.** Whoever wants something of a peer opens a stream for a `Purpose`, and the handler of that
-purpose serves it: Raft messages from the one who sends them, the committed log for a node without
-a vote, contents by their digest, images, what nodes say of themselves where gossip cannot
-(`node.membership.delegated`), calls and requests on behalf of others. How streams share a connection
-is said in `node.mesh.session`, a pure machine; `connection` runs one on trio, `tls` is the wire below it.
+**Streams.** A node opens a stream for a `Purpose`, and the peer's handler for that purpose serves it: Raft messages,
+the committed log for non-voters, blobs, images, node facts that gossip cannot carry
+(`node.cluster.membership.serf_backend`), forwarded API calls and proxy tunnels. `session` multiplexes streams as a
+state machine without I/O, `connection` runs it on trio, and `tls_socket` is the transport below it.
 
-**One connection a pair.** It is dialled when somebody wants a stream and there is none. When both
-dial at once, the one that the node with the smaller id dialled is kept, as soon as it has shown
-that it is alive; the other takes no more streams and closes when its last one ends. A peer whose
-process began anew is recognised (`boot`), and its old connection goes at once.
+**One connection per pair.** It is dialed on demand (`peer`). If both sides dial simultaneously, the connection dialed
+by the smaller node id wins once it has proved alive; the other accepts no new streams and closes after its last one. A
+restarted peer is recognized by its `boot` id, and its old connection is closed immediately.
 
-**Raft messages** wait in a `Link` for each peer, leave together with all that the same turn of the
-loop brings, before everything else, and are dropped, the oldest first, when too many wait. All
-other users of a stream wait until there is room.
+**Raft messages** are queued in one `RaftLink` per peer, batched per event loop iteration and sent with the highest
+priority. If the queue overflows, the oldest are dropped. All other streams apply backpressure instead.
 
-**Strangers.** Handshakes take one turn of the loop each, so that a crowd of them does not stop the node; those
-that are not done wait in a room with so many places, and whoever waits longest from the address that holds most
-of them has to go for the next (`limits`). So who holds handshakes open starves nobody but itself.
+**Unauthenticated peers.** Handshakes run one step per loop iteration, so a flood cannot stall the node. Pending
+handshakes are bounded; at the limit, the oldest one from the address with the most is evicted (`connection_limits`). A
+client that holds handshakes open therefore starves only itself.
 """

@@ -1,13 +1,11 @@
-"""One connection to a peer on trio: runs a session over TLS, and a handler for each stream that the peer opens."""
+"""A peer connection on trio: runs a session over TLS and a handler for each incoming stream."""
 
 from collections.abc import Awaitable, Callable
-from typing import Final, Protocol, assert_never
+from typing import TYPE_CHECKING, Final, Protocol, assert_never
 
 import structlog
 import trio
 
-from node.mesh.pace import Pace
-from node.mesh.purpose import Purpose
 from node.mesh.session import (
     Accepted,
     Arrived,
@@ -35,74 +33,77 @@ from node.mesh.session import (
     Writable,
     Write,
 )
+from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream, error_of
-from node.mesh.tls import TlsPipe
+from node.mesh.tls_socket import TlsPipe
+from node.mesh.write_batching import BatchSizer
+from orca import compat
 from orca.errors import NodeUnreachableError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.units import Instant
 
 _log = structlog.get_logger("orca.mesh")
 LARGE_BYTES: Final = 16 * 1024
-"""What is shorter is with the kernel at once: to wait for that would cost a heartbeat as much as sending it."""
+"""Smaller writes fit in the kernel immediately; waiting for writability would double a heartbeat's cost."""
 URGENT_QUEUE_BYTES: Final = 64 * 1024
-"""Of Raft messages in the session; the rest waits in its link, where the oldest can be dropped."""
+"""Raft bytes queued in the session; the rest stays in the link, where the oldest can be dropped."""
 LINGER_S: Final = 1.0
-"""For a peer to read why it was left."""
+"""Time for the peer to read the close reason."""
 
 Serve = Callable[[NodeId, MeshStream, bytes], Awaitable[None]]
 
 
 class UrgentSource(Protocol):
-    """Where Raft messages wait."""
+    """A queue of outgoing Raft messages."""
 
     def take(self) -> bytes:
-        """Frames that waited; b"" for none."""
+        """Remove and return queued frames; empty if there are none."""
         ...
 
 
-class Watcher(Protocol):
-    """Who is told what becomes of a connection."""
+class ConnectionWatcher(Protocol):
+    """Receives a connection's lifecycle events."""
 
-    def server_of(self, purpose: str) -> tuple[Purpose, Serve] | None:
-        """What serves streams of `purpose` here."""
+    def handler_for(self, purpose: str) -> tuple[Purpose, Serve] | None:
+        """Return the local handler for `purpose`, if any."""
         ...
 
     def established(self, connection: "Connection") -> None:
-        """Both have greeted."""
+        """Handle a completed HELLO exchange."""
         ...
 
     def measured(self, connection: "Connection") -> None:
-        """The peer answered a ping."""
+        """Handle a ping reply."""
         ...
 
     def retired(self, connection: "Connection") -> None:
-        """No more streams can be opened on it."""
+        """Handle a connection that accepts no new streams."""
         ...
 
 
 def now() -> Instant:
-    """Trio's clock."""
+    """Return the current trio time."""
     return Instant(trio.current_time())
 
 
 class Connection:
-    """Its session, its wire and its streams. `certificate` is what the peer proved itself with."""
+    """A session with its TLS transport and streams. `certificate` is the peer's certificate."""
 
     def __init__(
-        self, pipe: TlsPipe, peer: NodeId, boot: bytes, limits: Limits, *, is_dialler: bool, watcher: Watcher
+        self, pipe: TlsPipe, peer: NodeId, boot: bytes, limits: Limits, *, is_dialler: bool, watcher: ConnectionWatcher
     ) -> None:
         self.peer = peer
         self.is_dialler = is_dialler
         self.certificate = pipe.certificate or b""
         self.boot = b""
-        """Which life of the peer's process it is."""
+        """The boot id of the peer's process, which changes on restart."""
         self.version = 0
         self.settled = trio.Event()
-        """Both have greeted, or it is over."""
+        """Set once the connection is established or closed."""
         self.error: OrcaError | None = None
-        """Why it is over."""
-        self.is_left = False
-        """The peer ended it."""
+        """The reason it was closed."""
+        self.is_closed_by_peer = False
+        """Whether the peer closed it."""
         self.began_at = now()
         self.session = Session(is_dialler=is_dialler, now=self.began_at, hello=limits.hello(boot), limits=limits)
         self.queue_bytes = limits.queue_bytes
@@ -112,19 +113,19 @@ class Connection:
         self._nursery: trio.Nursery | None = None
         self._wake = trio.Event()
         self._is_writer_idle = False
-        self._pace = Pace()
+        self._batch_sizer = BatchSizer()
         self._urgent: tuple[UrgentSource, MeshStream] | None = None
         self._last_opened: StreamId | OpenRefused = OpenRefused(code="", message="")
 
     @property
     def is_usable(self) -> bool:
-        """Streams can be opened."""
+        """Whether streams can be opened."""
         return self.session.is_established and not self.session.is_draining
 
-    # ------------------------------------------------------------------ for its users
+    # ------------------------------------------------------------------ public interface
 
     def open(self, purpose: Purpose, subject: bytes = b"") -> MeshStream:
-        """Begin a stream; raises NotAvailableError when the peer takes no more."""
+        """Open a stream. Raises NotAvailableError if the peer's limits allow no more."""
         gives_way = purpose is Purpose.TUNNEL
         self.post(Open(purpose=purpose.value, subject=subject, priority=purpose.priority, gives_way=gives_way))
         answer = self._last_opened
@@ -136,72 +137,72 @@ class Connection:
         stream = self._streams[number] = MeshStream(number, self)
         return stream
 
-    def carry(self, source: UrgentSource) -> MeshStream:
-        """From now on send what waits in `source`; the stream that it goes on."""
+    def attach_raft(self, source: UrgentSource) -> MeshStream:
+        """Start sending Raft messages from `source`, and return their stream."""
         stream = self.open(Purpose.RAFT)
         self._urgent = (source, stream)
         self.wake()
         return stream
 
-    def stop_carrying(self, stream: MeshStream) -> None:
-        """Send nothing more on `stream`."""
+    def detach_raft(self, stream: MeshStream) -> None:
+        """Stop sending Raft messages on `stream`."""
         if self._urgent is not None and self._urgent[1] is stream:
             self._urgent = None
         stream.release()
 
     def post(self, event: Event) -> None:
-        """Tell the session, and do what it wants."""
+        """Feed `event` to the session and perform the resulting effects."""
         for effect in self.session.step(event, now()):
             self._perform(effect)
         if self.session.has_output:
             self.wake()
 
     def wake(self) -> None:
-        """There is something to send; what comes until the writer's turn goes with it."""
+        """Wake the writer; data queued before it runs is sent in the same batch."""
         if self._is_writer_idle:
             self._wake.set()
 
     def send(self, stream: StreamId, data: bytes) -> int:
-        """Send, at once if nothing is on its way: a short message need not wait for another task's turn.
+        """Queue `data` and return the bytes still queued on `stream`.
 
-        How many bytes wait on `stream` then.
+        Writes immediately if the writer is idle, so that a short message does not wait for a task switch.
         """
         self.session.step(Send(stream=stream, data=data), now())
-        self.hurry()
+        self.flush()
         return self.session.queued(stream)
 
-    def hurry(self) -> None:
-        """Send what is urgent now, unless something is on its way: then it goes first of all that follows."""
+    def flush(self) -> None:
+        """Write now if the writer is idle; otherwise urgent data goes first in its next batch."""
         if self._is_writer_idle and not self._pipe.has_unsent:
             try:
                 self._produce()
             except OrcaError as error:
-                self.lose(error)
+                self.fail(error)
             if self._pipe.has_unsent or self.session.has_output:
                 self.wake()
 
     def queued(self, stream: StreamId) -> int:
-        """Bytes that wait on `stream`."""
+        """Return the bytes queued on `stream`."""
         return self.session.queued(stream)
 
     def forget(self, stream: StreamId) -> None:
-        """Nobody uses `stream` any more."""
+        """Drop a stream that its user has closed."""
         self._streams.pop(stream, None)
 
     def drain(self, message: str) -> None:
-        """Open no more streams, and close when the last has ended."""
+        """Stop opening streams, and close after the last one ends."""
         self.post(Drain(message=message))
 
-    def leave(self, error: OrcaError) -> None:
-        """Close now and tell the peer why."""
+    def close(self, error: OrcaError) -> None:
+        """Close immediately and send the reason to the peer."""
         self.post(Leave(code=error.code, message=error.message))
 
-    def lose(self, error: OrcaError) -> None:
-        """The wire is gone; what the peer said of this node's certificate is kept as the reason."""
+    def fail(self, error: OrcaError) -> None:
+        """Close after a transport failure, keeping `error`, such as a certificate rejection, as the reason."""
         self.post(Leave(code=error.code, message=error.message))
 
     def tick(self, at: Instant) -> None:
-        """Time has passed."""
+        """Run the session's timers if they are due."""
         if self.session.deadline() <= at:
             self.post(Tick())
 
@@ -220,16 +221,16 @@ class Connection:
             case Established() | RoundTrip() | Draining() | Closed():
                 self._change(effect)
             case _:
-                # Its user may have let go of it while what came before was done.
+                # An earlier effect may have caused the user to release the stream.
                 if (stream := self._streams.get(effect.stream)) is not None:
-                    self._tell(stream, effect)
+                    self._notify_stream(stream, effect)
 
-    def _tell(self, stream: MeshStream, effect: Arrived | RoomMade | Ended | Broken | Stopped) -> None:
+    def _notify_stream(self, stream: MeshStream, effect: Arrived | RoomMade | Ended | Broken | Stopped) -> None:
         match effect:
             case Arrived(data=data):
                 stream.arrived(data)
             case RoomMade():
-                stream.room_made()
+                stream.on_writable()
             case Ended():
                 stream.finished()
             case Broken(code=code, message=message):
@@ -240,7 +241,7 @@ class Connection:
                 assert_never(effect)
 
     def _change(self, effect: Established | RoundTrip | Draining | Closed) -> None:
-        """What concerns all of the connection."""
+        """Perform an effect that concerns the whole connection."""
         match effect:
             case Established(version=version, boot=boot):
                 self.version, self.boot = version, boot
@@ -252,7 +253,7 @@ class Connection:
                 self._end_urgent()
                 self._watcher.retired(self)
             case Closed(code=code, message=message, is_ours=is_ours):
-                self.error, self.is_left = error_of(code, message), not is_ours
+                self.error, self.is_closed_by_peer = error_of(code, message), not is_ours
                 self._urgent = None
                 self.settled.set()
                 self._watcher.retired(self)
@@ -262,7 +263,7 @@ class Connection:
                 assert_never(effect)
 
     def _end_urgent(self) -> None:
-        """Raft messages go elsewhere from now on."""
+        """Release the Raft stream so that messages move to another connection."""
         if self._urgent is not None:
             _, stream = self._urgent
             self._urgent = None
@@ -270,33 +271,33 @@ class Connection:
 
     def _accept(self, opened: Accepted) -> None:
         stream = self._add(opened.stream)
-        found = self._watcher.server_of(opened.purpose)
+        found = self._watcher.handler_for(opened.purpose)
         if found is None or found[0].priority != opened.priority or self._nursery is None:
             stream.abort(error_of("not_available", f"this node does not serve {opened.purpose!r}"))
             return
         self._nursery.start_soon(self._serve, found[1], stream, opened.subject)
 
     async def _serve(self, serve: Serve, stream: MeshStream, subject: bytes) -> None:
-        """One stream of the peer; nothing that happens on it reaches beyond it."""
+        """Run the handler for one incoming stream; its errors abort only that stream."""
         try:
             await serve(self.peer, stream, subject)
         except OrcaError as error:
-            _log.debug("a stream of the mesh ended", peer=self.peer, reason=error.message)
+            _log.debug("mesh stream failed", peer=self.peer, reason=error.message)
             stream.abort(error)
         except (OSError, trio.BrokenResourceError) as error:
-            _log.debug("a stream of the mesh ended", peer=self.peer, reason=str(error))
-            stream.abort(NodeUnreachableError("the handler lost what it talked to"))
+            _log.debug("mesh stream failed", peer=self.peer, reason=str(error))
+            stream.abort(NodeUnreachableError("the handler lost its connection"))
         except BaseException:
-            # An end would say that all was sent: what was cut short must not look whole.
-            stream.abort(NodeUnreachableError("the peer is stopping"))
+            # Abort, because a clean end would make truncated data look complete.
+            stream.abort(NodeUnreachableError("the peer is shutting down"))
             raise
         finally:
             stream.release()
 
-    # ------------------------------------------------------------------ the wire
+    # ------------------------------------------------------------------ transport
 
     async def run(self) -> None:
-        """Carry bytes until the session is closed; never raises for what a peer or the network does."""
+        """Read and write until the session closes; peer and network errors are never raised."""
         try:
             if not self.session.is_closed:
                 async with trio.open_nursery() as nursery:
@@ -306,9 +307,9 @@ class Connection:
         finally:
             self._nursery = None
             if not self.session.is_closed:
-                self.leave(NodeUnreachableError("the peer is stopping"))
+                self.close(NodeUnreachableError("the peer is shutting down"))
             with trio.move_on_after(LINGER_S, shield=True):
-                await self._say_farewell()
+                await self._linger()
             self._pipe.close()
 
     async def _read(self) -> None:
@@ -317,9 +318,9 @@ class Connection:
                 if data:
                     self.post(Received(data=data))
                 await trio.lowlevel.wait_readable(self._pipe.socket)
-            self.lose(NodeUnreachableError("the peer closed the connection"))
+            self.fail(NodeUnreachableError("the peer closed the connection"))
         except OrcaError as error:
-            self.lose(error)
+            self.fail(error)
 
     async def _write(self) -> None:
         try:
@@ -329,20 +330,20 @@ class Connection:
                     self._pipe.flush()
                 elif (size := self._produce()) is not None:
                     if size >= LARGE_BYTES or self.session.has_output:
-                        # Not before the kernel has sent most of it: what becomes urgent meanwhile goes first.
+                        # Wait for the kernel to send most of it, so that new urgent data can go next.
                         began_at = now()
                         await trio.lowlevel.wait_writable(self._pipe.socket)
-                        self._pace.took(size, now() - began_at)
+                        self._batch_sizer.record(size, now() - began_at)
                         self._pipe.flush()
                 else:
                     self._is_writer_idle, self._wake = True, trio.Event()
                     await self._wake.wait()
                     self._is_writer_idle = False
         except OrcaError as error:
-            self.lose(error)
+            self.fail(error)
 
     def _produce(self) -> int | None:
-        """Put the next piece on the wire; how many bytes it has, None without any."""
+        """Write the next batch and return its size, or None if there is nothing to send."""
         if self._urgent is not None:
             source, stream = self._urgent
             if self.session.queued(stream.number) < URGENT_QUEUE_BYTES and (data := source.take()):
@@ -350,13 +351,13 @@ class Connection:
         if not self.session.has_output:
             return None
         size = 0
-        for effect in self.session.step(Writable(bytes_max=self._pace.piece_bytes), now()):
+        for effect in self.session.step(Writable(bytes_max=self._batch_sizer.batch_bytes), now()):
             size += effect.size if isinstance(effect, Write) else 0
             self._perform(effect)
         return size
 
-    async def _say_farewell(self) -> None:
-        """Let the peer read what was said last before the connection goes."""
+    async def _linger(self) -> None:
+        """Flush the final frames and let the peer read them before closing."""
         try:
             await self._pipe.drain()
             while self.session.has_output:
@@ -366,7 +367,14 @@ class Connection:
             while self._pipe.receive() is not None:
                 await trio.lowlevel.wait_readable(self._pipe.socket)
         except OrcaError:
-            return  # it is gone already
+            return  # already disconnected
 
 
-__all__: Final = ["Connection", "Serve", "UrgentSource", "Watcher", "now"]
+__all__: Final = ["Connection", "ConnectionWatcher", "Serve", "UrgentSource", "now"]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)
+
+
+compat.alias_methods(__name__)

@@ -1,4 +1,4 @@
-"""The mesh on trio: the listener, connections to peers, and who serves what comes on them."""
+"""The mesh on trio: the listener, peer connections and stream handlers."""
 
 import math
 import secrets
@@ -12,16 +12,18 @@ import msgspec
 import structlog
 import trio
 
+from node.core.callback_hooks import Hook
 from node.mesh.connection import Connection, Serve, now
-from node.mesh.credentials import JOIN_ALPN, MESH_ALPN, Credentials
-from node.mesh.frames import FrameStream
-from node.mesh.limits import AddressRates, WaitingRoom
-from node.mesh.peer import Link, Peer
-from node.mesh.purpose import Purpose
+from node.mesh.connection_limits import AddressRates, PendingConnections
+from node.mesh.credentials_interface import JOIN_ALPN, MESH_ALPN, Credentials
+from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.peer import Peer, RaftLink
 from node.mesh.session import Limits
-from node.mesh.session.words import BOOT_BYTES
+from node.mesh.session.control_messages import BOOT_BYTES
+from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream
-from node.mesh.tls import TlsPipe, TlsStream, connect, detached
+from node.mesh.tls_socket import TlsPipe, TlsStream, connect, detached
+from orca.clock_rng_ids import Rng
 from orca.errors import (
     AddressInUseError,
     ConflictError,
@@ -32,61 +34,60 @@ from orca.errors import (
     RemovedError,
 )
 from orca.model.ids import NodeId
-from orca.sources import Rng
 
 _log = structlog.get_logger("orca.mesh")
 CONNECTIONS_MAX: Final = 1024
 HANDSHAKES_MAX: Final = 128
 HANDSHAKE_S: Final = 5.0
 CONNECTIONS_PER_S: Final = 50.0
-"""From one address; a handshake costs about a millisecond of processor time."""
+"""Per source address; a handshake costs about a millisecond of CPU."""
 CONNECTIONS_BURST: Final = 200.0
 JOINS_MAX: Final = 16
 JOIN_S: Final = 30.0
 JOIN_BYTES_MAX: Final = 256 * 1024
 TICK_S: Final = 1.0
 REMOVED_RETRY_S: Final = 60.0
-"""A node that was removed from its cluster knocks at its former peers no more often than this."""
+"""Minimum interval between dials once this node has been removed from the cluster."""
 RECHECK_S: Final = 30.0
-"""A certificate that expires while its connection lasts is noticed after so long."""
+"""Interval for detecting certificates that expire on an open connection."""
 
 
 class MeshAddress(NamedTuple):
-    """Where a node's mesh listens."""
+    """The address of a node's mesh listener."""
 
     host: str
     port: int
 
 
 Handler = Callable[[NodeId, FrameStream], Awaitable[None]]
-"""Serves one stream as frames until it ends; the stream is closed for it."""
+"""Serves one stream of frames; the mesh closes the stream afterwards."""
 StreamHandler = Serve
-"""Serves one stream as bytes: who opened it, the stream, and the subject that it was opened with."""
+"""Serves one byte stream, given the peer, the stream and its subject."""
 JoinHandler = Callable[[TlsStream, str], Awaitable[None]]
-"""Serves one who has no certificate yet, and the address that it comes from; the stream is closed for it."""
+"""Serves a joining node without a certificate, given its stream and address; the mesh closes the stream."""
 
 
 class MeshCounters(msgspec.Struct, kw_only=True):
-    """What came to the listener."""
+    """Listener statistics."""
 
     accepted: int = 0
     too_many: int = 0
-    """Connections that were closed at once: too many from one address, or in all."""
+    """Connections closed immediately because of the per-address or total limit."""
     handshakes_failed: int = 0
     handshakes_evicted: int = 0
-    """Those that had to make place for others."""
+    """Pending handshakes evicted by newer ones."""
     forbidden: int = 0
-    """Peers whose certificate was none of ours, or not good any more."""
+    """Peers whose certificate was foreign or no longer valid."""
     joins: int = 0
 
 
 class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """How things stand with one peer."""
+    """The connection status of one peer."""
 
     node: NodeId
     is_connected: bool
     is_dialler: bool = False
-    """This node dialled the connection that is used."""
+    """Whether this node dialed the active connection."""
     round_trip_s: float | None = None
     since_s: float = 0.0
     version: int = 0
@@ -98,10 +99,10 @@ class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Mesh:
-    """One node's end of all its connections.
+    """A node's connections to all its peers.
 
-    `address_of` gives where a peer can be reached, None while nobody knows. Who a peer is and
-    whether it may be here is what `credentials` say of its certificate, never what it says itself.
+    `address_of` returns a peer's address, or None if it is unknown. A peer's identity and authorization come only from
+    `credentials` and its certificate, never from its own claims.
     """
 
     def __init__(
@@ -123,18 +124,18 @@ class Mesh:
         self._servers: dict[str, tuple[Purpose, Serve]] = {}
         self._join: JoinHandler | None = None
         self._peers: dict[NodeId, Peer] = {}
-        self._unflushed: dict[NodeId, Link] = {}
+        self._unflushed: dict[NodeId, RaftLink] = {}
         self._connections: dict[Connection, None] = {}
         self._connected = trio.Event()
         self._nursery: trio.Nursery | None = None
         self._local_host: str | None = None
         self._gate = trio.Lock()
-        self._handshakes: WaitingRoom[trio.CancelScope] = WaitingRoom(HANDSHAKES_MAX)
-        self._joins: WaitingRoom[trio.CancelScope] = WaitingRoom(JOINS_MAX)
+        self._handshakes: PendingConnections[trio.CancelScope] = PendingConnections(HANDSHAKES_MAX)
+        self._joins: PendingConnections[trio.CancelScope] = PendingConnections(JOINS_MAX)
         self._rates = AddressRates(CONNECTIONS_PER_S, CONNECTIONS_BURST)
         self._unreachable: Callable[[NodeId], None] = lambda _peer: None
-        self.removed: Callable[[RemovedError], None] = lambda _error: None
-        """Told what a peer says when this node is none of the cluster any more; set by whoever acts on it."""
+        self.removed = Hook[[RemovedError]]()
+        """Called when a peer reports that this node was removed from the cluster."""
         self._removal: RemovedError | None = None
         self._quiet_until = -math.inf
 
@@ -149,10 +150,9 @@ class Mesh:
         unreachable: Callable[[NodeId], None] = lambda _peer: None,
         task_status: trio.TaskStatus[MeshAddress] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Listen and serve until cancelled; `started` gives the address that was taken.
+        """Listen and serve until cancelled; `started` receives the bound address.
 
-        Raises AddressInUseError for an address that cannot be had. `unreachable` is told, at once, of a
-        peer whose messages were dropped.
+        Raises AddressInUseError if it cannot bind. `unreachable` is called as soon as a peer's messages are dropped.
         """
         for purpose, handler in handlers.items():
             self._servers[purpose.value] = (purpose, partial(_serve_frames, handler))
@@ -164,7 +164,7 @@ class Mesh:
             listeners = await trio.open_tcp_listeners(port, host=host)
         except OSError as error:
             raise AddressInUseError(f"the mesh cannot listen on {host}:{port}: {error.strerror or error}") from error
-        # Peers and firewalls know us by the address that we listen on, if it is one.
+        # Dial from the listen address, if specific, because peers and firewalls expect it.
         self._local_host = None if ip_address(host).is_unspecified else host
         try:
             async with trio.open_nursery() as nursery:
@@ -178,27 +178,27 @@ class Mesh:
             for listener in listeners:
                 listener.socket.close()
 
-    # ------------------------------------------------------------------ for the rest of the node
+    # ------------------------------------------------------------------ public interface
 
     def send(self, to: NodeId, message: bytes) -> None:
-        """Put a Raft message on its way to `to`: it leaves with the next `flush`. Returns at once, and may lose it."""
+        """Queue a Raft message for `to` until the next `flush`. Never blocks; delivery is best effort."""
         peer = self._peers.get(to)
         if peer is None or peer.link is None:
             if self._nursery is None:
                 return
             peer = self._peer(to)
-            peer.link = Link(peer, jitter=self._jitter, unreachable=self._unreachable)
+            peer.link = RaftLink(peer, jitter=self._jitter, unreachable=self._unreachable)
             self._nursery.start_soon(peer.link.run)
         peer.link.put(message)
         self._unflushed[to] = peer.link
 
     def flush(self) -> None:
-        """Let the Raft messages that wait leave now."""
+        """Send the queued Raft messages now."""
         while self._unflushed:
             self._unflushed.popitem()[1].flush()
 
     def forget(self, peer: NodeId) -> None:
-        """Send no more Raft messages to a node that belongs to the group no more."""
+        """Stop sending Raft messages to a node that has left the Raft group."""
         known = self._peers.get(peer)
         if known is not None and known.link is not None:
             known.link.scope.cancel()
@@ -206,37 +206,37 @@ class Mesh:
             self._drop_idle(known)
 
     def recheck(self) -> None:
-        """Look at every connection's certificate again, and close those whose is not good any more."""
+        """Revalidate the certificates of all connections and close those that are no longer valid."""
         for connection in list(self._connections):
             try:
                 self._credentials.authorize(connection.certificate)
             except ForbiddenError as error:
                 self.counters.forbidden += 1
-                _log.warning("a peer's certificate is good no more", peer=connection.peer, reason=error.message)
-                connection.leave(error)
+                _log.warning("peer certificate is no longer valid", peer=connection.peer, reason=error.message)
+                connection.close(error)
 
     def peers(self) -> tuple[PeerStatus, ...]:
-        """How things stand with everybody that this node has talked to, in order of id."""
+        """Return the status of all known peers, sorted by id."""
         return tuple(_status(self._peers[node]) for node in sorted(self._peers))
 
     @asynccontextmanager
     async def connect(self, to: NodeId, purpose: Purpose) -> AsyncIterator[FrameStream]:
-        """A stream of frames to `to`; raises NodeUnreachableError, or what the peer refused with.
+        """Open a stream of frames to `to`. Raises NodeUnreachableError, or the peer's error.
 
-        What its handler refuses is raised by the first call that notices.
+        An error from the remote handler is raised by the next operation on the stream.
         """
         async with self.connect_stream(to, purpose) as stream:
             yield FrameStream(stream)
 
     @asynccontextmanager
     async def connect_stream(self, to: NodeId, purpose: Purpose, *, subject: bytes = b"") -> AsyncIterator[MeshStream]:
-        """A stream of bytes to `to`, whose handler is given `subject`; raises as `connect` does."""
+        """Open a byte stream to `to`, whose handler receives `subject`. Raises the same errors as `connect`."""
         connection = await self._peer(to).connection()
         stream = connection.open(purpose, subject)
         try:
             yield stream
         except BaseException:
-            stream.abort(NodeUnreachableError("who opened the stream gave it up"))
+            stream.abort(NodeUnreachableError("the peer abandoned the stream"))
             raise
         finally:
             stream.release()
@@ -253,22 +253,22 @@ class Mesh:
 
     def _spawn(self, run: Callable[[], Awaitable[None]]) -> None:
         if self._nursery is None:
-            raise NodeUnreachableError("the mesh does not run")
+            raise NodeUnreachableError("the mesh is not running")
         self._nursery.start_soon(run)
 
     def _jitter(self, longest_s: float) -> float:
-        """A pause of half to all of `longest_s`."""
+        """Return a random delay between half of `longest_s` and all of it."""
         return self._rng.uniform(longest_s / 2, longest_s)
 
-    # ------------------------------------------------------------------ dialling
+    # ------------------------------------------------------------------ dialing
 
     async def _dial(self, to: NodeId) -> Connection:
-        """A settled connection; raises why there is none. The caller limits the time."""
+        """Dial `to` and return an established connection. The caller sets the deadline."""
         if self._removal is not None and now() < self._quiet_until:
             raise RemovedError(self._removal.message)
         address = self._address_of(to)
         if address is None:
-            raise NodeUnreachableError(f"nobody knows where {to} is at present")
+            raise NodeUnreachableError(f"the address of {to} is currently unknown")
         try:
             context = self._credentials.client_context()
             pipe = await connect(address.host, address.port, context, local_host=self._local_host)
@@ -277,30 +277,30 @@ class Mesh:
         try:
             self._check_reached(to, pipe)
             connection = Connection(pipe, to, self._boot, self._limits, is_dialler=True, watcher=self)
-            self._spawn(partial(self._carry, connection))
+            self._spawn(partial(self._run_connection, connection))
         except BaseException:
             pipe.close()
             raise
         try:
             await connection.settled.wait()
         except trio.Cancelled:
-            connection.leave(NodeUnreachableError("it took too long to settle"))
+            connection.close(NodeUnreachableError("timed out establishing the connection"))
             raise
         if connection.error is not None:
             raise type(connection.error)(f"{to} at {address.host}:{address.port}: {connection.error.message}")
         return connection
 
     def _check_reached(self, wanted: NodeId, pipe: TlsPipe) -> None:
-        """Raise unless the certificate at the other end is that of `wanted`."""
+        """Raise unless the peer's certificate belongs to `wanted`."""
         found = self._credentials.authorize(pipe.certificate or b"")
         if found == self.node:
-            raise ConflictError(f"{self.node} is the id of both ends; two nodes share one data directory")
+            raise ConflictError(f"both ends have the id {self.node}; two nodes share one data directory")
         if found != wanted:
-            raise NotFoundError(f"{wanted} is looked for and {found} was found at its address")
+            raise NotFoundError(f"expected {wanted} but found {found} at its address")
         if pipe.alpn != MESH_ALPN:
-            raise NodeUnreachableError(f"{wanted} does not speak {MESH_ALPN}")
+            raise NodeUnreachableError(f"{wanted} does not support {MESH_ALPN}")
 
-    async def _carry(self, connection: Connection) -> None:
+    async def _run_connection(self, connection: Connection) -> None:
         self._connections[connection] = None
         self._connected.set()
         try:
@@ -310,40 +310,40 @@ class Mesh:
             if (peer := self._peers.get(connection.peer)) is not None:
                 self._drop_idle(peer)
 
-    # ------------------------------------------------------------------ what connections tell
+    # ------------------------------------------------------------------ connection callbacks
 
-    def server_of(self, purpose: str) -> tuple[Purpose, Serve] | None:
-        """What serves streams of `purpose` here."""
+    def handler_for(self, purpose: str) -> tuple[Purpose, Serve] | None:
+        """Return the local handler for `purpose`, if any."""
         return self._servers.get(purpose)
 
     def established(self, connection: Connection) -> None:
-        """Both have greeted."""
+        """Handle a completed HELLO exchange."""
         self._peer(connection.peer).adopt(connection)
 
     def measured(self, connection: Connection) -> None:
-        """The peer answered a ping."""
+        """Handle a ping reply."""
         self._peer(connection.peer).settle(connection)
 
     def retired(self, connection: Connection) -> None:
-        """No more streams can be opened on it."""
+        """Handle a connection that accepts no new streams."""
         peer = self._peers.get(connection.peer)
         if peer is not None:
             peer.retire(connection)
             if connection.error is not None:
                 peer.last_error = connection.error.message
-        if connection.is_left and isinstance(connection.error, RemovedError):
+        if connection.is_closed_by_peer and isinstance(connection.error, RemovedError):
             self._removal, self._quiet_until = connection.error, now() + REMOVED_RETRY_S
             self.removed(connection.error)
 
     # ------------------------------------------------------------------ listening
 
     async def _listen(self, listener: trio.SocketListener) -> None:
-        assert self._nursery is not None, "it runs in it"
+        assert self._nursery is not None, "the listener runs in the mesh's nursery"
         while True:
             try:
                 sock, address = await listener.socket.accept()
             except OSError as error:
-                _log.warning("the mesh cannot take a connection", reason=error.strerror or str(error))
+                _log.warning("failed to accept mesh connection", reason=error.strerror or str(error))
                 await trio.sleep(0.1)
                 continue
             self.counters.accepted += 1
@@ -355,25 +355,25 @@ class Mesh:
             self._nursery.start_soon(self._serve, sock, host)
 
     async def _serve(self, sock: trio.socket.SocketType, host: str) -> None:
-        """One connection from its first byte; nothing that it does reaches beyond it."""
+        """Serve one incoming connection; its errors are contained."""
         try:
             pipe = TlsPipe(detached(sock), self._credentials.server_context(), is_server=True)
         except OrcaError:
             return
         try:
-            if await self._shake_hands(pipe, host):
+            if await self._handshake(pipe, host):
                 if pipe.alpn == MESH_ALPN:
                     await self._serve_peer(pipe, host)
                 elif pipe.alpn == JOIN_ALPN:
                     await self._serve_join(pipe, host)
         except OrcaError as error:
             self.counters.handshakes_failed += 1
-            _log.debug("a mesh connection ended", address=host, reason=error.message)
+            _log.debug("mesh connection failed", address=host, reason=error.message)
         finally:
             pipe.close()
 
-    async def _shake_hands(self, pipe: TlsPipe, host: str) -> bool:
-        """Whether both know each other in time."""
+    async def _handshake(self, pipe: TlsPipe, host: str) -> bool:
+        """Perform the TLS handshake; return False if it times out or is evicted."""
         with trio.move_on_after(HANDSHAKE_S) as scope:
             evicted = self._handshakes.enter(host, scope)
             if evicted is not None:
@@ -390,18 +390,18 @@ class Mesh:
         node = NodeId("")
         try:
             if pipe.certificate is None:
-                raise ForbiddenError(f"{self.node} takes nobody without a certificate of its cluster")
+                raise ForbiddenError(f"{self.node} requires a certificate from its cluster")
             node = self._credentials.authorize(pipe.certificate)
             if node == self.node:
-                raise ConflictError(f"{self.node} is the id of both ends; two nodes share one data directory")
+                raise ConflictError(f"both ends have the id {self.node}; two nodes share one data directory")
         except (ForbiddenError, ConflictError) as error:
             refusal = error
         connection = Connection(pipe, node, self._boot, self._limits, is_dialler=False, watcher=self)
         if refusal is not None:
             self.counters.forbidden += 1
-            _log.warning("a peer was turned away", address=host, reason=refusal.message)
-            connection.leave(refusal)
-        await self._carry(connection)
+            _log.warning("rejected peer", address=host, reason=refusal.message)
+            connection.close(refusal)
+        await self._run_connection(connection)
 
     async def _serve_join(self, pipe: TlsPipe, host: str) -> None:
         if self._join is None:
@@ -415,12 +415,12 @@ class Mesh:
                 async with TlsStream(pipe, JOIN_BYTES_MAX) as stream:
                     await self._join(stream, host)
             except trio.BrokenResourceError as error:
-                _log.debug("one who wanted to join went away", address=host, reason=str(error))
+                _log.debug("joining node disconnected", address=host, reason=str(error))
             finally:
                 self._joins.leave(host, scope)
 
     async def _tick(self) -> None:
-        """Let time pass for all connections: one timer for all of them."""
+        """Run the timers of all connections from a single task."""
         recheck_at = now() + RECHECK_S
         while True:
             if not self._connections:

@@ -1,9 +1,9 @@
-"""All that this node has with one other: connections, one of which is used, and Raft messages on their way."""
+"""Per-peer state: its connections, one of them active, and its queue of Raft messages."""
 
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import structlog
 import trio
@@ -11,9 +11,10 @@ import trio
 from node.mesh.connection import Connection
 from node.mesh.session import Ping
 from node.mesh.streams import MeshStream
+from orca import compat
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
+from orca.framing import encode_frame
 from orca.model.ids import NodeId
-from orca.wire import encode_frame
 
 _log = structlog.get_logger("orca.mesh")
 LINK_MESSAGES_MAX: Final = 4096
@@ -27,7 +28,7 @@ Dial = Callable[[NodeId], Awaitable[Connection]]
 
 
 class _Attempt:
-    """A connection that is being made; all that want one wait for it."""
+    """A dial in progress, shared by all tasks that need the connection."""
 
     def __init__(self) -> None:
         self.done = trio.Event()
@@ -35,13 +36,13 @@ class _Attempt:
 
 
 class Peer:
-    """One other node. `own` is this node's id, which decides which of two connections stays."""
+    """Another node. `own` is this node's id, used to break ties between two connections."""
 
     def __init__(
         self, own: NodeId, node: NodeId, dial: Dial, spawn: Callable[[Callable[[], Awaitable[None]]], None]
     ) -> None:
         self.node = node
-        self.link: Link | None = None
+        self.link: RaftLink | None = None
         self.last_error = ""
         self._own = own
         self._dial = dial
@@ -53,41 +54,41 @@ class Peer:
 
     @property
     def connections(self) -> tuple[Connection, ...]:
-        """Those that are not over, the one that is used first."""
+        """The open connections, the active one first."""
         return tuple(self._connections)
 
     @property
     def is_idle(self) -> bool:
-        """There is nothing to remember of it."""
+        """Whether the peer has no state worth keeping."""
         return not self._connections and self._attempt is None and self.link is None
 
     def usable(self) -> Connection | None:
-        """The connection to open streams on."""
+        """Return the connection to open streams on, if any."""
         return next((one for one in self._connections if one.is_usable), None)
 
     async def connection(self) -> Connection:
-        """One to open streams on, made if there is none; raises why there cannot be one."""
+        """Return a usable connection, dialing if necessary. Raises the dial error."""
         with trio.move_on_after(CONNECT_TIMEOUT_S):
             while (found := self.usable()) is None:
                 attempt = self._attempt
                 if attempt is None:
                     attempt = self._attempt = _Attempt()
-                    self._spawn(self._try)
+                    self._spawn(self._run_attempt)
                 self._changed = trio.Event() if self._changed.is_set() else self._changed
                 await self._changed.wait()
                 if attempt.error is not None and self.usable() is None:
                     raise attempt.error
             return found
-        raise NodeUnreachableError(f"{self.node} did not answer in {CONNECT_TIMEOUT_S:g} s")
+        raise NodeUnreachableError(f"{self.node} did not respond within {CONNECT_TIMEOUT_S:g} s")
 
-    async def _try(self) -> None:
+    async def _run_attempt(self) -> None:
         attempt = self._attempt
-        assert attempt is not None, "it was made before this began"
+        assert attempt is not None, "dial started without an attempt"
         try:
             with trio.move_on_after(CONNECT_TIMEOUT_S) as scope:
                 await self._dial(self.node)
             if scope.cancelled_caught:
-                attempt.error = NodeUnreachableError(f"{self.node} did not answer in {CONNECT_TIMEOUT_S:g} s")
+                attempt.error = NodeUnreachableError(f"{self.node} did not respond within {CONNECT_TIMEOUT_S:g} s")
         except OrcaError as error:
             attempt.error = error
         finally:
@@ -97,50 +98,49 @@ class Peer:
             self._changed.set()
 
     def adopt(self, connection: Connection) -> None:
-        """Use `connection`, which has settled; of two that cross, both sides keep the same."""
+        """Add an established connection. After simultaneous dials, both sides keep the same one."""
         for other in self._connections:
             if not other.is_usable:
                 continue
             if other.boot != connection.boot or other.is_dialler == connection.is_dialler:
-                other.leave(ConflictError("a newer connection from the same side takes its place"))
+                other.close(ConflictError("replaced by a newer connection from the same side"))
         self._connections.append(connection)
         self._connections.sort(key=self._rank)
         best = self._connections[0]
         if best is connection:
             self.settle(best)
         else:
-            best.post(Ping())  # it may be dead without anybody knowing yet: then the new one stays
+            best.post(Ping())  # it may be dead, in which case the new one is kept
         self._changed.set()
         self._adopted.set()
 
-    async def adoption(self) -> None:
-        """Wait for the next connection, whoever dials it."""
+    async def wait_connected(self) -> None:
+        """Wait for the next connection, dialed by either side."""
         if self._adopted.is_set():
             self._adopted = trio.Event()
         await self._adopted.wait()
 
     def _rank(self, connection: Connection) -> tuple[bool, bool]:
-        """The best first: usable, and dialled by the smaller of the two."""
+        """Return the sort key: usable connections first, then the one dialed by the smaller id."""
         return (not connection.is_usable, connection.is_dialler != (self._own < self.node))
 
     def settle(self, alive: Connection) -> None:
-        """`alive` has just shown that it is; if it is the best, the others go when they are not needed any more."""
+        """Drain the other connections if `alive`, which has just responded, is the preferred one."""
         if self._connections and alive is self._connections[0] and alive.is_usable:
             for other in self._connections[1:]:
-                other.drain("another connection between the two nodes is kept")
+                other.drain("duplicate connection between the two nodes")
 
     def retire(self, connection: Connection) -> None:
-        """No more streams on `connection`."""
+        """Stop using `connection` for new streams."""
         if connection.session.is_closed and connection in self._connections:
             self._connections.remove(connection)
         self._connections.sort(key=self._rank)
 
 
-class Link:
-    """Carries Raft messages to one peer, in order, over one stream at a time.
+class RaftLink:
+    """Sends Raft messages to one peer in order, over one stream at a time.
 
-    Bounded: what does not fit any more is dropped, the oldest first, because a newer
-    message of Raft makes an older one superfluous more often than the other way round.
+    The queue is bounded and drops the oldest messages first, because newer Raft messages usually supersede them.
     """
 
     def __init__(self, peer: Peer, *, jitter: Callable[[float], float], unreachable: Callable[[NodeId], None]) -> None:
@@ -151,25 +151,25 @@ class Link:
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
         self._wake = trio.Event()
-        self._carrier: Connection | None = None
+        self._connection: Connection | None = None
         self._failures = 0
 
     def put(self, message: bytes) -> None:
-        """Put `message` behind what waits, to leave with the next `flush`, or as soon as there is a connection."""
+        """Queue `message` for the next `flush`, or for when a connection is established."""
         self._waiting.append(message)
         self._waiting_bytes += len(message)
         while len(self._waiting) > LINK_MESSAGES_MAX or self._waiting_bytes > LINK_BYTES_MAX:
             self._waiting_bytes -= len(self._waiting.popleft())
-        if self._carrier is None:
+        if self._connection is None:
             self._wake.set()
 
     def flush(self) -> None:
-        """Let what waits leave now, if the connection is free."""
-        if self._waiting and self._carrier is not None:
-            self._carrier.hurry()
+        """Send the queued messages now if the connection is idle."""
+        if self._waiting and self._connection is not None:
+            self._connection.flush()
 
     def take(self) -> bytes:
-        """What waits, as frames; b"" for nothing."""
+        """Remove a batch of messages and return it as frames; empty if there are none."""
         frames: list[bytes] = []
         size = 0
         while self._waiting and size < LINK_BATCH_BYTES:
@@ -187,21 +187,21 @@ class Link:
                 try:
                     stream, carrier = await self._begin()
                 except OrcaError as error:
-                    await self._pause(error.message)
+                    await self._back_off(error.message)
                     continue
-                self._carrier = carrier
+                self._connection = carrier
                 try:
                     await stream.over.wait()
                 finally:
-                    self._carrier = None
-                    carrier.stop_carrying(stream)
+                    self._connection = None
+                    carrier.detach_raft(stream)
                 if carrier.error is None and carrier.session.is_draining:
-                    continue  # it goes on at once on the other connection
-                await self._pause(carrier.error.message if carrier.error else "the peer ended the stream")
+                    continue  # continue on the other connection without backoff
+                await self._back_off(carrier.error.message if carrier.error else "the peer closed the stream")
 
     async def _begin(self) -> tuple[MeshStream, Connection]:
         carrier = await self._peer.connection()
-        stream = carrier.carry(self)
+        stream = carrier.attach_raft(self)
         self._failures = 0
         return stream, carrier
 
@@ -210,17 +210,24 @@ class Link:
             self._wake = trio.Event()
             await self._wake.wait()
 
-    async def _pause(self, why: str) -> None:
-        """Wait longer after each failure, with jitter, or for the peer; what waited meanwhile is stale."""
+    async def _back_off(self, why: str) -> None:
+        """Back off with jitter, or until the peer connects, then drop the stale messages."""
         if not self._failures:
-            _log.info("a peer cannot be reached", peer=self._peer.node, reason=why)
+            _log.info("peer is unreachable", peer=self._peer.node, reason=why)
         self._failures += 1
         longest = min(RETRY_MAX_S, RETRY_FIRST_S * math.pow(2, min(self._failures, 10)))
         self._unreachable(self._peer.node)
         with trio.move_on_after(self._jitter(longest)):
-            await self._peer.adoption()  # a peer that was away and dials is there again
+            await self._peer.wait_connected()  # an incoming connection ends the backoff
         self._waiting.clear()
         self._waiting_bytes = 0
 
 
-__all__: Final = ["CONNECT_TIMEOUT_S", "LINK_MESSAGES_MAX", "Link", "Peer"]
+__all__: Final = ["CONNECT_TIMEOUT_S", "LINK_MESSAGES_MAX", "Peer", "RaftLink"]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)
+
+
+compat.alias_methods(__name__)

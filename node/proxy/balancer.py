@@ -1,14 +1,14 @@
-"""Which of several ready targets gets the next request: pure."""
+"""Load balancing: pick the target for the next request. No I/O."""
 
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
-from node.proxy.routes import Target
+from node.proxy.route_table import Target
+from orca.clock_rng_ids import Rng
 from orca.model.ids import AllocationId
-from orca.sources import Rng
 
 HOP: Final = 2
-"""A copy elsewhere gets a request only when it has so many less in flight, for each step of distance."""
+"""A farther replica is picked only if it has this many fewer requests in flight per step of distance."""
 
 
 def pick_target(
@@ -17,11 +17,10 @@ def pick_target(
     rng: Rng,
     tried: Collection[AllocationId] = (),
 ) -> Target | None:
-    """The less loaded of two targets drawn at random; None when none is left.
+    """Return the less loaded of two random targets not in `tried`, or None if there are none.
 
-    Two choices keep the longest queue near log log n without looking at all of them, and
-    unlike plain least-connections a fresh copy is not stormed by every request at once
-    (Mitzenmacher, The Power of Two Choices, 2001). `tried` are left out.
+    Two choices keep the longest queue near log log n without scanning all targets, and unlike least-connections they do
+    not flood a new replica (Mitzenmacher, The Power of Two Choices, 2001).
     """
     candidates = [target for target in targets if target.allocation not in tried] if tried else targets
     count = len(candidates)
@@ -40,10 +39,10 @@ def pick_near(
     rng: Rng,
     tried: Collection[AllocationId] = (),
 ) -> Target | None:
-    """The same where `targets` are at different distances, the nearest first: those are preferred while they keep up.
+    """Like `pick_target`, but prefer nearby targets; `targets` must be sorted nearest first.
 
-    Of the nearest the less loaded of two is taken, unless one drawn from the others has less to do by `HOP` for each
-    step that it is further away. So a request stays on its node as long as that is no busier than the rest.
+    Picks among the nearest, unless a random farther target has `HOP` fewer requests per step of distance. A request
+    therefore stays on its node while that node is no busier than the rest.
     """
     candidates = [target for target in targets if target.allocation not in tried] if tried else targets
     if not candidates:

@@ -1,38 +1,37 @@
-"""What the proxy allows, and for how long it waits."""
+"""Size limits and timeouts of the proxy."""
+
+from typing import Final
 
 import msgspec
 
+WAKE_S: Final = 30.0
+"""How long a request or connection waits for a service that has scaled to zero."""
+
 
 class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Sizes in bytes, times in seconds; each default says why.
+    """Proxy limits, with sizes in bytes and times in seconds.
 
-    `head_bytes_max`: a request line and its fields; browsers with many cookies stay
-    below 16 KiB. `target_bytes_max`: what common servers take as a request target.
-    `head_lines_max`: fields in one head.
-    `header_timeout_s`: from the first byte of a head to its end; a slow-loris client
-    holds a connection no longer. `idle_timeout_s`: between requests; longer than the
-    60 s after which many clients and load balancers give up on their own, so that they
-    close first. `stall_timeout_s`: without one byte of progress in a body, in either
-    direction; there is no limit on a whole transfer.
-    `connect_timeout_s`: targets are at most one mesh hop away. `response_timeout_s`: from the
-    last byte of a request to the head of its response. `continue_timeout_s`: how long
-    a client that expects 100 waits for the workload's own 100.
-    `tunnel_idle_timeout_s`: without a byte in either direction after a 101.
-    `upstream_idle_timeout_s`: a kept connection to a workload; below the 5 s after
-    which the shortest-tempered common servers close theirs.
-    `upstream_idle_max`: kept connections to one target; with fewer than it has clients, ports run out.
-    `tunnels_idle_max`: the same for one on another node, where each takes a stream of the mesh.
-    `refused_patience_s`: how long a request waits for news when every copy refuses connections; longer than the
-    death of one takes to be known.
-    `attempts_max`: targets tried for one request.
-    `connections_max`: clients at once; each costs two descriptors and about 50 KiB.
-    `connections_per_client`: of these for one IPv4 address or one IPv6 network of 64 bits, trusted proxies excepted.
-    `handshake_timeout_s`: from a connection to the TLS port to the end of its handshake, which takes two round trips.
-    `handshakes_max`: handshakes at once; of more, the one that has taken longest is given up.
-    `linger_timeout_s`: how long we read on after our last byte, so that a reset does not
-    overtake the response (RFC 9112 §9.6).
-    `interim_max`: 1xx answers before a final one.
-    `stop_timeout_s`: for all that is under way when the proxy is to end.
+    `head_bytes_max`: request line and headers; browsers with many cookies stay below 16 KiB.
+    `target_bytes_max`: request target, as in common servers. `head_lines_max`: headers per head.
+    `header_timeout_s`: from the first to the last byte of a head; bounds slowloris attacks.
+    `idle_timeout_s`: between requests; above the 60 s of many clients and load balancers, so that they close first.
+    `stall_timeout_s`: without progress in a body, in either direction; whole transfers have no limit.
+    `connect_timeout_s`: short, because targets are at most one mesh hop away.
+    `response_timeout_s`: from the last request byte to the response head.
+    `continue_timeout_s`: wait for the workload's 100 Continue before sending our own.
+    `tunnel_idle_timeout_s`: without traffic in either direction after a 101.
+    `upstream_idle_timeout_s`: for pooled connections; below the 5 s after which some common servers close theirs.
+    `upstream_idle_max`: pooled connections per target; fewer than its concurrent clients would exhaust ports.
+    `tunnels_idle_max`: the same for a target that is reached over the mesh, where each uses a stream.
+    `refused_patience_s`: wait for a new table when all replicas refuse connections; longer than detecting a crash.
+    `attempts_max`: targets tried per request.
+    `connections_max`: concurrent clients; each costs two descriptors and about 50 KiB.
+    `connections_per_client`: per IPv4 address or IPv6 /64, except for trusted proxies.
+    `handshake_timeout_s`: from accept to the end of the TLS handshake, which takes two round trips.
+    `handshakes_max`: concurrent handshakes; beyond it, the oldest is aborted.
+    `linger_timeout_s`: drain input after our last byte, so that a reset cannot discard the response (RFC 9112 §9.6).
+    `interim_max`: 1xx responses before the final one.
+    `stop_timeout_s`: for in-flight requests at shutdown.
     """
 
     head_bytes_max: int = 32 * 1024

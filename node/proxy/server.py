@@ -1,4 +1,4 @@
-"""Accepts clients and gives each a task; the door through which the node uses the proxy."""
+"""The proxy server: accepts connections and is the node's interface to the proxy."""
 
 import errno
 import os
@@ -13,59 +13,59 @@ from typing import Final
 import structlog
 import trio
 
+from node.core.trace_spans import Tracer
+from node.proxy.access_control import ReadSecret
 from node.proxy.access_log import AccessLog
-from node.proxy.callers import Callers
-from node.proxy.carriage import EXPIRE_INTERVAL_S, HeadStart
-from node.proxy.certificates import CertificateTable
-from node.proxy.connection import ClientConnection
-from node.proxy.datagrams import Datagrams
-from node.proxy.demand import Demand
-from node.proxy.door import TlsDoor, first_words
-from node.proxy.faults import BadHeadError, ClientGoneError, WireError
-from node.proxy.gate import ReadSecret
-from node.proxy.inside import Doors
-from node.proxy.lane import Lane
-from node.proxy.latency import ServiceTraffic
+from node.proxy.acme_challenges import AcmeChallenges
+from node.proxy.buffered_socket import BufferedSocket, Connected, bare_socket, reset_socket
+from node.proxy.client_connection_limit import ClientConnectionLimiter
+from node.proxy.cluster_rate_limit import ClusterRates
+from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
+from node.proxy.fast_path import FastPath
+from node.proxy.fast_path_upstream import EXPIRE_INTERVAL_S, FastPathProgress
+from node.proxy.idle_tracking import ServiceActivity
 from node.proxy.limits import ProxyLimits
-from node.proxy.pairs import connection_pair
-from node.proxy.preface import read_preface
-from node.proxy.proofs import ProofBoard
-from node.proxy.rates import client_key
-from node.proxy.relaying import OpenDatagramPort, OpenPort, RelayedPorts, Relaying
-from node.proxy.routes import RouteTable, Target
-from node.proxy.tls import HTTP2, TlsSocket, quiet_about_names
-from node.proxy.traffic import ProxyStats, Traffic
-from node.proxy.upstream import Dial, dial_here, dial_through
-from node.proxy.uses import Uses
-from node.proxy.wires import Connected, Wire, bare_socket, reset_socket
-from node.telemetry.spans import Tracer
+from node.proxy.proxy_protocol import read_proxy_header
+from node.proxy.rate_limit import client_key
+from node.proxy.request_metrics import ServiceTraffic
+from node.proxy.route_table import RouteTable, Target
+from node.proxy.shared_state import ProxyState, ProxyStats
+from node.proxy.slow_path import ClientConnection
+from node.proxy.sni_table import CertificateTable
+from node.proxy.socket_pairs import connection_pair
+from node.proxy.tcp_passthrough import OpenDatagramPort, OpenPort, PassthroughPorts, TcpPassthrough
+from node.proxy.tls_listener import TlsListener, receive_initial
+from node.proxy.tls_server_socket import HTTP2, TlsSocket, suppress_sni_tracebacks
+from node.proxy.udp_passthrough import UdpPassthrough
+from node.proxy.upstream_pool import Dial, dial_local, dial_through
+from node.proxy.wasm_direct_calls import InProcessReplicas
+from orca.clock_rng_ids import Clock, Rng
 from orca.model.ids import AllocationId, ServiceId
-from orca.sources import Clock, Rng
 
 _log = structlog.get_logger(__name__)
 _CLIENT_WENT_AWAY: Final = frozenset({errno.ECONNABORTED, errno.EPROTO})
 _ACCEPT_PAUSE_S: Final = 0.1
 _ACCEPTS: Final = 64
-"""Clients that are admitted before others have their turn."""
+"""Connections accepted before yielding to other tasks."""
 _OTHERS_FIRST_S: Final = 0.002
-_LOOK_S: Final = 0.02
+_POLL_S: Final = 0.02
+_SLOW_POLL_S: Final = 0.5
 _LAST_REQUESTS_S: Final = 1.0
-"""For requests of those who came last; nobody is accepted meanwhile."""
+"""Grace period for the last accepted clients after accepting has stopped."""
 _HTTP2: Final = "node.proxy.http2.connection"
 Admit = Callable[[socket.socket, str, bytes], None]
-"""Serves a client, whose address is known, and who has said so much already."""
+"""Serves a client, given its socket, address and the bytes already read."""
 
 
 PassOn = Callable[[Connected, str, bytes], Awaitable[None]]
-"""The same, in another process."""
+"""Passes a client to another process, with the same arguments."""
 
 
 class ProxyServer:
-    """The proxy of one node.
+    """The ingress proxy of one node.
 
-    `trusted_networks` (CIDR) are load balancers in front of it: what they say about the
-    client in X-Forwarded-* is kept; what anybody else says is replaced. With `hears_prefaces` they say it in front of
-    each connection, too (the PROXY protocol). `access_log` is told of each request.
+    `trusted_networks` (CIDR) are load balancers whose X-Forwarded-* headers are kept; those of other clients are
+    replaced. With `hears_prefaces` they must also send a PROXY header. `access_log` receives every request.
     """
 
     def __init__(
@@ -80,96 +80,99 @@ class ProxyServer:
     ) -> None:
         self.limits = limits if limits is not None else ProxyLimits()
         trusted = [ip_network(network) for network in trusted_networks]
-        self._traffic = Traffic(clock, rng, self.limits, trusted)
+        self._traffic = ProxyState(clock, rng, self.limits, trusted)
         self._traffic.access_log = access_log
-        self._lane = Lane(self._traffic, self._leave_lane, self._linger)
+        self._fast_path = FastPath(self._traffic, self._start_slow_path, self._linger)
         self._hears_prefaces = hears_prefaces
-        self._relaying = Relaying(self._traffic)
+        self._relaying = TcpPassthrough(self._traffic)
         self._relayed_ports: tuple[Callable[[], Awaitable[None]], ...] = ()
-        self._door = TlsDoor(self._traffic, self._admit_secure, self._relaying)
-        self._reach: Dial = dial_here
+        self._tls_listener = TlsListener(self._traffic, self._admit_secure, self._relaying)
+        self._reach: Dial = dial_local
         self._traffic.pool.dial = self._dial
         self._nursery: trio.Nursery | None = None
         self._served_slowly = 0
-        self._callers = Callers(clock, self.limits.connections_per_client)
+        self._callers = ClientConnectionLimiter(clock, self.limits.connections_per_client)
         self._has_room = trio.Event()
-        self._stirred = trio.Event()
+        self._wakeup = trio.Event()
         self._accepting = trio.CancelScope()
+        self._listeners: Sequence[trio.SocketListener] = ()
         self._listening: dict[socket.socket, None] = {}
         self._pass_elsewhere: PassOn
         self._is_ahead: Callable[[int], bool] = lambda _: False
         self._elsewhere: set[int] = set()
-        """Connections that are only held here."""
+        """Descriptors of connections that are only tunnelled to another process."""
 
-    def reach_other_nodes(self, dial: Dial) -> None:
-        """Targets on other nodes are reached by `dial` from now on."""
+    def set_remote_dialer(self, dial: Dial) -> None:
+        """Use `dial` to reach targets on other nodes."""
         self._reach = dial_through(dial)
 
-    def ask_inside(self, doors: Doors) -> None:
-        """Copies that have a door of their own are asked there; they may come and go."""
-        self._traffic.doors = doors
+    def set_in_process_replicas(self, doors: InProcessReplicas) -> None:
+        """Call the replicas in `doors` directly; the mapping may change later."""
+        self._traffic.in_process_replicas = doors
 
     async def _dial(self, target: Target) -> trio.SocketStream:
-        """A connection in HTTP/1.1 to `target`, whatever that speaks. Raises OSError."""
+        """Open an HTTP/1.1 connection to `target`, bridging to HTTP/2 if needed. Raises OSError."""
         stream = await self._reach(target)
         if not target.speaks_http2:
             return stream
-        assert self._nursery is not None, "a request came before the proxy was started"
+        assert self._nursery is not None, "request before the proxy was started"
         ours, theirs = connection_pair()
-        self._nursery.start_soon(self._speak_http2, theirs, stream)
+        self._nursery.start_soon(self._bridge_http2, theirs, stream)
         return ours
 
-    async def _speak_http2(self, near: trio.SocketStream, far: trio.SocketStream) -> None:
-        """Stand between the proxy and a copy; no error of it gets past here."""
-        wires = [Wire(bare_socket(one), WireError, self.limits.stall_timeout_s) for one in (near, far)]
+    async def _bridge_http2(self, near: trio.SocketStream, far: trio.SocketStream) -> None:
+        """Run the HTTP/2 bridge to a replica; never raises."""
+        wires = [BufferedSocket(bare_socket(one), TransportError, self.limits.stall_timeout_s) for one in (near, far)]
         try:
             await _load_http2()
-            from node.proxy.http2.copy import Http2Copy
+            from node.proxy.http2.upstream import Http2Upstream
 
-            await Http2Copy(*wires).run()
-        except Exception:  # noqa: BLE001 - one copy's bad luck must not end every client's connection
+            await Http2Upstream(*wires).run()
+        except Exception:  # noqa: BLE001 - a bug in one connection must not close the others
             self._traffic.counters.bugs += 1
             _log.exception("proxy_copy_failed")
             for wire in wires:
                 wire.reset()
 
-    def show_where_nothing_is(self, page: bytes) -> None:
-        """Answer with `page`, HTML, where no service has what was asked for."""
+    def set_not_found_page(self, page: bytes) -> None:
+        """Use the HTML `page` for requests that match no route."""
         self._traffic.not_found_page = page
 
-    def tell_of_breakers(self, tell: Callable[[ServiceId, bool], None]) -> None:
-        """`tell` hears when requests for a service begin to be refused, as every copy failed, and when that ends."""
+    def set_breaker_callback(self, tell: Callable[[ServiceId, bool], None]) -> None:
+        """Call `tell` when a service's circuit breaker opens or closes."""
         self._traffic.breaker_changed = tell
 
     @property
-    def demand(self) -> Demand:
-        """What this node is asked for of what is limited, for others to know."""
-        return self._traffic.gate.demand
+    def demand(self) -> ClusterRates:
+        """The rate limit demand that this node shares with others."""
+        return self._traffic.access_control.demand
 
-    def follow(self, tracer: Tracer) -> None:
-        """Some requests are followed by `tracer` from now on."""
+    def set_tracer(self, tracer: Tracer) -> None:
+        """Trace a sample of requests with `tracer`."""
         self._traffic.tracer = tracer
 
-    def read_secrets(self, read: ReadSecret) -> None:
-        """Passwords of services come from `read` from now on."""
-        self._traffic.gate.read_secret = read
+    def set_secret_reader(self, read: ReadSecret) -> None:
+        """Use `read` to load the password files of services."""
+        self._traffic.access_control.read_secret = read
 
-    def be_one_of_many(self, pass_on: PassOn, is_ahead: Callable[[int], bool]) -> None:
-        """Clients that ask for what is served `ELSEWHERE` are given away by `pass_on`.
+    def run_as_worker(self, pass_on: PassOn, is_ahead: Callable[[int], bool]) -> None:
+        """Run as a worker: hand clients of `ELSEWHERE` routes to `pass_on`.
 
-        Others have the first try when someone comes and this proxy `is_ahead` with so many clients.
+        While `is_ahead` is true for this proxy's client count, other workers get the first chance to accept.
         """
         self._pass_elsewhere, self._is_ahead = pass_on, is_ahead
-        self._traffic.is_one_of_many = True
+        self._traffic.is_worker = True
 
-    def open_ports_by(
+    def set_port_openers(
         self, open_port: OpenPort, open_datagram_port: OpenDatagramPort, tell: Callable[[str], None]
     ) -> None:
-        """Further ports that services ask for are opened by these; `tell` hears of those that cannot be had."""
-        datagrams = Datagrams(self._traffic)
+        """Set the functions that open ports requested by services; `tell` reports ports that cannot be opened."""
+        datagrams = UdpPassthrough(self._traffic)
         self._relayed_ports = (
-            RelayedPorts(self._traffic, lambda relays: relays.ports, self._accept_at, open_port, tell).run,
-            RelayedPorts(self._traffic, lambda relays: relays.datagrams, datagrams.serve, open_datagram_port, tell).run,
+            PassthroughPorts(self._traffic, lambda relays: relays.ports, self._accept_at, open_port, tell).run,
+            PassthroughPorts(
+                self._traffic, lambda relays: relays.datagrams, datagrams.serve, open_datagram_port, tell
+            ).run,
         )
 
     async def serve(
@@ -179,14 +182,15 @@ class ProxyServer:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Accept on all listeners until cancelled; closes them and every connection at its end."""
+        """Accept on all listeners until cancelled, then close them and all connections."""
+        self._listeners = (*listeners, *tls_listeners)
         for listener in tls_listeners:
             self._traffic.https_port = int(listener.socket.getsockname()[1])
         try:
-            with quiet_about_names():
+            with suppress_sni_tracebacks():
                 async with trio.open_nursery() as nursery:
                     self._nursery = nursery
-                    nursery.start_soon(self._lane.reactor.run)
+                    nursery.start_soon(self._fast_path.reactor.run)
                     nursery.start_soon(self._expire_idle)
                     if self._traffic.access_log is not None:
                         nursery.start_soon(self._traffic.access_log.run)
@@ -194,103 +198,117 @@ class ProxyServer:
                     task_status.started()
         finally:
             self._nursery = None
-            self._lane.close()
+            self._fast_path.close()
             with trio.CancelScope(shield=True):
-                await self._traffic.gate.aclose()
-            for listener in (*listeners, *tls_listeners):
-                listener.socket.close()
+                await self._traffic.access_control.aclose()
+            self._close_listeners()
+
+    def _close_listeners(self) -> None:
+        for listener in self._listeners:
+            listener.socket.close()
 
     def set_table(self, table: RouteTable) -> None:
-        """Route by `table` from now on; requests under way go on as they began."""
+        """Replace the route table; requests in flight are unaffected."""
         self._traffic.set_table(table)
 
     def set_certificates(self, table: CertificateTable) -> None:
-        """Show the certificates of `table` from now on; connections that are there go on as they began."""
+        """Replace the certificate table; open connections are unaffected."""
         self._traffic.certificates = table
-        self._door.front.set_table(table)
+        self._tls_listener.front.set_table(table)
 
     @property
-    def proofs(self) -> ProofBoard:
-        """What a public CA is shown that looks whether a domain is ours."""
-        return self._traffic.proofs
+    def acme_challenges(self) -> AcmeChallenges:
+        """The pending ACME challenge responses."""
+        return self._traffic.acme_challenges
 
     async def drain(self, allocation: AllocationId, timeout_s: float) -> int:
-        """Wait for the requests in flight to `allocation`, at most `timeout_s`.
+        """Wait up to `timeout_s` for requests to `allocation` to finish, and return how many were aborted.
 
-        Gives the number that were cut off then. Call it after `set_table` with a table
-        without the allocation; else new requests keep it busy until the time is up.
+        Remove the allocation with `set_table` first, or new requests will keep it busy until the timeout.
         """
         return await self._traffic.drain(allocation, timeout_s)
 
     async def wait_unrouted(self, allocation: AllocationId) -> None:
-        """Return when the table has no target of `allocation`."""
+        """Wait until the table has no target for `allocation`."""
         await self._traffic.wait_unrouted(allocation)
 
-    def left_out(self) -> tuple[AllocationId, ...]:
-        """The copies that get no requests for a while, because theirs failed in a row."""
-        return self._traffic.outliers.left_out(self._traffic.clock.now())
+    def ejected(self) -> tuple[AllocationId, ...]:
+        """Return the replicas currently ejected by outlier detection."""
+        return self._traffic.outliers.ejected(self._traffic.clock.now())
 
     def services(self) -> Mapping[ServiceId, ServiceTraffic]:
-        """What each service has answered, to look at."""
-        return self._traffic.latencies.all()
+        """Return a read-only view of the traffic metrics per service."""
+        return self._traffic.metrics.all()
 
     @property
-    def uses(self) -> Uses:
-        """Who is used, of the services that may sleep."""
-        return self._traffic.uses
+    def activity(self) -> ServiceActivity:
+        """The activity tracker for services that can scale to zero."""
+        return self._traffic.activity
 
-    def used(self) -> frozenset[ServiceId]:
-        """The same, since this was asked last."""
-        return self._traffic.uses.take()
+    def take_active_services(self) -> frozenset[ServiceId]:
+        """Return the services that were active since the last call."""
+        return self._traffic.activity.take()
 
     def queues(self) -> Mapping[ServiceId, float]:
-        """How much of each service's room for waiting requests is taken, where any is."""
+        """Return the used fraction of each service's request queue, omitting empty queues."""
         return self._traffic.queues()
 
     def stats(self) -> ProxyStats:
-        """The counters of this moment; the caller may keep the object."""
+        """Return a snapshot of the counters."""
         stats = self._traffic.stats()
         stats.connections = self._count()
         return stats
 
     def check_invariants(self) -> None:
-        """Raises AssertionError when the books do not balance."""
+        """Assert that the in-flight counts are consistent."""
         self._traffic.check_invariants()
 
-    async def let_go(self, patience_s: float, keep: Callable[[socket.socket], None]) -> None:
-        """Part with all clients so that none of them notices; `serve` only has to be cancelled after it.
+    async def shut_down(self, patience_s: float, keep: Callable[[socket.socket], None]) -> None:
+        """Shut down without failing any request; the caller then cancels `serve`.
 
-        From now on each answer is the last on its connection. The connections that are here have `patience_s`, and
-        others are accepted meanwhile. Then `keep` gets every listening socket, to duplicate it if somebody is to go on
-        accepting there, and nobody is accepted here any more.
+        Each response now closes its connection. Existing connections get `patience_s`, while new ones are still
+        accepted. Then `keep` receives each listening socket, to duplicate it for a successor, and accepting stops.
         """
-        await self.give_last_answers(patience_s)
-        await self.accept_no_more(keep)
+        await self.finish_connections(patience_s)
+        await self.stop_accepting(keep)
 
-    async def give_last_answers(self, patience_s: float) -> None:
-        """The first half of `let_go`."""
-        self._traffic.ending.set()
+    async def finish_connections(self, patience_s: float) -> None:
+        """Run the first phase of `shut_down`: close each connection after its next response."""
+        self._traffic.shutting_down.set()
         with trio.move_on_after(patience_s):
             await self._wait_idle(self._callers.connected())
 
-    async def accept_no_more(self, keep: Callable[[socket.socket], None]) -> None:
-        """The second half of `let_go`."""
+    async def stop_accepting(self, keep: Callable[[socket.socket], None]) -> None:
+        """Run the second phase of `shut_down`: hand off the listeners and stop accepting."""
         for listening in self._listening:
             keep(listening)
         self._accepting.cancel()
-        await trio.sleep(_LOOK_S)  # who was woken already accepts once more
+        await trio.sleep(_POLL_S)  # a task that was already woken accepts once more
+        self._close_listeners()
         with trio.move_on_after(_LAST_REQUESTS_S):
             await self._wait_idle(self._callers.connected())
-        while self._lane.evict_idle():
+        while self._fast_path.evict_idle():
+            pass
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a client is still being served after `shut_down`."""
+        return any(self._is_busy(one.fileno()) for one in self._callers.connected())
+
+    async def wait_finished(self) -> None:
+        """Wait until the clients that outlasted `shut_down` have been served."""
+        while self.is_busy:  # noqa: ASYNC110 - closes are not reported
+            await trio.sleep(_SLOW_POLL_S)
+        while self._fast_path.evict_idle():
             pass
 
     async def _wait_idle(self, connections: list[socket.socket]) -> None:
-        """Return when none of them is open with a request under way."""
-        while any(self._is_busy(one.fileno()) for one in connections):  # noqa: ASYNC110 - see `callers`
-            await trio.sleep(_LOOK_S)
+        """Wait until all `connections` are closed or idle."""
+        while any(self._is_busy(one.fileno()) for one in connections):  # noqa: ASYNC110 - closes are not reported
+            await trio.sleep(_POLL_S)
 
     def _is_busy(self, fd: int) -> bool:
-        return fd >= 0 and fd not in self._elsewhere and not self._lane.is_idle(fd)
+        return fd >= 0 and fd not in self._elsewhere and not self._fast_path.is_idle(fd)
 
     async def _accept_all(
         self, listeners: Sequence[trio.SocketListener], tls_listeners: Sequence[trio.SocketListener]
@@ -300,26 +318,26 @@ class ProxyServer:
                 for keep_open in self._relayed_ports:
                     nursery.start_soon(keep_open)
                 for listener in listeners:
-                    nursery.start_soon(self._accept_from, listener, self._lane.adopt)
+                    nursery.start_soon(self._accept_from, listener, self._fast_path.adopt)
                 for listener in tls_listeners:
-                    nursery.start_soon(self._accept_from, listener, self._let_in)
+                    nursery.start_soon(self._accept_from, listener, self._start_handshake)
 
     async def _accept_at(self, listener: trio.SocketListener, port: int) -> None:
-        """Pass on what comes to a port that a service asked for."""
+        """Accept passthrough connections on a port requested by a service."""
 
         def admit(connected: socket.socket, peer: str, received: bytes) -> None:
-            assert self._nursery is not None, "a client came before the proxy was started"
+            assert self._nursery is not None, "connection before the proxy was started"
             self._nursery.start_soon(self._pass_on, connected, peer, port, received)
 
         await self._accept_from(listener, admit)
 
     async def _pass_on(self, connected: socket.socket, peer: str, port: int, received: bytes) -> None:
         with self._held():
-            await self._relaying.carry(connected, peer, lambda: self._traffic.relays.ports.get(port), received)
+            await self._relaying.forward(connected, peer, lambda: self._traffic.relays.ports.get(port), received)
 
     @contextmanager
     def _held(self) -> Iterator[None]:
-        """Count a connection that has a task of its own."""
+        """Count a connection that has its own task."""
         self._served_slowly += 1
         try:
             yield
@@ -338,21 +356,21 @@ class ProxyServer:
 
     async def _keep_accepting(self, listening: socket.socket, admit: Admit) -> None:
         while True:
-            await self._make_room()
+            await self._wait_for_capacity()
             await trio.lowlevel.wait_readable(listening)
             if self._is_ahead(self._count()):
                 await trio.sleep(_OTHERS_FIRST_S)
             try:
                 self._accept_some(listening, admit)
             except OSError as error:
-                # Mostly out of descriptors: trying again at once would only burn the processor.
+                # Usually out of descriptors; retrying immediately would only spin.
                 _log.warning("proxy_accept_failed", reason=str(error))
                 self._evict_idle()
                 await trio.sleep(_ACCEPT_PAUSE_S)
 
     def _accept_some(self, listening: socket.socket, admit: Admit) -> None:
-        """Admit those who wait, as long as there is room, and not all of a crowd at once. Raises OSError."""
-        at_once = 1 if self._traffic.is_one_of_many else _ACCEPTS  # else whoever wakes first has all of a crowd
+        """Accept a bounded batch of pending connections, up to the connection limit. Raises OSError."""
+        at_once = 1 if self._traffic.is_worker else _ACCEPTS  # or the first worker to wake takes them all
         for _ in range(min(at_once, self.limits.connections_max - self._count())):
             try:
                 connected, address = listening.accept()
@@ -364,33 +382,33 @@ class ProxyServer:
                 continue
             connected.setblocking(False)
             self._traffic.counters.connections_total += 1
-            self._stirred.set()
+            self._wakeup.set()
             peer = _plain_address(str(address[0]))
-            if not self._may_come(connected, peer):
+            if not self._within_client_limit(connected, peer):
                 continue
             if self._hears_prefaces and self._traffic.is_trusted(peer):
-                assert self._nursery is not None, "a client came before the proxy was started"
-                self._nursery.start_soon(self._hear_preface, connected, peer, admit)
+                assert self._nursery is not None, "connection before the proxy was started"
+                self._nursery.start_soon(self._read_proxy_header, connected, peer, admit)
             else:
                 admit(connected, peer, b"")
 
-    def _may_come(self, connected: socket.socket, peer: str) -> bool:
-        """Whether the client may have one more connection."""
+    def _within_client_limit(self, connected: socket.socket, peer: str) -> bool:
+        """Enforce the per-client connection limit; reset the socket and return False if it is exceeded."""
         if self._callers.admits(connected, client_key(peer)) or self._traffic.is_trusted(peer):
             return True
         self._traffic.counters.turned_away += 1
         reset_socket(connected)
         return False
 
-    async def _hear_preface(self, connected: socket.socket, peer: str, admit: Admit) -> None:
-        """Admit whom a load balancer announces; it is reset when it does not speak the protocol in time."""
+    async def _read_proxy_header(self, connected: socket.socket, peer: str, admit: Admit) -> None:
+        """Read the PROXY header and admit the client; reset the connection if the header is invalid or late."""
         preface, received = None, b""
         try:
             with self._held(), trio.move_on_after(self.limits.header_timeout_s):
-                while (preface := read_preface(received)) is None:
-                    received += await first_words(connected)
+                while (preface := read_proxy_header(received)) is None:
+                    received += await receive_initial(connected)
         except (BadHeadError, OSError) as error:
-            _log.debug("a trusted proxy did not say who comes", peer=peer, reason=str(error))
+            _log.debug("trusted proxy sent no valid PROXY header", peer=peer, reason=str(error))
         except trio.Cancelled:
             reset_socket(connected)
             raise
@@ -399,27 +417,27 @@ class ProxyServer:
         else:
             admit(connected, preface.client or peer, received[preface.length :])
 
-    def _let_in(self, connected: socket.socket, peer: str, received: bytes) -> None:
-        assert self._nursery is not None, "a client came before the proxy was started"
-        self._nursery.start_soon(self._door.let_in, connected, peer, received)
+    def _start_handshake(self, connected: socket.socket, peer: str, received: bytes) -> None:
+        assert self._nursery is not None, "connection before the proxy was started"
+        self._nursery.start_soon(self._tls_listener.accept, connected, peer, received)
 
     def _admit_secure(self, connected: TlsSocket, peer: str) -> None:
-        """A client whose handshake is done: what it speaks was agreed on there."""
+        """Serve a client after its TLS handshake, using the negotiated protocol."""
         if connected.protocol != HTTP2:
-            self._lane.adopt(connected, peer)
+            self._fast_path.adopt(connected, peer)
             return
-        assert self._nursery is not None, "a client came before the proxy was started"
+        assert self._nursery is not None, "connection before the proxy was started"
         self._served_slowly += 1
         self._nursery.start_soon(self._serve_http2, connected, peer)
 
     async def _serve_http2(self, connected: TlsSocket, peer: str) -> None:
-        """A connection in HTTP/2; no error of it gets past here."""
+        """Serve an HTTP/2 connection; never raises."""
         try:
             await _load_http2()
             from node.proxy.http2.connection import Http2Connection
 
-            await Http2Connection(self._traffic, connected, peer, self._lane.adopt).run()
-        except Exception:  # noqa: BLE001 - one client's bad luck must not end every other client's connection
+            await Http2Connection(self._traffic, connected, peer, self._fast_path.adopt).run()
+        except Exception:  # noqa: BLE001 - a bug in one connection must not close the others
             self._traffic.counters.bugs += 1
             _log.exception("proxy_connection_failed", peer=peer)
             connected.close()
@@ -428,10 +446,10 @@ class ProxyServer:
             self._has_room.set()
 
     def _count(self) -> int:
-        return len(self._lane.connections) + self._served_slowly + self._door.count
+        return len(self._fast_path.connections) + self._served_slowly + self._tls_listener.count
 
-    async def _make_room(self) -> None:
-        """Wait until another connection fits; the oldest that is idle gives way."""
+    async def _wait_for_capacity(self) -> None:
+        """Wait until there is capacity for another connection, evicting the oldest idle one."""
         while self._count() >= self.limits.connections_max:
             self._evict_idle()
             if self._count() < self.limits.connections_max:
@@ -441,15 +459,17 @@ class ProxyServer:
                 await self._has_room.wait()
 
     def _evict_idle(self) -> None:
-        self._traffic.counters.evicted += self._lane.evict_idle()
+        self._traffic.counters.evicted += self._fast_path.evict_idle()
 
-    def _leave_lane(self, connected: Connected, peer: str, received: bytes, handover: HeadStart) -> None:
-        assert self._nursery is not None, "a request came before the proxy was started"
+    def _start_slow_path(self, connected: Connected, peer: str, received: bytes, handover: FastPathProgress) -> None:
+        assert self._nursery is not None, "request before the proxy was started"
         self._served_slowly += 1
-        self._nursery.start_soon(self._serve_slowly, connected, peer, received, handover)
+        self._nursery.start_soon(self._serve_slow_path, connected, peer, received, handover)
 
-    async def _serve_slowly(self, connected: Connected, peer: str, received: bytes, handover: HeadStart) -> None:
-        """One request outside the fast lane; no error of it gets past here."""
+    async def _serve_slow_path(
+        self, connected: Connected, peer: str, received: bytes, handover: FastPathProgress
+    ) -> None:
+        """Serve one request on the slow path; never raises."""
         rest: bytes | None = None
         try:
             connection = ClientConnection(self._traffic, connected, peer, received, handover)
@@ -461,37 +481,37 @@ class ProxyServer:
                     await self._pass_elsewhere(connected, peer, passed)
                 finally:
                     self._elsewhere.discard(number)
-        except Exception:  # noqa: BLE001 - one client's bad luck must not end every other client's connection
+        except Exception:  # noqa: BLE001 - a bug in one connection must not close the others
             self._traffic.counters.bugs += 1
             _log.exception("proxy_connection_failed", peer=peer)
         finally:
             self._served_slowly -= 1
             self._has_room.set()
         if rest is not None:
-            self._lane.adopt(connected, peer, rest)
+            self._fast_path.adopt(connected, peer, rest)
 
     def _linger(self, connected: Connected) -> None:
-        assert self._nursery is not None, "a connection ended before the proxy was started"
-        wire = Wire(connected, ClientGoneError, self.limits.stall_timeout_s)
-        self._nursery.start_soon(wire.close_gently, self.limits.linger_timeout_s)
+        assert self._nursery is not None, "connection closed before the proxy was started"
+        wire = BufferedSocket(connected, ClientGoneError, self.limits.stall_timeout_s)
+        self._nursery.start_soon(wire.close_gracefully, self.limits.linger_timeout_s)
 
     async def _expire_idle(self) -> None:
         pool = self._traffic.pool
         while True:
             if self._is_at_rest():
-                self._stirred = trio.Event()
-                await self._stirred.wait()
+                self._wakeup = trio.Event()
+                await self._wakeup.wait()
             await trio.sleep(EXPIRE_INTERVAL_S)
             pool.expire()
-            self._lane.expire(trio.current_time())
+            self._fast_path.expire(trio.current_time())
 
     def _is_at_rest(self) -> bool:
-        """No connection is open to a client or kept to a copy: none can be open for too long."""
-        return not (self._served_slowly or self._lane.connections or self._traffic.pool.has_kept)
+        """Return whether there are no client or pooled connections that could time out."""
+        return not (self._served_slowly or self._fast_path.connections or self._traffic.pool.has_idle)
 
 
 async def _load_http2() -> None:
-    """Import it beside the loop: it takes 50 ms, and most nodes never need it."""
+    """Import HTTP/2 support in a thread: it takes 50 ms, and most nodes never need it."""
     if _HTTP2 not in sys.modules:
         await trio.to_thread.run_sync(import_module, _HTTP2)
 

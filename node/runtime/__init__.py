@@ -1,1 +1,1 @@
-"""Runtimes: what can run a workload. `base` is the interface, the rest are drivers."""
+"""Workload runtimes: `interface` defines the interface, `docker` and `wasm` implement it, and `gpu` monitors GPUs."""

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from orca.model.healthcheck import Healthcheck, command_of_test
 from orca.model.image_pin import ImagePin
 
 # Fingerprints are stored in revisions: these lists must never change.
@@ -35,9 +36,10 @@ class LocalImage(msgspec.Struct, frozen=True, kw_only=True):
     parent: str = ""
     created_at_ms: int = 0
     tagged_at_ms: int = 0
+    healthcheck: Healthcheck = Healthcheck()
 
     def matches(self, pin: ImagePin) -> bool:
-        """Whether it is the pinned image, or the pinned manifest list's image for this platform."""
+        """Return whether this is the pinned image, or the pinned manifest list's image for this platform."""
         return self.fingerprint == pin.fingerprint or any(one.endswith(f"@{pin.digest}") for one in self.digests)
 
 
@@ -47,6 +49,23 @@ def fingerprint(platform: str, layers: Sequence[str], config: Mapping[str, Any])
     settings = {key: config[key] for key in _SETTINGS if config.get(key)}
     checks = {key: health[key] for key in _HEALTH_SETTINGS if health.get(key)}
     return hashlib.sha256(msgspec.json.encode((platform, layers, settings, checks), order="sorted")).hexdigest()
+
+
+def declared_healthcheck(config: Mapping[str, Any]) -> Healthcheck:
+    """Return an image's `HEALTHCHECK`; its command is empty if it has none."""
+    health = config.get("Healthcheck") or {}
+
+    def amount(key: str) -> int:
+        return max(0, int(health.get(key) or 0))
+
+    return Healthcheck(
+        command=command_of_test(tuple(health.get("Test") or ())),
+        interval_s=amount("Interval") / 1e9,
+        timeout_s=amount("Timeout") / 1e9,
+        retries=amount("Retries"),
+        start_period_s=amount("StartPeriod") / 1e9,
+        start_interval_s=amount("StartInterval") / 1e9,
+    )
 
 
 def declared_volumes(config: Mapping[str, Any]) -> tuple[str, ...]:

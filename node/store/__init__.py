@@ -1,38 +1,33 @@
-"""What a node keeps on its own disk.
+"""A node's local persistent storage.
 
-    <data directory>/           0700, locked by one process at a time (`directory.py`)
+    <data directory>/           0700, locked by one process at a time (`data_directory`)
       lock                      flock and the pid of its holder
-      store/data.mdb, lock.mdb  one LMDB environment with named databases (`environment.py`)
-      store/raft.log            the log of Raft, with hard state and snapshot (`log_store.py`, `log_file.py`)
-      blobs/                    files under their own SHA-256 (`blobs.py`)
+      store/data.mdb, lock.mdb  one LMDB environment with named databases (`lmdb_environment`)
+      store/raft.log            Raft log, hard state and snapshot (`raft_log_store`, `raft_log_file`)
+      blobs/                    files named by their SHA-256 (`blobs`)
 
-One environment, one writer. All writes go through one thread, which takes what has
-queued up while it waited for the disk and commits it in one transaction: one sync
-serves all (group commit), and a write that returned is on disk. When a group fails,
-its members are tried one by one, so that a write never fails for its neighbour's fault;
-a write is therefore a function of the transaction that may run twice. Reads are short
-transactions of whoever reads, and block nobody.
+Writes. One thread commits all queued LMDB writes in a single transaction (group commit), and a write that has returned
+is durable. If a group fails, its writes are retried individually so that one cannot fail another. A write is therefore
+a function of the transaction that may run twice. Reads are short transactions on the caller's thread and never block
+writers.
 
-Room. The last eighth of the map is kept for writes that free room: a write that leaves
-more than seven eighths in use, and more than before, is refused with `StoreFullError`, nothing
-written. Compacting the log and trimming events stay possible in a full store.
+Capacity. The last eighth of the map is reserved for writes that free space. A write that grows usage beyond seven
+eighths fails with `StoreFullError` and has no effect, so log compaction and event trimming still work in a full store.
 
-Fail closed. A new store is made in a directory of its own and renamed into place, so a
-`store` directory without a whole `data.mdb` is never a new store. Before LMDB maps
-the file, every page of it is checked (LMDB trusts its file: a cut one is a SIGBUS), then
-the schema version. What is not right is a `StoreCorruptError` that names the file and the
-way out; a newer schema is refused too. After an I/O error that is not a full disk the
-environment refuses all further writes, since nobody knows what is on disk.
+Fail closed. A new store is built in a temporary directory and renamed into place, so a `store` directory without a
+complete `data.mdb` is never mistaken for a new one. `integrity_check` verifies every page before LMDB maps the file (a
+truncated file would cause SIGBUS), and then the schema version. Corruption or a newer schema raises
+`StoreCorruptError`, naming the file and the remedy. After an I/O error other than a full disk, writes fail until the
+file has been reopened, because its contents are unknown.
 
-The log of Raft is not in LMDB, which is there for what is looked up: a commit of it syncs twice and copies pages, and
-a change to the cluster waits for that on a quorum of nodes. In a file that grows at its end one write, durable when it
-returns, serves all that waited. It keeps the same promises. A batch counts as a whole or not at all: it is one record
-with a checksum, or, with a snapshot, one rename. A record that a power cut tore was never answered and is dropped; any
-other damage, a file that is cut, missing, or of another node is refused with the way out. A full disk refuses a write
-with nothing written, and room for it is bounded as above; after any other error of the disk nothing more is written
-until the file was read again, and the node is silent in its group meanwhile (`consensus.driver`).
-LMDB holds the id of the file, and so knows that there has to be one.
+Raft log. Every cluster change waits for a quorum of log writes, and an LMDB commit syncs twice and copies pages. The
+log is therefore an append-only file in which one synchronous write serves a whole batch. It gives the same guarantees.
+A batch is atomic: one checksummed record, or one rename if it has a snapshot. A final record torn by a power loss was
+never acknowledged and is dropped. Any other damage, or a file that is truncated, missing or from another node, is an
+error; LMDB stores the file's id to detect the last two. A full disk or the capacity limit rejects a write without
+effect. After any other disk error, nothing is written until the file has been reread, and the node stays silent in its
+Raft group meanwhile (`consensus.driver`).
 
-Records that decide what a node is and does (Raft's, identity) carry a CRC-32 of their own.
-Events do not: history may lose a line, and must not stop a node.
+Records that determine the node's identity and Raft state carry their own CRC-32 (`checksums`). Events do not: losing
+one is acceptable, but stopping the node for it is not.
 """

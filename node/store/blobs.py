@@ -1,4 +1,4 @@
-"""Files under their own hash: WebAssembly modules and whatever else a spec refers to by content."""
+"""Content-addressed files: WebAssembly modules and other blobs that specs refer to by digest."""
 
 import errno
 import hashlib
@@ -12,28 +12,28 @@ from typing import BinaryIO, Final
 
 import trio
 
-from node.store.directory import make_private_directory, sync_directory
+from node.store.data_directory import make_private_directory, sync_directory
 from orca.errors import InvalidRequestError, NotAvailableError, PayloadTooLargeError, StoreFullError
 from orca.model.ids import BlobDigest
 from orca.model.units import format_bytes
 
 BLOB_BYTES_MAX: Final = 512 * 2**20
 MIN_AGE_S: Final = 3600.0
-"""A blob comes before the spec that names it: one hour is longer than any deploy waits between the two."""
+"""A blob is uploaded before the spec that uses it; no deploy takes an hour between the two."""
 SWEEP_S: Final = 3600.0
 
 _DIGEST: Final = re.compile(r"sha256:([0-9a-f]{64})")
 _NAME: Final = re.compile(r"sha256-([0-9a-f]{64})")
-_PIECE_BYTES: Final = 2**20
+_CHUNK_BYTES: Final = 2**20
 
 
 class BlobStore:
-    """The blobs in one directory. A file there is whole and has the content its name says."""
+    """A directory of blobs. Every file in it is complete and matches its digest."""
 
     def __init__(self, path: Path, *, bytes_max: int = BLOB_BYTES_MAX) -> None:
-        """Make the directory and remove what unfinished uploads left. Blocks, shortly.
+        """Create the directory and remove unfinished uploads. Blocks briefly.
 
-        The directory must be in a locked data directory. Raises `InvalidConfigError`.
+        `path` must be inside a locked data directory. Raises `InvalidConfigError`.
         """
         self._path = path
         self._incoming = path / "incoming"
@@ -45,14 +45,14 @@ class BlobStore:
             left.unlink()
 
     async def put(self, source: bytes | AsyncIterable[bytes], digest: BlobDigest) -> Path:
-        """Keep the content of `source`, which must have the hash `digest`; where it lies. On disk when it returns.
+        """Durably store `source`, which must hash to `digest`, and return its path.
 
-        A stream is bounded in time, and closed when this fails, by its owner. Raises `InvalidRequestError` for
-        content of another hash, `PayloadTooLargeError`, `StoreFullError`; nothing is kept then.
+        The caller sets the deadline and closes the stream on failure. Raises `InvalidRequestError` on a digest
+        mismatch, `PayloadTooLargeError` or `StoreFullError`; nothing is stored in those cases.
         """
         path = self.path(digest)
         if self.has(digest):
-            # It is about to be used again: `remove_unused` counts its age from now.
+            # Refresh its age, so that `remove_unused` keeps it.
             await trio.to_thread.run_sync(os.utime, path)
             return path
         self._uploads += 1
@@ -69,23 +69,23 @@ class BlobStore:
         return path
 
     def path(self, digest: BlobDigest) -> Path:
-        """Where the blob lies, or would. Raises `InvalidRequestError` for what is no digest."""
+        """Return the blob's path, whether or not it exists. Raises `InvalidRequestError` for an invalid digest."""
         match = _DIGEST.fullmatch(digest)
         if match is None:
-            raise InvalidRequestError(f"{digest[:100]!r} is not a digest; write sha256: and 64 hex digits")
+            raise InvalidRequestError(f"invalid digest {digest[:100]!r}: expected sha256: and 64 hex digits")
         return self._path / f"sha256-{match[1]}"
 
     def has(self, digest: BlobDigest) -> bool:
-        """Whether the blob is kept."""
+        """Return whether the blob is stored."""
         return self.path(digest).is_file()
 
     def digests(self) -> tuple[BlobDigest, ...]:
-        """All that are kept, in order."""
+        """Return the digests of all stored blobs, sorted."""
         names = sorted(entry.name for entry in self._path.iterdir())
         return tuple(BlobDigest(name.replace("-", ":", 1)) for name in names if _NAME.fullmatch(name))
 
-    async def keep_swept(self, used: Callable[[], frozenset[BlobDigest]]) -> None:
-        """Remove contents that nobody uses, now and every hour."""
+    async def run_garbage_collection(self, used: Callable[[], frozenset[BlobDigest]]) -> None:
+        """Remove unused blobs now and then every hour."""
         while True:
             await self.remove_unused(used())
             await trio.sleep(SWEEP_S)
@@ -93,7 +93,7 @@ class BlobStore:
     async def remove_unused(
         self, keep: frozenset[BlobDigest], *, min_age_s: float = MIN_AGE_S
     ) -> tuple[BlobDigest, ...]:
-        """Remove the blobs that are not in `keep` and were last put longer ago than `min_age_s`; which they were."""
+        """Remove blobs that are not in `keep` and were last stored over `min_age_s` ago; return their digests."""
         return await trio.to_thread.run_sync(self._remove_unused, keep, min_age_s)
 
     def _remove_unused(self, keep: frozenset[BlobDigest], min_age_s: float) -> tuple[BlobDigest, ...]:
@@ -118,13 +118,13 @@ class BlobStore:
                     if size > self._bytes_max:
                         raise PayloadTooLargeError(f"{digest} is larger than {format_bytes(self._bytes_max)}")
                     gathered += chunk
-                    if len(gathered) >= _PIECE_BYTES:
+                    if len(gathered) >= _CHUNK_BYTES:
                         await trio.to_thread.run_sync(_write, file, bytes(gathered), hasher)
                         gathered.clear()
             await trio.to_thread.run_sync(_write, file, bytes(gathered), hasher)
             found = f"sha256:{hasher.hexdigest()}"
             if found != digest:
-                raise InvalidRequestError(f"the content has the digest {found}, not {digest} ({size} bytes received)")
+                raise InvalidRequestError(f"digest mismatch: got {found}, expected {digest} ({size} bytes received)")
             await trio.to_thread.run_sync(os.fsync, file.fileno())
 
     def _finish(self, incoming: Path, path: Path) -> None:
@@ -134,19 +134,19 @@ class BlobStore:
 
 @contextmanager
 def _translated(path: Path) -> Iterator[None]:
-    """Errors of the disk as errors of ours."""
+    """Convert disk errors to OrcaErrors."""
     try:
         yield
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
-            raise StoreFullError(f"no room on the disk for {path}: {error.strerror}") from error
-        raise NotAvailableError(f"cannot keep {path}: {error.strerror}") from error
+            raise StoreFullError(f"no disk space for {path}: {error.strerror}") from error
+        raise NotAvailableError(f"cannot store {path}: {error.strerror}") from error
 
 
 async def _chunks(source: bytes | AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
     if isinstance(source, bytes):
-        for start in range(0, len(source), _PIECE_BYTES):
-            yield source[start : start + _PIECE_BYTES]
+        for start in range(0, len(source), _CHUNK_BYTES):
+            yield source[start : start + _CHUNK_BYTES]
         return
     async for chunk in source:
         yield chunk

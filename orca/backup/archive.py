@@ -1,4 +1,4 @@
-"""Writing and reading the file. Both block and use little memory, whatever its size: run them in a thread."""
+"""Write and read cluster backups in bounded memory. Blocks; call from a thread."""
 
 import hashlib
 import os
@@ -10,7 +10,7 @@ from typing import IO, Final
 
 import msgspec
 
-from orca.backup.sealing import PIECE_BYTES, Sink, head, member, opened, padding, seal
+from orca.backup.encryption import CHUNK_BYTES, Sink, encrypt, head, member, open_encrypted, padding
 from orca.errors import InvalidRequestError
 from orca.model.backup import BACKUP_FORMAT, BackupContents
 from orca.model.ids import BlobDigest
@@ -21,7 +21,7 @@ _STATE_BYTES_MAX: Final = 2**30
 
 
 class Backup(msgspec.Struct, frozen=True, kw_only=True):
-    """A backup that was read to its end and is whole: `state` are the bytes of a snapshot, `data_keys` open it."""
+    """A verified backup. `state` is an encoded snapshot, and `data_keys` decrypt its secrets."""
 
     about: BackupContents
     data_keys: dict[int, bytes]
@@ -32,18 +32,15 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _About(msgspec.Struct, frozen=True, kw_only=True):
-    """What every format of this file says first."""
+    """The fields that every format version has."""
 
     format: int
     release: str = "?"
 
 
-# ---------------------------------------------------------------------------------- writing
-
-
 def write_backup(sink: Sink, recipient: str, backup: Backup, contents: Iterable[tuple[BlobDigest, Path]]) -> None:
-    """Seal `backup` and the files in `contents` for `recipient`. Raises what `sink` raises, and OSError."""
-    seal(sink, recipient, _members(backup, contents))
+    """Write `backup` and `contents`, encrypted to `recipient`. Raises OSError; errors from `sink` propagate."""
+    encrypt(sink, recipient, _members(backup, contents))
 
 
 def _members(backup: Backup, contents: Iterable[tuple[BlobDigest, Path]]) -> Iterator[bytes]:
@@ -55,42 +52,38 @@ def _members(backup: Backup, contents: Iterable[tuple[BlobDigest, Path]]) -> Ite
         with path.open("rb") as file:
             size = os.fstat(file.fileno()).st_size
             yield head(_CONTENTS + digest.replace(":", "-"), size)
-            while piece := file.read(PIECE_BYTES):
+            while piece := file.read(CHUNK_BYTES):
                 yield piece
         yield padding(size)
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
-# ---------------------------------------------------------------------------------- reading
-
-
 def read_backup(
     path: Path, key: str, take: Callable[[BlobDigest, Iterator[bytes]], None] = lambda _digest, _pieces: None
 ) -> Backup:
-    """Read the file at `path` to its end with the recovery key `key`; `take` is given each content in pieces.
+    """Decrypt and verify the whole file with the recovery key `key`, streaming each blob to `take`.
 
-    Nothing is to be done with what `take` got before this returns, but to keep it under its digest. Raises
-    InvalidRequestError for a file that is none, is damaged, was cut short or is of a newer release, ForbiddenError
-    for a key that does not open it.
+    Until this returns, the blobs are unverified and may only be stored by digest. Raises InvalidRequestError for an
+    invalid, corrupt, truncated or newer backup, and ForbiddenError for the wrong key.
     """
-    with opened(path, key) as plain:
+    with open_encrypted(path, key) as plain:
         return plain.check(lambda: _read_members(plain.stream, str(path), take))
 
 
 def _read_members(stream: IO[bytes], name: str, take: Callable[[BlobDigest, Iterator[bytes]], None]) -> Backup:
     with tarfile.open(fileobj=stream, mode="r|gz") as tar:
-        about = _read_about(_whole(tar, _ABOUT, _ABOUT_BYTES_MAX), name)
-        keys = msgspec.json.decode(_whole(tar, _KEYS, _ABOUT_BYTES_MAX), type=dict[int, str])
-        state = _whole(tar, _STATE, _STATE_BYTES_MAX)
+        about = _read_about(_read_member(tar, _ABOUT, _ABOUT_BYTES_MAX), name)
+        keys = msgspec.json.decode(_read_member(tar, _KEYS, _ABOUT_BYTES_MAX), type=dict[int, str])
+        state = _read_member(tar, _STATE, _STATE_BYTES_MAX)
         seen = 0
         while (found := tar.next()) is not None:
             file = tar.extractfile(found)
             if file is None or not found.name.startswith(_CONTENTS):
-                raise InvalidRequestError(f"{name} holds {found.name[:80]!r}, which no backup has")
+                raise InvalidRequestError(f"{name} contains the unexpected entry {found.name[:80]!r}")
             _take(BlobDigest(found.name.removeprefix(_CONTENTS).replace("-", ":", 1)), file, take)
             seen += 1
         if seen != about.contents:
-            raise InvalidRequestError(f"{name} holds {seen} contents and says {about.contents}")
+            raise InvalidRequestError(f"{name} contains {seen} blobs but declares {about.contents}")
     return Backup(about=about, data_keys=_decoded(keys), state=state)
 
 
@@ -98,12 +91,12 @@ def _decoded(keys: Mapping[int, str]) -> dict[int, bytes]:
     return {version: b64decode(key, validate=True) for version, key in keys.items()}
 
 
-def _whole(tar: tarfile.TarFile, name: str, bytes_max: int) -> bytes:
+def _read_member(tar: tarfile.TarFile, name: str, bytes_max: int) -> bytes:
     found = tar.next()
     file = None if found is None else tar.extractfile(found)
     if found is None or file is None or found.name != name or found.size > bytes_max:
         what = "nothing" if found is None else repr(found.name[:80])
-        raise InvalidRequestError(f"a backup of a cluster has {name} where {what} is in this one")
+        raise InvalidRequestError(f"not a cluster backup: expected {name}, found {what}")
     return file.read()
 
 
@@ -111,18 +104,18 @@ def _read_about(text: bytes, name: str) -> BackupContents:
     first = msgspec.json.decode(text, type=_About)
     if first.format > BACKUP_FORMAT:
         raise InvalidRequestError(
-            f"{name} was made by release {first.release[:40]} in format {first.format}, and this release reads "
-            f"{BACKUP_FORMAT}; install that release or a newer one"
+            f"{name} was created by release {first.release[:40]} in format {first.format}, but this release "
+            f"reads format {BACKUP_FORMAT}; install that release or a newer one"
         )
     return msgspec.json.decode(text, type=BackupContents)
 
 
 def _take(digest: BlobDigest, file: IO[bytes], take: Callable[[BlobDigest, Iterator[bytes]], None]) -> None:
-    """Give it on in pieces and see that it is what its name says."""
+    """Stream a blob to `take` and verify its digest."""
     hasher = hashlib.sha256()
 
     def pieces() -> Iterator[bytes]:
-        while piece := file.read(PIECE_BYTES):
+        while piece := file.read(CHUNK_BYTES):
             hasher.update(piece)
             yield piece
 
@@ -131,4 +124,4 @@ def _take(digest: BlobDigest, file: IO[bytes], take: Callable[[BlobDigest, Itera
     for _ in given:
         pass
     if f"sha256:{hasher.hexdigest()}" != digest:
-        raise InvalidRequestError(f"the content {digest[:80]} in the backup is another one")
+        raise InvalidRequestError(f"blob {digest[:80]} in the backup does not match its digest")

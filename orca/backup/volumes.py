@@ -1,6 +1,6 @@
-"""Backups of one volume: a file of age as that of a cluster is, with other things in it.
+"""Volume backups, encrypted like cluster backups.
 
-First `volume.json`, which says what it is, then the files below `volume/`, with their owners and modes.
+The tar contains the metadata in `volume.json`, then the files under `volume/` with their owners and modes.
 """
 
 import tarfile
@@ -11,7 +11,7 @@ from typing import IO, Final
 
 import msgspec
 
-from orca.backup.sealing import PIECE_BYTES, Sink, member, opened, seal
+from orca.backup.encryption import CHUNK_BYTES, Sink, encrypt, member, open_encrypted
 from orca.errors import InvalidRequestError, OrcaError
 from orca.model.backup import BACKUP_FORMAT, VolumeContents
 
@@ -21,15 +21,15 @@ _ABOUT_BYTES_MAX: Final = 2**20
 
 
 def write_volume(sink: Sink, recipient: str, about: VolumeContents, tar: Iterator[bytes]) -> None:
-    """Seal the files in `tar`, which are below `volume/`, for `recipient`. Raises what `sink` and `tar` raise."""
+    """Encrypt `tar`, whose files are under `volume/`, to `recipient`. Errors from `sink` and `tar` propagate."""
     text = msgspec.json.format(msgspec.json.encode(about)) + b"\n"
-    seal(sink, recipient, chain(member(ABOUT, text), tar))
+    encrypt(sink, recipient, chain(member(ABOUT, text), tar))
 
 
 def is_of_volume(path: Path, key: str) -> bool:
-    """Whether the file at `path` begins as the backup of a volume; not, too, when it cannot be read at all."""
+    """Return whether `path` starts like a volume backup. An unreadable file does not."""
     try:
-        with opened(path, key) as plain, tarfile.open(fileobj=plain.stream, mode="r|gz") as tar:
+        with open_encrypted(path, key) as plain, tarfile.open(fileobj=plain.stream, mode="r|gz") as tar:
             first = tar.next()
             return first is not None and first.name == ABOUT
     except (OrcaError, tarfile.TarError, EOFError):
@@ -37,15 +37,15 @@ def is_of_volume(path: Path, key: str) -> bool:
 
 
 def read_volume(path: Path, key: str) -> VolumeContents:
-    """What is in the file at `path`, read to its end. Raises what `read_backup` raises."""
-    with opened(path, key) as plain:
+    """Verify the whole file and return its metadata. Raises like `read_backup`."""
+    with open_encrypted(path, key) as plain:
         return plain.check(lambda: _read(plain.stream, str(path)))
 
 
 def packed_files(path: Path, key: str) -> Generator[bytes, None, None]:
-    """The tar in the file at `path`, still packed by gzip. Raises what `read_backup` raises, at the end maybe."""
-    with opened(path, key) as plain:
-        while piece := plain.stream.read(PIECE_BYTES):
+    """Yield the decrypted, still gzipped tar. Raises like `read_backup`, possibly after the last chunk."""
+    with open_encrypted(path, key) as plain:
+        while piece := plain.stream.read(CHUNK_BYTES):
             yield piece
         plain.end()
 
@@ -56,12 +56,12 @@ def _read(stream: IO[bytes], name: str) -> VolumeContents:
         file = None if first is None else tar.extractfile(first)
         if first is None or file is None or first.name != ABOUT or first.size > _ABOUT_BYTES_MAX:
             raise InvalidRequestError(
-                f"{name} is no backup of a volume", hint="`orca backup inspect FILE` says what is in it"
+                f"{name} is not a volume backup", hint="see its contents with `orca backup inspect FILE`"
             )
         about = msgspec.json.decode(file.read(), type=VolumeContents)
         if about.format > BACKUP_FORMAT:
             raise InvalidRequestError(
-                f"{name} was made by release {about.release[:40]}; install that one or a newer one"
+                f"{name} was created by release {about.release[:40]}; install that release or a newer one"
             )
         files = size = 0
         while (one := tar.next()) is not None:

@@ -1,15 +1,12 @@
-"""The command line.
+"""The `orca` command line.
 
-`verbs` is the table of commands. `main` answers `orca --help` and `--version` from it
-alone, because a person asks for them most and Python's imports are what takes time.
-Everything else goes through `program`: the parser loads the one module that the verb
-needs, and parsing waits for nothing, so a usage error or a verb's help never starts
-an event loop. Only a verb that runs imports trio.
+`subcommands` is the command table. `main` serves `orca --help` and `--version` from that table alone, because imports
+dominate start-up time. Everything else goes through `parser_and_dispatch`, which imports only the module of the
+requested command. Parsing never awaits, so usage errors and command help start no event loop and do not import trio.
 
-A verb's function gets a `Session` (the console and a way to a node) and calls
-`orca.commands` for what it does; `render`, `progress` and `diff` turn the values into
-lines. stdout has results, stderr everything else, and the exit code comes from the
-error tree (`orca.errors`).
+A command function receives a `Session` (the console and a client factory) and delegates to `orca.commands`.
+`response_tables`, `progress` and `plan_diff` render the results. Results go to stdout and everything else to stderr.
+The exit code comes from the error class (`orca.errors`).
 
-`daemon` is the only door from here into `node`.
+`up_and_join` is the only module here that imports `node`.
 """

@@ -1,28 +1,28 @@
-"""The verb `alerts`: what is wrong, what to do next, and what people say about it."""
+"""`orca alerts`: list, explain, acknowledge and silence alerts."""
 
 from typing import TYPE_CHECKING, Any, Final
 
 import asyncclick as click
 
-from orca.cli.changes import Duration
-from orca.cli.live_names import complete_service
-from orca.cli.notify import notify
-from orca.cli.program import Session, argument, option, verb
+from orca.cli.alert_channels import notify
+from orca.cli.name_completion import complete_service
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.service_lifecycle import Duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from orca.cli.console import Console
-    from orca.cli.text import Cell
+    from orca.cli.text_layout import Cell
     from orca.client.reads import NodeReads
     from orca.model.alert import AlertsReply, AlertView, PossibleCause, SilenceView
 
 _OUTPUT_SHOWN: Final = 3
 _READ_S: Final = 30.0
-_WRITTEN_S: Final = 330.0
-"""A larger model may take its time; the node gives up before that (`ai.prose.timeout_s`)."""
-_LOOKS: Final = ("ls", "show", "explain", "silences", "ask")
-_CHANGES: Final = ("ack", "resolve", "silence", "unsilence", "notify", "rules", "fix")
+_SUMMARY_TIMEOUT_S: Final = 330.0
+"""Timeout for a model-written summary. The node's own limit (`ai.summary.timeout_s`) is shorter."""
+_READ_ACTIONS: Final = ("ls", "show", "explain", "silences", "ask")
+_WRITE_ACTIONS: Final = ("ack", "resolve", "silence", "unsilence", "notify", "rules", "fix")
 _USAGE: Final = (
     "ls | show ALERT | explain ALERT | fix ALERT [ACTION] | ack ALERT... | resolve ALERT... | silence [SERVICE] | "
     "silences | unsilence ID | ask QUESTION | "
@@ -31,39 +31,45 @@ _USAGE: Final = (
 
 
 def complete_alert(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """What may be done, then names of services."""
+    """Complete subcommands, then service names."""
     words = tuple(ctx.params.get("words") or ())
-    known = [] if words else [word for word in (*_LOOKS, *_CHANGES) if word.startswith(incomplete)]
+    known = [] if words else [word for word in (*_READ_ACTIONS, *_WRITE_ACTIONS) if word.startswith(incomplete)]
     return known + complete_service(ctx, param, incomplete)
 
 
-def _only_looks(words: tuple[str, ...], **_: Any) -> bool:
-    return not words or words[0] not in _CHANGES
+def _is_read_only(words: tuple[str, ...], **_: Any) -> bool:
+    return not words or words[0] not in _WRITE_ACTIONS
 
 
-@verb(
+@subcommand(
     "alerts",
     argument("words", nargs=-1, metavar=f"[{_USAGE}]", shell_complete=complete_alert),
-    option("--all", "-a", "has_resolved", is_flag=True, help="For ls: also those that are over."),
-    option("--reason", "-m", default="", metavar="TEXT", help="For ack, resolve, silence: why. A silence needs one."),
-    option("--for", "ttl_s", type=Duration(), help="For silence and ack: until when; a silence needs an end."),
-    option("--project", metavar="PROJECT", help="For silence and notify add: what is of this project."),
-    option("--on", "where", default="", metavar="NODE", help="For silence: what happens on this node and no other."),
-    option("--severity", metavar="SEVERITY", help="For notify add: info, warning [default] or error, and worse."),
-    option("--rule", metavar="RULE", help="For silence: what this rule finds, as crash-loop."),
-    option("--yes", "-y", "is_sure", is_flag=True, help="For fix: do not ask."),
-    more="Found in the histories of all nodes whenever you ask. ALERT is an alert's id, or what it is about. show: the "
-    "evidence, quoted, and possible causes, the likeliest first, each with the command that checks or mends it. "
-    "fix: shows which safe action may help (rollback, raise-memory, scale, restart), asks, does it, and looks whether "
-    "the alert is over. "
-    "explain: also what the rule looks for and what was said about it. ack: somebody sees to it, until it is over. "
-    "resolve: it is over; what happens later raises it again. silence: for a while nobody is told of what fits "
-    "all that is named. notify: channels that are told by themselves when an alert fires, worsens or is over; an "
-    "ADDRESS is one of apprise, as json://host/path, slack://… or mailto://…, and is kept as a secret. rules: those "
-    "that you make yourself; `rules set FILE` replaces all of them by the [[alert]] tables of a file.",
-    is_plain=_only_looks,
+    option("--all", "-a", "has_resolved", is_flag=True, help="ls: include resolved alerts."),
+    option("--reason", "-m", default="", metavar="TEXT", help="ack, resolve, silence: reason (required for silence)."),
+    option("--for", "ttl_s", type=Duration(), help="ack, silence: duration (required for silence)."),
+    option("--project", metavar="PROJECT", help="silence, notify add: limit to a project."),
+    option("--on", "where", default="", metavar="NODE", help="silence: limit to a node."),
+    option("--severity", metavar="SEVERITY", help="notify add: minimum severity: info, warning (default) or error."),
+    option("--rule", metavar="RULE", help="silence: limit to a rule, such as crash-loop."),
+    option("--yes", "-y", "is_sure", is_flag=True, help="fix: do not prompt for confirmation."),
+    more=(
+        "\b\nls         List alerts, evaluated on demand from the events of all nodes\n"
+        "show       Show evidence and likely causes, with commands to check or fix\n"
+        "explain    Like show, plus the rule's conditions and any model summary\n"
+        "fix        Propose and apply a rollback, raise-memory, scale or restart\n"
+        "ack        Acknowledge alerts until they resolve\n"
+        "resolve    Mark alerts as resolved; new events fire them again\n"
+        "silence    Suppress notifications for alerts that match all given filters\n"
+        "silences   List silences; unsilence removes one\n"
+        "ask        Same as orca ask\n"
+        "notify     Manage channels notified when alerts fire, worsen or resolve\n"
+        "rules      Manage custom rules; set FILE replaces all with its [[alert]]s\n\n"
+        "ALERT is an alert ID or its subject. A channel's ADDRESS is an Apprise URL (json://host/path, slack://…, "
+        "mailto://…) and is stored as a secret."
+    ),
+    is_plain=_is_read_only,
 )
-async def alerts_command(  # noqa: PLR0913 - words and options of seven actions
+async def alerts_command(  # noqa: PLR0913 - one parameter per option
     session: Session,
     words: tuple[str, ...],
     *,
@@ -76,9 +82,9 @@ async def alerts_command(  # noqa: PLR0913 - words and options of seven actions
     severity: str | None,
     is_sure: bool,
 ) -> int:
-    """Alerts in a table, one at length, or something said about some."""
+    """Dispatch an `orca alerts` subcommand."""
     action, *names = words or ("ls",)
-    if action not in (*_LOOKS, *_CHANGES):
+    if action not in (*_READ_ACTIONS, *_WRITE_ACTIONS):
         action, names = "show", list(words)
     given = {"reason": reason, "ttl_s": ttl_s, "project": project, "where": where, "rule": rule, "severity": severity}
     _check_options(action, given)
@@ -103,13 +109,13 @@ async def alerts_command(  # noqa: PLR0913 - words and options of seven actions
         case "notify":
             await notify(session, names, severity=severity, project=project)
         case "fix":
-            from orca.cli.fix import fix
+            from orca.cli.alert_fix import fix
 
             return await fix(session, names, is_sure=is_sure)
         case "rules":
-            from orca.cli.own_rules import own_rules
+            from orca.cli.alert_rules import manage_custom_rules
 
-            await own_rules(session, names)
+            await manage_custom_rules(session, names)
         case "unsilence":
             await _unsilence(session, names[0])
         case _:
@@ -121,11 +127,11 @@ def _check_names(action: str, names: "Sequence[str]") -> None:
     from orca.errors import InvalidRequestError
 
     if action in {"ls", "silences"} and names:
-        raise InvalidRequestError(f"orca alerts {action} takes no names; orca alerts [{_USAGE}]")
+        raise InvalidRequestError(f"orca alerts {action} takes no arguments; usage: orca alerts [{_USAGE}]")
     if action in {"show", "explain", "unsilence"} and len(names) != 1:
-        raise InvalidRequestError(f"orca alerts {action} takes one name, not {len(names)}")
+        raise InvalidRequestError(f"orca alerts {action} takes exactly one argument, got {len(names)}")
     if action == "fix" and not 1 <= len(names) <= 2:
-        raise InvalidRequestError("name the alert: orca alerts fix ALERT [ACTION]")
+        raise InvalidRequestError("expected an alert and an optional action; usage: orca alerts fix ALERT [ACTION]")
 
 
 def _check_options(action: str, given: "Mapping[str, object]") -> None:
@@ -140,17 +146,17 @@ def _check_options(action: str, given: "Mapping[str, object]") -> None:
     flags = {"ttl_s": "--for", "where": "--on"}
     for name, value in given.items():
         if value not in {None, ""} and name not in taken:
-            raise InvalidRequestError(f"{flags.get(name, f'--{name}')} is not for orca alerts {action}")
+            raise InvalidRequestError(f"{flags.get(name, f'--{name}')} does not apply to orca alerts {action}")
 
 
 async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
     import msgspec
 
-    from orca.commands.alert_names import found_alerts
+    from orca.commands.alert_names import resolve_alerts
 
-    reads = session.reads(timeout_s=_WRITTEN_S if is_whole else _READ_S)
+    reads = session.reads(timeout_s=_SUMMARY_TIMEOUT_S if is_whole else _READ_S)
     reply = await reads.alerts(has_resolved=True)
-    found = found_alerts(reply, name)
+    found = resolve_alerts(reply, name)
     if session.console.as_json:
         read = [(await reads.alert_causes(one.id, by_model=True, has_prose=is_whole)).alert for one in found]
         session.console.data(msgspec.structs.replace(reply, alerts=tuple(read)))
@@ -159,28 +165,26 @@ async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
     for one in found:
         await explain_in_steps(reads, one.id, session.console)
         if one.service is not None and one.resolved_at_ms is None:
-            session.console.line(
-                f"`orca alerts fix {one.id}`: shows the safe action against it, if there is one", "dim"
-            )
+            session.console.line(f"run `orca alerts fix {one.id}` to see whether a safe action applies", "dim")
         for rule in rules:
             if rule.rule is one.rule:
                 session.console.line(f"rule {rule.rule.value}:", "dim")
                 session.console.line(f"  fires {rule.fires}")
-                session.console.line(f"  is over {rule.ends}")
+                session.console.line(f"  resolves {rule.ends}")
         if is_whole:
-            _show_prose((await reads.alert_causes(one.id, by_model=True, has_prose=True)).alert, session.console)
+            _show_summary((await reads.alert_causes(one.id, by_model=True, has_prose=True)).alert, session.console)
 
 
 async def _mark(session: Session, action: str, names: "Sequence[str]", reason: str, ttl_s: float | None) -> None:
-    from orca.commands.alert_names import found_alerts
+    from orca.commands.alert_names import resolve_alerts
     from orca.errors import InvalidRequestError
     from orca.model.alert import AcknowledgeRequest, AlertState, ResolveRequest
 
     if not names:
-        raise InvalidRequestError(f"name the alerts: orca alerts {action} ALERT...")
+        raise InvalidRequestError(f"missing alert; usage: orca alerts {action} ALERT...")
     async with session.client() as client:
         known = await client.alerts()
-        chosen = tuple(dict.fromkeys(one.id for name in names for one in found_alerts(known, name)))
+        chosen = tuple(dict.fromkeys(one.id for name in names for one in resolve_alerts(known, name)))
         if action == "ack":
             request = AcknowledgeRequest(alerts=chosen, reason=reason, ttl_s=ttl_s)
             reply = await client.about_alerts.acknowledge(request)
@@ -190,9 +194,9 @@ async def _mark(session: Session, action: str, names: "Sequence[str]", reason: s
         session.console.data(reply)
         return
     for one in reply.alerts:
-        said = "somebody sees to it" if action == "ack" else "is over"
+        said = "acknowledged" if action == "ack" else "resolved"
         if action == "resolve" and one.state is AlertState.FIRING:
-            said = "was said to be over, and fires again"
+            said = "marked as resolved, but firing again"
         session.console.line(f"{one.id}: {said}", "green")
 
 
@@ -206,18 +210,20 @@ async def _silence(
     where: str,
     rule: str | None,
 ) -> None:
-    from orca.commands.names import resolve_service
+    from orca.commands.name_resolution import resolve_service
     from orca.errors import InvalidRequestError
     from orca.model.alert import AlertRule, SilenceRequest
     from orca.model.ids import ProjectName
 
     if ttl_s is None or not reason:
-        raise InvalidRequestError("a silence has an end and a reason: orca alerts silence web --for 2h --reason TEXT")
+        raise InvalidRequestError(
+            "a silence requires a duration and a reason: orca alerts silence web --for 2h --reason TEXT"
+        )
     if len(names) > 1:
-        raise InvalidRequestError("a silence is of one service; name a project for more, or make several")
+        raise InvalidRequestError("a silence takes one service; use --project or create several silences")
     known = {one.value: one for one in AlertRule}
     if rule is not None and rule not in known:
-        raise InvalidRequestError(f"there is no rule {rule[:80]!r}; there are: {', '.join(known)}")
+        raise InvalidRequestError(f"unknown rule {rule[:80]!r}: must be one of {', '.join(known)}")
     async with session.client() as client:
         service = resolve_service(names[0], (await client.services()).services).id if names else None
         request = SilenceRequest(
@@ -233,7 +239,7 @@ async def _silence(
         session.console.data(reply)
         return
     _show_silences(reply.silences, reply.observation.at_ms, session.console)
-    session.console.line(f"ends before that with: orca alerts unsilence {reply.silences[0].id}", "dim")
+    session.console.line(f"to end it early: orca alerts unsilence {reply.silences[0].id}", "dim")
 
 
 async def _unsilence(session: Session, silence: str) -> None:
@@ -244,7 +250,7 @@ async def _unsilence(session: Session, silence: str) -> None:
     if session.console.as_json:
         session.console.data(reply)
     else:
-        session.console.line(f"silence {silence} is over", "green")
+        session.console.line(f"removed silence {silence}", "green")
 
 
 def _show_all(session: Session, reply: "AlertsReply") -> None:
@@ -255,9 +261,9 @@ def _show_all(session: Session, reply: "AlertsReply") -> None:
 
 
 def show(reply: "AlertsReply", console: "Console") -> None:
-    """ALERT STATE SINCE WHAT, one line an alert, then what the answer does not cover."""
-    from orca.cli.render import clock_text, silence
-    from orca.cli.text import Cell, Column, clean
+    """Print the alert table, then any gaps in the data behind it."""
+    from orca.cli.response_tables import clock_text, unreachable_text
+    from orca.cli.text_layout import Cell, Column, clean
 
     if not reply.alerts:
         console.line("no alerts", "green")
@@ -265,17 +271,17 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         rows: list[list[Cell | str]] = [
             [clean(one.id), _state(one), clock_text(one.since_ms), clean(one.facts[0])] for one in reply.alerts
         ]
-        columns = (Column("ALERT"), Column("STATE"), Column("SINCE"), Column("WHAT", shrinks_to=20))
+        columns = (Column("ALERT"), Column("STATE"), Column("SINCE"), Column("SUMMARY", shrinks_to=20))
         console.table(columns, rows)
-        console.line("`orca alerts show ALERT`: evidence and possible causes", "dim")
+        console.line("run `orca alerts show ALERT` for evidence and possible causes", "dim")
     if reply.looked_from_ms is not None:
-        console.line(f"what was over before {clock_text(reply.looked_from_ms)} may be missing", "dim")
+        console.line(f"alerts resolved before {clock_text(reply.looked_from_ms)} may be missing", "dim")
     for one in reply.silent:
-        console.line(silence(one), "yellow")
+        console.line(unreachable_text(one), "yellow")
 
 
 async def explain_in_steps(reads: "NodeReads", alert: str, console: "Console") -> "AlertView":
-    """What is known at once, then what the node's model makes of the order, which may take seconds."""
+    """Print the alert immediately, then the model's ranking of its causes, which can take seconds."""
     first = (await reads.alert_causes(alert)).alert
     explain(first, console)
     console.out.flush()
@@ -285,7 +291,7 @@ async def explain_in_steps(reads: "NodeReads", alert: str, console: "Console") -
 
 
 def _show_ranking(first: "AlertView", updated: "AlertView", console: "Console") -> None:
-    from orca.cli.text import clean
+    from orca.cli.text_layout import clean
 
     if updated.ranking is None or not updated.ranking.note:
         return
@@ -294,23 +300,23 @@ def _show_ranking(first: "AlertView", updated: "AlertView", console: "Console") 
         _show_causes(updated.causes, console)
 
 
-def _show_prose(alert: "AlertView", console: "Console") -> None:
-    """What a larger model wrote, marked as that; nothing where nobody set one up."""
-    from orca.cli.text import clean
+def _show_summary(alert: "AlertView", console: "Console") -> None:
+    """Print the model-written summary, labeled as such, if a summary model is configured."""
+    from orca.cli.text_layout import clean
 
     prose = alert.prose
     if prose is None:
         return
     if not prose.text:
-        console.line(f"{clean(prose.model)} wrote no summary: {clean(prose.note)}", "dim")
+        console.line(f"no summary from {clean(prose.model)}: {clean(prose.note)}", "dim")
         return
     note = f" ({clean(prose.note)})" if prose.note else ""
-    console.line(f"written by the model {clean(prose.model)}, of what stands above{note}:", "dim")
+    console.line(f"summary of the above, generated by {clean(prose.model)}{note}:", "dim")
     console.line(f"  {clean(prose.text)}")
 
 
 def _show_causes(causes: "Sequence[PossibleCause]", console: "Console") -> None:
-    from orca.cli.text import clean
+    from orca.cli.text_layout import clean
 
     for number, one in enumerate(causes, 1):
         console.line(f"  {number}. {clean(one.cause)} ({clean(one.because)})")
@@ -318,57 +324,57 @@ def _show_causes(causes: "Sequence[PossibleCause]", console: "Console") -> None:
 
 
 def explain(alert: "AlertView", console: "Console") -> None:
-    """Facts, quoted events and output, possible causes with their commands, and what was said about it."""
-    from orca.cli.render import clock_text
-    from orca.cli.text import clean
+    """Print an alert's facts, evidence, possible causes, history and operator actions."""
+    from orca.cli.response_tables import clock_text
+    from orca.cli.text_layout import clean
 
     style = "dim" if alert.resolved_at_ms is not None else _STYLES[alert.severity.value]
     until = f", until {clock_text(alert.resolved_at_ms)}" if alert.resolved_at_ms is not None else ""
     console.line(f"{clean(alert.id)}: {alert.state.value} since {clock_text(alert.since_ms)}{until}", style)
     for fact in alert.facts:
         console.line(f"  {clean(fact)}")
-    console.line("evidence, quoted:", "dim")
+    console.line("evidence:", "dim")
     for quote in alert.quotes:
         console.line(f"  > {clean(quote)}")
     if alert.output:
-        console.line("its output, quoted, the most telling first:", "dim")
+        console.line("log output, most relevant first:", "dim")
         for quote in alert.output[:_OUTPUT_SHOWN]:
             console.line(f"  > {clean(quote)}")
     console.line("possible causes:", "dim")
     _show_causes(alert.causes, console)
     _show_earlier(alert, console)
-    for line in _said(alert):
+    for line in _status_lines(alert):
         console.line(clean(line), "cyan")
 
 
 def _show_earlier(alert: "AlertView", console: "Console") -> None:
-    """What ended it, and what happened the last times."""
-    from orca.cli.render import clock_text
-    from orca.cli.text import clean
+    """Print the change that preceded resolution, and earlier occurrences."""
+    from orca.cli.response_tables import clock_text
+    from orca.cli.text_layout import clean
     from orca.model.units import format_duration
 
     if alert.change:
-        console.line(f"before its end: {clean(alert.change)}")
+        console.line(f"resolved after: {clean(alert.change)}")
     if alert.earlier:
         console.line("earlier:", "dim")
     for one in alert.earlier:
         lasted = format_duration((one.until_ms - one.since_ms) // 1000)
         other = "" if one.alert == alert.id else f"{clean(one.alert)}, "
-        change = f"before its end: {clean(one.change)}" if one.change else "over without a change of it"
+        change = f"resolved after: {clean(one.change)}" if one.change else "resolved without a change"
         console.line(f"  {other}{clock_text(one.since_ms)} for {lasted}; {change}")
 
 
-def _said(alert: "AlertView") -> list[str]:
-    from orca.cli.render import clock_text
+def _status_lines(alert: "AlertView") -> list[str]:
+    from orca.cli.response_tables import clock_text
 
-    lines = [f"stands for {one}" for one in alert.stands_for]
+    lines = [f"includes {one}" for one in alert.stands_for]
     for said, deed in (("acknowledged", alert.acknowledged), ("resolved", alert.resolved_by)):
         if deed is not None:
             until = "" if deed.ends_at_ms is None else f", until {clock_text(deed.ends_at_ms)}"
             why = f": {deed.reason}" if deed.reason else ""
             lines.append(f"{said} by {deed.by} at {clock_text(deed.at_ms)}{until}{why}")
     if alert.told:
-        lines.append(f"told to {', '.join(alert.told)}")
+        lines.append(f"notified: {', '.join(alert.told)}")
     if alert.silence is not None:
         one = alert.silence
         lines.append(f"silenced by {one.by} until {clock_text(one.ends_at_ms)}: {one.reason} ({one.id})")
@@ -379,7 +385,7 @@ _STYLES: Final = {"error": "red bold", "warning": "yellow", "info": ""}
 
 
 def _state(alert: "AlertView") -> "Cell":
-    from orca.cli.text import Cell
+    from orca.cli.text_layout import Cell
 
     if alert.resolved_at_ms is not None:
         return Cell(alert.state.value, "dim")
@@ -391,26 +397,26 @@ def _state(alert: "AlertView") -> "Cell":
 
 
 def _show_silences(silences: "Sequence[SilenceView]", now_ms: int, console: "Console") -> None:
-    """ID WHAT BY ENDS WHY."""
-    from orca.cli.members import span
-    from orca.cli.text import Column, clean
+    """Print the silence table."""
+    from orca.cli.nodes_and_gossip import format_span
+    from orca.cli.text_layout import Column, clean
 
     if not silences:
-        console.line("nothing is silenced", "dim")
+        console.line("no silences", "dim")
         return
     columns = (
         Column("ID"),
-        Column("WHAT", shrinks_to=16),
+        Column("MATCHES", shrinks_to=16),
         Column("BY", shrinks_to=10),
-        Column("ENDS", is_number=True),
-        Column("WHY", shrinks_to=16),
+        Column("EXPIRES", is_number=True),
+        Column("REASON", shrinks_to=16),
     )
     rows = [
         [
             clean(one.id),
-            clean(_what(one)),
+            clean(_silence_filters(one)),
             clean(one.by),
-            f"in {span(max(0, one.ends_at_ms - now_ms))}",
+            f"in {format_span(max(0, one.ends_at_ms - now_ms))}",
             clean(one.reason),
         ]
         for one in silences
@@ -418,7 +424,7 @@ def _show_silences(silences: "Sequence[SilenceView]", now_ms: int, console: "Con
     console.table(columns, rows)
 
 
-def _what(silence: "SilenceView") -> str:
+def _silence_filters(silence: "SilenceView") -> str:
     from orca.model.ids import display_name
 
     service = None if silence.service is None else display_name(silence.service)

@@ -1,8 +1,8 @@
-"""API tokens on the command line: what `orca token` does for `--api`."""
+"""`orca token --api`: create API tokens."""
 
 from typing import Final
 
-from orca.cli.program import Session
+from orca.cli.parser_and_dispatch import Session
 
 API_ROLES: Final = ("admin", "deployer", "viewer")
 
@@ -10,14 +10,14 @@ API_ROLES: Final = ("admin", "deployer", "viewer")
 async def create_api_token(
     session: Session, name: str, role: str, projects: tuple[str, ...], ttl_s: float | None
 ) -> None:
-    """Make one and show it, this once."""
-    from orca.commands import api_tokens
+    """Create an API token and print it. It cannot be retrieved later."""
+    from orca.commands import api_token_create_and_find
     from orca.model.ids import ProjectName
-    from orca.model.trust import ApiRole
+    from orca.model.roles_and_ca_states import ApiRole
 
     console = session.console
     async with session.client() as client:
-        made = await api_tokens.create_api_token(
+        made = await api_token_create_and_find.create_api_token(
             client,
             name,
             ApiRole(role),
@@ -27,5 +27,5 @@ async def create_api_token(
     if console.as_json:
         console.data(made)
         return
-    console.note(f"API token {made.view.name}, a {role}; it is shown this once and kept nowhere:", "dim")
+    console.note(f"created API token {made.view.name} ({role}); save it now, it will not be shown again:", "dim")
     console.line(made.token)

@@ -1,32 +1,34 @@
-"""The verb `ask`: a question in plain words, answered by rules from what other verbs show."""
+"""`orca ask`: rule-based answers to plain-English questions about the cluster."""
 
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.live_names import complete_target
-from orca.cli.program import Session, argument, verb
+from orca.cli.name_completion import complete_target
+from orca.cli.parser_and_dispatch import Session, argument, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
-    from orca.model.answer import AnswerReply, Citation
+    from orca.model.ask_view import AnswerReply, Citation
 
 EXIT_UNKNOWN: Final = 3
 
 
-@verb(
+@subcommand(
     "ask",
     argument("words", nargs=-1, metavar="QUESTION", shell_complete=complete_target),
-    more='As in `orca ask "why is web slow?"`. Each sentence comes with what it rests on, an event, a figure, an alert '
-    "or the state, and with the command that shows more. Rules find the facts and word them: no model, no internet. "
-    "What it does not know it says, with exit code 3, and what it can be asked.",
+    more=(
+        'Example: orca ask "why is web slow?"\n\nEach statement cites its source (an event, metric, alert or '
+        "cluster state) and a command that shows more. Answers come from rules; no language model or internet "
+        "access is used. If there is no answer, the command lists example questions and exits with code 3."
+    ),
     is_plain=True,
 )
 async def ask_command(session: Session, words: tuple[str, ...]) -> int:
-    """Sentences with citations, or that it does not know."""
+    """Answer a question."""
     return await ask(session, " ".join(words))
 
 
 async def ask(session: Session, question: str) -> int:
-    """Answer it; the exit code."""
+    """Print the answer to `question` and return the exit code."""
     reply = await session.reads().ask(question)
     if session.console.as_json:
         session.console.data(reply)
@@ -36,12 +38,12 @@ async def ask(session: Session, question: str) -> int:
 
 
 def show_answer(reply: "AnswerReply", console: "Console") -> None:
-    """Each sentence, below it what supports it and the command to go on with."""
-    from orca.cli.render import silence
-    from orca.cli.text import clean, wrap
+    """Print each statement with its citation and follow-up command."""
+    from orca.cli.response_tables import unreachable_text
+    from orca.cli.text_layout import clean, wrap
 
     if not reply.statements:
-        for line in wrap(f"I don't know: {clean(reply.reason)}", console.width):
+        for line in wrap(f"no answer: {clean(reply.reason)}", console.width):
             console.line(line, "yellow")
     for one in reply.statements:
         for line in wrap(clean(one.text), console.width):
@@ -49,17 +51,17 @@ def show_answer(reply: "AnswerReply", console: "Console") -> None:
         console.line(f"  {clean(_source(one.citation))}", "dim")
         console.line(f"  {clean(one.command)}", "bold")
     if reply.left_out and reply.statements:
-        console.line(f"not taken into account: {clean(', '.join(reply.left_out))}", "yellow")
+        console.line(f"ignored: {clean(', '.join(reply.left_out))}", "yellow")
     if reply.examples:
-        console.line("what can be asked, for example:", "dim")
+        console.line("example questions:", "dim")
     for question in reply.examples:
         console.line(f"  orca ask {clean(repr(question))}", "dim")
     for gone in reply.silent:
-        console.line(silence(gone), "yellow")
+        console.line(unreachable_text(gone), "yellow")
 
 
 def _source(citation: "Citation") -> str:
-    from orca.cli.render import clock_text
+    from orca.cli.response_tables import clock_text
 
     when = "" if citation.at_ms is None else f", {clock_text(citation.at_ms)}"
     where = f" on {citation.node}" if citation.node else ""

@@ -1,8 +1,8 @@
-"""The verb `backup`: the cluster's state or a volume in one sealed file, and what is in such a file."""
+"""`orca backup`: create, inspect and restore encrypted backups of cluster state and volumes."""
 
 from typing import TYPE_CHECKING, Any, Final
 
-from orca.cli.program import Session, argument, option, verb
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -14,12 +14,12 @@ if TYPE_CHECKING:
     from orca.model.ids import ProjectName
 
 TIMEOUT_S: Final = 300.0
-"""Until the first byte: the node may have to fetch modules from others."""
+"""Timeout for the first byte. The node may have to fetch modules from its peers."""
 _ACTIONS: Final = (
     *("ls", "create [FILE]", "inspect FILE", "key [AGE1...]"),
     *("volume [PROJECT/]NAME [FILE]", "restore FILE [[PROJECT/]NAME]"),
 )
-_MEANT_FOR: Final = {
+_FLAG_ACTIONS: Final = {
     "is_new": ("--new", ("key",)),
     "recovery_key_file": ("--recovery-key-file", ("inspect", "restore")),
     "on_node": ("--on", ("volume", "restore")),
@@ -27,39 +27,47 @@ _MEANT_FOR: Final = {
     "before": ("--before", ("volume",)),
     "overwrite": ("--overwrite", ("restore",)),
 }
-_MORE: Final = """ls shows the backups that nodes with [backup] in their settings made by themselves. create writes
-services with their revisions, secrets, tokens, certificates and all else that the cluster decided into FILE, sealed for
-its recovery key; - is standard output. What is in volumes is not in it. key --new makes that key and shows it, once:
-keep it away from these computers. inspect reads a whole file and says what is in it. To begin again with it on a new
-computer: orca up --restore FILE. volume writes what is in one volume into FILE, sealed likewise; restore puts that back
-into it while no copy has it."""
+_MORE: Final = (
+    "\b\nls        List scheduled backups (see [backup] in cluster.toml)\n"
+    "create    Write the cluster state to FILE (- for standard output)\n"
+    "inspect   Verify a backup file and show its contents\n"
+    "key       Show or set the public key that backups are encrypted to\n"
+    "volume    Write the contents of one volume to FILE\n"
+    "restore   Restore a volume from FILE; no replica may be using the volume\n\n"
+    "A cluster backup holds services, revisions, secrets, tokens, certificates and all other cluster state, but"
+    " no volume data. Restore it on a new host with `orca up --restore FILE`.\n\n"
+    "All backups are encrypted with the recovery key. `orca backup key --new` creates the key and prints it "
+    "once; store it outside the cluster."
+)
 
 
-@verb(
+@subcommand(
     "backup",
     argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--new", "is_new", is_flag=True, help="For key: make another one; older backups need the older key."),
+    option("--new", "is_new", is_flag=True, help="key: generate a new key. Older backups still need the old key."),
     option(
         "--recovery-key-file",
         metavar="FILE",
-        help="For inspect and restore: holds the key [$ORCA_RECOVERY_KEY, or asked for].",
+        help="inspect, restore: file with the recovery key (default: $ORCA_RECOVERY_KEY, or prompt).",
     ),
-    option("--on", "on_node", metavar="NODE", help="For volume and restore: the node; any, to restore a lost volume."),
-    option("--before", metavar="COMMAND", help="For volume: run first, by a shell in a copy that has it."),
-    option("--live", "is_live", is_flag=True, help="For volume: although copies may write to it meanwhile."),
-    option("--overwrite", is_flag=True, help="For restore: although the files that it has are lost."),
+    option("--on", "on_node", metavar="NODE", help="volume, restore: node to use; any node can restore a lost volume."),
+    option(
+        "--before", metavar="COMMAND", help="volume: shell command to run first in a replica that mounts the volume."
+    ),
+    option("--live", "is_live", is_flag=True, help="volume: back up even though replicas may be writing."),
+    option("--overwrite", is_flag=True, help="restore: replace the volume's existing files."),
     more=_MORE,
 )
 async def backup_command(session: Session, words: tuple[str, ...], **flags: Any) -> int:
-    """Backups of the cluster's state and of volumes."""
+    """Dispatch an `orca backup` subcommand."""
     from orca.errors import InvalidRequestError
 
     action, *names = words or ("ls",)
-    for key, (flag, actions) in _MEANT_FOR.items():
+    for key, (flag, actions) in _FLAG_ACTIONS.items():
         if flags[key] and action not in actions:
-            raise InvalidRequestError(f"{flag} is for orca backup {' and '.join(actions)}")
+            raise InvalidRequestError(f"{flag} only applies to orca backup {' and '.join(actions)}")
     if flags["is_new"] and names:
-        raise InvalidRequestError("--new makes a key, so none can be given")
+        raise InvalidRequestError("--new generates a key and cannot be combined with a key argument")
     match action:
         case "ls" if not names:
             async with session.client() as client:
@@ -76,15 +84,14 @@ async def backup_command(session: Session, words: tuple[str, ...], **flags: Any)
             await _restore_volume(session, *names, flags=flags)
         case _:
             text = " ".join(words)
-            raise InvalidRequestError(f"orca backup {text!r} is nothing; there are: {', '.join(_ACTIONS)}")
+            raise InvalidRequestError(
+                f"invalid arguments {text!r} for orca backup; expected one of: {', '.join(_ACTIONS)}"
+            )
     return 0
 
 
-# ---------------------------------------------------------------------------------- the key
-
-
 async def _key(session: Session, recipient: str, *, is_new: bool) -> None:
-    """Show for whom backups are sealed, or change that."""
+    """Show or change the recipient that backups are encrypted to."""
     from orca.errors import NotFoundError
 
     console, secret = session.console, ""
@@ -98,15 +105,12 @@ async def _key(session: Session, recipient: str, *, is_new: bool) -> None:
         console.data({"recipient": reply.recipient, "key": secret} if secret else reply)
         return
     if not reply.recipient:
-        raise NotFoundError("this cluster has no recovery key yet", hint="`orca backup key --new` makes one")
+        raise NotFoundError("this cluster has no recovery key yet", hint="create one with `orca backup key --new`")
     if secret:
         console.line(secret)
-        console.note("This opens every backup from now on, and is shown only here. Keep it away from these computers.")
+        console.note("This key decrypts all future backups and will not be shown again. Store it outside the cluster.")
     else:
-        console.line(f"backups are sealed for {reply.recipient}")
-
-
-# ----------------------------------------------------------------------------------- a file
+        console.line(f"backups are encrypted to {reply.recipient}")
 
 
 async def _create(session: Session, name: str) -> None:
@@ -114,11 +118,11 @@ async def _create(session: Session, name: str) -> None:
 
 
 async def _save_volume(session: Session, volume: str, name: str = "", *, flags: dict[str, Any]) -> None:
-    from orca.client.volumes import PATIENCE_S
+    from orca.client.volumes import TRANSFER_TIMEOUT_S
 
     project, volume = _split(volume)
     await _write(
-        *(session, name, volume, PATIENCE_S),
+        *(session, name, volume, TRANSFER_TIMEOUT_S),
         lambda client: client.about_volumes.save(
             project, volume, on=flags["on_node"], is_live=flags["is_live"], before=flags["before"] or ""
         ),
@@ -139,21 +143,21 @@ async def _write(
     timeout_s: float,
     make: "Callable[[NodeClient], AbstractAsyncContextManager[AsyncIterator[bytes]]]",
 ) -> None:
-    """Write what `make` gives into the file `name`, which is not there yet; into one called after `subject` without."""
+    """Write the stream from `make` to the new file `name`. An empty `name` is derived from `subject`."""
     from datetime import UTC, datetime
     from pathlib import Path
 
     import trio
 
     from orca.client import discover_node, open_client
-    from orca.client.backups import write_whole
+    from orca.client.backups import write_atomically
     from orca.errors import ConflictError
     from orca.model.units import format_bytes
 
     console = session.console
     path = Path(name or f"{subject}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.age")
     if name != "-" and await trio.Path(path).exists():
-        raise ConflictError(f"{path} exists already; nothing was written")
+        raise ConflictError(f"{path} already exists; nothing was written")
     address = discover_node(session.node, console.environ)
     async with (
         open_client(address, timeout_s=timeout_s, credentials=session.credentials()) as client,
@@ -162,7 +166,7 @@ async def _write(
         if name == "-":
             await _write_out(pieces)
             return
-        size = await write_whole(path, pieces)
+        size = await write_atomically(path, pieces)
     if console.as_json:
         console.data({"file": str(path), "bytes": size})
     else:
@@ -170,16 +174,16 @@ async def _write(
 
 
 async def _restore_volume(session: Session, file: str, volume: str = "", *, flags: dict[str, Any]) -> None:
-    """Read all of it before the first byte goes into the volume: a damaged file changes nothing."""
+    """Restore a volume. Verify the whole file first, so that a corrupt backup changes nothing."""
     from contextlib import aclosing, closing
     from pathlib import Path
 
     import trio
 
     from orca.backup import packed_files, read_volume
-    from orca.cli.recovery_key import read_recovery_key
+    from orca.cli.recovery_key_input import read_recovery_key
     from orca.client import discover_node, open_client
-    from orca.client.volumes import PATIENCE_S
+    from orca.client.volumes import TRANSFER_TIMEOUT_S
 
     console = session.console
     key = await trio.to_thread.run_sync(read_recovery_key, console, flags["recovery_key_file"], abandon_on_cancel=True)
@@ -193,7 +197,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
 
     address = discover_node(session.node, console.environ)
     async with (
-        open_client(address, timeout_s=PATIENCE_S, credentials=session.credentials()) as client,
+        open_client(address, timeout_s=TRANSFER_TIMEOUT_S, credentials=session.credentials()) as client,
         aclosing(read()) as pieces,
     ):
         reply = await client.about_volumes.restore(
@@ -202,7 +206,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
     if console.as_json:
         console.data(reply)
     else:
-        console.line(f"{reply.volume} has the {about.files} files of {file}", "green")
+        console.line(f"restored {about.files} files from {file} to {reply.volume}", "green")
 
 
 async def _write_out(pieces: "AsyncIterator[bytes]") -> None:
@@ -215,26 +219,26 @@ async def _write_out(pieces: "AsyncIterator[bytes]") -> None:
 
 
 def _list(reply: "BackupsReply", console: "Console") -> None:
-    """MADE NODE SIZE WHERE of those that the cluster makes by itself, and whether one is missing."""
-    from orca.cli.members import span
-    from orca.cli.text import Column, clean
+    """Print the scheduled backups and whether one is overdue."""
+    from orca.cli.nodes_and_gossip import format_span
+    from orca.cli.text_layout import Column, clean
     from orca.model.units import format_bytes
 
     if console.as_json:
         console.data(reply)
         return
     if not reply.recipient:
-        console.line("this cluster has no recovery key, so no backup can be made: orca backup key --new", "yellow")
+        console.line("backups require a recovery key; create one with `orca backup key --new`", "yellow")
     now_ms = reply.observation.at_ms
     columns = (
-        Column("MADE", is_number=True),
+        Column("CREATED", is_number=True),
         Column("NODE", shrinks_to=10),
         Column("SIZE", is_number=True),
-        Column("WHERE", shrinks_to=20),
+        Column("LOCATION", shrinks_to=20),
     )
     rows = [
         [
-            f"{span(max(0, now_ms - one.made_at_ms))} ago",
+            f"{format_span(max(0, now_ms - one.made_at_ms))} ago",
             clean(one.node),
             format_bytes(one.size_bytes),
             clean(one.place),
@@ -246,32 +250,32 @@ def _list(reply: "BackupsReply", console: "Console") -> None:
     if reply.volumes:
         _list_volumes(reply, console)
     if reply.every_s is None:
-        console.line("none are made by themselves: a node does it that has [backup] in its settings", "dim")
+        console.line("no backups are scheduled; configure [backup] in a node's cluster.toml", "dim")
     else:
-        console.line(f"one is made every {span(reply.every_s * 1000)}", "dim")
+        console.line(f"backups run every {format_span(reply.every_s * 1000)}", "dim")
     if reply.overdue_s:
-        console.line(f"the next one has been due for {span(reply.overdue_s * 1000)}", "yellow")
+        console.line(f"the next backup is overdue by {format_span(reply.overdue_s * 1000)}", "yellow")
     if reply.failure:
-        console.line(f"the last try failed: {clean(reply.failure)}", "red")
+        console.line(f"the last backup failed: {clean(reply.failure)}", "red")
 
 
 def _list_volumes(reply: "BackupsReply", console: "Console") -> None:
-    """MADE VOLUME NODE SIZE WHERE of the newest of each, and which are late."""
-    from orca.cli.members import span
-    from orca.cli.text import Column, clean
+    """Print the latest backup of each volume, then failures and overdue volumes."""
+    from orca.cli.nodes_and_gossip import format_span
+    from orca.cli.text_layout import Column, clean
     from orca.model.units import format_bytes
 
     now_ms = reply.observation.at_ms
     columns = (
-        Column("MADE", is_number=True),
+        Column("CREATED", is_number=True),
         Column("VOLUME", shrinks_to=12),
         Column("NODE", shrinks_to=10),
         Column("SIZE", is_number=True),
-        Column("WHERE", shrinks_to=20),
+        Column("LOCATION", shrinks_to=20),
     )
     rows = [
         [
-            "never" if one.made_at_ms is None else f"{span(max(0, now_ms - one.made_at_ms))} ago",
+            "never" if one.made_at_ms is None else f"{format_span(max(0, now_ms - one.made_at_ms))} ago",
             clean(one.volume),
             clean(one.node),
             "" if one.made_at_ms is None else format_bytes(one.size_bytes),
@@ -282,9 +286,11 @@ def _list_volumes(reply: "BackupsReply", console: "Console") -> None:
     console.table(columns, rows)
     for one in reply.volumes:
         if one.failure:
-            console.line(f"the last try of {clean(one.volume)} failed: {clean(one.failure)}", "red")
+            console.line(f"the last backup of {clean(one.volume)} failed: {clean(one.failure)}", "red")
         elif one.overdue_s:
-            console.line(f"that of {clean(one.volume)} has been due for {span(one.overdue_s * 1000)}", "yellow")
+            console.line(
+                f"the backup of {clean(one.volume)} is overdue by {format_span(one.overdue_s * 1000)}", "yellow"
+            )
 
 
 async def _inspect(console: "Console", name: str, key_file: str | None) -> None:
@@ -293,7 +299,7 @@ async def _inspect(console: "Console", name: str, key_file: str | None) -> None:
     import trio
 
     from orca.backup import is_of_volume, read_backup, read_volume
-    from orca.cli.recovery_key import read_recovery_key
+    from orca.cli.recovery_key_input import read_recovery_key
 
     key = await trio.to_thread.run_sync(read_recovery_key, console, key_file, abandon_on_cancel=True)
     if await trio.to_thread.run_sync(is_of_volume, Path(name), key):
@@ -309,7 +315,7 @@ async def _inspect(console: "Console", name: str, key_file: str | None) -> None:
 def _show_volume(about: "VolumeContents", console: "Console") -> None:
     from datetime import UTC, datetime
 
-    from orca.cli.text import clean
+    from orca.cli.text_layout import clean
     from orca.model.units import format_bytes
 
     if console.as_json:
@@ -317,30 +323,30 @@ def _show_volume(about: "VolumeContents", console: "Console") -> None:
         return
     made = datetime.fromtimestamp(about.made_at_ms / 1000, UTC)
     console.line(
-        f"whole: volume {clean(about.volume)} as it was on {clean(about.node)} at {made:%Y-%m-%d %H:%M:%S} UTC", "green"
+        f"verified: volume {clean(about.volume)} from node {clean(about.node)} at {made:%Y-%m-%d %H:%M:%S} UTC", "green"
     )
     console.line(f"{about.files} files, {format_bytes(about.size_bytes)}")
 
 
 def _show(about: "BackupContents", console: "Console") -> None:
-    """Where it is from, then SERVICE REVISION COPIES RUNS VOLUMES, then names."""
+    """Print a cluster backup's origin, services, secrets and nodes."""
     from datetime import UTC, datetime
 
-    from orca.cli.text import Column, clean
+    from orca.cli.text_layout import Column, clean
     from orca.model.ids import display_name
 
     made = datetime.fromtimestamp(about.made_at_ms / 1000, UTC)
     title = f"{clean(about.cluster_name)} ({about.cluster})" if about.cluster_name else str(about.cluster)
-    console.line(f"whole: cluster {title} as node {clean(about.node)} knew it at {made:%Y-%m-%d %H:%M:%S} UTC", "green")
-    console.line(f"release {clean(about.release)}, schema {about.schema}, up to entry {about.index} of the log", "dim")
+    console.line(f"verified: cluster {title} from node {clean(about.node)} at {made:%Y-%m-%d %H:%M:%S} UTC", "green")
+    console.line(f"release {clean(about.release)}, schema {about.schema}, log index {about.index}", "dim")
     if not about.is_confirmed:
-        console.line("there was no quorum: other nodes may have known of later changes", "yellow")
+        console.line("taken without a quorum: other nodes may have had newer changes", "yellow")
     columns = (
         Column("SERVICE", shrinks_to=16),
         Column("REVISION", is_number=True),
-        Column("COPIES", is_number=True),
-        Column("RUNS", shrinks_to=16),
-        Column("VOLUMES, NOT IN IT", shrinks_to=10),
+        Column("REPLICAS", is_number=True),
+        Column("SOURCE", shrinks_to=16),
+        Column("VOLUMES (EXCLUDED)", shrinks_to=10),
     )
     rows = [
         [
@@ -358,4 +364,6 @@ def _show(about: "BackupContents", console: "Console") -> None:
     console.line(f"secrets: {clean(', '.join(about.secrets)) or 'none'}")
     console.line(f"nodes: {clean(', '.join(nodes)) or 'none'}")
     if about.missing:
-        console.line(f"{len(about.missing)} modules or files were on no node that answered; deploy those again", "red")
+        console.line(
+            f"{len(about.missing)} modules or files are missing (no reachable node had them); redeploy them", "red"
+        )

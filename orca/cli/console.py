@@ -1,8 +1,7 @@
-"""The terminal: what goes to stdout and stderr, in colour, as JSON, or redrawn in place.
+"""Terminal output: plain or colored lines, JSON, and a live area that is redrawn in place.
 
-stdout is for results, stderr for progress, notes and errors, so that a pipe gets
-results only. Colour and redrawing need a terminal that can do them: NO_COLOR,
-TERM=dumb and anything that is no terminal give plain lines.
+Results go to stdout; progress, notes and errors go to stderr, so a pipe receives only results. Color and redrawing need
+a capable terminal: NO_COLOR, TERM=dumb and redirected output produce plain lines.
 """
 
 import os
@@ -11,19 +10,18 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
-from orca.cli.text import WIDTH_DEFAULT, Column, clean, cut, paint, table
+from orca.cli.text_layout import WIDTH_DEFAULT, Column, clean, cut, paint, table
 
 if TYPE_CHECKING:
-    from orca.cli.text import Cell
+    from orca.cli.text_layout import Cell
 
 LIVE_ROWS_MIN: Final = 4
 
 
 class Console:
-    """Where a command's answers and notes go.
+    """Output streams and settings of one command.
 
-    `as_json`: results are JSON documents. `is_quiet`: no notes and no progress.
-    `interrupt_note` is said when Ctrl-C ends the command.
+    `as_json` prints results as JSON. `is_quiet` suppresses notes and progress. `interrupt_note` is printed on Ctrl-C.
     """
 
     def __init__(
@@ -55,39 +53,44 @@ class Console:
         return WIDTH_DEFAULT
 
     def line(self, text: str = "", style: str = "") -> None:
-        """A line of the result."""
+        """Print a result line."""
         self.out.write(paint(text, style, is_coloured=self.is_coloured) + "\n")
 
     def table(self, columns: Sequence[Column], rows: Sequence[Sequence["Cell | str"]]) -> None:
-        """A table as part of the result."""
+        """Print a result table."""
         for text in table(columns, rows, width=self.width, is_coloured=self.is_coloured):
             self.out.write(text + "\n")
 
     def data(self, value: Any, *, is_streamed: bool = False) -> None:
-        """`value` as a JSON document: indented for people, on one line for pipes and streams."""
+        """Print `value` as JSON: indented on a terminal, on one line for pipes and streams."""
         import msgspec
 
         encoded = msgspec.json.encode(value)
         if self.is_terminal and not is_streamed:
             encoded = msgspec.json.format(encoded, indent=2)
-        self.out.write(encoded.decode() + "\n")
+        text = encoded.decode()
+        if not text.isascii() and "utf" not in (getattr(self.out, "encoding", None) or "utf").lower():
+            import json
+
+            text = "".join(one if one.isascii() else json.dumps(one)[1:-1] for one in text)
+        self.out.write(text + "\n")
         if is_streamed:
             self.out.flush()
 
     def note(self, text: str, style: str = "") -> None:
-        """A line beside the result: said on stderr, not with `--quiet`; not in JSON, which programs read."""
+        """Print a note to stderr, except with `--quiet` or `--json`."""
         if not self.is_quiet and not self.as_json:
             self.clear_live()
             self.err.write(paint(text, style, is_coloured=self.is_error_coloured) + "\n")
             self.err.flush()
 
     def problem(self, text: str, style: str = "") -> None:
-        """A line on stderr that is said in any case."""
+        """Print a line to stderr unconditionally."""
         self.clear_live()
         self.err.write(paint(text, style, is_coloured=self.is_error_coloured) + "\n")
 
     def live(self, lines: Sequence[str]) -> None:
-        """Redraw the block at the end of the terminal; call only when `is_live`."""
+        """Redraw the live area at the bottom of the terminal. Requires `is_live`."""
         size = shutil.get_terminal_size((WIDTH_DEFAULT, 24))
         rows = max(size.lines - 2, LIVE_ROWS_MIN)
         shown = list(lines[:rows])
@@ -99,13 +102,13 @@ class Console:
         self.err.flush()
 
     def clear_live(self) -> None:
-        """Take the redrawn block away."""
+        """Erase the live area."""
         if self._live_lines:
             self.err.write(self._erase())
             self.err.flush()
 
     def keep_live(self) -> None:
-        """Leave the block as it is and go on below it."""
+        """Leave the live area on screen and continue below it."""
         self._live_lines = 0
 
     def _erase(self) -> str:
@@ -114,7 +117,7 @@ class Console:
 
 
 def cut_painted(text: str, width: int) -> str:
-    """As `cut`, for a text that may be painted: what would be too long loses its paint."""
+    """Truncate text that may contain color codes. Truncated text loses its color."""
     if "\x1b" not in text:
         return cut(text, width)
     plain = unpainted(text)
@@ -123,13 +126,13 @@ def cut_painted(text: str, width: int) -> str:
 
 
 def unpainted(text: str) -> str:
-    """`text` without the sequences of `paint`."""
+    """Return `text` without color codes."""
     parts = text.split("\x1b[")
     return parts[0] + "".join(part.partition("m")[2] for part in parts[1:])
 
 
 def error_lines(error: BaseException, *, prefix: str = "error") -> list[str]:
-    """What a person reads of an OrcaError: message, all problems, hint."""
+    """Format an OrcaError as lines: message, problems and hint."""
     message = getattr(error, "message", None) or str(error) or type(error).__name__
     lines = [f"{prefix}: {clean(message)}"]
     problems = getattr(error, "problems", ())

@@ -1,66 +1,67 @@
-"""`orca demo`: a node, a Wasm service, a container, a death, a recovery; then nothing is left.
+"""`orca demo`: start a node, deploy a Wasm service and a container, cause a failure, recover and clean up.
 
-Every step uses what a user would: the node is `orca up` in a child process, services
-are deployed from files, requests go through the proxy. What dies is what would die:
-the container by `docker kill`, or, without Docker, the node itself by SIGKILL.
+Every step uses the public interface: `orca up` in a child process, service files, and requests through the proxy. The
+failure is real: `docker kill` for the container or, without Docker, SIGKILL for the node.
 """
 
 from typing import TYPE_CHECKING, Final
 
 import asyncclick as click
 
-from orca.cli.program import Session, option, single, tell_error, verb
+from orca.cli.parser_and_dispatch import Session, first_error, option, report_error, subcommand
 
 if TYPE_CHECKING:
-    from orca.cli.demo_story import Demo
+    from orca.cli.demo_steps import Demo
 
 NODES_MAX: Final = 9
 CLEAN_S_MAX: Final = 90.0
 
 
-@verb(
+@subcommand(
     "demo",
-    option("--keep", "is_kept", is_flag=True, help="Leave the node running and say how to reach it."),
-    option("--port", type=click.IntRange(1, 65535), metavar="N", help="Port of the proxy [a free one]."),
+    option("--keep", "is_kept", is_flag=True, help="Leave the node running and print how to reach it."),
+    option("--port", type=click.IntRange(1, 65535), metavar="N", help="Proxy port (default: a free port)."),
     option(
         "--nodes",
         type=click.IntRange(1, NODES_MAX),
         default=1,
         metavar="N",
-        help=f"So many nodes, WebAssembly only, and one dies under load [1, at most {NODES_MAX}].",
+        help=f"Run N nodes (WebAssembly only) and kill one under load (default: 1, maximum: {NODES_MAX}).",
     ),
-    option("--break", "is_broken", is_flag=True, help="Deploy what cannot work, and show the alert."),
-    option("--tls", "in_tls", is_flag=True, help="Serve HTTPS by the cluster's own CA, and ask in it."),
-    more="Everything is on the loopback address and in a temporary directory. Works without Docker, too. With --json: "
-    "answers, healed_s, status, and with --keep the node (api, process, directory, end: the command that ends it).",
+    option("--break", "is_broken", is_flag=True, help="Deploy failing services and show their alerts."),
+    option("--tls", "in_tls", is_flag=True, help="Serve and request HTTPS using the cluster CA."),
+    more=(
+        "Uses only the loopback address and a temporary directory. Docker is optional. --json prints answers, "
+        "healed_s and status; with --keep it adds node (api, process, directory, and end, the cleanup command)."
+    ),
 )
 async def demo_command(
     session: Session, is_kept: bool, port: int | None, nodes: int, is_broken: bool, in_tls: bool
 ) -> int:
-    """Show it."""
+    """Run the selected demo."""
     from orca.cli.demo_node import DemoNode
-    from orca.cli.demo_story import Demo
+    from orca.cli.demo_steps import Demo
     from orca.errors import InvalidRequestError
 
     if in_tls:
         from orca.cli.demo_tls import TlsDemo
 
         if nodes > 1 or is_broken or is_kept:
-            raise InvalidRequestError("--tls goes with none of --nodes, --break and --keep")
-        return await _show(session, TlsDemo(session, DemoNode(port), is_kept=False))
+            raise InvalidRequestError("--tls cannot be combined with --nodes, --break or --keep")
+        return await _run_single_node(session, TlsDemo(session, DemoNode(port), is_kept=False))
     if is_broken:
-        from orca.cli.demo_break import BreakingDemo
+        from orca.cli.demo_alerts import AlertsDemo
 
         if nodes > 1 or is_kept:
-            raise InvalidRequestError("--break goes with neither --nodes nor --keep")
-        return await _show(session, BreakingDemo(session, DemoNode(port), is_kept=False))
+            raise InvalidRequestError("--break cannot be combined with --nodes or --keep")
+        return await _run_single_node(session, AlertsDemo(session, DemoNode(port), is_kept=False))
     if nodes > 1:
-        return await _show_cluster(session, nodes, port, is_kept=is_kept)
-    return await _show(session, Demo(session, DemoNode(port), is_kept=is_kept))
+        return await _run_cluster(session, nodes, port, is_kept=is_kept)
+    return await _run_single_node(session, Demo(session, DemoNode(port), is_kept=is_kept))
 
 
-async def _show(session: Session, demo: "Demo") -> int:
-    """One node's story, and its end."""
+async def _run_single_node(session: Session, demo: "Demo") -> int:
+    """Run a single-node demo and clean up."""
     import trio
 
     from orca.errors import OrcaError
@@ -70,39 +71,39 @@ async def _show(session: Session, demo: "Demo") -> int:
         await demo.run()
         is_done = True
     except OrcaError as error:
-        tell_error(error, session.console)
+        report_error(error, session.console)
         for line in demo.node.last_log_lines():
             session.console.problem(f"  node | {line}")
     finally:
-        # Ctrl-C ends here too: what was made must not outlive the demonstration.
+        # Also runs on Ctrl-C: nothing may outlive the demo.
         with trio.CancelScope(shield=True), trio.move_on_after(CLEAN_S_MAX):
             await (demo.keep() if demo.is_kept and is_done else demo.clean())
     return 0 if is_done else 1
 
 
-async def _show_cluster(session: Session, count: int, port: int | None, *, is_kept: bool) -> int:
-    """Several nodes, one of which dies."""
+async def _run_cluster(session: Session, count: int, port: int | None, *, is_kept: bool) -> int:
+    """Run the multi-node demo and clean up."""
     import trio
 
-    from orca.cli import render
-    from orca.cli.demo_cluster import DemoCluster
-    from orca.cli.demo_story import teller
-    from orca.cli.members import show_nodes
+    from orca.cli import response_tables
+    from orca.cli.demo_multi_node import DemoCluster
+    from orca.cli.demo_steps import make_narrator
+    from orca.cli.nodes_and_gossip import show_nodes
     from orca.errors import OrcaError
 
     console = session.console
-    demo = DemoCluster(count, port, teller(console))
+    demo = DemoCluster(count, port, make_narrator(console))
     is_done = False
     try:
         status, nodes = await demo.run()
         is_done = True
         if not console.as_json and not console.is_quiet:
             console.line("")
-            render.status(status, console)
+            response_tables.status(status, console)
             console.line("")
             show_nodes(nodes, console)
     except* OrcaError as errors:  # nodes start concurrently, so their errors arrive in a group
-        tell_error(single(errors), console)
+        report_error(first_error(errors), console)
         for node in demo.nodes:
             for line in node.last_log_lines():
                 console.problem(f"  {node.name} | {line}")

@@ -1,4 +1,4 @@
-"""The child process of the demonstration: a node on free ports in a directory of its own."""
+"""A demo node: a child process with free ports and a temporary directory."""
 
 import http.client
 import os
@@ -25,9 +25,9 @@ _REQUEST_S_MAX: Final = 5.0
 
 
 class DemoNode:
-    """One node: its directory, ports and process. Started, killed and started again.
+    """Directory, ports and process of one demo node, which can be killed and restarted.
 
-    Alone it founds a cluster that nobody joins; with `has_peers` others find it, and `join` makes it one of them.
+    By default it forms a single-node cluster. With `has_peers` it is reachable by other nodes and can `join` them.
     """
 
     def __init__(self, http_port: int | None, *, name: str = "demo", has_peers: bool = False) -> None:
@@ -43,17 +43,17 @@ class DemoNode:
         self._peer = self._token = ""
 
     def join(self, peer: "DemoNode", token: str) -> None:
-        """Its first start joins the cluster of `peer`."""
+        """Make the first start join the cluster of `peer`."""
         self._peer, self._token = f"127.0.0.1:{peer.mesh_port}", token
 
     @property
     def address(self) -> NodeAddress:
-        """Where its API is."""
+        """API address."""
         return NodeAddress(host="127.0.0.1", port=self.api_port)
 
     @property
     def command(self) -> list[str]:
-        """How it is started."""
+        """Command line that starts the node."""
         verb = ["join", self._peer] if self._peer else ["up"]
         where = ["--data-dir", str(self.data_dir), "--name", self.name]
         listen = ["--api", f"127.0.0.1:{self.api_port}", "--http", f"127.0.0.1:{self.http_port}"]
@@ -63,9 +63,9 @@ class DemoNode:
         return [sys.executable, "-m", "orca", *verb, *where, *listen, *members, *kinds]
 
     async def start(self) -> None:
-        """Start it and return when its API answers. Raises NotAvailableError when it does not."""
+        """Start the node and wait until its API responds. Raises NotAvailableError."""
         with self.log_file.open("ab") as log:
-            # A session of its own: Ctrl-C is for the demonstration, which then stops the node in order.
+            # Use a new session so that Ctrl-C reaches only the demo, which then stops the node gracefully.
             self.process = await trio.lowlevel.open_process(
                 self.command,
                 stdin=subprocess.DEVNULL,
@@ -74,7 +74,7 @@ class DemoNode:
                 start_new_session=True,
                 env={**os.environ, "ORCA_JOIN_TOKEN": self._token},
             )
-        self._peer = self._token = ""  # from now on it is a node of its cluster
+        self._peer = self._token = ""  # later starts use `orca up`
         with trio.move_on_after(UP_S_MAX):
             async with open_client(self.address, timeout_s=2.0) as client:
                 while self.process.poll() is None:
@@ -84,19 +84,19 @@ class DemoNode:
                     except OrcaError:
                         await trio.sleep(_POLL_S)
         code = self.process.poll()
-        how = f"did not answer within {UP_S_MAX:g} s" if code is None else f"ended at once with exit code {code}"
+        how = f"did not respond within {UP_S_MAX:g} s" if code is None else f"exited during startup with code {code}"
         lines = self.last_log_lines()
         reasons = [line.removeprefix("error: ") for line in lines if line.startswith("error: ")] or lines
-        raise NotAvailableError(f"the node {self.name} {how}: {reasons[-1] if reasons else 'it logged nothing'}")
+        raise NotAvailableError(f"node {self.name} {how}: {reasons[-1] if reasons else 'no log output'}")
 
     async def kill(self) -> None:
-        """As a power cut would end it."""
+        """Kill the node with SIGKILL."""
         assert self.process is not None, "a node that was never started cannot be killed"
         self.process.send_signal(signal.SIGKILL)
         await self.process.wait()
 
     async def stop(self) -> None:
-        """In order, and by force when that takes too long."""
+        """Stop the node gracefully, or kill it after `STOP_S_MAX`."""
         process = self.process
         if process is None or process.poll() is not None:
             return
@@ -108,18 +108,18 @@ class DemoNode:
             await process.wait()
 
     def remove_files(self) -> None:
-        """Remove its directory."""
+        """Delete the node's directory."""
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def last_log_lines(self) -> list[str]:
-        """The end of what it wrote."""
+        """Return the tail of the node's log."""
         try:
             return self.log_file.read_text(errors="replace").splitlines()[-LOG_LINES:]
         except OSError:
             return []
 
     async def request(self, host: str, path: str) -> str:
-        """The body of a GET through its proxy. Raises NodeUnreachableError for anything but 200."""
+        """GET `path` through the proxy and return the body. Raises NodeUnreachableError unless the status is 200."""
         return await trio.to_thread.run_sync(self._request, host, path, abandon_on_cancel=True)
 
     def _request(self, host: str, path: str) -> str:
@@ -129,15 +129,15 @@ class DemoNode:
             answer = connection.getresponse()
             body = answer.read(65536).decode(errors="replace")
         except (OSError, http.client.HTTPException) as error:
-            raise NodeUnreachableError(f"the proxy does not answer: {error}") from error
+            raise NodeUnreachableError(f"cannot reach the proxy: {error}") from error
         finally:
             connection.close()
         if answer.status != 200:
-            raise NodeUnreachableError(f"the proxy answered {answer.status} {answer.reason}")
+            raise NodeUnreachableError(f"the proxy returned {answer.status} {answer.reason}")
         return body.strip()
 
-    async def request_until_answered(self, host: str, path: str, deadline_s: float) -> str:
-        """As `request`, tried again until it works. Raises NotAvailableError after `deadline_s`."""
+    async def request_with_retry(self, host: str, path: str, deadline_s: float) -> str:
+        """Retry `request` until it succeeds. Raises NotAvailableError after `deadline_s`."""
         why = ""
         with trio.move_on_after(deadline_s):
             while True:
@@ -146,11 +146,11 @@ class DemoNode:
                 except NodeUnreachableError as error:
                     why = error.message
                     await trio.sleep(0.02)
-        raise NotAvailableError(f"http://{host}{path} is not answered after {deadline_s:g} s: {why}")
+        raise NotAvailableError(f"no response from http://{host}{path} after {deadline_s:g} s: {why}")
 
 
 def docker_kill(allocation: str) -> str:
-    """`docker kill` of the container that runs `allocation`; its short id. Blocks; raises NotAvailableError."""
+    """Kill the container of `allocation` and return its short ID. Blocks. Raises NotAvailableError."""
     import docker
     import docker.errors
 
@@ -158,15 +158,15 @@ def docker_kill(allocation: str) -> str:
         engine = docker.from_env(timeout=10)
         found = engine.containers.list(filters={"label": f"orca.allocation={allocation}"})
         if not found:
-            raise NotAvailableError("the engine does not know the container of the copy")
+            raise NotAvailableError("Docker has no container for the replica")
         found[0].kill()
         return str(found[0].short_id)
     except (docker.errors.DockerException, OSError) as error:
-        raise NotAvailableError(f"Docker does not do it: {error}") from error
+        raise NotAvailableError(f"failed to kill the container: {error}") from error
 
 
 def docker_clean(cluster: str, image: str) -> list[str]:
-    """Remove what a cluster left in the engine; what could not be removed. Blocks."""
+    """Remove a cluster's containers, networks and image from Docker. Return the errors. Blocks."""
     import docker
     import docker.errors
 
@@ -179,7 +179,7 @@ def docker_clean(cluster: str, image: str) -> list[str]:
         for network in engine.networks.list(filters=label):
             network.remove()
         if engine.images.list(name=image):
-            # The hold tags would keep the image after its name is gone.
+            # Hold tags would keep the image after its name is removed.
             holds = [tag for tag in engine.images.get(image).tags if tag.startswith(f"{HOLD_REGISTRY}/")]
             for tag in (*holds, image):
                 engine.images.remove(tag, force=True)

@@ -1,6 +1,6 @@
-"""`orca demo --tls`: a service in HTTPS, verified against the CA that the cluster made for its names.
+"""`orca demo --tls`: serve HTTPS and verify it against the cluster's ingress CA.
 
-What a person would do with `curl` is done with Python's own TLS client, which trusts that CA and no other.
+The demo prints the equivalent `curl` commands but uses Python's TLS client, trusting only that CA.
 """
 
 import http.client
@@ -13,7 +13,7 @@ from typing import Any, Final
 import trio
 
 from orca.cli.demo_node import DemoNode
-from orca.cli.demo_story import HEAL_S_MAX, Demo
+from orca.cli.demo_steps import HEAL_S_MAX, Demo
 from orca.errors import NodeUnreachableError, NotAvailableError
 
 HOST: Final = "hello.internal"
@@ -35,11 +35,11 @@ https = "redirect"
 
 
 class TlsDemo(Demo):
-    """A node, a service with a domain, and what its ingress shows."""
+    """Demo of a service with a domain, served over HTTPS."""
 
     async def run(self) -> None:
-        """The whole story up to the status table. Raises OrcaError for what goes wrong."""
-        from orca.cli import render
+        """Run the demo. Raises OrcaError on failure."""
+        from orca.cli import response_tables
         from orca.client import open_client
 
         self.say(f"Starting a node in {self.node.directory}", "bold")
@@ -47,22 +47,22 @@ class TlsDemo(Demo):
         async with open_client(self.node.address) as client:
             self.cluster = (await client.status()).cluster
             await self._deploy(client, f"a WebAssembly HTTP service for {HOST}", await self._write())
-            self.say("Taking the CA of served names, which nobody trusts but this demonstration", "bold")
+            self.say("Fetching the ingress CA certificate, which only this demo trusts", "bold")
             with trio.move_on_after(HEAL_S_MAX):
-                while not (authority := (await client.authorities()).ingress):  # noqa: ASYNC110 - no event tells it
+                while not (authority := (await client.authorities()).ingress):  # noqa: ASYNC110 - no event signals it
                     await trio.sleep(0.1)
             ca = trio.Path(self.node.directory / "ingress.pem")
             await ca.write_text(authority)
             self.say(f"  orca ca show --ingress > {ca}")
-        await self._ask_in_tls(Path(ca))
-        await self._see_what_is_refused(Path(ca))
+        await self._request_https(Path(ca))
+        await self._check_rejections(Path(ca))
         async with open_client(self.node.address) as client:
             self.result["status"] = status = await client.status()
         self.say("")
         if self.console.as_json:
             self.console.data(self.result)
         elif not self.console.is_quiet:
-            render.status(status, self.console)
+            response_tables.status(status, self.console)
 
     async def _write(self) -> Path:
         import orca.model
@@ -73,47 +73,47 @@ class TlsDemo(Demo):
         await (directory / "service.toml").write_text(_TOML.format(module=module, host=HOST))
         return Path(directory)
 
-    async def _ask_in_tls(self, ca: Path) -> None:
-        self.say("Asking it in HTTPS, and believing that CA alone", "bold")
+    async def _request_https(self, ca: Path) -> None:
+        self.say("Requesting the service over HTTPS, trusting only that CA", "bold")
         place = f"{HOST}:{self.node.https_port}"
         self.say(f"  curl --cacert {ca} --resolve {place}:127.0.0.1 https://{place}/hello")
         began = time.monotonic()
-        answer = await _until_answered(self.node, ca)
+        answer = await _get_with_retry(self.node, ca)
         self.say(f"    {answer['body'].splitlines()[0]}", "cyan")
         self.say(
             f"  {answer['version']}, {answer['cipher']}; the certificate is for {', '.join(answer['names'])}", "green"
         )
-        self.say(f"  until {answer['until']}, and there {time.monotonic() - began:.1f} s after the deploy", "green")
+        self.say(f"  valid until {answer['until']}, ready {time.monotonic() - began:.1f} s after the deploy", "green")
         self.result["tls"] = answer
 
-    async def _see_what_is_refused(self, ca: Path) -> None:
-        """Raises NotAvailableError when anything is served that should not be."""
-        location = await trio.to_thread.run_sync(_location_in_clear, self.node.http_port)
-        self.say("Asking it in the clear", "bold")
-        self.say(f"  sent to {location or '(nowhere)'}", "green" if location else "red")
-        refusal = await trio.to_thread.run_sync(_refusal, self.node, ca, UNKNOWN)
-        self.say(f"Asking for {UNKNOWN}, which nobody serves", "bold")
-        self.say(f"  refused: {refusal}" if refusal else "  answered", "green" if refusal else "red")
+    async def _check_rejections(self, ca: Path) -> None:
+        """Check the HTTPS redirect and the rejection of unknown names. Raises NotAvailableError on failure."""
+        location = await trio.to_thread.run_sync(_redirect_location, self.node.http_port)
+        self.say("Requesting the service over plain HTTP", "bold")
+        self.say(f"  redirected to {location or '(nowhere)'}", "green" if location else "red")
+        refusal = await trio.to_thread.run_sync(_tls_error, self.node, ca, UNKNOWN)
+        self.say(f"Requesting {UNKNOWN}, which has no route", "bold")
+        self.say(f"  rejected: {refusal}" if refusal else "  served", "green" if refusal else "red")
         self.result |= {"redirected_to": location, "refused": refusal}
         if not (location and refusal):
-            raise NotAvailableError("the ingress served what it should have refused, or sent elsewhere")
+            raise NotAvailableError("the ingress served a request that it should have rejected or redirected")
 
 
-async def _until_answered(node: DemoNode, ca: Path) -> dict[str, Any]:
-    """Ask until the certificate is there. Raises NotAvailableError."""
+async def _get_with_retry(node: DemoNode, ca: Path) -> dict[str, Any]:
+    """Retry until the certificate is issued. Raises NotAvailableError."""
     why = ""
     with trio.move_on_after(HEAL_S_MAX):
         while True:
             try:
-                return await trio.to_thread.run_sync(_ask, node, ca, HOST, abandon_on_cancel=True)
+                return await trio.to_thread.run_sync(_https_get, node, ca, HOST, abandon_on_cancel=True)
             except NodeUnreachableError as error:
                 why = error.message
             await trio.sleep(0.05)
-    raise NotAvailableError(f"https://{HOST} is not answered after {HEAL_S_MAX:g} s: {why}")
+    raise NotAvailableError(f"no response from https://{HOST} after {HEAL_S_MAX:g} s: {why}")
 
 
-def _ask(node: DemoNode, ca: Path, host: str) -> dict[str, Any]:
-    """What comes of a GET in TLS. Blocks. Raises NodeUnreachableError."""
+def _https_get(node: DemoNode, ca: Path, host: str) -> dict[str, Any]:
+    """GET over TLS and return the connection details and body. Blocks. Raises NodeUnreachableError."""
     context = ssl.create_default_context(cafile=str(ca))
     try:
         with (
@@ -128,23 +128,23 @@ def _ask(node: DemoNode, ca: Path, host: str) -> dict[str, Any]:
             names = [value for _, value in shown.get("subjectAltName", ())]
             body = answer.read(65536).decode(errors="replace").strip()
     except (OSError, http.client.HTTPException) as error:
-        raise NodeUnreachableError(f"the proxy does not answer in TLS: {error}") from error
+        raise NodeUnreachableError(f"cannot reach the proxy over TLS: {error}") from error
     if answer.status != 200:
-        raise NodeUnreachableError(f"the proxy answered {answer.status} {answer.reason}")
+        raise NodeUnreachableError(f"the proxy returned {answer.status} {answer.reason}")
     return {**said, "names": names, "until": shown.get("notAfter", ""), "body": body}
 
 
-def _refusal(node: DemoNode, ca: Path, host: str) -> str:
-    """How TLS for `host` is refused; empty when it is not. Blocks."""
+def _tls_error(node: DemoNode, ca: Path, host: str) -> str:
+    """Return the TLS error for `host`, or an empty string if the request succeeds. Blocks."""
     try:
-        _ask(node, ca, host)
+        _https_get(node, ca, host)
     except NodeUnreachableError as error:
         return str(getattr(error.__cause__, "reason", "") or error.message)
     return ""
 
 
-def _location_in_clear(port: int) -> str:
-    """Where a request in the clear is sent; empty when it is not. Blocks."""
+def _redirect_location(port: int) -> str:
+    """Return the redirect target of a plain HTTP request, or an empty string. Blocks."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=_REQUEST_S_MAX)
     try:
         connection.request("GET", "/hello", headers={"Host": HOST})

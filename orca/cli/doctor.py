@@ -1,28 +1,30 @@
-"""The verb `doctor`: what is wrong with the cluster, and the command or line that mends it."""
+"""`orca doctor`: diagnose the cluster and suggest fixes."""
 
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.program import Session, option, verb
+from orca.cli.parser_and_dispatch import Session, option, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
-    from orca.cli.text import Cell
+    from orca.cli.text_layout import Cell
     from orca.model.doctor import DoctorReply, NodeExamination
     from orca.model.ids import NodeId
 
 LINKS_MAX: Final = 60
-"""More links than that are shown only where something is wrong."""
+"""With more links than this, only broken ones are shown."""
 EXIT_FOUND: Final = 1
 
 
-@verb(
+@subcommand(
     "doctor",
-    option("--links", "shows_links", is_flag=True, help="Show every link, in clusters of any size."),
-    more="Asks every node which others it reaches on which port and protocol, for its clock, its runtimes, its disk "
-    "and its certificate, and says what happens when a node dies. Exit code 1 when an error was found.",
+    option("--links", "shows_links", is_flag=True, help="Show all links, even in large clusters."),
+    more=(
+        "Checks every node's connectivity on each port and protocol, and its clock, runtimes, disk and certificate. "
+        "Also reports what would happen if a node failed. Exits with code 1 if it finds an error."
+    ),
 )
 async def doctor_command(session: Session, shows_links: bool) -> int:
-    """Findings."""
+    """Diagnose the cluster."""
     from orca.model.event import Severity
 
     console = session.console
@@ -36,20 +38,21 @@ async def doctor_command(session: Session, shows_links: bool) -> int:
 
 
 def show(reply: "DoctorReply", console: "Console", *, shows_links: bool = False) -> None:
-    """Nodes, links, findings with their mending, and the outlook."""
-    from orca.cli.text import Cell, Column, clean
+    """Print nodes, links, findings with their fixes, and the fault tolerance outlook."""
+    from orca.cli.text_layout import Cell, Column, clean
     from orca.model.event import Severity
 
     _show_nodes(reply, console)
     rows = _link_rows(reply.nodes)
     if len(rows) > LINKS_MAX and not shows_links:
-        console.line(f"{len(rows)} pairs of nodes; those with a broken link:", "dim")
+        console.line(f"{len(rows)} node pairs; showing only broken links:", "dim")
         rows = [row for row in rows if any(isinstance(cell, Cell) and cell.style == "red" for cell in row)]
     if rows:
         columns = (
             Column("FROM", shrinks_to=8),
             Column("TO", shrinks_to=8),
             *(Column(name, is_number=True) for name in ("UDP", "TCP", "MESH")),
+            Column("PATH"),
         )
         console.line("")
         console.table(columns, rows)
@@ -58,22 +61,22 @@ def show(reply: "DoctorReply", console: "Console", *, shows_links: bool = False)
     for one in reply.findings:
         console.line(f"{one.severity.value}: {clean(one.subject)} {clean(one.message)}", styles[one.severity])
         if one.mend:
-            console.line(f"  mend: {clean(one.mend)}")
+            console.line(f"  fix: {clean(one.mend)}")
     if not reply.findings:
-        console.line("nothing is wrong", "green")
+        console.line("no problems found", "green")
     console.line("")
     for line in reply.outlook:
         console.line(clean(line), "dim")
 
 
 def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
-    from orca.cli.members import span
-    from orca.cli.text import Cell, Column, clean
+    from orca.cli.nodes_and_gossip import format_span
+    from orca.cli.text_layout import Cell, Column, clean
 
     columns = (
         Column("NODE", shrinks_to=8),
         Column("REPORT"),
-        Column("VOTES"),
+        Column("VOTER"),
         Column("CLOCK", is_number=True),
         Column("DISK FREE", is_number=True),
         Column("CERTIFICATE", is_number=True),
@@ -85,7 +88,7 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
         name = clean(one.name) + (" *" if one.node == reply.observation.observer else "")
         votes = "yes" if one.is_voter else "-"
         if report is None:
-            age = "never heard" if one.heard_age_ms is None else f"heard {span(one.heard_age_ms)} ago"
+            age = "never seen" if one.heard_age_ms is None else f"seen {format_span(one.heard_age_ms)} ago"
             rows.append([name, Cell(f"none, {age}", "red"), votes, "-", "-", "-", "-"])
             continue
         free = min((disk.free_bytes / disk.total_bytes for disk in report.disks if disk.total_bytes), default=None)
@@ -97,7 +100,7 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
                 votes,
                 "=" if abs(one.clock_offset_ms) <= one.clock_error_ms else f"{one.clock_offset_ms / 1000:+.1f} s",
                 "-" if free is None else f"{free:.0%}",
-                "-" if ends is None else f"{span(max(0, ends - report.at_ms))} left",
+                "-" if ends is None else f"{format_span(max(0, ends - report.at_ms))} left",
                 clean(report.version),
             ]
         )
@@ -105,8 +108,8 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
 
 
 def _link_rows(nodes: "tuple[NodeExamination, ...]") -> "list[list[Cell | str]]":
-    from orca.cli.text import Cell, clean
-    from orca.model.doctor import LinkKind
+    from orca.cli.text_layout import Cell, clean
+    from orca.model.doctor import LinkKind, PathKind
 
     names = {one.node: clean(one.name) for one in nodes}
     rows: list[list[Cell | str]] = []
@@ -119,8 +122,11 @@ def _link_rows(nodes: "tuple[NodeExamination, ...]") -> "list[list[Cell | str]]"
                 else Cell(f"{link.rtt_ms:.1f} ms", "yellow" if link.problem else "")
             )
             found.setdefault(link.peer, {})[link.kind] = cell
+        tunnel = None if one.report is None else one.report.tunnel
+        paths = {
+            path.peer: Cell(path.kind.value, "yellow" if path.fix else "") for path in (tunnel.paths if tunnel else ())
+        }
         for peer, cells in found.items():
-            rows.append(
-                [names[one.node], names.get(peer, peer), *(cells.get(kind, Cell("?", "yellow")) for kind in LinkKind)]
-            )
+            links = (cells.get(kind, Cell("?", "yellow")) for kind in LinkKind)
+            rows.append([names[one.node], names.get(peer, peer), *links, paths.get(peer, PathKind.RELAY.value)])
     return rows

@@ -1,10 +1,9 @@
-"""Ctrl-C: ends this program whenever it comes, in order where there is something to put in order.
+"""Reliable Ctrl-C handling.
 
-Python's own way, a KeyboardInterrupt wherever the program happens to be, is not reliable: raised in a
-destructor or a callback of the collector it is printed and forgotten, in an import it is a traceback, and
-nobody looks at it while a thread reads standard input. So until trio runs the process simply ends, and
-inside trio the signal is an event like any other, which cancels the verb. A SIGINT that whoever started
-us wants ignored (nohup, or `orca deploy … &` in a script) stays ignored.
+Python's KeyboardInterrupt is unreliable: it is swallowed in destructors and GC callbacks, prints a traceback during
+imports, and is not delivered while a thread reads stdin. So SIGINT exits the process immediately until trio starts, and
+cancels the command once trio runs. If the parent process ignores SIGINT (nohup, or `orca deploy … &` in a script), it
+stays ignored.
 """
 
 import os
@@ -16,21 +15,21 @@ from typing import Final
 EXIT_INTERRUPTED: Final = 130
 
 
-def leave_on_interrupt() -> None:
-    """From now on SIGINT ends this process at once: it has nothing to put in order yet."""
+def exit_on_interrupt() -> None:
+    """Make SIGINT exit the process immediately. There is nothing to clean up yet."""
     if not is_ignored():
         signal.signal(signal.SIGINT, _leave)
 
 
 def is_ignored() -> bool:
-    """Whether SIGINT is to be ignored."""
+    """Return whether SIGINT is ignored."""
     return signal.getsignal(signal.SIGINT) == signal.SIG_IGN
 
 
 async def run_until_interrupt(work: Callable[[], Awaitable[int | None]]) -> int:
-    """The exit code of `work`, 0 for None. SIGINT cancels it; a second one does not wait for its end.
+    """Run `work` and return its exit code (0 for None). SIGINT cancels it; a second SIGINT exits immediately.
 
-    Raises KeyboardInterrupt when it was cancelled.
+    Raises KeyboardInterrupt if cancelled.
     """
     import trio
 

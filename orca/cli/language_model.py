@@ -1,27 +1,30 @@
-"""The verb `model`: the language model that nodes of this computer use, and how they get one."""
+"""`orca model`: list and download the language model used by nodes on this host."""
 
 import importlib.util
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.program import Session, argument, verb
+from orca.cli.parser_and_dispatch import Session, argument, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
 
 _ACTIONS: Final = ("ls", "get [REPOSITORY[@REVISION] [FILE] | FOLDER]")
-_MORE: Final = """A small model orders possible causes of alerts where no rule knows the right one; without it nothing
-else is missing. get fetches SmolLM2 from its makers at Hugging Face (270 MB) and makes one file for llama.cpp of it.
-REPOSITORY is another one there, as OWNER/NAME, and FILE one of its GGUF files; FOLDER has what makers publish, and
-begins with "/" or ".". Nodes use what was got last by their user, else by root, from the next question on; [ai] model
-in cluster.toml names any other GGUF file. Nothing is fetched by itself."""
+_MORE: Final = (
+    "The model is optional. It ranks the possible causes of an alert when no rule identifies one. Nothing is "
+    "downloaded automatically.\n\n`get` downloads SmolLM2 (270 MB) from Hugging Face and converts it for llama.cpp. "
+    "To use another model, give a Hugging Face REPOSITORY (OWNER/NAME) and optionally one of its GGUF files, or a "
+    'local FOLDER (starting with "/" or ".") with the published model files.\n\nFrom their next request on, nodes '
+    "use the latest model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a "
+    "specific GGUF file."
+)
 
 
-@verb("model", argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"), more=_MORE)
+@subcommand("model", argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"), more=_MORE)
 def model_command(session: Session, words: tuple[str, ...]) -> int:
-    """Language models."""
+    """Dispatch an `orca model` subcommand."""
     from orca.errors import InvalidRequestError
-    from orca.weights.places import models_dir
+    from orca.weights.model_paths import models_dir
 
     console = session.console
     action, *names = words or ("ls",)
@@ -32,15 +35,17 @@ def model_command(session: Session, words: tuple[str, ...]) -> int:
             _get(console, names, models_dir(console.environ))
         case _:
             text = " ".join(words)
-            raise InvalidRequestError(f"orca model {text!r} is nothing; there are: {', '.join(_ACTIONS)}")
+            raise InvalidRequestError(
+                f"invalid arguments {text!r} for orca model; expected one of: {', '.join(_ACTIONS)}"
+            )
     _list(console)
     return 0
 
 
 def _get(console: "Console", names: list[str], folder: Path) -> None:
     from orca.errors import InvalidRequestError, NotAvailableError
-    from orca.weights.hub import DEFAULT, Source, get_model, take_folder
-    from orca.weights.places import INSTALL
+    from orca.weights.download import DEFAULT, Source, get_model, import_folder
+    from orca.weights.model_paths import INSTALL
 
     for module in ("gguf", "huggingface_hub"):
         if importlib.util.find_spec(module) is None:
@@ -48,7 +53,7 @@ def _get(console: "Console", names: list[str], folder: Path) -> None:
     given = names[0] if names else ""
     try:
         if given.startswith(("/", ".")) and len(names) == 1:
-            take_folder(Path(given), folder)
+            import_folder(Path(given), folder)
             return
         repository, _, revision = given.partition("@")
         file = names[1] if len(names) == 2 else ""
@@ -57,17 +62,17 @@ def _get(console: "Console", names: list[str], folder: Path) -> None:
             from huggingface_hub.utils import disable_progress_bars
 
             disable_progress_bars()
-        console.note(f"getting {source.repository}")
+        console.note(f"downloading {source.repository}")
         get_model(source, folder)
     except OSError as error:
-        raise InvalidRequestError(f"{error.filename or folder} cannot be used: {error.strerror or error}") from error
+        raise InvalidRequestError(f"cannot access {error.filename or folder}: {error.strerror or error}") from error
 
 
 def _list(console: "Console") -> None:
-    """FILE SIZE, the one that nodes use first."""
-    from orca.cli.text import Column, clean
+    """Print the model table, with the active model first."""
+    from orca.cli.text_layout import Column, clean
     from orca.model.units import format_bytes
-    from orca.weights.places import INSTALL, find_model, list_models, models_dir
+    from orca.weights.model_paths import INSTALL, find_model, list_models, models_dir
 
     used = find_model(console.environ)
     files = list_models(models_dir(console.environ))
@@ -82,8 +87,8 @@ def _list(console: "Console") -> None:
         return
     if files:
         rows = [[clean(str(file)), format_bytes(size), "yes" if file == used else ""] for file, size in sizes.items()]
-        console.table((Column("FILE"), Column("SIZE", is_number=True), Column("USED")), rows)
+        console.table((Column("FILE"), Column("SIZE", is_number=True), Column("ACTIVE")), rows)
     else:
-        console.line("there is no model; `orca model get` fetches one")
+        console.line("no model installed; download one with `orca model get`")
     if not is_ready:
-        console.note(f"nodes cannot use any yet, since llama-cpp-python is not installed: {INSTALL}", "yellow")
+        console.note(f"nodes cannot use a model until llama-cpp-python is installed: {INSTALL}", "yellow")

@@ -1,45 +1,56 @@
-"""The entry point: what can be answered without a parser, and the way to the parser."""
+"""CLI entry point. Serves `--help` and `--version` without importing the parser."""
 
+import io
 import os
 import sys
 from collections.abc import Sequence
 
-from orca.cli.verbs import help_text
+from orca.cli.subcommands import help_text
 from orca.version import VERSION
 
 _HELP: "tuple[list[str], ...]" = ([], ["--help"], ["-h"], ["help"])
 
 
 def main() -> None:
-    """Run the command line of this process and exit with its code."""
+    """Run this process's command line and exit."""
     given = sys.argv[1:]
-    text = _known_answer(given)
+    text = _static_output(given)
     if text:
-        sys.exit(_say(text))
-    from orca.cli.interrupt import EXIT_INTERRUPTED, leave_on_interrupt
+        sys.exit(_print(text))
+    _use_utf8()
+    from orca.cli.interrupt import EXIT_INTERRUPTED, exit_on_interrupt
 
-    leave_on_interrupt()
+    exit_on_interrupt()
     code = run(given)
     if code == EXIT_INTERRUPTED:
-        # A thread may still read standard input, and Python's own end would wait for it or abort.
+        # A thread may still be reading stdin; a normal interpreter shutdown would wait for it or abort.
         sys.stdout.flush()
         sys.stderr.flush()
         os._exit(code)
     sys.exit(code)
 
 
+def _use_utf8() -> None:
+    """Keep non-ASCII text from failing: restart in Python's UTF-8 mode if the locale is ASCII, and escape output."""
+    if sys.getfilesystemencoding() == "ascii" and sys.executable:
+        os.environ["PYTHONUTF8"] = "1"  # also for child processes
+        os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])  # noqa: S606
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")
+
+
 def run(args: Sequence[str]) -> int:
-    """Run one command; its exit code."""
+    """Run one command and return its exit code."""
     given = list(args)
-    if text := _known_answer(given):
-        return _say(text)
-    from orca.cli.program import run_program
+    if text := _static_output(given):
+        return _print(text)
+    from orca.cli.parser_and_dispatch import run_program
 
     return run_program(given)
 
 
-def _known_answer(given: list[str]) -> str:
-    """What is printed without looking at anything; empty when the command line has to be parsed."""
+def _static_output(given: list[str]) -> str:
+    """Return the help or version text, or an empty string if the arguments must be parsed."""
     if "_ORCA_COMPLETE" in os.environ:
         return ""
     if given in _HELP:
@@ -47,12 +58,12 @@ def _known_answer(given: list[str]) -> str:
     return f"orca {VERSION}\n" if given == ["--version"] else ""
 
 
-def _say(text: str) -> int:
+def _print(text: str) -> int:
     try:
         sys.stdout.write(text)
         sys.stdout.flush()
     except BrokenPipeError:
-        # The reader has left; pointing the descriptor elsewhere keeps Python's own flush at exit quiet.
+        # The reader closed the pipe. Redirect stdout so that Python's flush at exit does not fail too.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 141
     return 0

@@ -1,32 +1,33 @@
-"""Progress of a change: redrawn in place on a terminal, one plain line a piece of news elsewhere."""
+"""Progress output: redrawn in place on a terminal, one line per update otherwise."""
 
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.render import PHASE_STYLES
-from orca.cli.text import clean, cut, paint
-from orca.commands.names import slot_name
+from orca.cli.response_tables import PHASE_STYLES
+from orca.cli.text_layout import clean, cut, paint
+from orca.commands.name_resolution import slot_name
 from orca.commands.progress import (
     Accepted,
     BlobUploaded,
     BuildLine,
     BuildStarted,
+    Notice,
     Progress,
     Reconnecting,
     SpecWarning,
     Waiting,
 )
-from orca.commands.rollout import CopyChanged, GoalKind, ServiceProgress
+from orca.commands.rollout_tracker import GoalKind, ReplicaChanged, ServiceProgress
 from orca.model.allocation import Phase
+from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import display_name
 from orca.model.units import format_bytes, format_duration
-from orca.model.view import ChangeAction, RolloutState, ServiceChange
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
-    from orca.commands.changes import ChangeOutcome
-    from orca.commands.waiting import WaitOutcome
+    from orca.commands.change_outcome import ChangeOutcome
+    from orca.commands.rollout_waiter import WaitOutcome
     from orca.model.allocation import PrepareProgress
-    from orca.model.view import AllocationView, ServiceView
+    from orca.model.core_api_view import AllocationView, ServiceView
 
 BAR_CELLS: Final = 20
 SPINNER: Final = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
@@ -39,13 +40,13 @@ PAST_TENSE: Final = {
 
 
 def change_text(change: ServiceChange) -> str:
-    """What was done to one service, in words."""
+    """Describe the change made to one service."""
     at = "" if change.action is ChangeAction.REMOVE else f" (revision {change.revision})"
     return f"{display_name(change.service)} {PAST_TENSE[change.action]}{at}"
 
 
 def bar(progress: "PrepareProgress") -> str:
-    """How far a pull or a compilation is."""
+    """Render a progress bar for an image pull or a compilation."""
     if not progress.total:
         done = f" {format_bytes(progress.current)}" if progress.current else ""
         return clean(progress.step) + done
@@ -57,16 +58,16 @@ def bar(progress: "PrepareProgress") -> str:
 
 
 class ProgressView:
-    """A `Report` that shows what it is told."""
+    """`Report` callback that prints progress to the console."""
 
     def __init__(self, console: "Console") -> None:
         self.console = console
         self._frame = 0
-        self._said: dict[str, str] = {}
-        self._told: set[tuple[str, str]] = set()
+        self._last_printed: dict[str, str] = {}
+        self._reported_states: set[tuple[str, str]] = set()
 
     def __call__(self, news: Progress) -> None:
-        """Show one piece of news."""
+        """Show one progress update."""
         match news:
             case Waiting(step=step):
                 self._waiting(step.services, step.changes)
@@ -82,20 +83,22 @@ class ProgressView:
                 self.console.note("  " + clean(text), "dim")
             case SpecWarning(text=text):
                 self.console.note(f"warning: {clean(text)}", "yellow")
+            case Notice(text=text):
+                self.console.note(clean(text), "bold")
             case Reconnecting(reason=reason):
-                self._say_once("node", f"{clean(reason)}; what runs goes on, trying again")
+                self._print_once("node", f"{clean(reason)}; workloads keep running, retrying")
 
     def finish(self) -> None:
-        """Take the redrawn block away."""
+        """Erase the live area."""
         self.console.clear_live()
 
-    def _say_once(self, key: str, text: str) -> None:
-        if self._said.get(key) != text:
-            self._said[key] = text
+    def _print_once(self, key: str, text: str) -> None:
+        if self._last_printed.get(key) != text:
+            self._last_printed[key] = text
             self.console.note(text, "yellow")
 
-    def _waiting(self, services: tuple[ServiceProgress, ...], changes: tuple[CopyChanged, ...]) -> None:
-        self._said.pop("node", None)
+    def _waiting(self, services: tuple[ServiceProgress, ...], changes: tuple[ReplicaChanged, ...]) -> None:
+        self._last_printed.pop("node", None)
         if self.console.is_quiet or self.console.as_json:
             return
         if self.console.is_live:
@@ -103,25 +106,25 @@ class ProgressView:
             self.console.live(self.live_lines(services))
             return
         for change in changes:
-            # A pull reports many times a second: in plain lines each tenth is enough.
-            text = copy_line(change, is_coloured=False)
-            # A copy that is tried again and again says each thing once; only its readiness is always news.
-            if change.phase is Phase.RUNNING or (change.allocation, _coarse(change)) not in self._told:
-                self._told.add((change.allocation, _coarse(change)))
-                self._say_plain(change.allocation, text, _coarse(change))
+            # Pulls report many times per second; without a terminal, print every 10%.
+            text = replica_line(change, is_coloured=False)
+            # Print each state of a restarting replica only once, but always print when it runs.
+            if change.phase is Phase.RUNNING or (change.allocation, _coarse(change)) not in self._reported_states:
+                self._reported_states.add((change.allocation, _coarse(change)))
+                self._print_plain(change.allocation, text, _coarse(change))
         for progress in services:
             if progress.message and not progress.is_settled:
-                self._say_plain(
+                self._print_plain(
                     progress.goal.service, f"{display_name(progress.goal.service)}: {clean(progress.message)}"
                 )
 
-    def _say_plain(self, key: str, text: str, identity: str = "") -> None:
-        if self._said.get(key) != (identity or text):
-            self._said[key] = identity or text
+    def _print_plain(self, key: str, text: str, identity: str = "") -> None:
+        if self._last_printed.get(key) != (identity or text):
+            self._last_printed[key] = identity or text
             self.console.note(cut(text, 240))
 
     def live_lines(self, services: tuple[ServiceProgress, ...]) -> list[str]:
-        """The block that is redrawn: a line a service, a line a copy that is on its way."""
+        """Return the live area: one line per service and one per replica in transition."""
         is_coloured = self.console.is_error_coloured
         lines = []
         for progress in services:
@@ -135,7 +138,7 @@ class ProgressView:
                 and (copy.revision == progress.goal.revision or copy.phase is Phase.STOPPING)
             ]
             lines += [
-                "  " + copy_line(_change_of(copy), is_coloured=is_coloured)
+                "  " + replica_line(_change_of(copy), is_coloured=is_coloured)
                 for copy in sorted(shown, key=lambda copy: (copy.slot, copy.revision))
             ]
         return lines
@@ -154,10 +157,10 @@ class ProgressView:
 
 
 def done_text(progress: ServiceProgress) -> str:
-    """How a reached goal is told."""
+    """Describe a goal that has been reached."""
     view = progress.view
     if progress.goal.kind is GoalKind.GONE or view is None:
-        return "is gone"
+        return "is removed"
     if view.is_stopped:
         return "is stopped"
     if view.is_job:
@@ -166,19 +169,19 @@ def done_text(progress: ServiceProgress) -> str:
     if view.rollout.is_paused:
         return "is paused"
     if view.rollout.state is RolloutState.AWAITING:
-        return "waits to be promoted"
+        return "is awaiting promotion"
     return f"is healthy, {view.ready}/{view.replicas} ready"
 
 
 def _waiting_line(view: "ServiceView") -> str:
-    """What a rollout waits for that only a person can do; empty when there is nothing."""
+    """Describe the operator action that a rollout is waiting for, or return an empty string."""
     if view.rollout.is_paused:
-        return f"is paused; `orca resume {display_name(view.id)}` goes on"
-    return f"waits to be promoted: {view.rollout.message}" if view.rollout.state is RolloutState.AWAITING else ""
+        return f"is paused; continue with `orca resume {display_name(view.id)}`"
+    return f"is awaiting promotion: {view.rollout.message}" if view.rollout.state is RolloutState.AWAITING else ""
 
 
-def copy_line(change: CopyChanged, *, is_coloured: bool) -> str:
-    """One copy: slot, state, how far it is, why."""
+def replica_line(change: ReplicaChanged, *, is_coloured: bool) -> str:
+    """Format one replica's name, state, progress and reason."""
     state = change.phase.value
     style = PHASE_STYLES[change.phase]
     if change.phase is Phase.RUNNING:
@@ -191,15 +194,15 @@ def copy_line(change: CopyChanged, *, is_coloured: bool) -> str:
     return " ".join(parts)
 
 
-def _coarse(change: CopyChanged) -> str:
+def _coarse(change: ReplicaChanged) -> str:
     progress = change.progress
     tenth = progress.current * 10 // progress.total if progress is not None and progress.total else 0
     step = progress.step if progress is not None else ""
     return f"{change.phase.value} {change.is_ready} {change.reason} {step if tenth else ''} {tenth}"
 
 
-def _change_of(copy: "AllocationView") -> CopyChanged:
-    return CopyChanged(
+def _change_of(copy: "AllocationView") -> ReplicaChanged:
+    return ReplicaChanged(
         service=copy.service,
         slot=copy.slot,
         allocation=copy.id,
@@ -213,11 +216,11 @@ def _change_of(copy: "AllocationView") -> CopyChanged:
 
 
 def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> None:
-    """The result of a change: a line a service, after success."""
+    """Print the result of a change, one line per successful service."""
     if outcome.wait is None:
         for change in outcome.changes:
             console.line(change_text(change))
-        console.note("not waiting; follow it with: orca status", "dim")
+        console.note("not waiting; check progress with: orca status", "dim")
         return
     views = {view.id: view for view in outcome.wait.services}
     failed = {failure.service for failure in outcome.wait.failures}
@@ -226,7 +229,7 @@ def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> N
             continue
         view = views.get(change.service)
         if change.action is ChangeAction.REMOVE or view is None:
-            end = "is gone" if change.action is ChangeAction.REMOVE else "is as you asked"  # nothing to wait for
+            end = "is removed" if change.action is ChangeAction.REMOVE else "is up to date"  # nothing to wait for
             console.line(f"{display_name(change.service)} {end}", "green")
             continue
         if not view.is_stopped and (waiting := _waiting_line(view)):
@@ -245,13 +248,13 @@ def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> N
             text = f"is healthy, {view.ready}/{view.replicas} ready"
         console.line(f"{display_name(view.id)} {text}, revision {view.revision}", "green")
     for silent in outcome.wait.silent:
-        console.note(f"warning: {clean(silent.name)} may not serve it yet: {clean(silent.reason)}", "yellow")
+        console.note(f"warning: {clean(silent.name)} may not be routing to it yet: {clean(silent.reason)}", "yellow")
     if not failed:
         console.note(f"done in {format_duration(elapsed_s)}", "dim")
 
 
 def failures(wait: "WaitOutcome", console: "Console") -> None:
-    """Which copies are not healthy, why, their last lines, and what serves instead."""
+    """Print the unhealthy replicas with their reasons and last log lines, and the revision still serving."""
     for failure in wait.failures:
         console.problem(f"error: {display_name(failure.service)}: {clean(failure.message)}", "red bold")
         for copy in failure.unhealthy[:3]:
@@ -262,7 +265,7 @@ def failures(wait: "WaitOutcome", console: "Console") -> None:
                 console.problem(f"    | {clean(line)}")
         hidden = len(failure.unhealthy) - 3
         if hidden > 0:
-            console.problem(f"  … and {hidden} more copies")
+            console.problem(f"  … and {hidden} more replicas")
         if failure.serving is not None:
             console.problem(f"  revision {failure.serving} keeps serving")
         name = display_name(failure.service)

@@ -1,9 +1,9 @@
-"""The verb `quota`: what the copies of a project may take together."""
+"""`orca quota`: limit a project's total CPU, memory and replica count."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from orca.cli.program import Session, argument, option, verb
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
@@ -12,43 +12,47 @@ if TYPE_CHECKING:
 _ACTIONS: Final = ("ls", "set PROJECT", "rm PROJECT")
 
 
-@verb(
+@subcommand(
     "quota",
     argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--cpu", metavar="CORES", help="For set: 8, 500m; none lifts the limit."),
-    option("--memory", metavar="SIZE", help="For set: 16Gi; none lifts the limit."),
-    option("--copies", metavar="NUMBER", help="For set: 40; none lifts the limit."),
-    more="What a deploy, a scale or a start would take above the quota is refused, and says what would fit. What runs "
-    "stays, also when the quota is lowered below it. Where cpu or memory is limited, each new copy has to say how much "
-    "it may use (resources.cpu, resources.memory).",
+    option("--cpu", metavar="CORES", help="set: CPU limit, such as 8 or 500m, or none."),
+    option("--memory", metavar="SIZE", help="set: memory limit, such as 16Gi, or none."),
+    option("--replicas", alias="--copies", metavar="NUMBER", help="set: replica limit, such as 40, or none."),
+    more=(
+        "A deploy, scale or start that would exceed the quota is rejected, and the error says what would fit. "
+        "Lowering a quota does not stop running replicas. With a CPU or memory quota, every new replica must set "
+        "resources.cpu or resources.memory."
+    ),
 )
 async def quota_command(session: Session, words: tuple[str, ...], **limits: str | None) -> int:
-    """Quotas."""
+    """Dispatch an `orca quota` subcommand."""
     from orca.errors import InvalidRequestError
     from orca.model.ids import ProjectName
 
     action, *names = words or ("ls",)
     if action != "set" and any(one is not None for one in limits.values()):
-        raise InvalidRequestError("--cpu, --memory and --copies are for orca quota set")
+        raise InvalidRequestError("--cpu, --memory and --replicas only apply to orca quota set")
     async with session.client() as client:
         match action, names:
             case "ls", []:
                 _show(await client.quotas(), session.console)
             case "set", [project]:
-                _show(await client.set_quota(ProjectName(project), _request(limits)), session.console)
+                _show(await client.set_quota(ProjectName(project), _request(limits, session)), session.console)
             case "rm", [project]:
                 reply = await client.remove_quota(ProjectName(project))
                 if session.console.as_json:
                     session.console.data(reply)
                 else:
-                    session.console.line(f"{project} may take what there is", "green")
+                    session.console.line(f"removed the quota of {project}", "green")
             case _:
                 there = ", ".join(_ACTIONS)
-                raise InvalidRequestError(f"orca quota {' '.join(words)!r} is nothing; there are: {there}")
+                raise InvalidRequestError(
+                    f"invalid arguments {' '.join(words)!r} for orca quota; expected one of: {there}"
+                )
     return 0
 
 
-def _request(limits: dict[str, str | None]) -> "QuotaRequest":
+def _request(limits: dict[str, str | None], session: Session) -> "QuotaRequest":
     from msgspec import UNSET
 
     from orca.errors import InvalidRequestError
@@ -62,16 +66,16 @@ def _request(limits: dict[str, str | None]) -> "QuotaRequest":
         try:
             return None if given == "none" else parse(given)
         except ValueError as error:
-            raise InvalidRequestError(f"--{name} {given}: {error}") from error
+            raise InvalidRequestError(f"{session.spelling(f'--{name}')} {given}: {error}") from error
 
     return QuotaRequest(
-        cpu_milli=read("cpu", parse_cpu), memory_bytes=read("memory", parse_bytes), copies=read("copies", int)
+        cpu_milli=read("cpu", parse_cpu), memory_bytes=read("memory", parse_bytes), copies=read("replicas", int)
     )
 
 
 def _show(reply: "QuotasReply", console: "Console") -> None:
-    """PROJECT CPU MEMORY COPIES: what is taken, of how much."""
-    from orca.cli.text import Column, clean
+    """Print each project's usage and limits."""
+    from orca.cli.text_layout import Column, clean
     from orca.model.units import format_bytes, format_cpu
 
     if console.as_json:
@@ -82,9 +86,9 @@ def _show(reply: "QuotasReply", console: "Console") -> None:
         return
 
     def of(taken: int, limit: int | None, shown: Callable[[int], str]) -> str:
-        return f"{shown(taken)} of {'any' if limit is None else shown(limit)}"
+        return f"{shown(taken)} of {'unlimited' if limit is None else shown(limit)}"
 
-    names = ("CPU", "MEMORY", "COPIES")
+    names = ("CPU", "MEMORY", "REPLICAS")
     rows = [
         [
             clean(one.project),
@@ -97,5 +101,5 @@ def _show(reply: "QuotasReply", console: "Console") -> None:
     console.table((Column("PROJECT", shrinks_to=10), *(Column(name, is_number=True) for name in names)), rows)
     for one in reply.quotas:
         if one.unbound:
-            copies = "1 copy has" if one.unbound == 1 else f"{one.unbound} copies have"
-            console.line(f"! {clean(one.project)}: {copies} no limit of cpu or memory, which counts as nothing")
+            copies = "1 replica has" if one.unbound == 1 else f"{one.unbound} replicas have"
+            console.line(f"! {clean(one.project)}: {copies} no CPU or memory limit; a missing limit counts as zero")

@@ -1,25 +1,33 @@
-"""The verb `rebalance`: copies move to nodes that have clearly fewer."""
+"""`orca rebalance`: move replicas to less loaded nodes."""
 
-from orca.cli.program import Session, option, verb
+from orca.cli.parser_and_dispatch import Session, option, subcommand
 
 
-@verb(
+@subcommand(
     "rebalance",
-    option("--dry-run", "is_dry", is_flag=True, help="Show the moves, change nothing."),
-    option("--always", "is_always", is_flag=True, help="Also whenever a node joins or comes back; five minutes apart."),
-    option("--never", "is_never", is_flag=True, help="No more, not even what was begun."),
-    more="A few copies move at a time, start-first, and none while a rollout is under way. Singletons, jobs, and what "
-    "has a volume or a port of its node stay where they are. Without --always it ends when nothing gets better.",
+    option("--dry-run", "is_dry", is_flag=True, help="Show the moves without making them."),
+    option(
+        "--always",
+        "is_always",
+        is_flag=True,
+        help="Also rebalance whenever a node joins or returns, at most every five minutes.",
+    ),
+    option("--never", "is_never", is_flag=True, help="Turn rebalancing off, including any in progress."),
+    more=(
+        "Replicas move a few at a time, start-first, and never during a rollout. Singletons, jobs and replicas with "
+        "a local volume or host port do not move. Without --always, rebalancing stops once no move improves the "
+        "spread."
+    ),
 )
 async def rebalance_command(session: Session, is_dry: bool, is_always: bool, is_never: bool) -> int:
-    """A better spread."""
-    from orca.cli.text import clean
+    """Rebalance replicas."""
+    from orca.cli.text_layout import clean
     from orca.errors import InvalidRequestError
     from orca.model.ids import display_name
     from orca.model.rebalance_view import RebalanceRequest, Rebalancing
 
     if is_dry + is_always + is_never > 1:
-        raise InvalidRequestError("--dry-run, --always and --never exclude each other; give one of them")
+        raise InvalidRequestError("--dry-run, --always and --never are mutually exclusive")
     asked = Rebalancing.ALWAYS if is_always else Rebalancing.NEVER if is_never else Rebalancing.ONCE
     async with session.client() as client:
         reply = await client.rebalance(RebalanceRequest(rebalancing=None if is_dry else asked))
@@ -31,7 +39,7 @@ async def rebalance_command(session: Session, is_dry: bool, is_always: bool, is_
         name = f"{display_name(one.service)}.{one.slot + 1}"
         console.line(f"{clean(name)}: {clean(one.node_name)} → {clean(one.to_name)}")
     if not reply.moves:
-        console.line("nothing would be clearly better elsewhere", "dim")
+        console.line("replicas are already balanced", "dim")
     elif not is_dry and not is_never:
-        console.line("they move a few at a time; orca rebalance --dry-run shows what is left", "green")
+        console.line("moving a few replicas at a time; `orca rebalance --dry-run` shows the remaining moves", "green")
     return 0

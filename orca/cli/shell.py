@@ -1,4 +1,4 @@
-"""`orca shell`: the command line with a prompt."""
+"""`orca shell`: the interactive shell."""
 
 import os
 import signal
@@ -7,60 +7,64 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.program import Session, finished, make_group, option, tell_error, verb
-from orca.cli.verbs import VERBS, help_text, only_looks
+from orca.cli.parser_and_dispatch import Session, make_group, option, report_error, run_without_loop, subcommand
+from orca.cli.subcommands import SUBCOMMANDS, help_text, is_read_only
 
 if TYPE_CHECKING:
-    from orca.repl.known import Known
-    from orca.repl.session import Session as Shell
+    from orca.repl.cluster_cache import ClusterCache
+    from orca.repl.line_execution import Session as Shell
 
 ASK_S: Final = 2.0
-_NOT_HERE: Final = frozenset({"shell", "completion"})
-_HOW: Final = """\
-All commands without their first word. Tab completes services, copies, nodes, revisions, secrets; `?` for help,
-Ctrl-R searches the history, `watch status`, `logs web | grep error | tail 5`, `status --json | json services[].name`.
-When the node that it talks to dies, it goes on with another one. One on another computer has to run with
-`--api 0.0.0.0:6880`, and the shell needs $ORCA_TOKEN and $ORCA_CA for it.
+_EXCLUDED_COMMANDS: Final = frozenset({"shell", "completion"})
+_HOW: Final = (
+    "Enter any command without the leading `orca`. Tab completes services, replicas, nodes, revisions and "
+    "secrets, `?` shows help, and Ctrl-R searches the history.\n\n"
+    "\b\nExamples:\n"
+    "  watch status\n"
+    "  logs web | grep error | tail 5\n"
+    "  status --json | json services[].name\n\n"
+    "If the connected node fails, the shell switches to another one. A node on another host must run with "
+    "`--api 0.0.0.0:6880` and requires $ORCA_TOKEN and $ORCA_CA.\n\n"
+    "Without a terminal, the shell runs the commands on standard input and exits with the code of the first one"
+    " that fails."
+)
 
-Without a terminal it carries out what standard input says, and stops at the first line that fails, with its code.
-"""
 
-
-@verb("shell", option("--command", "-c", metavar="LINE", help="Carry out one line, and leave."), more=_HOW)
+@subcommand("shell", option("--command", "-c", metavar="LINE", help="Run one command line and exit."), more=_HOW)
 def shell_command(session: Session, command: str | None) -> int:
-    """Prompt."""
+    """Start the shell."""
     from orca.client import discover_node
-    from orca.repl.session import Commands
-    from orca.repl.session import Session as Shell
+    from orca.repl.line_execution import Commands
+    from orca.repl.line_execution import Session as Shell
 
     signal.signal(signal.SIGINT, signal.default_int_handler)
     commands = Commands(
         run=_run,
-        ask=lambda address: ask_node(session, address),
-        ask_alerts=lambda address: _ask_alerts(session, address),
-        tell=lambda error: tell_error(error, session.console),
-        names=tuple(one.name for one in VERBS if one.name not in _NOT_HERE),
-        repeatable=only_looks,
+        ask=lambda address: fetch_cluster_state(session, address),
+        ask_alerts=lambda address: _fetch_alerts(session, address),
+        tell=lambda error: report_error(error, session.console),
+        names=tuple(one.name for one in SUBCOMMANDS if one.name not in _EXCLUDED_COMMANDS),
+        repeatable=is_read_only,
         help_of=_help_of,
     )
-    keep_credentials(session)
+    export_credentials(session)
     shell = Shell(commands, str(discover_node(session.node, session.console.environ)))
-    shell.look()
+    shell.refresh()
     if command is not None:
         return shell.run_text(command, stops_at_failure=True)
     if not sys.stdin.isatty():
         return shell.run_text(sys.stdin.read(), stops_at_failure=True)
-    return _talk(session, shell)
+    return _interact(session, shell)
 
 
-def _talk(session: Session, shell: "Shell") -> int:
+def _interact(session: Session, shell: "Shell") -> int:
     from orca.repl.prompt import Prompt
 
     prompt = Prompt(shell, complete, history=_history(session))
     with shell.probing():
         while not shell.is_over:
             try:
-                shell.run_text(prompt.ask())
+                shell.run_text(prompt.read())
             except KeyboardInterrupt:
                 continue
             except EOFError:
@@ -74,26 +78,28 @@ def _run(words: Sequence[str]) -> int:
     return run(words)
 
 
-def ask_node(session: Session, address: str) -> "Known":
-    """How the cluster is, says the node at `address`. Raises OrcaError when it does not answer within `ASK_S`."""
+def fetch_cluster_state(session: Session, address: str) -> "ClusterCache":
+    """Fetch the cluster state from `address`. Raises OrcaError if there is no response within `ASK_S`."""
     from orca.client import parse_address, plain_reads
-    from orca.repl.known import ask
+    from orca.repl.cluster_cache import fetch_state
 
     reads = plain_reads(parse_address(address), timeout_s=ASK_S, credentials=session.credentials())
-    known: Known = finished(ask(reads))
+    known: ClusterCache = run_without_loop(fetch_state(reads))
     return known
 
 
-def _ask_alerts(session: Session, address: str) -> "Known":
+def _fetch_alerts(session: Session, address: str) -> "ClusterCache":
     from orca.client import parse_address, plain_reads
-    from orca.repl.known import ask_alerts
+    from orca.repl.cluster_cache import fetch_alert_count
 
-    known: Known = finished(ask_alerts(plain_reads(parse_address(address), credentials=session.credentials())))
+    known: ClusterCache = run_without_loop(
+        fetch_alert_count(plain_reads(parse_address(address), credentials=session.credentials()))
+    )
     return known
 
 
-def keep_credentials(session: Session) -> None:
-    """What was given to this process holds for the commands that it runs."""
+def export_credentials(session: Session) -> None:
+    """Export this process's credentials to the commands that it runs."""
     for name, value in (("ORCA_TOKEN", session.token), ("ORCA_CA", session.ca_file)):
         if value:
             os.environ[name] = value
@@ -101,27 +107,27 @@ def keep_credentials(session: Session) -> None:
 
 def _help_of(words: Sequence[str]) -> str:
     if not words:
-        return help_text().partition("\nOptions")[0].rstrip("\n")
+        return help_text().partition("\nGlobal Options")[0].rstrip("\n")
     import asyncclick as click
 
     group = make_group()
     command = group.get_command(click.Context(group), words[0])
-    assert command is not None, f"{words[0]} is a verb"
+    assert command is not None, f"{words[0]} is a known command"
     text: str = command.get_help(click.Context(command, info_name=words[0]))
     return text
 
 
-def complete(words: Sequence[str], begun: str, known: "Known") -> Iterable[tuple[str, str]]:
-    """What may stand after `words` instead of `begun`, each with a word of help; asks nobody."""
+def complete(words: Sequence[str], begun: str, known: "ClusterCache") -> Iterable[tuple[str, str]]:
+    """Return completions and their help for `begun` after `words`, without contacting a node."""
     from asyncclick.shell_completion import ShellComplete
 
     completer = ShellComplete(make_group(), {"obj": known}, "orca", "_ORCA_COMPLETE")
-    found = finished(completer.get_completions(list(words), begun))
-    return [(one.value, one.help or "") for one in found if one.type == "plain" and one.value not in _NOT_HERE]
+    found = run_without_loop(completer.get_completions(list(words), begun))
+    return [(one.value, one.help or "") for one in found if one.type == "plain" and one.value not in _EXCLUDED_COMMANDS]
 
 
 def _history(session: Session) -> Path | None:
-    """The file that keeps what was typed, readable for its owner alone; None where it cannot be written."""
+    """Return the history file, readable only by its owner, or None if it cannot be created."""
     environ = session.console.environ
     state = environ.get("XDG_STATE_HOME") or f"{environ.get('HOME') or Path.home()}/.local/state"
     path = Path(state) / "orca" / "shell_history"

@@ -1,8 +1,8 @@
-"""The verb `webhook`: branches at git hosts that are deployed when they change."""
+"""`orca webhook`: deploy Git branches when they change."""
 
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.program import Session, argument, option, verb
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
@@ -11,28 +11,30 @@ if TYPE_CHECKING:
 _ACTIONS: Final = ("ls", "create URL", "run NAME", "rm NAME")
 
 
-@verb(
+@subcommand(
     "webhook",
     argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--domain", metavar="DOMAIN", help="Of a service: where the git host calls this cluster."),
-    option("--branch", metavar="NAME", help="What is deployed; main without it."),
-    option("--project", metavar="NAME", help="Project of files that name none; default without it."),
-    option("--name", metavar="NAME", help="What the webhook is called; as the repository without it."),
-    option("--credentials", metavar="SECRET", help="A secret with a token, or user:password, to fetch with."),
+    option("--domain", metavar="DOMAIN", help="Service domain at which the Git host reaches this cluster."),
+    option("--branch", metavar="NAME", help="Branch to deploy (default: main)."),
+    option("--project", metavar="NAME", help="Project for files that do not set one (default: default)."),
+    option("--name", metavar="NAME", help="Webhook name (default: the repository name)."),
+    option("--credentials", metavar="SECRET", help="Secret with a token or user:password for fetching."),
     option("--prune", is_flag=True, help="Remove services of the project that are not in the files."),
-    more="create shows the address and the secret for the settings of the repository at GitHub, Gitea, Forgejo or "
-    "GitLab. Calls have to be signed with that secret. The node that is called fetches the branch and deploys it as "
-    "orca deploy does; orca events tells how it went. run does so without a call.",
+    more=(
+        "`create` prints the URL and secret to enter in the repository settings on GitHub, Gitea, Forgejo or "
+        "GitLab. Requests must be signed with that secret. The receiving node fetches the branch and deploys it "
+        "like `orca deploy`; see `orca events` for the result. `run` triggers the same deploy manually."
+    ),
 )
 async def webhook_command(session: Session, words: tuple[str, ...], prune: bool, **values: str | None) -> int:
-    """Webhooks."""
+    """Dispatch an `orca webhook` subcommand."""
     from orca.errors import InvalidRequestError
     from orca.model.ids import WebhookId
 
     console = session.console
     action, *names = words or ("ls",)
     if action != "create" and (prune or any(values.values())):
-        raise InvalidRequestError("the options are for orca webhook create")
+        raise InvalidRequestError("these options only apply to orca webhook create")
     async with session.client() as client:
         calls = client.about_webhooks
         match action, names:
@@ -42,12 +44,16 @@ async def webhook_command(session: Session, words: tuple[str, ...], prune: bool,
                 await _create(session, repository, values, prune=prune)
             case "run", [name]:
                 reply = await calls.run(WebhookId(name))
-                _told(reply, console, f"{name} is deployed if it has changed; see orca events")
+                _print_result(
+                    reply, console, f"triggered {name}; it deploys if the branch has changed (see `orca events`)"
+                )
             case "rm", [name]:
-                _told(await calls.remove(WebhookId(name)), console, f"the git host of {name} is answered no more")
+                _print_result(await calls.remove(WebhookId(name)), console, f"removed webhook {name}")
             case _:
                 there = ", ".join(_ACTIONS)
-                raise InvalidRequestError(f"orca webhook {' '.join(words)!r} is nothing; there are: {there}")
+                raise InvalidRequestError(
+                    f"invalid arguments {' '.join(words)!r} for orca webhook; expected one of: {there}"
+                )
     return 0
 
 
@@ -62,8 +68,8 @@ async def _create(session: Session, repository: str, values: dict[str, str | Non
     domain = values["domain"]
     if not domain:
         raise InvalidRequestError(
-            "--domain is missing: the git host has to reach this cluster at the domain of one of its services",
-            hint="orca routes lists them",
+            "--domain is required: the Git host must reach this cluster at a service's domain",
+            hint="list domains with `orca routes`",
         )
     last = repository.rstrip("/").removesuffix(".git").rstrip("/").rpartition("/")[2]
     name = values["name"] or re.sub(r"[^a-z0-9]+", "-", last.lower()).strip("-") or "webhook"
@@ -86,11 +92,11 @@ async def _create(session: Session, repository: str, values: dict[str, str | Non
         return
     console.line(f"address  {made.address}")
     console.line(f"secret   {secret}")
-    console.note("content type: application/json; events: pushes alone. The secret is not shown again.", "dim")
+    console.note("Use content type application/json and only push events. The secret will not be shown again.", "dim")
     console.note(f"deploy it now: orca webhook run {name}", "dim")
 
 
-def _told(reply: "WebhooksReply", console: "Console", text: str) -> None:
+def _print_result(reply: "WebhooksReply", console: "Console", text: str) -> None:
     if console.as_json:
         console.data(reply)
     else:
@@ -98,14 +104,14 @@ def _told(reply: "WebhooksReply", console: "Console", text: str) -> None:
 
 
 def _show(reply: "WebhooksReply", console: "Console") -> None:
-    """NAME PROJECT BRANCH REPOSITORY DEPLOYED ADDRESS."""
-    from orca.cli.text import Column
+    """Print the webhook table."""
+    from orca.cli.text_layout import Column
 
     if console.as_json:
         console.data(reply)
         return
     if not reply.webhooks:
-        console.line("there is no webhook; orca webhook create URL makes one", "dim")
+        console.line("no webhooks; create one with `orca webhook create URL`", "dim")
         return
     columns = [
         Column(name, shrinks_to=8) for name in ("NAME", "PROJECT", "BRANCH", "REPOSITORY", "DEPLOYED", "ADDRESS")

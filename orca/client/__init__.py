@@ -1,17 +1,14 @@
-"""The typed client of a node's HTTP API, used by the CLI, the shell and tests.
+"""Typed client for a node's HTTP API, used by the CLI, the shell and tests.
 
-`discover_node` says where the node is, `open_client` gives a `NodeClient`, which has one
-method an endpoint and raises the same errors that the node raised, found by their code.
+`discover_node` finds the node. `open_client` returns a `NodeClient`, which has one method per endpoint and re-raises
+the node's errors by their code.
 
-What is tried again: once, a connection that was refused or that broke before the answer; for
-some seconds, a call to a node whose group has no leader at the moment. All that is safe for
-writes too, because each carries a `request_id` made here, and a node applies one id
-once. Nothing else is repeated: a conflict stays one. A write whose second try breaks
-as well raises `ProposalLostError`, for nobody knows then whether it happened.
+A refused or broken connection is retried once, and a call that finds no Raft leader is retried for a few seconds. This
+is safe for writes, because each carries a client-generated `request_id` that the cluster applies only once. Nothing
+else is retried. If the retry of a write also breaks, its outcome is unknown and `ProposalLostError` is raised.
 
-A read can also be carried without an event loop (`plain_reads`): commands that look once
-start in half the time. Importing this package therefore loads nothing until a name is
-used, and never trio-websocket, which only `exec` needs.
+`plain_reads` makes read-only calls without an event loop, which halves the start-up time of simple commands. For the
+same reason, names are imported on first use, and trio-websocket only for `exec`.
 """
 
 from importlib import import_module
@@ -19,30 +16,30 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from orca.client.api import NodeClient, open_client
-    from orca.client.channel import ExecChannel, ExecOutput
     from orca.client.credentials import Credentials, find_credentials
-    from orca.client.discover import NodeAddress, default_data_dir, discover_node, parse_address
-    from orca.client.plain import plain_reads
+    from orca.client.exec_channel_interface import ExecChannel, ExecOutput
+    from orca.client.node_discovery import NodeAddress, default_data_dir, discover_node, parse_address
     from orca.client.reads import NodeReads
+    from orca.client.synchronous_reads import plain_reads
 
 _HOMES = {
     "Credentials": "credentials",
-    "ExecChannel": "channel",
-    "ExecOutput": "channel",
-    "NodeAddress": "discover",
+    "ExecChannel": "exec_channel_interface",
+    "ExecOutput": "exec_channel_interface",
+    "NodeAddress": "node_discovery",
     "NodeClient": "api",
     "NodeReads": "reads",
-    "default_data_dir": "discover",
-    "discover_node": "discover",
+    "default_data_dir": "node_discovery",
+    "discover_node": "node_discovery",
     "find_credentials": "credentials",
     "open_client": "api",
-    "parse_address": "discover",
-    "plain_reads": "plain",
+    "parse_address": "node_discovery",
+    "plain_reads": "synchronous_reads",
 }
 
 
 def __getattr__(name: str) -> Any:
-    """Load the part that has `name`."""
+    """Import the module that defines `name`."""
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)

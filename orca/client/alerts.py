@@ -1,4 +1,4 @@
-"""What is said about alerts, over the API."""
+"""API calls that change alerts, silences, rules and channels."""
 
 from collections.abc import Callable
 from typing import Final, TypeVar
@@ -6,9 +6,9 @@ from urllib.parse import quote
 
 import msgspec
 
-from orca.client.answers import decoded
 from orca.client.reads import target_of
-from orca.client.wire import Caller
+from orca.client.responses import decoded
+from orca.client.retrying_caller import Caller
 from orca.model.alert import (
     AcknowledgeRequest,
     AlertsReply,
@@ -16,9 +16,9 @@ from orca.model.alert import (
     SilenceRequest,
     SilencesReply,
 )
+from orca.model.custom_alert_rule import OwnRule, OwnRulesReply, OwnRulesRequest
 from orca.model.ids import ChannelName, RequestId, SilenceId
-from orca.model.notice import ChannelRequest, ChannelsReply, ChannelTestReply
-from orca.model.own_rule import OwnRule, OwnRulesReply, OwnRulesRequest
+from orca.model.notification_channel_view import ChannelRequest, ChannelsReply, ChannelTestReply
 
 T = TypeVar("T")
 R = TypeVar("R", AcknowledgeRequest, ResolveRequest, SilenceRequest, ChannelRequest, OwnRulesRequest)
@@ -26,53 +26,53 @@ TEST_TIMEOUT_S: Final = 60.0
 
 
 class AlertCalls:
-    """Acknowledges, resolves and silences; of a client (`NodeClient.about_alerts`)."""
+    """Alert operations; see `NodeClient.about_alerts`."""
 
     def __init__(self, caller: Caller, new_request_id: Callable[[], RequestId]) -> None:
         self._caller = caller
         self._new_request_id = new_request_id
 
     async def acknowledge(self, request: AcknowledgeRequest) -> AlertsReply:
-        """Somebody sees to these."""
+        """Acknowledge alerts."""
         return await self._post("/v1/alerts/ack", request, AlertsReply)
 
     async def resolve(self, request: ResolveRequest) -> AlertsReply:
-        """These are over."""
+        """Mark alerts as resolved."""
         return await self._post("/v1/alerts/resolve", request, AlertsReply)
 
     async def silence(self, request: SilenceRequest) -> SilencesReply:
-        """For a while nobody is told."""
+        """Create a silence."""
         return await self._post("/v1/silences", request, SilencesReply)
 
     async def end_silence(self, silence: SilenceId) -> SilencesReply:
-        """It is over before its time."""
+        """End a silence early."""
         target = target_of(f"/v1/silences/{quote(silence, safe='')}", (("request_id", self._new_request_id()),))
         got = await self._caller.call("DELETE", target, is_write=True)
         return decoded(got.body, SilencesReply, f"DELETE {target}")
 
     async def put_own_rules(self, rules: tuple[OwnRule, ...]) -> OwnRulesReply:
-        """These are all of the cluster's own rules from now on."""
+        """Replace all custom rules."""
         return await self._post("/v1/alerts/own-rules", OwnRulesRequest(rules=rules), OwnRulesReply, method="PUT")
 
     async def remove_own_rule(self, name: str) -> OwnRulesReply:
-        """Look for it no more."""
+        """Remove a custom rule."""
         target = f"/v1/alerts/own-rules/{quote(name, safe='')}"
         target = target_of(target, (("request_id", self._new_request_id()),))
         got = await self._caller.call("DELETE", target, is_write=True)
         return decoded(got.body, OwnRulesReply, f"DELETE {target}")
 
     async def put_channel(self, channel: ChannelName, request: ChannelRequest) -> ChannelsReply:
-        """From now on it is told of alerts."""
+        """Create or replace a notification channel."""
         return await self._post(_channel(channel), request, ChannelsReply, method="PUT")
 
     async def remove_channel(self, channel: ChannelName) -> ChannelsReply:
-        """It is told of nothing any more."""
+        """Remove a notification channel."""
         target = target_of(_channel(channel), (("request_id", self._new_request_id()),))
         got = await self._caller.call("DELETE", target, is_write=True)
         return decoded(got.body, ChannelsReply, f"DELETE {target}")
 
     async def test_channel(self, channel: ChannelName) -> ChannelTestReply:
-        """Send it a message now; takes as long as that."""
+        """Send a test notification and wait for its delivery."""
         target = _channel(channel, "/test")
         got = await self._caller.call("POST", target, timeout_s=TEST_TIMEOUT_S)
         return decoded(got.body, ChannelTestReply, f"POST {target}")

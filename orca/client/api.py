@@ -1,4 +1,4 @@
-"""One method an endpoint."""
+"""The full API client, with one method per endpoint."""
 
 import base64
 import contextlib
@@ -11,44 +11,23 @@ from urllib.parse import quote
 import msgspec
 
 from orca.client.alerts import AlertCalls
-from orca.client.answers import decode_error, decoded
 from orca.client.backups import BackupCalls
-from orca.client.channel import ExecChannel
+from orca.client.compose_projects import ComposeProjectCalls
 from orca.client.credentials import NO_CREDENTIALS, Credentials
-from orca.client.discover import NodeAddress
-from orca.client.flow import Guarded, build_lines, events, log_records, sse_items
+from orca.client.exec_channel_interface import ExecChannel
+from orca.client.node_discovery import NodeAddress
 from orca.client.reads import NodeReads, Query, service_path, target_of
 from orca.client.registries import RegistryCalls
+from orca.client.responses import decode_error, decoded
+from orca.client.retrying_caller import Caller
+from orca.client.typed_streams import Guarded, build_lines, events, log_records, sse_items
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
-from orca.client.wire import Caller
 from orca.errors import InvalidRequestError
 from orca.http import Connect, Headers, HttpStream
-from orca.model.access import ApiTokenView, CreateApiTokenRequest
+from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
-from orca.model.doctor import DoctorReply
-from orca.model.event import NodeEvent
-from orca.model.ids import AllocationId, BlobDigest, ProjectName, RequestId, SecretId, ServiceId, SpecRevision, TokenId
-from orca.model.lock_view import LockRequest, LocksReply
-from orca.model.member_view import GossipReply, KeysReply, RotateRequest, UserEventRequest
-from orca.model.placement_view import CordonRequest, DrainRequest, LabelRequest, NodeCareReply, UndrainRequest
-from orca.model.plan_view import PlanReply
-from orca.model.quorum_view import QuorumReply, RecoverRequest
-from orca.model.quota_view import QuotaRequest, QuotasReply
-from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
-from orca.model.registry import BUILD_LOGINS_HEADER
-from orca.model.route_view import MaintenanceRequest
-from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SetSecretsRequest
-from orca.model.trust_view import (
-    AuthoritiesReply,
-    CreateTokenRequest,
-    LeaveNodeRequest,
-    LeaveReply,
-    NodeRemoval,
-    TokenReply,
-)
-from orca.model.units import WallMs
-from orca.model.view import (
+from orca.model.core_api_view import (
     ChangeReply,
     ChangeRequest,
     DeployRequest,
@@ -59,6 +38,30 @@ from orca.model.view import (
     ScaleRequest,
     ServicesReply,
 )
+from orca.model.doctor import DoctorReply
+from orca.model.event import NodeEvent
+from orca.model.ids import AllocationId, BlobDigest, ProjectName, RequestId, SecretId, ServiceId, SpecRevision, TokenId
+from orca.model.lock_view import LockRequest, LocksReply
+from orca.model.member_view import GossipReply, KeysReply, RotateRequest, UserEventRequest
+from orca.model.placement_and_drain_view import CordonRequest, DrainRequest, LabelRequest, NodeCareReply, UndrainRequest
+from orca.model.plan_view import PlanReply
+from orca.model.quorum_view import QuorumReply, RecoverRequest
+from orca.model.quota_view import QuotaRequest, QuotasReply
+from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
+from orca.model.registry_credentials import BUILD_LOGINS_HEADER
+from orca.model.route_view import MaintenanceRequest
+from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SetSecretsRequest
+from orca.model.token_and_ca_view import (
+    AuthoritiesReply,
+    CreateTokenRequest,
+    LeaveNodeRequest,
+    LeaveReply,
+    NodeRemoval,
+    TokenReply,
+)
+from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
+from orca.model.units import WallMs
+from orca.version import VERSION
 
 T = TypeVar("T")
 R = TypeVar("R", ChangeReply, PlanReply)
@@ -73,7 +76,7 @@ _JSON: Final[Headers] = (("content-type", "application/json"),)
 
 
 def fresh_request_id() -> RequestId:
-    """An id that nobody else makes (80 random bits)."""
+    """Return a unique request ID (80 random bits)."""
     return RequestId(secrets.token_hex(10))
 
 
@@ -85,7 +88,7 @@ async def open_client(
     new_request_id: Callable[[], RequestId] = fresh_request_id,
     credentials: Credentials = NO_CREDENTIALS,
 ) -> AsyncGenerator["NodeClient", None]:
-    """A client of the node at `address`; connects with the first call, so opening never fails."""
+    """Open a client for `address`. It connects on the first call, so opening never fails."""
     client = NodeClient(address, timeout_s=timeout_s, new_request_id=new_request_id, credentials=credentials)
     try:
         yield client
@@ -94,10 +97,9 @@ async def open_client(
 
 
 class NodeClient(NodeReads):
-    """A node's whole API. Methods raise the node's own errors by class, and `NodeUnreachableError`.
+    """Client for a node's whole API. Methods raise the node's errors, or `NodeUnreachableError`.
 
-    `timeout_s` bounds one try of one call. `connect` opens connections in place of the address's own
-    way. Any number of tasks may share a client.
+    `timeout_s` limits each attempt. `connect` overrides how connections are opened. Tasks may share a client.
     """
 
     def __init__(
@@ -110,7 +112,7 @@ class NodeClient(NodeReads):
         connect: Connect | None = None,
     ) -> None:
         self._connect = connect or credentials.connector(address)
-        self._headers = credentials.headers
+        self._headers = (*credentials.headers, ("user-agent", f"orca/{VERSION}"))
         self._caller = Caller(address, timeout_s, connect=self._connect, headers=self._headers)
         super().__init__(address, self._caller)
         self._new_request_id = new_request_id
@@ -118,31 +120,32 @@ class NodeClient(NodeReads):
         self.about_webhooks = WebhookCalls(self._caller, self._new_request_id)
         self.about_registries = RegistryCalls(self._caller, self._new_request_id)
         self.about_backups = BackupCalls(address, self._caller, self._new_request_id)
+        self.about_compose = ComposeProjectCalls(self._caller)
         self.about_volumes = VolumeCalls(address, self._caller)
 
     async def aclose(self) -> None:
-        """Close kept connections."""
+        """Close idle connections."""
         await self._caller.aclose()
 
     # Changes
 
     async def deploy(self, request: DeployRequest) -> ChangeReply:
-        """Put specs; a missing `request_id` is filled in."""
+        """Deploy specs. A missing `request_id` is filled in."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
         return await self._post_specs("/v1/deploys", request, ChangeReply)
 
     async def plan(self, request: DeployRequest) -> PlanReply:
-        """What `deploy` would do; changes nothing."""
+        """Return what `deploy` would change."""
         return await self._post_specs("/v1/plan", request, PlanReply)
 
     async def scale(self, service: ServiceId, replicas: int) -> ChangeReply:
-        """Want `replicas` copies."""
+        """Set the replica count."""
         request = ScaleRequest(replicas=replicas, request_id=self._new_request_id())
         return await self._post(service_path(service, "/scale"), request, ChangeReply)
 
     async def stop(self, service: ServiceId) -> ChangeReply:
-        """Stop all copies, keep the service."""
+        """Stop all replicas but keep the service."""
         return await self._change(service, "/stop")
 
     async def start(self, service: ServiceId) -> ChangeReply:
@@ -150,41 +153,41 @@ class NodeClient(NodeReads):
         return await self._change(service, "/start")
 
     async def accept_empty(self, service: ServiceId) -> ChangeReply:
-        """Give up the lost volumes of a service and start it."""
+        """Discard a service's lost volumes and start it."""
         return await self._change(service, "/accept-empty")
 
     async def restart(self, service: ServiceId) -> ChangeReply:
-        """Replace all copies by new ones of the same revision."""
+        """Replace all replicas with new ones of the same revision."""
         return await self._change(service, "/restart")
 
     async def promote(self, service: ServiceId) -> ChangeReply:
-        """Let the new revision replace the one that it stands beside."""
+        """Promote the canary or green revision."""
         return await self._change(service, "/promote")
 
     async def pause(self, service: ServiceId) -> ChangeReply:
-        """Leave its rollout where it is."""
+        """Pause the rollout."""
         return await self._change(service, "/pause")
 
     async def resume(self, service: ServiceId) -> ChangeReply:
-        """Go on with its rollout."""
+        """Resume the rollout."""
         return await self._change(service, "/resume")
 
     async def begin_maintenance(self, service: ServiceId, message: str = "") -> ChangeReply:
-        """Have requests for it answered with a page that says `message`."""
+        """Serve a maintenance page with `message`."""
         request = MaintenanceRequest(message=message, request_id=self._new_request_id())
         return await self._post(service_path(service, "/maintenance/begin"), request, ChangeReply)
 
     async def end_maintenance(self, service: ServiceId) -> ChangeReply:
-        """Serve its requests again."""
+        """End maintenance mode."""
         return await self._change(service, "/maintenance/end")
 
     async def rollback(self, service: ServiceId, revision: SpecRevision | None = None) -> ChangeReply:
-        """Go back to `revision`; None: the one before the present one."""
+        """Roll back to `revision`, by default the previous one."""
         request = RollbackRequest(revision=revision, request_id=self._new_request_id())
         return await self._post(service_path(service, "/rollback"), request, ChangeReply)
 
     async def remove(self, service: ServiceId) -> ChangeReply:
-        """Remove the service and its copies."""
+        """Remove the service and its replicas."""
         target = target_of(service_path(service), (("request_id", self._new_request_id()),))
         reply = await self._caller.call("DELETE", target, is_write=True)
         return decoded(reply.body, ChangeReply, f"DELETE {target}")
@@ -192,86 +195,86 @@ class NodeClient(NodeReads):
     async def set_secrets(
         self, values: Mapping[SecretId, bytes], *, request_id: RequestId | None = None
     ) -> SecretsChangeReply:
-        """Set secrets, all or none; a value that a secret has already changes nothing."""
+        """Set secrets atomically. Setting an unchanged value has no effect."""
         request = SetSecretsRequest(values=dict(values), request_id=request_id or self._new_request_id())
         return await self._send("PUT", "/v1/secrets", request, SecretsChangeReply)
 
     async def remove_secret(self, secret: SecretId) -> SecretsChangeReply:
-        """Forget a secret that no service uses."""
+        """Remove a secret that no service uses."""
         target = target_of("/v1/secrets", (("id", secret), ("request_id", self._new_request_id())))
         reply = await self._caller.call("DELETE", target, is_write=True)
         return decoded(reply.body, SecretsChangeReply, f"DELETE {target}")
 
     async def acquire_lock(self, request: LockRequest) -> LocksReply:
-        """Hold back deploys that do not name the lock; a missing `request_id` is filled in."""
+        """Acquire a deploy lock. A missing `request_id` is filled in."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
         return await self._send("POST", "/v1/locks", request, LocksReply)
 
     async def release_lock(self, project: ProjectName, lock: str = "") -> LocksReply:
-        """Let everybody deploy to `project` again; with `lock` only if that one is held."""
+        """Release the deploy lock of `project`; with `lock`, only if it has that ID."""
         query = (("id", lock or None), ("request_id", self._new_request_id()))
         target = target_of(f"/v1/locks/{quote(project, safe='')}", query)
         reply = await self._caller.call("DELETE", target, is_write=True)
         return decoded(reply.body, LocksReply, f"DELETE {target}")
 
     async def set_quota(self, project: ProjectName, request: QuotaRequest) -> QuotasReply:
-        """Limit what `project` takes; a missing `request_id` is filled in."""
+        """Set a project's quota. A missing `request_id` is filled in."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
         return await self._send("POST", f"/v1/quotas/{quote(project, safe='')}", request, QuotasReply)
 
     async def remove_quota(self, project: ProjectName) -> QuotasReply:
-        """Let `project` take what there is."""
+        """Remove a project's quota."""
         target = target_of(f"/v1/quotas/{quote(project, safe='')}", (("request_id", self._new_request_id()),))
         reply = await self._caller.call("DELETE", target, is_write=True)
         return decoded(reply.body, QuotasReply, f"DELETE {target}")
 
     async def rebalance(self, request: RebalanceRequest) -> RebalanceReply:
-        """Say, and change, whether copies move to spread them better."""
+        """Return the planned moves and optionally change the rebalancing mode."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
         return await self._post("/v1/rebalance", request, RebalanceReply)
 
     async def rotate_data_key(self) -> DataKeyReply:
-        """Seal all secrets with a new data key; takes as long as there are secrets."""
+        """Re-encrypt all secrets with a new data key. The time depends on their number."""
         got = await self._caller.call("POST", "/v1/secrets/rotate", timeout_s=ROTATION_TIMEOUT_S)
         return decoded(got.body, DataKeyReply, "POST /v1/secrets/rotate")
 
     async def doctor(self) -> DoctorReply:
-        """Examine all nodes; takes as long as the slowest of them, at most some seconds."""
+        """Check all nodes. Takes as long as the slowest node, up to a few seconds."""
         got = await self._caller.call("GET", "/v1/doctor", timeout_s=DOCTOR_TIMEOUT_S)
         return decoded(got.body, DoctorReply, "GET /v1/doctor")
 
     async def pause_gossip(self, *, is_paused: bool) -> GossipReply:
-        """Stop or resume the exchange of facts of the node that answers."""
+        """Pause or resume state exchange on the connected node."""
         target = f"/v1/gossip/{'pause' if is_paused else 'resume'}"
         got = await self._caller.call("POST", target)
         return decoded(got.body, GossipReply, f"POST {target}")
 
-    # Who belongs to the cluster
+    # Membership and trust
 
     async def create_token(self, request: CreateTokenRequest) -> TokenReply:
-        """A new join token; never tried twice, because each try makes another one."""
+        """Create a join token. Not idempotent: each attempt creates another one."""
         return await self._post("/v1/tokens", request, TokenReply)
 
     async def revoke_token(self, token: TokenId) -> None:
-        """Nobody joins by it any more."""
+        """Revoke a join token."""
         await self._caller.call("DELETE", f"/v1/tokens/{quote(token, safe='')}")
 
     async def use_issuer(self, request: UseIssuerRequest) -> CertificatesReply:
-        """Ask that public CA from now on; a missing `request_id` is filled in."""
+        """Set the ACME CA. A missing `request_id` is filled in."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
         return await self._send("PUT", "/v1/certificates/issuer", request, CertificatesReply)
 
     async def renew_certificate(self, domain: str) -> CertificatesReply:
-        """Have a certificate ordered now."""
+        """Order a certificate now."""
         target = f"/v1/certificates/{quote(domain, safe='')}/renew"
         return decoded((await self._caller.call("POST", target)).body, CertificatesReply, f"POST {target}")
 
     async def remove_node(self, node: str, *, force: bool) -> NodeRemoval:
-        """The node called `node`, or with that id, is out for ever."""
+        """Permanently remove a node, by name or ID."""
         target = target_of(f"/v1/nodes/{quote(node, safe='')}", (("force", force or None),))
         reply = await self._caller.call("DELETE", target)
         return decoded(reply.body, NodeRemoval, f"DELETE {target}")
@@ -279,49 +282,49 @@ class NodeClient(NodeReads):
     async def care_for(
         self, node: str, verb: str, request: LabelRequest | CordonRequest | DrainRequest | UndrainRequest
     ) -> NodeCareReply:
-        """`label`, `cordon`, `drain` or `undrain` a node; a missing `request_id` is filled in."""
+        """Apply `verb` (`label`, `cordon`, `drain`, `undrain`) to a node. A missing `request_id` is filled in."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
         return await self._post(f"/v1/nodes/{quote(node, safe='')}/{verb}", request, NodeCareReply)
 
     async def leave(self, *, force: bool) -> LeaveReply:
-        """The node that is asked leaves its cluster; takes as long as it needs to hand over its seat."""
+        """Make the connected node leave its cluster. Waits until it has been replaced as a voter."""
         return await self._post("/v1/leave", LeaveNodeRequest(force=force), LeaveReply, timeout_s=LEAVE_TIMEOUT_S)
 
     async def rotate_authority(self, *, of_ingress: bool = False) -> AuthoritiesReply:
-        """Begin a change of the CA, or of that of served names."""
+        """Start rotating the cluster CA, or the ingress CA."""
         got = await self._caller.call("POST", "/v1/ca/rotate" + ("?ingress=true" if of_ingress else ""))
         return decoded(got.body, AuthoritiesReply, "POST /v1/ca/rotate")
 
     # Gossip
 
     async def rotate_gossip_keys(self, request: RotateRequest) -> KeysReply:
-        """Replace the keys of all members; takes as long as they need."""
+        """Replace the gossip key on all members and wait for the result."""
         return await self._post("/v1/gossip/keys/rotate", request, KeysReply, timeout_s=ROTATION_TIMEOUT_S)
 
     async def recover_quorum(self, *, force: bool = False) -> QuorumReply:
-        """Start the group anew from the node that is asked."""
+        """Force a new Raft group from the connected node."""
         return await self._post(
             "/v1/quorum/recover", RecoverRequest(force=force), QuorumReply, timeout_s=RECOVERY_TIMEOUT_S
         )
 
     async def send_event(self, request: UserEventRequest) -> None:
-        """Tell every member."""
+        """Broadcast a user event to all members."""
         await self._caller.call("POST", "/v1/gossip/events", headers=_JSON, body=msgspec.json.encode(request))
 
     async def create_api_token(self, request: CreateApiTokenRequest) -> ApiTokenView:
-        """Make a token known; a missing `request_id` is filled in."""
+        """Register an API token. A missing `request_id` is filled in."""
         if request.request_id is None:
             request = msgspec.structs.replace(request, request_id=self._new_request_id())
         return await self._post("/v1/api-tokens", request, ApiTokenView)
 
     async def revoke_api_token(self, token: TokenId) -> None:
-        """Let nobody in by it any more."""
+        """Revoke an API token."""
         target = target_of(f"/v1/api-tokens/{quote(token, safe='')}", (("request_id", self._new_request_id()),))
         await self._caller.call("DELETE", target, is_write=True)
 
     async def put_blob(self, digest: BlobDigest, content: bytes) -> bool:
-        """Give the node content under its own hash; False when it had it already."""
+        """Upload a blob. Return False if the node already had it."""
         headers = (("content-type", "application/octet-stream"),)
         reply = await self._caller.call(
             "PUT", f"/v1/blobs/{quote(digest, safe=':')}", headers=headers, body=content, timeout_s=BLOB_TIMEOUT_S
@@ -334,7 +337,7 @@ class NodeClient(NodeReads):
     async def watch_services(
         self, services: tuple[ServiceId, ...] = ()
     ) -> AsyncGenerator[AsyncIterator[ServicesReply], None]:
-        """The named services (none: all) now and after each change, at most about ten times a second."""
+        """Stream the named services (default: all) now and after each change, at most about ten times per second."""
         target = target_of("/v1/watch", tuple(("service", service) for service in services))
         async with (
             self._open(target, "text/event-stream") as stream,
@@ -353,9 +356,10 @@ class NodeClient(NodeReads):
         later: str | None = None,
         told: Callable[[NodeSilence], None] = lambda _: None,
     ) -> AsyncGenerator[AsyncIterator[NodeEvent], None]:
-        """Events after `after` (None: some recent ones first), then each as it happens.
+        """Stream events after sequence `after`, or starting with a few recent ones.
 
-        With `later`, of a page of all nodes, those of all nodes; `told` hears of each that stops to answer.
+        With `later`, a cursor from a cluster-wide page, stream the events of all nodes. `told` is called for each node
+        that becomes unreachable.
         """
         query: Query = (
             ("after", after),
@@ -381,7 +385,7 @@ class NodeClient(NodeReads):
         since_ms: WallMs | None = None,
         is_redacted: bool = False,
     ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
-        """Lines of all copies, by time; with `follow` also those still to come."""
+        """Stream log lines merged by time. With `follow`, include future lines."""
         query: Query = (
             ("service", service),
             ("allocation", allocation),
@@ -398,25 +402,36 @@ class NodeClient(NodeReads):
 
     @contextlib.asynccontextmanager
     async def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AsyncGenerator[AsyncIterator[str], None]:
-        """Build an image from a tar; gives the builder's lines. Its failure is raised by the iterator."""
+        """Build an image from a tar stream and yield the builder's output. The iterator raises if the build fails."""
         query: Query = (
             ("tag", request.tag),
             ("dockerfile", request.dockerfile),
             ("target", request.target),
             *(("arg", f"{key}={value}") for key, value in request.args.items()),
         )
-        headers: Headers = (("content-type", "application/x-tar"),)
+        has_options = bool(request.options.given())
+        headers: Headers = (("content-type", BUILD_MEDIA if has_options else "application/x-tar"),)
+        if request.project is not None:
+            headers = (*headers, (BUILD_PROJECT_HEADER, request.project))
         if request.logins:
             headers = (*headers, (BUILD_LOGINS_HEADER, base64.b64encode(msgspec.json.encode(request.logins)).decode()))
+
+        async def chunks() -> AsyncGenerator[bytes, None]:
+            if has_options:
+                yield msgspec.json.encode(request.options) + b"\n"
+            async for chunk in tar:
+                yield chunk
+
         async with (
+            aclosing(chunks()) as body,
             self._open(
-                target_of("/v1/builds", query), "application/x-ndjson", method="POST", headers=headers, body=tar
+                target_of("/v1/builds", query), "application/x-ndjson", method="POST", headers=headers, body=body
             ) as stream,
             aclosing(build_lines(stream)) as items,
         ):
             yield self._guarded(items)
 
-    def exec(  # noqa: PLR0913 - what a session can be told
+    def exec(  # noqa: PLR0913 - one parameter per option
         self,
         allocation: AllocationId,
         command: tuple[str, ...],
@@ -428,8 +443,8 @@ class NodeClient(NodeReads):
         rows: int = 24,
         columns: int = 80,
     ) -> AbstractAsyncContextManager[ExecChannel]:
-        """Run `command` inside a copy; leaving the context ends the session."""
-        from orca.client.exec import open_exec  # trio-websocket costs 40 ms of import
+        """Run `command` in a replica. Leaving the context closes the session."""
+        from orca.client.exec_websocket import open_exec  # importing trio-websocket takes 40 ms
 
         query: Query = (
             *(("command", part) for part in command),
@@ -444,13 +459,13 @@ class NodeClient(NodeReads):
         return open_exec(self.address, target, connect=self._connect, headers=self._headers)
 
     def connect_port(self, allocation: AllocationId, port: int) -> AbstractAsyncContextManager[ExecChannel]:
-        """A connection to a port of a copy; what it sends comes as stdout."""
-        from orca.client.exec import open_exec  # as above
+        """Connect to a replica's port. Received data arrives as stdout."""
+        from orca.client.exec_websocket import open_exec  # as above
 
         target = f"/v1/allocations/{quote(allocation, safe='')}/ports/{port}"
         return open_exec(self.address, target, connect=self._connect, headers=self._headers)
 
-    # How
+    # Helpers
 
     async def _post_specs(self, target: str, request: DeployRequest, reply: type[R]) -> R:
         """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""

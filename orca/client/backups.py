@@ -1,4 +1,4 @@
-"""Backups of the cluster's state, over the API."""
+"""API calls for cluster backups."""
 
 import os
 import threading
@@ -6,15 +6,16 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, TYPE_CHECKING, Final
 
 import msgspec
 import trio
 
-from orca.client.answers import decode_error, decoded
-from orca.client.discover import NodeAddress
-from orca.client.flow import SSE_SILENCE_S, Guarded
-from orca.client.wire import Caller
+from orca import compat
+from orca.client.node_discovery import NodeAddress
+from orca.client.responses import decode_error, decoded
+from orca.client.retrying_caller import Caller
+from orca.client.typed_streams import SSE_SILENCE_S, Guarded
 from orca.errors import InvalidRequestError
 from orca.model.backup import BackupsReply, RecoveryKeyRequest
 from orca.model.ids import RequestId
@@ -24,7 +25,7 @@ DISCARD_S: Final = 5.0
 
 
 class BackupCalls:
-    """Makes backups, and says for whom; of a client (`NodeClient.about_backups`)."""
+    """Backup operations; see `NodeClient.about_backups`."""
 
     def __init__(self, address: NodeAddress, caller: Caller, new_request_id: Callable[[], RequestId]) -> None:
         self._address = address
@@ -32,12 +33,12 @@ class BackupCalls:
         self._new_request_id = new_request_id
 
     async def list(self) -> BackupsReply:
-        """For whom they are sealed."""
+        """Return the scheduled backups and the recipient they are encrypted to."""
         got = await self._caller.call("GET", "/v1/backups")
         return decoded(got.body, BackupsReply, "GET /v1/backups")
 
     async def use_key(self, recipient: str) -> BackupsReply:
-        """Seal them for the key with this public half from now on."""
+        """Encrypt future backups to the public key `recipient`."""
         body = msgspec.json.encode(RecoveryKeyRequest(recipient=recipient, request_id=self._new_request_id()))
         headers = (("content-type", "application/json"),)
         got = await self._caller.call("PUT", "/v1/backups/key", headers=headers, body=body, is_write=True)
@@ -45,7 +46,7 @@ class BackupCalls:
 
     @asynccontextmanager
     async def create(self) -> AsyncGenerator[AsyncIterator[bytes], None]:
-        """A backup of now, piece by piece; the iterator raises NodeUnreachableError when it is cut off."""
+        """Stream a new backup. The iterator raises NodeUnreachableError if the stream is cut off."""
         target = "/v1/backups"
         async with self._caller.open("POST", target, headers=(), body=b"") as stream:
             if stream.status >= 400:
@@ -53,14 +54,16 @@ class BackupCalls:
             yield Guarded(stream.chunks(idle_timeout_s=SSE_SILENCE_S), self._address)
 
 
-async def write_whole(path: Path, pieces: AsyncIterator[bytes], limiter: trio.CapacityLimiter | None = None) -> int:
-    """Write a file beside its place first: under its name there is all of it or nothing. How many bytes it has.
+async def write_atomically(
+    path: Path, pieces: AsyncIterator[bytes], limiter: trio.CapacityLimiter | None = None
+) -> int:
+    """Write `pieces` to `path` atomically, readable only by the owner. Return the size.
 
-    Only its owner may read it. Raises InvalidRequestError for a place that takes none, and what `pieces` raises. A
-    place that hangs, as what is mounted may, holds nobody up who cancels this; the threads are of `limiter`.
+    Raises InvalidRequestError if the file cannot be written; errors from `pieces` propagate. A hung file system does
+    not block cancellation. The worker threads use `limiter`.
     """
     in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True, limiter=limiter)
-    part = _Part(path)
+    part = _PartialFile(path)
     size = 0
     try:
         await in_thread(part.open)
@@ -69,7 +72,7 @@ async def write_whole(path: Path, pieces: AsyncIterator[bytes], limiter: trio.Ca
             size += len(piece)
         await in_thread(part.finish)
     except OSError as error:
-        raise InvalidRequestError(f"{path} cannot be written: {error.strerror or error}") from error
+        raise InvalidRequestError(f"cannot write {path}: {error.strerror or error}") from error
     finally:
         if not part.is_whole:
             with trio.move_on_after(DISCARD_S, shield=True):
@@ -77,10 +80,10 @@ async def write_whole(path: Path, pieces: AsyncIterator[bytes], limiter: trio.Ca
     return size
 
 
-class _Part:
-    """A file that has its name only when it is whole. All of it blocks, one thing after the other.
+class _PartialFile:
+    """A temporary file that is renamed when complete. All methods block.
 
-    Who gives up while the place hangs has left a thread behind, which may come back at any time.
+    They take a lock, because a thread abandoned on a hung file system may resume at any time.
     """
 
     def __init__(self, path: Path) -> None:
@@ -91,21 +94,21 @@ class _Part:
         self.is_whole = False
 
     def open(self) -> None:
-        """Begin it, without what an interrupted try left."""
+        """Create the file, replacing any left by an interrupted attempt."""
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         with self._turn:
             self._part.unlink(missing_ok=True)
             self._file = os.fdopen(os.open(self._part, flags, 0o600), "wb")
 
     def write(self, piece: bytes) -> None:
-        """All of it."""
-        assert self._file is not None, "it was opened"
+        """Append `piece`."""
+        assert self._file is not None, "the file is open"
         with self._turn:
             self._file.write(piece)
 
     def finish(self) -> None:
-        """It is all there."""
-        assert self._file is not None, "it was opened"
+        """Sync the file and rename it."""
+        assert self._file is not None, "the file is open"
         with self._turn:
             self._file.flush()
             os.fsync(self._file.fileno())
@@ -114,7 +117,7 @@ class _Part:
             self.is_whole = True
 
     def discard(self) -> None:
-        """Leave nothing of it, where that can be, unless it has become whole after all."""
+        """Delete the file if possible, unless it was completed."""
         with self._turn:
             if self._file is None or self.is_whole:
                 return
@@ -122,3 +125,7 @@ class _Part:
                 self._file.close()
             with suppress(OSError):
                 self._part.unlink(missing_ok=True)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -8,7 +8,7 @@ from typing import Any, Final
 import trio
 
 from orca.errors import NotAvailableError
-from orca.model.registry import RegistryCredentials
+from orca.model.registry_credentials import RegistryCredentials
 
 HELPER_TIMEOUT_S: Final = 10.0
 
@@ -23,7 +23,7 @@ async def docker_credentials(registry: str) -> RegistryCredentials | None:
 def _read(registry: str) -> RegistryCredentials | None:
     path = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")  # noqa: PTH111
     try:
-        settings = json.loads(path.read_bytes().strip() or b"{}")  # the SDK takes a broken file for an empty one
+        settings = json.loads(path.read_bytes().strip() or b"{}")  # the SDK treats a broken file as empty
     except FileNotFoundError:
         return None
     except (OSError, ValueError) as error:

@@ -1,31 +1,16 @@
-"""What can be asked of a node without changing it, over whichever way the calls travel."""
+"""Read-only API calls, independent of the transport."""
 
 from collections.abc import Sequence
 from typing import Protocol, TypeVar
 from urllib.parse import quote, urlencode
 
-from orca.client.answers import Answer, decoded
-from orca.client.discover import NodeAddress
+from orca.client.node_discovery import NodeAddress
+from orca.client.responses import RawResponse, decoded
 from orca.errors import NotFoundError
-from orca.model.access import ApiTokensReply, AuditReply
 from orca.model.alert import AlertCausesReply, AlertsReply, RulesReply, SilencesReply
-from orca.model.answer import AnswerReply
+from orca.model.ask_view import AnswerReply
 from orca.model.certificate_view import CertificatesReply
-from orca.model.ids import AllocationId, BlobDigest, LogIndex, ProjectName, ServiceId, split_service_id
-from orca.model.lock_view import LocksReply
-from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply
-from orca.model.notice import ChannelsReply
-from orca.model.own_rule import OwnRulesReply
-from orca.model.placement_view import NodeCareReply, WhyReply
-from orca.model.quorum_view import QuorumReply
-from orca.model.quota_view import QuotasReply
-from orca.model.remedy import RemediesReply
-from orca.model.route_view import RoutesReply
-from orca.model.secret_view import SecretsReply
-from orca.model.series import SeriesReply
-from orca.model.trust_view import AuthoritiesReply, TokensReply
-from orca.model.units import WallMs
-from orca.model.view import (
+from orca.model.core_api_view import (
     AllocationsReply,
     EventsReply,
     HistoryReply,
@@ -36,160 +21,176 @@ from orca.model.view import (
     StatsReply,
     StatusReply,
 )
+from orca.model.custom_alert_rule import OwnRulesReply
+from orca.model.ids import AllocationId, BlobDigest, LogIndex, ProjectName, ServiceId, split_service_id
+from orca.model.lock_view import LocksReply
+from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply
+from orca.model.notification_channel_view import ChannelsReply
+from orca.model.placement_and_drain_view import NodeCareReply, WhyReply
+from orca.model.quorum_view import QuorumReply
+from orca.model.quota_view import QuotasReply
+from orca.model.remedy import RemediesReply
+from orca.model.route_view import RoutesReply
+from orca.model.secret_view import SecretsReply
+from orca.model.timeseries import SeriesReply
+from orca.model.token_and_ca_view import AuthoritiesReply, TokensReply
+from orca.model.token_audit_view import ApiTokensReply, AuditReply
+from orca.model.units import WallMs
 
 T = TypeVar("T")
 Query = tuple[tuple[str, str | int | bool | None], ...]
 
 
 class Reader(Protocol):
-    """Carries a read to the node and its answer back."""
+    """Transport for read-only calls."""
 
-    async def call(self, method: str, target: str) -> Answer:
-        """The answer; raises the node's error for a status of 400 or more."""
+    async def call(self, method: str, target: str) -> RawResponse:
+        """Return the response. Raises the node's error for a status of 400 or more."""
         ...
 
 
 class NodeReads:
-    """The reads of a node's API. Methods raise the node's own errors by class, and `NodeUnreachableError`."""
+    """Read-only client for a node's API. Methods raise the node's errors, or `NodeUnreachableError`."""
 
     def __init__(self, address: NodeAddress, reader: Reader) -> None:
         self.address = address
         self._reader = reader
 
     async def ping(self) -> None:
-        """Returns when the node answers."""
+        """Check that the node responds."""
         await self._reader.call("GET", "/healthz")
 
     async def get_text(self, path: str) -> str:
-        """Whatever a GET of `path` answers, as text."""
+        """GET `path` and return the body as text."""
         reply = await self._reader.call("GET", path)
         return reply.body.decode(errors="replace")
 
     async def why(self, service: ServiceId) -> WhyReply:
-        """Why the copies of `service` are where they are."""
+        """Explain the placement of a service's replicas."""
         return await self._get(service_path(service, "/why"), WhyReply)
 
     async def node_care(self, node: str) -> NodeCareReply:
-        """What was decided about a node, and what is left on it."""
+        """Return a node's labels, availability and remaining replicas."""
         return await self._get(f"/v1/nodes/{quote(node, safe='')}", NodeCareReply)
 
     async def status(self) -> StatusReply:
-        """The whole cluster at a glance."""
+        """Return the cluster overview."""
         return await self._get("/v1/status", StatusReply)
 
     async def node(self) -> NodeView:
-        """The node that answers."""
+        """Return the connected node."""
         return await self._get("/v1/node", NodeView)
 
     async def nodes(self) -> NodesReply:
-        """All members, as the node that answers sees them."""
+        """List the members as seen by the connected node."""
         return await self._get("/v1/nodes", NodesReply)
 
     async def quorum(self, *, is_from_leader: bool = False) -> QuorumReply:
-        """The group that decides, as the node that answers knows it, or with what the leader tells it of the others."""
+        """Return the Raft group as seen by the connected node, optionally with the leader's replication data."""
         return await self._get(target_of("/v1/quorum", (("from_leader", is_from_leader or None),)), QuorumReply)
 
     async def tokens(self) -> TokensReply:
-        """Join tokens, without their secrets."""
+        """List join tokens, without their secrets."""
         return await self._get("/v1/tokens", TokensReply)
 
     async def authorities(self) -> AuthoritiesReply:
-        """The cluster's CAs."""
+        """List the cluster's CAs."""
         return await self._get("/v1/ca", AuthoritiesReply)
 
     async def alerts(self, *, service: ServiceId | None = None, has_resolved: bool = False) -> AlertsReply:
-        """What is wrong; with `has_resolved` also what was."""
+        """List firing alerts and, with `has_resolved`, resolved ones."""
         query: Query = (("service", service), ("resolved", has_resolved or None))
         return await self._get(target_of("/v1/alerts", query), AlertsReply)
 
     async def alert_causes(self, alert: str, *, by_model: bool = False, has_prose: bool = False) -> AlertCausesReply:
-        """One alert with the output of its copies; `by_model` has its causes ordered by a language model.
+        """Return one alert with its replicas' log output.
 
-        `has_prose` has the operator's larger model sum it up, which may take longest.
+        `by_model` ranks its causes with the local model. `has_prose` adds a summary by the external model, which is
+        slow.
         """
         query: Query = (("alert", alert), ("model", by_model or None), ("prose", has_prose or None))
         return await self._get(target_of("/v1/alerts/causes", query), AlertCausesReply)
 
     async def alert_rules(self) -> RulesReply:
-        """What each rule looks for."""
+        """Describe the built-in alert rules."""
         return await self._get("/v1/alerts/rules", RulesReply)
 
     async def remedies(self, alert: str) -> RemediesReply:
-        """Which safe actions may help against an alert."""
+        """List the safe actions that may fix an alert."""
         return await self._get(target_of("/v1/alerts/remedies", (("alert", alert),)), RemediesReply)
 
     async def own_rules(self) -> OwnRulesReply:
-        """The alert rules that the cluster's people made."""
+        """List the custom alert rules."""
         return await self._get("/v1/alerts/own-rules", OwnRulesReply)
 
     async def ask(self, question: str) -> AnswerReply:
-        """The answer to a question in plain words."""
+        """Answer a plain-English question."""
         return await self._get(target_of("/v1/ask", (("question", question),)), AnswerReply)
 
     async def silences(self) -> SilencesReply:
-        """Of which alerts nobody is told."""
+        """List silences."""
         return await self._get("/v1/silences", SilencesReply)
 
     async def channels(self) -> ChannelsReply:
-        """Who is told of alerts."""
+        """List notification channels."""
         return await self._get("/v1/channels", ChannelsReply)
 
     async def series(self, query: Query) -> SeriesReply:
-        """Figures over time; `query` as `GET /v1/series` takes it."""
+        """Return time series. `query` holds the parameters of `GET /v1/series`."""
         return await self._get(target_of("/v1/series", query), SeriesReply)
 
     async def gossip(self) -> GossipReply:
-        """How gossip is doing on the node that answers."""
+        """Return the connected node's gossip status."""
         return await self._get("/v1/gossip", GossipReply)
 
     async def gossip_key(self) -> GossipKeyReply:
-        """The key that seals gossip."""
+        """Return the gossip encryption key."""
         return await self._get("/v1/gossip/key", GossipKeyReply)
 
     async def gossip_keys(self) -> KeysReply:
-        """Which keys the members have."""
+        """List the gossip keys installed on the members."""
         return await self._get("/v1/gossip/keys", KeysReply)
 
     async def quotas(self) -> QuotasReply:
-        """What projects may take, and what they take."""
+        """List project quotas and usage."""
         return await self._get("/v1/quotas", QuotasReply)
 
     async def certificates(self) -> CertificatesReply:
-        """Certificates of the public CA, and which one is asked."""
+        """List ACME certificates and the configured CA."""
         return await self._get("/v1/certificates", CertificatesReply)
 
     async def routes(self) -> RoutesReply:
-        """What goes where, as the node that answers sends it."""
+        """List the connected node's routes."""
         return await self._get("/v1/routes", RoutesReply)
 
     async def locks(self) -> LocksReply:
-        """The deploy locks that are held."""
+        """List the held deploy locks."""
         return await self._get("/v1/locks", LocksReply)
 
     async def secrets(self, project: ProjectName | None = None) -> SecretsReply:
-        """All secrets, or those of `project`, without their values."""
+        """List secrets, optionally of one project, without their values."""
         return await self._get(target_of("/v1/secrets", (("project", project),)), SecretsReply)
 
     async def services(self, project: ProjectName | None = None) -> ServicesReply:
-        """All services, or those of `project`."""
+        """List services, optionally of one project."""
         return await self._get(target_of("/v1/services", (("project", project),)), ServicesReply)
 
     async def service(self, service: ServiceId) -> ServiceReply:
-        """One service with its spec."""
+        """Return one service with its spec."""
         return await self._get(service_path(service), ServiceReply)
 
     async def history(self, service: ServiceId) -> HistoryReply:
-        """Its revisions, newest first."""
+        """List a service's revisions, newest first."""
         return await self._get(service_path(service, "/history"), HistoryReply)
 
     async def allocations(self, service: ServiceId | None = None) -> AllocationsReply:
-        """All copies, or those of `service`."""
+        """List replicas, optionally of one service."""
         return await self._get(target_of("/v1/allocations", (("service", service),)), AllocationsReply)
 
     async def ready(
         self, services: Sequence[ServiceId], *, within_s: float, copies: Sequence[AllocationId] = ()
     ) -> ReadyReply:
-        """Which living nodes do not, within `within_s`, know the ready copies; with `copies` only the one asked."""
+        """Wait up to `within_s` for live nodes to see the ready replicas. With `copies`, check only this node."""
         query: Query = (
             *(("service", service) for service in services),
             *(("copy", copy) for copy in copies),
@@ -198,11 +199,11 @@ class NodeReads:
         return await self._get(target_of("/v1/ready", query), ReadyReply)
 
     async def stats(self, *, service: ServiceId | None = None, allocation: AllocationId | None = None) -> StatsReply:
-        """What copies use now."""
+        """Return the replicas' current resource usage."""
         query: Query = (("service", service), ("allocation", allocation))
         return await self._get(target_of("/v1/stats", query), StatsReply)
 
-    async def events(  # noqa: PLR0913 - what can be chosen
+    async def events(  # noqa: PLR0913 - one parameter per filter
         self,
         *,
         after: int | None = None,
@@ -215,9 +216,9 @@ class NodeReads:
         earlier: str = "",
         has_standing: bool = False,
     ) -> EventsReply:
-        """One page of events after sequence `after`; None: the newest `limit`. All are below `before`.
+        """Return a page of events between sequences `after` and `before`; without `after`, the latest `limit`.
 
-        With `is_everywhere` those of all nodes, where pages back go by `earlier` of the page before.
+        With `is_everywhere`, merge all nodes and page backward with the previous page's `earlier` cursor.
         """
         query: Query = (
             ("after", after),
@@ -233,7 +234,7 @@ class NodeReads:
         return await self._get(target_of("/v1/events", query), EventsReply)
 
     async def api_tokens(self) -> ApiTokensReply:
-        """All API tokens, without their secrets."""
+        """List API tokens, without their secrets."""
         return await self._get("/v1/api-tokens", ApiTokensReply)
 
     async def audit(
@@ -245,7 +246,7 @@ class NodeReads:
         actor: str | None = None,
         subject: str | None = None,
     ) -> AuditReply:
-        """The newest records of the audit below index `before`, oldest first."""
+        """Return the latest audit records before index `before`, oldest first."""
         query: Query = (
             ("limit", limit),
             ("before", before),
@@ -256,7 +257,7 @@ class NodeReads:
         return await self._get(target_of("/v1/audit", query), AuditReply)
 
     async def has_blob(self, digest: BlobDigest) -> bool:
-        """Whether the node keeps that content."""
+        """Return whether the node has the blob."""
         try:
             await self._reader.call("HEAD", f"/v1/blobs/{quote(digest, safe=':')}")
         except NotFoundError:
@@ -269,13 +270,13 @@ class NodeReads:
 
 
 def target_of(path: str, query: Query) -> str:
-    """`path` with the fields that have a value behind it."""
+    """Append the fields of `query` that are not None to `path`."""
     fields = [(key, _text(value)) for key, value in query if value is not None]
     return f"{path}?{urlencode(fields)}" if fields else path
 
 
 def service_path(service: ServiceId, verb: str = "") -> str:
-    """Where the node has `service`, and with `verb` what can be done there."""
+    """Return the API path of `service`, followed by `verb`."""
     project, name = split_service_id(service)
     return f"/v1/services/{quote(project, safe='')}/{quote(name, safe='')}{verb}"
 

@@ -1,13 +1,13 @@
-"""Registry logins, over the API."""
+"""API calls for registry logins."""
 
 from collections.abc import Callable
 from urllib.parse import quote
 
 import msgspec
 
-from orca.client.answers import decoded
 from orca.client.reads import target_of
-from orca.client.wire import Caller
+from orca.client.responses import decoded
+from orca.client.retrying_caller import Caller
 from orca.model.ids import ProjectName, RequestId
 from orca.model.registry_view import RegistriesReply, RegistryLoginRequest
 

@@ -1,13 +1,20 @@
-"""What people mean by the name of an alert: its id, or what it is about. Pure."""
+"""Resolve an alert by its ID or subject. No I/O."""
 
+from typing import TYPE_CHECKING
+
+from orca import compat
 from orca.errors import NotFoundError
 from orca.model.alert import AlertsReply, AlertView
 
 
-def found_alerts(reply: AlertsReply, name: str) -> tuple[AlertView, ...]:
-    """The alerts that `name` means. Raises NotFoundError naming those that there are."""
+def resolve_alerts(reply: AlertsReply, name: str) -> tuple[AlertView, ...]:
+    """Return the alerts that match `name`. Raises NotFoundError listing the known alerts."""
     found = tuple(one for one in reply.alerts if name in (one.id, one.subject, one.service))
     if not found:
         known = ", ".join(one.id for one in reply.alerts[:20]) or "none"
-        raise NotFoundError(f"there is no alert {name[:80]!r}; there are: {known}")
+        raise NotFoundError(f"no such alert {name[:80]!r}; known alerts: {known}")
     return found
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

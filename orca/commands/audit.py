@@ -1,14 +1,14 @@
-"""`orca audit`: who did what."""
+"""`orca audit`: read the audit log."""
 
 from typing import Final
 
 from orca.client.reads import NodeReads
-from orca.model.access import AuditReply, AuditView
 from orca.model.ids import LogIndex
+from orca.model.token_audit_view import AuditReply, AuditView
 from orca.model.units import WallMs
 
 PAGE_RECORDS: Final = 1000
-"""The most that a node gives at once."""
+"""Largest page that a node returns."""
 
 
 async def list_audit(
@@ -19,7 +19,7 @@ async def list_audit(
     actor: str | None = None,
     subject: str | None = None,
 ) -> AuditReply:
-    """The newest `limit` records, oldest first, with `actor` and `subject` in them where given."""
+    """Return the latest `limit` records, oldest first, optionally filtered by `actor` and `subject`."""
     pages: list[tuple[AuditView, ...]] = []
     missing, before = limit, None
     while True:

@@ -1,42 +1,61 @@
-"""A build context as a tar stream, without anything that `.dockerignore` leaves out.
+"""Stream a build context as a tar archive, honoring `.dockerignore`.
 
-Only names and sizes are held in memory; contents are read a piece at a time in a
-worker thread, as fast as the receiver takes them.
+Only names and sizes are kept in memory. File contents are read in chunks in a worker thread, at the receiver's pace.
 """
 
 import os
+import posixpath
 import stat
 import tarfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable
+from contextlib import aclosing
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
 import trio
 
-from orca.build_source import read_source
-from orca.commands.ignore_rules import IgnoreRules
+from orca.commands.build_requests import request_of
+from orca.commands.dockerignore import IgnoreRules
 from orca.errors import InvalidRequestError, Problem
-from orca.model.build import BuildSpec
-from orca.model.view import ImageBuild
+from orca.image_build_fingerprint import read_source
+from orca.model.build import CONTEXTS_DIRECTORY, BuildSpec
+from orca.model.core_api_view import ImageBuild
 
-_PIECE_BYTES: Final = 1 << 18
+_CHUNK_BYTES: Final = 1 << 18
 _BLOCK_BYTES: Final = 512
 _HEADERS_AT_ONCE: Final = 64
+_Entry = tuple[Path, str, os.stat_result]
+"""A file, its name in the archive, and its status."""
 
 
 def list_context(root: Path, dockerfile: str) -> list[tuple[str, os.stat_result]]:
-    """Relative path and status of every entry to send, parents first, in a stable order.
+    """Return the relative path and status of every entry to send, parents first, in a stable order.
 
-    The Dockerfile is always among them, the builder needs it. Raises
-    InvalidRequestError when the directory, the Dockerfile or `.dockerignore` cannot
-    be used. Blocks: call it in a thread.
+    The Dockerfile and its ignore file are always included: the builder reads them, and then leaves them out if they
+    are ignored. Blocks. Raises InvalidRequestError if the directory or one of these files is unusable.
     """
-    if not root.is_dir():
-        raise InvalidRequestError(f"build context {root} is no directory")
+    _check_directory(root)
     if not (root / dockerfile).is_file():
-        raise InvalidRequestError(f"{root / dockerfile} does not exist", hint="name it with build.dockerfile")
-    rules = _read_rules(root)
+        raise InvalidRequestError(f"{root / dockerfile} does not exist", hint="set its path with build.dockerfile")
+    rules = ignore_file(root, dockerfile)
+    return _list(root, rules, (posixpath.normpath(dockerfile), os.path.relpath(rules, root)))
+
+
+def ignore_file(root: Path, dockerfile: str) -> Path:
+    """Return the ignore file that applies: the Dockerfile's own if it has one, else that of the context."""
+    own = root / f"{dockerfile}.dockerignore"
+    return own if own.exists() else root / ".dockerignore"
+
+
+def _check_directory(root: Path) -> None:
+    if not root.is_dir():
+        raise InvalidRequestError(f"build context {root} is not a directory")
+
+
+def _list(root: Path, rules_path: Path, always: Collection[str] = ()) -> list[tuple[str, os.stat_result]]:
+    _check_directory(root)
+    rules = _read_rules(rules_path)
     kept: list[tuple[str, os.stat_result]] = []
     pending = [""]
     while pending:
@@ -49,36 +68,35 @@ def list_context(root: Path, dockerfile: str) -> list[tuple[str, os.stat_result]
         for entry in found:
             path = f"{parent}/{entry.name}" if parent else entry.name
             is_directory = entry.is_dir(follow_symlinks=False)
-            is_out = rules.leaves_out(path) and path != dockerfile
-            holds_dockerfile = dockerfile.startswith(path + "/")
-            if is_directory and (not is_out or rules.can_bring_back or holds_dockerfile):
+            is_out = rules.excludes(path) and path not in always
+            holds_dockerfile = any(one.startswith(path + "/") for one in always)
+            if is_directory and (not is_out or rules.has_exceptions or holds_dockerfile):
                 pending.append(path)
             if not is_out or holds_dockerfile:
                 kept.append((path, entry.stat(follow_symlinks=False)))
     return sorted(kept, key=lambda item: item[0].split("/"))
 
 
-def _read_rules(root: Path) -> IgnoreRules:
-    path = root / ".dockerignore"
+def _read_rules(path: Path) -> IgnoreRules:
     try:
         return IgnoreRules(path.read_text(encoding="utf-8-sig"))
     except FileNotFoundError:
         return IgnoreRules("")
     except (OSError, ValueError) as error:
         problem = Problem(message=str(error), file=str(path))
-        raise InvalidRequestError(f"{path} cannot be used: {error}", problems=(problem,)) from error
+        raise InvalidRequestError(f"cannot use {path}: {error}", problems=(problem,)) from error
 
 
-def _header(root: Path, path: str, status: os.stat_result) -> bytes | None:
-    """The tar header of one entry; None for sockets, pipes and devices, which no image needs."""
-    info = tarfile.TarInfo(path)
+def _header(source: Path, name: str, status: os.stat_result) -> bytes | None:
+    """Return the tar header of an entry, or None for sockets, pipes and devices."""
+    info = tarfile.TarInfo(name)
     info.mode = stat.S_IMODE(status.st_mode)
     info.mtime = int(status.st_mtime)
     if stat.S_ISDIR(status.st_mode):
         info.type = tarfile.DIRTYPE
     elif stat.S_ISLNK(status.st_mode):
         info.type = tarfile.SYMTYPE
-        info.linkname = str((root / path).readlink())
+        info.linkname = str(source.readlink())
     elif stat.S_ISREG(status.st_mode):
         info.size = status.st_size
     else:
@@ -87,23 +105,53 @@ def _header(root: Path, path: str, status: os.stat_result) -> bytes | None:
 
 
 async def context_chunks(root: Path, dockerfile: str) -> AsyncIterator[bytes]:
-    """The tar stream of the context at `root`; raises as `list_context`, and when a file vanishes or shrinks."""
+    """Yield the tar stream of `root`. Raises like `list_context`, and if a file disappears or shrinks."""
+    async with aclosing(_chunks(lambda: _entries(root, list_context(root, dockerfile)))) as chunks:
+        async for chunk in chunks:
+            yield chunk
+
+
+def build_chunks(build: BuildSpec, request: ImageBuild) -> AsyncGenerator[bytes, None]:
+    """Return the tar stream of all local contexts of `build`. It raises like `context_chunks`."""
+
+    def entries() -> list[_Entry]:
+        root = Path(build.context)
+        if build.options.url:
+            found = []
+        elif build.options.dockerfile_text:
+            found = _entries(root, _list(root, root / ".dockerignore"))
+        elif request.options.dockerfile_text:
+            found = _entries(root, _list(root, ignore_file(root, build.dockerfile)))
+        else:
+            found = _entries(root, list_context(root, request.dockerfile))
+        for index, other in enumerate(map(Path, build.directories)):
+            found += _entries(other, _list(other, other / ".dockerignore"), f"{CONTEXTS_DIRECTORY}/{index}/")
+        return found
+
+    return _chunks(entries)
+
+
+def _entries(root: Path, listed: Iterable[tuple[str, os.stat_result]], prefix: str = "") -> list[_Entry]:
+    return [(root / path, prefix + path, status) for path, status in listed]
+
+
+async def _chunks(entries: Callable[[], list[_Entry]]) -> AsyncGenerator[bytes, None]:
     pending = bytearray()
-    for path, status in await trio.to_thread.run_sync(list_context, root, dockerfile):
-        header = _header(root, path, status)
+    for source, name, status in await trio.to_thread.run_sync(entries):
+        header = _header(source, name, status)
         if header is None:
             continue
         pending += header
         if stat.S_ISREG(status.st_mode) and status.st_size:
             yield bytes(pending)
             pending.clear()
-            file = await trio.to_thread.run_sync(_open, root / path)
+            file = await trio.to_thread.run_sync(_open, source)
             with file:
                 left = status.st_size
                 while left:
-                    piece = await trio.to_thread.run_sync(file.read, min(left, _PIECE_BYTES))
+                    piece = await trio.to_thread.run_sync(file.read, min(left, _CHUNK_BYTES))
                     if not piece:
-                        raise InvalidRequestError(f"{root / path} became shorter while it was sent; build again")
+                        raise InvalidRequestError(f"{source} shrank during the upload; try again")
                     left -= len(piece)
                     yield piece
             pending += bytes(-status.st_size % _BLOCK_BYTES)
@@ -114,10 +162,10 @@ async def context_chunks(root: Path, dockerfile: str) -> AsyncIterator[bytes]:
 
 
 async def source_digest(build: BuildSpec) -> str:
-    """Hash the source of `build` as the node would; raises as `context_chunks`."""
-    request = ImageBuild(tag=build.image, dockerfile=build.dockerfile, target=build.target, args=build.args)
+    """Hash the source of `build` as the node would. Raises like `context_chunks`."""
+    request = await trio.to_thread.run_sync(request_of, build)
     with TemporaryFile(prefix="orca-plan-") as spool:
-        async for chunk in context_chunks(Path(build.context), build.dockerfile):
+        async for chunk in build_chunks(build, request):
             await trio.to_thread.run_sync(spool.write, chunk)
         spool.seek(0)
         return (await trio.to_thread.run_sync(read_source, spool, request)).digest
@@ -128,3 +176,13 @@ def _open(path: Path) -> BinaryIO:
         return path.open("rb")
     except OSError as error:
         raise InvalidRequestError(f"cannot read {path}: {error.strerror}") from error
+
+
+def local_paths(build: BuildSpec) -> list[Path]:
+    """List the paths that sending `build` follows. Everything below a context is sent without following links."""
+    roots = [Path(one) for one in (*(() if build.options.url else (build.context,)), *build.directories)]
+    paths = [path for root in roots for path in (root, root / ".dockerignore")]
+    if not (build.options.url or build.options.dockerfile_text):
+        dockerfile = Path(build.context, build.dockerfile)
+        paths += [dockerfile, *(Path(f"{one}.dockerignore") for one in (dockerfile, os.path.realpath(dockerfile)))]
+    return paths

@@ -9,19 +9,20 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from orca.commands.deploy import DeployInput
-from orca.model.bundle import BUNDLE_BYTES_MAX, BUNDLE_ENTRIES_MAX, BundleEntry, EntryKind, encode_bundle
+from orca.model.config_bundle import BUNDLE_BYTES_MAX, BUNDLE_ENTRIES_MAX, BundleEntry, EntryKind, encode_bundle
 from orca.model.ids import BlobDigest, ServiceId
+from orca.model.mount_options import MountOptions
 from orca.model.spec import MountSpec, ServiceSpec
 from orca.model.storage import volumes_of
 from orca.model.units import format_bytes
-from orca.specs.files import check_inside
+from orca.specs.file_loader import check_inside
 from orca.specs.relative_binds import RelativeBind
 
 
 def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: Path | None = None) -> DeployInput:
-    """`given` with every config bind replaced by a bundle; other binds stay paths on a node.
+    """Replace every config bind in `given` with a bundle. Other binds remain host paths.
 
-    `checkout` is the untrusted tree of a git push. Raises InvalidRequestError for a bind that leads out of it.
+    `checkout` is the untrusted tree of a git push. Raises InvalidRequestError for a bind that points outside it.
     """
     if checkout is not None:
         for bind in binds:
@@ -42,7 +43,7 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
         digest = BlobDigest(f"sha256:{hashlib.sha256(bundle).hexdigest()}")
         blobs[digest] = bundle
         shipped[bind.service, bind.mount.target] = replace(
-            bind.mount, source=bind.written, content=digest, read_only=True
+            bind.mount, source=bind.written, content=digest, read_only=True, options=_shipped_options(bind.mount)
         )
         if not bind.mount.read_only:
             warnings.append(
@@ -54,6 +55,10 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
     )
     unshipped = given.specs if checkout is None else ()
     return replace(given, specs=specs, blobs=blobs, warnings=tuple(warnings), unshipped_specs=unshipped)
+
+
+def _shipped_options(mount: MountSpec) -> MountOptions | None:
+    return mount.options and replace(mount.options, propagation="").or_none()
 
 
 def _is_config(bind: RelativeBind) -> bool:
@@ -68,7 +73,7 @@ def _is_config(bind: RelativeBind) -> bool:
 
 
 def _written_paths(specs: Iterable[ServiceSpec], configs: Iterable[RelativeBind]) -> list[Path]:
-    """The host paths that any service of the deploy writes to."""
+    """Return the host paths that any service of the deploy writes to."""
     config_mounts = {(bind.service, bind.mount.target) for bind in configs}
     return [
         Path(os.path.realpath(one.path))
@@ -79,7 +84,7 @@ def _written_paths(specs: Iterable[ServiceSpec], configs: Iterable[RelativeBind]
 
 
 def _pack(root: Path, *, is_checkout: bool) -> bytes:
-    """The bundle of a file or directory. Raises OSError, or ValueError for what a bundle cannot hold."""
+    """Bundle a file or directory. Raises OSError, or ValueError for unsupported content."""
     entries: list[BundleEntry] = []
     pending, size = [root], 0
     while pending:

@@ -1,29 +1,33 @@
-"""`orca deploy`: put specs from files and wait until they are healthy."""
+"""`orca deploy`: submit specs and wait until they are healthy."""
 
-from collections.abc import Sequence
-from pathlib import Path
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
 from typing import Final
 
 import msgspec
+import trio
 
 from orca.client import NodeClient
-from orca.commands.build_context import context_chunks
-from orca.commands.changes import ChangeOutcome, finish
-from orca.commands.mixed_versions import send_specs
+from orca.commands.build_context import build_chunks
+from orca.commands.build_requests import in_build_order, request_of
+from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.mixed_version_deploy import send_specs
 from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report, SpecWarning
-from orca.commands.rollout import goals_of
-from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem
-from orca.model.build import BuildSpec
+from orca.commands.rollout_tracker import goals_of
+from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem, UnsupportedMediaTypeError
+from orca.model.build import BuildOptions, BuildSpec
+from orca.model.core_api_view import DeployRequest, ImageBuild
 from orca.model.ids import BlobDigest, SecretId, ServiceId
-from orca.model.registry import RegistryCredentials
+from orca.model.image_reference import parse_reference
+from orca.model.registry_credentials import RegistryCredentials
 from orca.model.spec import ServiceSpec
-from orca.model.view import DeployRequest, ImageBuild
 
 BUILD_LINES_KEPT: Final = 15
 
 
 class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
-    """What the files of one deploy come to: specs, contents by digest, secrets to set, images to build first."""
+    """Input of one deploy: specs, blobs by digest, secrets to set and images to build."""
 
     specs: tuple[ServiceSpec, ...]
     blobs: dict[BlobDigest, bytes] = {}
@@ -36,9 +40,10 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """How to deploy: `timeout_s` bounds only our waiting, each spec has a deadline of its own.
+    """Deploy options. `timeout_s` limits only the client's wait; each spec has its own deadline.
 
-    `lock` is the id of the deploy lock that it is done under. `keep_images`: see `DeployRequest`.
+    `lock` is the ID of the held deploy lock. For `keep_images`, see `DeployRequest`. `before_submit` runs after the
+    uploads and builds.
     """
 
     prune: bool = False
@@ -47,13 +52,11 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     timeout_s: float | None = None
     lock: str = ""
     keep_images: bool = False
+    before_submit: Callable[[], Awaitable[None]] | None = None
 
 
 def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
-    """Several files as one deploy, all or none.
-
-    Raises InvalidSpecError when two of them define the same service.
-    """
+    """Merge several files into one atomic deploy. Raises InvalidSpecError if two define the same service."""
     specs: dict[ServiceId, ServiceSpec] = {}
     problems = []
     for spec in (spec for one in inputs for spec in one.specs):
@@ -61,7 +64,7 @@ def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
             problems.append(Problem(message=f"service {spec.id} is defined twice", allowed="each service in one file"))
         specs[spec.id] = spec
     if problems:
-        raise InvalidSpecError("the files contradict each other", problems=tuple(problems))
+        raise InvalidSpecError("the files conflict", problems=tuple(problems))
     return DeployInput(
         specs=tuple(specs.values()),
         blobs={digest: content for one in inputs for digest, content in one.blobs.items()},
@@ -75,20 +78,25 @@ def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
 async def deploy_services(
     client: NodeClient, given: DeployInput, report: Report, options: DeployOptions | None = None
 ) -> ChangeOutcome:
-    """Upload what is missing, build what must be built, put the specs, wait for the rollouts.
+    """Upload missing blobs, build images, submit the specs and wait for the rollouts.
 
-    A failed rollout is in the outcome. Raises InvalidRequestError for nothing to deploy
-    and for contexts that cannot be read, the node's refusals (InvalidSpecError,
-    ConflictError), and what a failed build raises; all before anything was changed.
+    A failed rollout is reported in the outcome. Errors are raised before any service changes: InvalidRequestError for
+    empty input or an unreadable build context, API errors (InvalidSpecError, ConflictError), and build errors.
     """
     options = options or DeployOptions()
     if not given.specs:
-        raise InvalidRequestError("there is no service to deploy", hint="a service file has one [[service]] or more")
+        raise InvalidRequestError("no services to deploy", hint="a service file needs at least one [[service]]")
     for warning in given.warnings:
         report(SpecWarning(text=warning))
     await upload_blobs(client, given.blobs, report)
-    for build in given.builds:
+    builds = await trio.to_thread.run_sync(in_build_order, given.builds)
+    for image, count in Counter(parse_reference(build.image).name for build in builds).items():
+        if count > 1:
+            report(SpecWarning(text=f"{count} different builds are named {image}; all its services run the last one"))
+    for build in builds:
         await _build(client, build, given.logins, report)
+    if options.before_submit is not None:
+        await options.before_submit()
     reply = await send_specs(
         client.deploy,
         DeployRequest(
@@ -119,7 +127,7 @@ async def deploy_services(
 
 
 async def upload_blobs(client: NodeClient, blobs: dict[BlobDigest, bytes], report: Report) -> None:
-    """Put on the node what it does not have."""
+    """Upload the blobs that the node does not have."""
     for digest, content in blobs.items():
         is_new = not await client.has_blob(digest)
         if is_new:
@@ -129,12 +137,24 @@ async def upload_blobs(client: NodeClient, blobs: dict[BlobDigest, bytes], repor
 
 async def _build(client: NodeClient, build: BuildSpec, logins: dict[str, RegistryCredentials], report: Report) -> None:
     report(BuildStarted(tag=build.image, context=build.context))
-    request = ImageBuild(
-        tag=build.image, dockerfile=build.dockerfile, target=build.target, args=build.args, logins=logins
-    )
+    request = msgspec.structs.replace(await trio.to_thread.run_sync(request_of, build), logins=logins)
+    try:
+        await _send_build(client, build, request, report)
+    except UnsupportedMediaTypeError as error:
+        older = "this node runs an older release"
+        if essential := request.options.essential():
+            raise InvalidRequestError(
+                f"cannot build {build.image}: {older}, which lacks these build options: {', '.join(essential)}",
+                hint="upgrade it, or deploy through an upgraded node",
+            ) from error
+        report(SpecWarning(text=f"{older}, which ignores these build options: {', '.join(request.options.given())}"))
+        await _send_build(client, build, msgspec.structs.replace(request, options=BuildOptions()), report)
+
+
+async def _send_build(client: NodeClient, build: BuildSpec, request: ImageBuild, report: Report) -> None:
     last: list[str] = []
     try:
-        async with client.build(context_chunks(Path(build.context), build.dockerfile), request) as lines:
+        async with aclosing(build_chunks(build, request)) as tar, client.build(tar, request) as lines:
             async for line in lines:
                 last = [*last[1 - BUILD_LINES_KEPT :], line]
                 report(BuildLine(tag=build.image, text=line))

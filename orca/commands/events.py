@@ -1,4 +1,4 @@
-"""`orca events`: what happened."""
+"""`orca events`: list and follow events."""
 
 from collections.abc import Callable
 from functools import partial
@@ -7,21 +7,18 @@ from typing import Final, NamedTuple
 import msgspec
 
 from orca.client import NodeClient
-from orca.commands.names import OneCopy, resolve_target
+from orca.commands.name_resolution import OneReplica, resolve_target
+from orca.model.core_api_view import EventsReply, NodeSilence
 from orca.model.event import NodeEvent
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import WallMs
-from orca.model.view import EventsReply, NodeSilence
 
 PAGE_EVENTS: Final = 1000
-"""The most that a node gives at once."""
+"""Largest page that a node returns."""
 
 
 class Subject(NamedTuple):
-    """What events are asked for: those of a service, of a copy, of the cluster, or all.
-
-    `is_here`: of the history of the node that is asked, and of no other.
-    """
+    """Event filter: a service, a replica, cluster events, or none. `is_here` limits it to the connected node."""
 
     service: ServiceId | None
     allocation: AllocationId | None
@@ -38,18 +35,17 @@ async def list_events(
     is_of_cluster: bool = False,
     is_here: bool = False,
 ) -> EventsReply:
-    """The newest `limit` events, oldest first, of one service or copy when `name` is given.
+    """Return the latest `limit` events, oldest first.
 
-    With `since_ms` only those that happened then or later, with `is_of_cluster` only what came by
-    gossip; of all nodes, or with `is_here` of the one that is asked. Raises NotFoundError and AmbiguousNameError
-    for the name.
+    `name` selects a service or replica, `since_ms` a start time, `is_of_cluster` gossip events, and `is_here` the
+    connected node only. Raises NotFoundError or AmbiguousNameError for `name`.
     """
     about = await resolve_filter(client, name)
     return await _newest(client, Subject(*about, is_of_cluster, is_here), limit, since_ms)
 
 
 async def _newest(client: NodeClient, about: Subject, limit: int, since_ms: WallMs | None) -> EventsReply:
-    """The newest `limit` events, fetched by pages from the newest back, as far as `since_ms`."""
+    """Page backward until `limit` events are collected or `since_ms` is reached."""
     ask = partial(
         client.events,
         service=about.service,
@@ -72,7 +68,7 @@ async def _newest(client: NodeClient, about: Subject, limit: int, since_ms: Wall
 
 
 def _has_more(page: EventsReply, about: Subject) -> bool:
-    """Whether there may be something before `page`."""
+    """Return whether there may be events before `page`."""
     return len(page.events) == PAGE_EVENTS if about.is_here else bool(page.earlier)
 
 
@@ -80,7 +76,7 @@ def _is_older(event: NodeEvent, since_ms: WallMs | None) -> bool:
     return since_ms is not None and event.at_ms < since_ms
 
 
-async def follow_events(  # noqa: PLR0913 - what can be chosen
+async def follow_events(  # noqa: PLR0913 - one parameter per filter
     client: NodeClient,
     show: Callable[[NodeEvent], None],
     *,
@@ -91,9 +87,9 @@ async def follow_events(  # noqa: PLR0913 - what can be chosen
     is_here: bool = False,
     told: Callable[[NodeSilence], None] = lambda _: None,
 ) -> None:
-    """Pass the newest `limit` events to `show`, then every new one, until cancelled or the node ends the stream.
+    """Pass the latest `limit` events to `show`, then new ones, until cancelled or the stream ends.
 
-    `told` hears of each node that does not answer.
+    `told` is called for each unreachable node.
     """
     about = Subject(*await resolve_filter(client, name), is_of_cluster, is_here)
     past = await _newest(client, about, max(limit, 1), since_ms)
@@ -114,11 +110,11 @@ async def follow_events(  # noqa: PLR0913 - what can be chosen
 
 
 async def resolve_filter(client: NodeClient, name: str | None) -> tuple[ServiceId | None, AllocationId | None]:
-    """What `name` narrows events or logs to: a service or one copy."""
+    """Resolve `name` to a service or a single replica."""
     if name is None:
         return None, None
     if name.count("/") == 1 and "." not in name:
-        # A removed service is no longer listed, but its history can still be asked for by its full name.
+        # A removed service is no longer listed, but its events remain available under its full name.
         return ServiceId(name), None
     target = resolve_target(name, (await client.services()).services)
-    return (None, target.copy.id) if isinstance(target, OneCopy) else (target.service.id, None)
+    return (None, target.copy.id) if isinstance(target, OneReplica) else (target.service.id, None)

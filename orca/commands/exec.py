@@ -1,37 +1,38 @@
-"""`orca exec`: a command inside a copy."""
+"""`orca exec`: run a command in a replica."""
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 import trio
 
+from orca import compat
 from orca.client import ExecChannel, ExecOutput, NodeClient
-from orca.commands.names import resolve_copy
+from orca.commands.name_resolution import resolve_replica
 from orca.model.ids import AllocationId
 
 
 class Terminal(Protocol):
-    """The caller's side of a session."""
+    """The local end of an exec session."""
 
     rows: int
     columns: int
 
     async def read(self) -> bytes:
-        """What is typed or piped in next; empty at its end."""
+        """Return the next input chunk, or empty bytes at EOF."""
         ...
 
     async def resized(self) -> tuple[int, int]:
-        """Rows and columns after the next change of size."""
+        """Wait for a resize and return the new rows and columns."""
         ...
 
     def write(self, output: ExecOutput, chunk: bytes) -> None:
-        """Show a piece of output."""
+        """Write a chunk of output."""
         ...
 
 
 class ExecRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A piece of what a command printed, or, as the last record, how it ended."""
+    """A chunk of output or, as the last record, the exit code."""
 
     stream: str | None = None
     text: str | None = None
@@ -39,7 +40,7 @@ class ExecRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ExecOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """How to run it: `tty` joins stdout and stderr, `stdin` passes ours on."""
+    """Exec options. `tty` merges stdout and stderr; `stdin` forwards local input."""
 
     tty: bool = False
     stdin: bool = False
@@ -47,9 +48,9 @@ class ExecOptions(msgspec.Struct, frozen=True, kw_only=True):
     env: dict[str, str] = {}
 
 
-async def find_copy(client: NodeClient, name: str) -> AllocationId:
-    """The copy that `name` means. Raises NotFoundError and AmbiguousNameError."""
-    return resolve_copy(name, (await client.services()).services).id
+async def find_replica(client: NodeClient, name: str) -> AllocationId:
+    """Resolve `name` to a replica. Raises NotFoundError or AmbiguousNameError."""
+    return resolve_replica(name, (await client.services()).services).id
 
 
 async def run_inside(
@@ -60,9 +61,9 @@ async def run_inside(
     terminal: Terminal,
     entered: Callable[[], None] = lambda: None,
 ) -> int:
-    """Run `command` inside `copy` with `terminal` at its ends; its exit code.
+    """Run `command` in replica `copy`, attached to `terminal`, and return its exit code.
 
-    `entered` is called once the session stands. Raises what the node refuses.
+    `entered` is called once the session is open. API errors propagate.
     """
     async with client.exec(
         copy,
@@ -96,3 +97,7 @@ async def _send_sizes(channel: ExecChannel, terminal: Terminal) -> None:
     while True:
         rows, columns = await terminal.resized()
         await channel.resize(rows, columns)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,26 +1,26 @@
-"""`orca logs --summarize`: many lines as the few kinds that they are. Pure.
+"""`orca logs --summarize`: group log lines into patterns. No I/O.
 
-Lines are alike when they differ only in what varies: times, numbers, ids, addresses, quoted words. How bad a kind is,
-is read off its first line: a level that the program wrote, else words like `failed`. What is indented belongs to the
-line before it, as in a traceback. Memory is bounded whatever comes: with more than `KINDS_MAX` kinds the least telling
-half is let go, and only counted.
+Lines share a pattern if they differ only in times, numbers, IDs, addresses and quoted text. A pattern's severity comes
+from its first line: an explicit level, or else keywords such as `failed`. Indented lines continue the previous line, as
+in a traceback. Memory is bounded: at `KINDS_MAX` patterns, the less relevant half is dropped and only counted.
 """
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from orca import compat
+from orca.model.core_api_view import LogRecord
 from orca.model.event import Severity
 from orca.model.ids import AllocationId, display_name
 from orca.model.units import WallMs
-from orca.model.view import LogRecord
 
 KINDS_MAX: Final = 2_000
 SHOWN_MAX: Final = 200
 READ_CHARACTERS_MAX: Final = 400
-COPIES_MAX: Final = 50
+REPLICAS_MAX: Final = 50
 _VARIES: Final = re.compile(
     r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:Z|[+-]\d\d:?\d\d)?"
     r"|\"[^\"]{0,200}\"|'[^']{0,200}'"
@@ -28,7 +28,7 @@ _VARIES: Final = re.compile(
     r"|\d[\d.,:_]*"
 )
 _KEYS: Final = re.compile(r"\"([A-Za-z_.@-]{1,40})\"\s*:")
-"""Keys of JSON are no words that vary."""
+"""JSON keys are quoted but not variable."""
 _LEVEL: Final = re.compile(
     r"(?i)(?:\b(?:level|lvl|severity|log\.level)\W{1,4}|^\W*(?:[\d:.,TZ+-]+\W+){0,4})"
     r"(trace|debug|info|information|notice|warn|warning|err|error|fatal|critical|crit|alert|emerg|panic)\b"
@@ -45,8 +45,8 @@ _WORRYING: Final = re.compile(r"(?i)\b(?:warn\w*|deprecated|retry\w*|timed? ?out
 _RANKS: Final = {Severity.ERROR: 0, Severity.WARNING: 1, Severity.INFO: 2}
 
 
-class LineKind(msgspec.Struct, frozen=True, kw_only=True):
-    """Lines that are alike: how many, when, of which copies, and the newest as it was."""
+class LogPattern(msgspec.Struct, frozen=True, kw_only=True):
+    """A log pattern: its count, time range, replicas and latest line."""
 
     severity: Severity
     count: int
@@ -57,19 +57,19 @@ class LineKind(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LogDigest(msgspec.Struct, frozen=True, kw_only=True):
-    """All kinds of lines, the most telling first. `other_lines`: those of kinds that are not shown."""
+    """Log patterns, most relevant first. `other_lines` counts the lines of omitted patterns."""
 
     lines: int
     copies: int
     first_ms: WallMs | None
     last_ms: WallMs | None
-    kinds: tuple[LineKind, ...]
+    kinds: tuple[LogPattern, ...]
     other_kinds: int = 0
     other_lines: int = 0
 
 
 class _Kind:
-    """One kind, while lines come."""
+    """Mutable accumulator for one pattern."""
 
     __slots__ = ("copies", "count", "first_ms", "last_ms", "line", "severity")
 
@@ -82,12 +82,12 @@ class _Kind:
 
     @property
     def rank(self) -> tuple[int, int, int]:
-        """The most telling is the lowest: the worst, then the most frequent, then the newest."""
+        """Sort key: most severe first, then most frequent, then most recent."""
         return _RANKS[self.severity], -self.count, -self.last_ms
 
 
 class Summary:
-    """Takes lines one by one, in any order."""
+    """Accumulates log lines in any order."""
 
     def __init__(self) -> None:
         self._kinds: dict[str, _Kind] = {}
@@ -98,7 +98,7 @@ class Summary:
         self._last_ms: WallMs | None = None
 
     def take(self, record: LogRecord) -> None:
-        """One more line."""
+        """Add a line."""
         at_ms, text = record.at_ms, record.text[:READ_CHARACTERS_MAX]
         self._lines += 1
         if self._first_ms is None or at_ms < self._first_ms:
@@ -109,23 +109,23 @@ class Summary:
         if name is None:
             name = self._names[record.allocation] = f"{display_name(record.service)}.{record.slot + 1}"
         if text[:1] in {" ", "\t"} and record.allocation in self._last:
-            return  # the rest of what was said before
+            return  # continuation line
         shape = shape_of(text)
         kind = self._kinds.get(shape)
         if kind is None:
             if len(self._kinds) >= KINDS_MAX:
-                self._let_go()
+                self._evict()
             kind = self._kinds[shape] = _Kind(severity_of(text), at_ms)
         kind.count += 1
         kind.first_ms = min(kind.first_ms, at_ms)
         if at_ms >= kind.last_ms:
             kind.last_ms, kind.line = at_ms, text
-        if len(kind.copies) < COPIES_MAX:
+        if len(kind.copies) < REPLICAS_MAX:
             kind.copies[name] = None
         self._last[record.allocation] = kind
 
     def digest(self) -> LogDigest:
-        """What came so far."""
+        """Return the summary of the lines so far."""
         ranked = sorted(self._kinds.values(), key=lambda one: one.rank)
         shown, others = ranked[:SHOWN_MAX], ranked[SHOWN_MAX:]
         return LogDigest(
@@ -134,7 +134,7 @@ class Summary:
             first_ms=self._first_ms,
             last_ms=self._last_ms,
             kinds=tuple(
-                LineKind(
+                LogPattern(
                     severity=one.severity,
                     count=one.count,
                     first_ms=one.first_ms,
@@ -148,7 +148,7 @@ class Summary:
             other_lines=self._gone_lines + sum(one.count for one in others),
         )
 
-    def _let_go(self) -> None:
+    def _evict(self) -> None:
         ranked = sorted(self._kinds.items(), key=lambda one: one[1].rank)
         for shape, kind in ranked[KINDS_MAX // 2 :]:
             del self._kinds[shape]
@@ -157,7 +157,7 @@ class Summary:
 
 
 def summarize(records: Iterable[LogRecord]) -> LogDigest:
-    """`records` by kind."""
+    """Group `records` by pattern."""
     summary = Summary()
     take: Callable[[LogRecord], None] = summary.take
     for one in records:
@@ -166,17 +166,21 @@ def summarize(records: Iterable[LogRecord]) -> LogDigest:
 
 
 def shape_of(text: str) -> str:
-    """`text` without what varies between lines that say the same."""
+    """Replace the variable parts of `text` with `*`."""
     if text[:1] == "{":
         text = _KEYS.sub(r"\1:", text)
     return _VARIES.sub("*", text)
 
 
 def severity_of(text: str) -> Severity:
-    """By the level that the program wrote; where it wrote none, by its words."""
+    """Return the line's explicit level, or infer one from keywords."""
     found = _LEVEL.search(text[:200])
     if found is not None:
         return _LEVELS.get(found[1].lower(), Severity.ERROR)
     if _BAD.search(text) is not None:
         return Severity.ERROR
     return Severity.WARNING if _WORRYING.search(text) is not None else Severity.INFO
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,11 +1,11 @@
-"""`orca logs`: the output of a service or of one copy."""
+"""`orca logs`: read the logs of a service or replica."""
 
 from collections.abc import Callable
 
 from orca.client import NodeClient
-from orca.commands.names import OneCopy, resolve_target
+from orca.commands.name_resolution import OneReplica, resolve_target
+from orca.model.core_api_view import LogRecord
 from orca.model.units import WallMs
-from orca.model.view import LogRecord
 
 
 async def read_logs(
@@ -17,15 +17,15 @@ async def read_logs(
     tail: int | None = None,
     since_ms: WallMs | None = None,
 ) -> None:
-    """Pass the output of `name` to `show`, merged by time; with `follow` until cancelled.
+    """Pass the logs of `name` to `show`, merged by time. With `follow`, continue until cancelled.
 
-    Raises NotFoundError and AmbiguousNameError for the name.
+    Raises NotFoundError or AmbiguousNameError.
     """
     target = resolve_target(name, (await client.services()).services)
-    is_copy = isinstance(target, OneCopy)
+    is_copy = isinstance(target, OneReplica)
     async with client.logs(
         service=None if is_copy else target.service.id,
-        allocation=target.copy.id if isinstance(target, OneCopy) else None,
+        allocation=target.copy.id if isinstance(target, OneReplica) else None,
         follow=follow,
         tail=tail,
         since_ms=since_ms,

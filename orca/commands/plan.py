@@ -1,29 +1,38 @@
-"""`orca plan`: what a deploy would change."""
+"""`orca plan`: preview a deploy."""
+
+import trio
 
 from orca.client import NodeClient
 from orca.commands.build_context import source_digest
+from orca.commands.build_requests import bases_of, in_build_order
 from orca.commands.deploy import DeployInput
-from orca.commands.mixed_versions import send_specs
+from orca.commands.mixed_version_deploy import send_specs
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
+from orca.image_build_fingerprint import chained_digest
+from orca.model.core_api_view import ChangeAction, DeployRequest
+from orca.model.image_reference import ImageReference, parse_reference
 from orca.model.plan_view import PlanReply
-from orca.model.view import ChangeAction, DeployRequest
 
 
 async def plan_services(client: NodeClient, given: DeployInput, report: Report, *, prune: bool = False) -> PlanReply:
-    """Ask the node what it would do with `given`; no service is changed and nothing is built.
+    """Return the node's plan for `given`, without changing or building anything.
 
-    Raises InvalidRequestError for nothing to plan, and the node's refusals.
+    Raises InvalidRequestError for empty input. API errors propagate.
     """
     if not given.specs:
-        raise InvalidRequestError("there is no service to plan", hint="a service file has one [[service]] or more")
+        raise InvalidRequestError("no services to plan", hint="a service file needs at least one [[service]]")
     for warning in given.warnings:
         report(SpecWarning(text=warning))
-    names = dict.fromkeys(given.secrets, b"")  # the values are of no use to a plan, so they stay here
-    builds = {}
-    for build in given.builds:
+    names = dict.fromkeys(given.secrets, b"")  # a plan does not need the values, so do not send them
+    builds: dict[str, str] = {}
+    planned: dict[ImageReference, str] = {}
+    for build in await trio.to_thread.run_sync(in_build_order, given.builds):
+        bases = map(parse_reference, await trio.to_thread.run_sync(bases_of, build))
         try:
-            builds[build.image] = await source_digest(build)
+            digest = chained_digest(await source_digest(build), [planned[one] for one in bases if one in planned])
+            builds[build.image] = digest
+            planned |= dict.fromkeys(map(parse_reference, (build.image, *build.options.tags)), digest)
         except InvalidRequestError as error:
             builds[build.image] = "unreadable"
             report(SpecWarning(text=f"image {build.image} could not be built: {error.message}"))
@@ -35,5 +44,5 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
 
 
 def has_changes(reply: PlanReply) -> bool:
-    """Whether a deploy would do anything."""
+    """Return whether the deploy would change anything."""
     return any(plan.action is not ChangeAction.NOTHING for plan in reply.services)

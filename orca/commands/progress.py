@@ -1,16 +1,16 @@
-"""What a command tells while it runs: typed values for a plain callable."""
+"""Typed progress updates that commands pass to a callback."""
 
 from collections.abc import Callable
 from typing import TypeAlias
 
 import msgspec
 
-from orca.commands.rollout import RolloutStep
-from orca.model.view import ServiceChange
+from orca.commands.rollout_tracker import RolloutStep
+from orca.model.core_api_view import ServiceChange
 
 
 class BlobUploaded(msgspec.Struct, frozen=True, kw_only=True):
-    """Content that a spec names is on the node now; `is_new` False: it was there already."""
+    """A blob is on the node. `is_new` is false if it was already there."""
 
     digest: str
     bytes_total: int
@@ -18,7 +18,7 @@ class BlobUploaded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildStarted(msgspec.Struct, frozen=True, kw_only=True):
-    """An image is built from `context` under `tag`."""
+    """An image build has started."""
 
     tag: str
     context: str
@@ -32,7 +32,13 @@ class BuildLine(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SpecWarning(msgspec.Struct, frozen=True, kw_only=True):
-    """Something harmless in a file that Orca does not use."""
+    """A warning about the deployed files."""
+
+    text: str
+
+
+class Notice(msgspec.Struct, frozen=True, kw_only=True):
+    """A step that the command takes besides the deploy itself."""
 
     text: str
 
@@ -44,21 +50,21 @@ class Accepted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Waiting(msgspec.Struct, frozen=True, kw_only=True):
-    """The newest look at what is waited for."""
+    """The latest state of the awaited rollouts."""
 
     step: RolloutStep
 
 
 class Reconnecting(msgspec.Struct, frozen=True, kw_only=True):
-    """The node went away while we looked on; what it runs goes on."""
+    """The connection to the node was lost while waiting. Workloads keep running."""
 
     reason: str
 
 
-Progress: TypeAlias = BlobUploaded | BuildStarted | BuildLine | SpecWarning | Accepted | Waiting | Reconnecting
+Progress: TypeAlias = BlobUploaded | BuildStarted | BuildLine | SpecWarning | Notice | Accepted | Waiting | Reconnecting
 Report: TypeAlias = Callable[[Progress], None]
-"""Takes one value and returns at once."""
+"""Progress callback. Must not block."""
 
 
 def ignore(_: Progress) -> None:
-    """A `Report` for those who do not look."""
+    """Discard a progress update."""

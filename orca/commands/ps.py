@@ -1,36 +1,41 @@
-"""`orca ps`: copies and why each is where it is."""
+"""`orca ps`: list replicas."""
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
+from orca import compat
 from orca.client.reads import NodeReads
-from orca.commands.names import resolve_services
+from orca.commands.name_resolution import resolve_services
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.view import AllocationView, Observation
+from orca.model.core_api_view import AllocationView, Observation
 
 
-class CopyList(msgspec.Struct, frozen=True, kw_only=True):
-    """Copies by service and slot. `hidden` counts those that ended and were left out."""
+class ReplicaList(msgspec.Struct, frozen=True, kw_only=True):
+    """Replicas by service and slot. `hidden` counts the omitted, stopped ones."""
 
     observation: Observation
     allocations: tuple[AllocationView, ...]
     hidden: int = 0
 
 
-async def list_copies(client: NodeReads, names: Sequence[str] = (), *, with_ended: bool = False) -> CopyList:
-    """The copies of the named services (none: of all).
+async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_ended: bool = False) -> ReplicaList:
+    """List the replicas of the named services, or of all services.
 
-    Copies that were stopped on purpose are left out unless `with_ended`. Raises
-    NotFoundError and AmbiguousNameError for names.
+    Deliberately stopped replicas are omitted unless `with_ended`. Raises NotFoundError or AmbiguousNameError.
     """
     reply = await client.services()
     services = resolve_services(names, reply.services) if names else reply.services
     copies = [copy for service in services for copy in service.allocations]
     copies.sort(key=lambda copy: (copy.service, copy.slot, -copy.revision, -copy.created_at_ms))
-    shown = [copy for copy in copies if with_ended or not _is_over(copy)]
-    return CopyList(observation=reply.observation, allocations=tuple(shown), hidden=len(copies) - len(shown))
+    shown = [copy for copy in copies if with_ended or not _is_stopped(copy)]
+    return ReplicaList(observation=reply.observation, allocations=tuple(shown), hidden=len(copies) - len(shown))
 
 
-def _is_over(copy: AllocationView) -> bool:
+def _is_stopped(copy: AllocationView) -> bool:
     return copy.desired is DesiredStatus.STOPPED and copy.phase in TERMINAL_PHASES
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,21 +1,22 @@
 """`orca rm`: remove services."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
+from orca import compat
 from orca.client import NodeClient
-from orca.commands.changes import ChangeOutcome, finish
-from orca.commands.names import resolve_services
+from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.name_resolution import resolve_services
 from orca.commands.progress import Report
-from orca.commands.rollout import Goal, GoalKind
+from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.errors import NotFoundError
 from orca.model.allocation import TERMINAL_PHASES
+from orca.model.core_api_view import ServiceChange
 from orca.model.ids import ServiceId
-from orca.model.view import ServiceChange
 
-COPIES_END_S_MAX: Final = 60.0
+REPLICAS_STOP_S_MAX: Final = 60.0
 _POLL_S: Final = 0.2
 
 
@@ -27,10 +28,9 @@ async def remove_services(
     is_detached: bool = False,
     timeout_s: float | None = None,
 ) -> ChangeOutcome:
-    """Remove every named service and wait until it is gone with its copies.
+    """Remove the named services and wait until their replicas have stopped.
 
-    All names are resolved before the first change. Raises NotFoundError and
-    AmbiguousNameError for names, and what the node refuses.
+    All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """
     services = resolve_services(names, (await client.services()).services)
     changes: list[ServiceChange] = []
@@ -39,14 +39,14 @@ async def remove_services(
     goals = tuple(Goal(service=change.service, kind=GoalKind.GONE, revision=change.revision) for change in changes)
     outcome = await finish(client, tuple(changes), goals, report, is_detached=is_detached, timeout_s=timeout_s)
     if not is_detached:
-        with trio.move_on_after(COPIES_END_S_MAX if timeout_s is None else timeout_s):
+        with trio.move_on_after(REPLICAS_STOP_S_MAX if timeout_s is None else timeout_s):
             for service in services:
-                await _copies_ended(client, service.id)
+                await _wait_for_replicas_to_stop(client, service.id)
     return outcome
 
 
-async def _copies_ended(client: NodeClient, service: ServiceId) -> None:
-    """Return once no copy of a removed service is left; draining may outlast the removal itself."""
+async def _wait_for_replicas_to_stop(client: NodeClient, service: ServiceId) -> None:
+    """Wait until a removed service has no replicas left. Draining can outlast the removal."""
     while True:
         try:
             copies = (await client.allocations(service)).allocations
@@ -55,3 +55,7 @@ async def _copies_ended(client: NodeClient, service: ServiceId) -> None:
         if all(copy.phase in TERMINAL_PHASES for copy in copies):
             return
         await trio.sleep(_POLL_S)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,13 +1,14 @@
-"""`orca restart`: replace all copies by fresh ones."""
+"""`orca restart`: replace all replicas."""
 
 from collections.abc import Sequence
 
 from orca.client import NodeClient
-from orca.commands.changes import ChangeOutcome, finish
-from orca.commands.names import resolve_services
+from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.name_resolution import resolve_services
 from orca.commands.progress import Report
-from orca.commands.rollout import Goal, GoalKind
-from orca.model.view import ServiceChange
+from orca.commands.rollout_tracker import Goal, GoalKind
+from orca.model.core_api_view import ServiceChange
+from orca.model.ids import ServiceId
 
 
 async def restart_services(
@@ -18,14 +19,14 @@ async def restart_services(
     is_detached: bool = False,
     timeout_s: float | None = None,
 ) -> ChangeOutcome:
-    """Restart every named service and wait until the fresh copies are healthy.
+    """Restart the named services and wait until the new replicas are healthy.
 
-    All names are resolved before the first change. Raises NotFoundError and
-    AmbiguousNameError for names, and what the node refuses.
+    All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """
     services = resolve_services(names, (await client.services()).services)
-    changes: list[ServiceChange] = []
+    latest: dict[ServiceId, ServiceChange] = {}  # a dependent can be restarted both by name and with its dependency
     for service in services:
-        changes += (await client.restart(service.id)).changes
+        latest |= {change.service: change for change in (await client.restart(service.id)).changes}
+    changes = tuple(latest.values())
     goals = tuple(Goal(service=change.service, kind=GoalKind.HEALTHY, revision=change.revision) for change in changes)
-    return await finish(client, tuple(changes), goals, report, is_detached=is_detached, timeout_s=timeout_s)
+    return await finish(client, changes, goals, report, is_detached=is_detached, timeout_s=timeout_s)

@@ -1,10 +1,10 @@
-"""`orca rollback`: go back to an earlier revision."""
+"""`orca rollback`: restore an earlier revision."""
 
 from orca.client import NodeClient
-from orca.commands.changes import ChangeOutcome, finish
-from orca.commands.names import resolve_service
+from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.name_resolution import resolve_service
 from orca.commands.progress import Report, SpecWarning
-from orca.commands.rollout import goals_of
+from orca.commands.rollout_tracker import goals_of
 from orca.model.ids import SpecRevision
 
 
@@ -17,10 +17,9 @@ async def rollback_service(
     is_detached: bool = False,
     timeout_s: float | None = None,
 ) -> ChangeOutcome:
-    """Bring the spec of `revision` (None: the one before) back as a new revision and wait until it is healthy.
+    """Redeploy `revision` (default: the previous one) as a new revision and wait until it is healthy.
 
-    Raises NotFoundError and AmbiguousNameError for the name, and what the node refuses
-    (a revision that it does not keep).
+    Raises NotFoundError, AmbiguousNameError or API errors, such as for a revision that is no longer kept.
     """
     service = resolve_service(name, (await client.services()).services)
     reply = await client.rollback(service.id, revision)

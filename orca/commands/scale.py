@@ -1,15 +1,15 @@
-"""`orca scale`: set the number of copies."""
+"""`orca scale`: set replica counts."""
 
 from collections.abc import Sequence
 
 from orca.client import NodeClient
-from orca.commands.changes import ChangeOutcome, finish
-from orca.commands.names import parse_scale, resolve_service
+from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.name_resolution import parse_scale, resolve_service
 from orca.commands.progress import Report, SpecWarning
-from orca.commands.rollout import goals_of
+from orca.commands.rollout_tracker import goals_of
 from orca.errors import InvalidRequestError
+from orca.model.core_api_view import ServiceChange
 from orca.model.ids import ServiceId
-from orca.model.view import ServiceChange
 
 
 async def scale_services(
@@ -20,11 +20,10 @@ async def scale_services(
     is_detached: bool = False,
     timeout_s: float | None = None,
 ) -> ChangeOutcome:
-    """Set copies as `wishes` say (`web=3`) and wait until all are healthy.
+    """Apply arguments such as `web=3` and wait until all services are healthy.
 
-    All wishes are read and resolved before the first change. Raises InvalidRequestError
-    for a wish that cannot be read or a service wished for twice, NotFoundError and
-    AmbiguousNameError for names, and what the node refuses.
+    All arguments are resolved before the first change. Raises InvalidRequestError for an invalid or duplicate argument,
+    NotFoundError, AmbiguousNameError or API errors.
     """
     parsed = [parse_scale(wish) for wish in wishes]
     services = (await client.services()).services
@@ -32,7 +31,7 @@ async def scale_services(
     for name, copies in parsed:
         service = resolve_service(name, services)
         if service.id in wanted:
-            raise InvalidRequestError(f"{service.id} is named twice; give each service one number of copies")
+            raise InvalidRequestError(f"{service.id} is specified twice; give each service one replica count")
         wanted[service.id] = copies
     changes: list[ServiceChange] = []
     for service_id, copies in wanted.items():

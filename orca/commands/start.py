@@ -1,13 +1,13 @@
-"""`orca start`: run a stopped service again."""
+"""`orca start`: start stopped services."""
 
 from collections.abc import Sequence
 
 from orca.client import NodeClient
-from orca.commands.changes import ChangeOutcome, finish
-from orca.commands.names import resolve_services
+from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.name_resolution import resolve_services
 from orca.commands.progress import Report, SpecWarning
-from orca.commands.rollout import Goal, GoalKind
-from orca.model.view import ServiceChange
+from orca.commands.rollout_tracker import Goal, GoalKind
+from orca.model.core_api_view import ServiceChange
 
 
 async def start_services(
@@ -19,10 +19,9 @@ async def start_services(
     timeout_s: float | None = None,
     accept_empty: bool = False,
 ) -> ChangeOutcome:
-    """Start every named service and wait until it is healthy; with `accept_empty`, without its lost data.
+    """Start the named services and wait until they are healthy. `accept_empty` discards lost volumes.
 
-    All names are resolved before the first change. Raises NotFoundError and
-    AmbiguousNameError for names, and what the node refuses.
+    All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """
     services = resolve_services(names, (await client.services()).services)
     changes: list[ServiceChange] = []

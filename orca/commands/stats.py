@@ -1,29 +1,30 @@
-"""`orca stats`: what copies use, now and over time."""
+"""`orca stats`: current and historical resource usage."""
 
 import enum
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from orca import compat
 from orca.client.reads import NodeReads, Query
-from orca.commands.names import OneCopy, resolve_target
+from orca.commands.name_resolution import OneReplica, resolve_target
 from orca.errors import InvalidRequestError
-from orca.model.series import SeriesReply
-from orca.model.view import StatsReply
+from orca.model.core_api_view import StatsReply
+from orca.model.timeseries import SeriesReply
 
 POINTS: Final = 20
-"""As many as a line has room for."""
+"""Number of points that fit in a sparkline."""
 SINCE_S_MAX: Final = 7 * 86_400
 
 
 class SeriesKind(enum.Enum):
-    """What figures are of, as `GET /v1/series` has it."""
+    """Subject of a time series, as in `GET /v1/series`."""
 
     COPIES = "copies"
     SERVICES = "services"
     NODES = "nodes"
 
 
-_FIGURES: Final = {
+_METRICS: Final = {
     SeriesKind.COPIES: ("cpu_milli", "memory_bytes"),
     SeriesKind.SERVICES: ("answers_per_s", "error_share", "latency_p95_s"),
     SeriesKind.NODES: (
@@ -33,41 +34,45 @@ _FIGURES: Final = {
 }
 
 
-async def copy_stats(client: NodeReads, names: Sequence[str] = ()) -> StatsReply:
-    """What the named services or copies use now (none named: all).
+async def replica_stats(client: NodeReads, names: Sequence[str] = ()) -> StatsReply:
+    """Return the current usage of the named services or replicas, or of all.
 
-    Raises NotFoundError and AmbiguousNameError for names.
+    Raises NotFoundError or AmbiguousNameError.
     """
     reply = await client.stats()
     if not names:
         return reply
     services = (await client.services()).services
     targets = [resolve_target(name, services) for name in names]
-    copies = {target.copy.id for target in targets if isinstance(target, OneCopy)}
-    whole = {target.service.id for target in targets if not isinstance(target, OneCopy)}
+    copies = {target.copy.id for target in targets if isinstance(target, OneReplica)}
+    whole = {target.service.id for target in targets if not isinstance(target, OneReplica)}
     chosen = tuple(stats for stats in reply.stats if stats.service in whole or stats.allocation in copies)
     return StatsReply(observation=reply.observation, stats=chosen)
 
 
 async def series_since(client: NodeReads, names: Sequence[str], since_s: float, kind: SeriesKind) -> SeriesReply:
-    """Figures of the named services or copies (none named: all), or of nodes, from `since_s` ago on.
+    """Return the last `since_s` of metrics for the named services or replicas (default: all), or for nodes.
 
-    Raises NotFoundError and AmbiguousNameError for names, InvalidRequestError for a time that is not kept.
+    Raises NotFoundError, AmbiguousNameError, or InvalidRequestError for a period outside the retention.
     """
     if not 1 <= since_s <= SINCE_S_MAX:
-        raise InvalidRequestError(f"{since_s:g} s ago is out of range; 1s to 7d is kept")
+        raise InvalidRequestError(f"a period of {since_s:g} s is out of range: must be between 1s and 7d")
     query: Query = (
         ("since_s", round(since_s)),
         ("points", POINTS),
         ("of", kind.value),
-        *(("figure", one) for one in _FIGURES[kind]),
+        *(("figure", one) for one in _METRICS[kind]),
     )
     reply = await client.series(query)
     if not names:
         return reply
     services = (await client.services()).services
     targets = [resolve_target(name, services) for name in names]
-    copies = {target.copy.id for target in targets if isinstance(target, OneCopy)}
-    whole = {target.service.id for target in targets if not isinstance(target, OneCopy)}
+    copies = {target.copy.id for target in targets if isinstance(target, OneReplica)}
+    whole = {target.service.id for target in targets if not isinstance(target, OneReplica)}
     chosen = tuple(one for one in reply.series if one.service in whole or one.allocation in copies)
     return SeriesReply(observation=reply.observation, step_s=reply.step_s, series=chosen, silent=reply.silent)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,9 +1,9 @@
-"""`orca status`: the cluster at a glance."""
+"""`orca status`: cluster overview."""
 
 from orca.client.reads import NodeReads
-from orca.model.view import StatusReply
+from orca.model.core_api_view import StatusReply
 
 
 async def cluster_status(client: NodeReads) -> StatusReply:
-    """Nodes, leader and services as the asked node knows them."""
+    """Return the nodes, leader and services as seen by the connected node."""
     return await client.status()

@@ -1,13 +1,13 @@
-"""`orca stop`: end all copies, keep the service."""
+"""`orca stop`: stop all replicas but keep the service."""
 
 from collections.abc import Sequence
 
 from orca.client import NodeClient
-from orca.commands.changes import ChangeOutcome, finish
-from orca.commands.names import resolve_services
+from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.name_resolution import resolve_services
 from orca.commands.progress import Report
-from orca.commands.rollout import Goal, GoalKind
-from orca.model.view import ServiceChange
+from orca.commands.rollout_tracker import Goal, GoalKind
+from orca.model.core_api_view import ServiceChange
 
 
 async def stop_services(
@@ -18,10 +18,9 @@ async def stop_services(
     is_detached: bool = False,
     timeout_s: float | None = None,
 ) -> ChangeOutcome:
-    """Stop every named service and wait until no copy runs.
+    """Stop the named services and wait until no replica is running.
 
-    All names are resolved before the first change. Raises NotFoundError and
-    AmbiguousNameError for names, and what the node refuses.
+    All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """
     services = resolve_services(names, (await client.services()).services)
     changes: list[ServiceChange] = []

@@ -1,4 +1,4 @@
-"""`orca version`: this program's version and the node's."""
+"""`orca version`: the client and node versions."""
 
 import msgspec
 
@@ -8,7 +8,7 @@ from orca.version import VERSION
 
 
 class Versions(msgspec.Struct, frozen=True, kw_only=True):
-    """`node` is empty when no node answered, and `problem` says why."""
+    """Client and node versions. If the node is unreachable, `node` is empty and `problem` says why."""
 
     client: str
     node: str = ""
@@ -18,7 +18,7 @@ class Versions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def versions(client: NodeReads) -> Versions:
-    """Both versions; a node that does not answer is no error here."""
+    """Return both versions. An unreachable node is not an error."""
     try:
         node = await client.node()
     except OrcaError as error:

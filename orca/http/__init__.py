@@ -1,34 +1,26 @@
-"""HTTP/1.1 over trio streams, both roles: h11 reads and writes, this package sets limits and deadlines.
+"""HTTP/1.1 client and server on trio streams. h11 does the parsing; this package adds limits and timeouts.
 
-One connection is one task. The server (`serve_http`) reads a head, calls one handler and
-writes what it gives: a `Response`, a `StreamResponse` or an `Upgrade`. Every wait has a
-deadline (`HttpLimits`): an idle connection is closed silently, a head or a body that
-comes too slowly is answered with 408, a reader that takes nothing is dropped. Every
-amount has a limit: heads (431) and bodies (413, asked for by who reads the body).
+The server (`serve_http`) runs one task per connection. It reads the request head, calls the handler and writes its
+`Response`, `StreamResponse` or `Upgrade`. Every wait has a timeout (`HttpLimits`): idle connections are closed, slow
+requests get 408, and clients that stop reading are dropped. Oversized heads get 431 and oversized bodies 413; the
+handler sets the body limit. A handler's exception becomes a response through `on_error`, and a client's errors close
+only its own connection.
 
-While a handler thinks, its client may leave and nothing is cancelled: a change that was
-begun is finished. While a `StreamResponse` runs, the connection is watched for the
-client's end of stream, and the stream's context is left as soon as that comes, also
-when the stream has nothing to say. A client that only closes its sending half therefore
-gets no streams. The watch begins when the request's body has been read: whoever answers
-with a stream reads the body, before or meanwhile. Bytes of pipelined requests that come
-during the watch are kept, up to 64 KiB.
+A client disconnect does not cancel a handler, so a change that has started always finishes. It does end a
+`StreamResponse` immediately, even an idle one, so half-closed clients cannot receive streams. Disconnect detection
+starts once the request body has been read, so a streaming handler must read it. Up to 64 KiB of pipelined requests are
+buffered during a stream.
 
-A failed request never reaches the task that accepts: whatever a handler raises becomes an
-answer through `on_error`, and what the client breaks ends its own connection only.
+The client (`HttpClient`) keeps a few idle connections. Its exceptions tell the caller whether a retry is safe: OSError
+if it could not connect (nothing was sent), `trio.BrokenResourceError` if the connection broke after the request
+started, `trio.TooSlowError` on timeout, and `PeerProtocolError` for an invalid or oversized response.
 
-The client (`HttpClient`) keeps a few idle connections and tells apart what its caller
-must know before a retry: OSError is raised when no connection came about (nothing was
-sent), `trio.BrokenResourceError` when it was lost after the request was begun,
-`trio.TooSlowError` after a deadline and `PeerProtocolError` when the answer is no HTTP
-or larger than allowed.
-
-Left out on purpose: TLS (the mesh and the proxy have their own), compression, ranges,
-cookies, redirects and the `Date` field.
+Deliberately unsupported: TLS (the mesh and the proxy have their own), compression, ranges, cookies, redirects and the
+`Date` header.
 """
 
 from orca.http.client import HttpClient, HttpReply, HttpStream
-from orca.http.connect import Connect, listen_unix, tcp_connector, unix_connector
+from orca.http.connectors_and_listeners import Connect, listen_unix, tcp_connector, unix_connector
 from orca.http.messages import (
     Headers,
     HttpLimits,

@@ -1,4 +1,4 @@
-"""The client's half: requests with deadlines over a few kept connections."""
+"""HTTP/1.1 client with timeouts and a small connection pool."""
 
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -9,7 +9,7 @@ import msgspec
 import trio
 
 from orca.errors import PeerProtocolError
-from orca.http.connect import Connect
+from orca.http.connectors_and_listeners import Connect
 from orca.http.messages import Headers, HttpLimits
 
 RECEIVE_BYTES: Final = 64 * 1024
@@ -19,19 +19,19 @@ _IDEMPOTENT: Final = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS"})
 
 
 class HttpReply(msgspec.Struct, frozen=True, kw_only=True):
-    """A whole answer."""
+    """A complete response."""
 
     status: int
     headers: Headers
     body: bytes
 
     def header(self, name: str) -> str | None:
-        """The first field `name` (lower case), or None."""
+        """Return the first header called `name` (lowercase), or None."""
         return next((value for key, value in self.headers if key == name), None)
 
 
 class HttpStream:
-    """An answer whose body is still to come; `chunks` gives it as it comes, once."""
+    """A response whose body can be streamed once with `chunks`."""
 
     def __init__(self, head: h11.Response, connection: "_Connection") -> None:
         self.status = head.status_code
@@ -39,25 +39,25 @@ class HttpStream:
         self._connection = connection
 
     def header(self, name: str) -> str | None:
-        """The first field `name` (lower case), or None."""
+        """Return the first header called `name` (lowercase), or None."""
         return next((value for key, value in self.headers if key == name), None)
 
     def chunks(self, *, idle_timeout_s: float | None = None) -> AsyncIterator[bytes]:
-        """Pieces of the body.
+        """Iterate over the body.
 
-        `idle_timeout_s` bounds the wait for each one (`trio.TooSlowError`); None waits as
-        long as the connection lives. Raises `trio.BrokenResourceError` when it is lost.
+        `idle_timeout_s` limits the wait for each chunk (`trio.TooSlowError`); None waits indefinitely. Raises
+        `trio.BrokenResourceError` if the connection is lost.
         """
         return _Chunks(self._connection, float("inf") if idle_timeout_s is None else idle_timeout_s)
 
     async def read(self, bytes_max: int) -> bytes:
-        """The rest of the body; more than `bytes_max` is a `PeerProtocolError`."""
+        """Read the rest of the body. Raises `PeerProtocolError` above `bytes_max`."""
         pieces: list[bytes] = []
         size = 0
         async for piece in self.chunks():
             size += len(piece)
             if size > bytes_max:
-                raise PeerProtocolError(f"the answer has more than {bytes_max} bytes")
+                raise PeerProtocolError(f"the response is larger than {bytes_max} bytes")
             pieces.append(piece)
         return b"".join(pieces)
 
@@ -76,10 +76,9 @@ class _Chunks(AsyncIterator[bytes]):
 
 
 class HttpClient:
-    """Requests to one server, whose `Host` field is `host`.
+    """Client for one server, with `host` as the `Host` header. Tasks may share it.
 
-    At most `idle_connections_max` connections are kept between requests, each for less
-    than the server's own idle time. Any number of tasks may use one client.
+    It keeps up to `idle_connections_max` idle connections, each for less than the server's idle timeout.
     """
 
     def __init__(
@@ -101,7 +100,7 @@ class HttpClient:
         timeout_s: float = 30.0,
         body_bytes_max: int = 64 * 2**20,
     ) -> HttpReply:
-        """The whole answer within `timeout_s`; see the package for what it raises."""
+        """Return the complete response within `timeout_s`. See the package docstring for exceptions."""
         with trio.fail_after(timeout_s):
             async with self.stream(method, target, headers=headers, body=body, timeout_s=timeout_s) as stream:
                 content = await stream.read(body_bytes_max)
@@ -117,10 +116,9 @@ class HttpClient:
         body: bytes | AsyncIterator[bytes] = b"",
         timeout_s: float = 30.0,
     ) -> AsyncGenerator[HttpStream, None]:
-        """The answer as a stream; `timeout_s` bounds each wait until its head is there.
+        """Stream the response. `timeout_s` limits each step until the response head arrives.
 
-        A body given as an iterator is sent chunked, and each piece has `timeout_s`. The
-        connection is kept when the answer was read to its end, else closed.
+        An iterator body is sent chunked. The connection is reused only if the response is read completely.
         """
         connection, head = await self._exchange(method, target, headers, body, timeout_s)
         try:
@@ -129,7 +127,7 @@ class HttpClient:
             await self._release(connection)
 
     async def aclose(self) -> None:
-        """Close what is kept; a later request opens a new connection."""
+        """Close idle connections. The client remains usable."""
         while self._idle:
             await self._idle.pop().aclose()
 
@@ -146,7 +144,7 @@ class HttpClient:
             try:
                 return connection, await connection.exchange(method, target, fields, body, timeout_s)
             except trio.BrokenResourceError:
-                # The server may have closed it for idleness just as we wrote.
+                # The server may have closed the idle connection just as we wrote.
                 if connection.has_answered or not is_repeatable:
                     raise
         connection = _Connection(await self._connect(), self._limits)
@@ -168,16 +166,16 @@ class _Connection:
         self.has_answered = False
 
     def is_usable(self) -> bool:
-        """Whether the other side has not closed it, as far as can be seen without reading."""
+        """Return whether the idle connection still appears open, without reading from it."""
         if trio.current_time() - self._idle_since > self._idle_timeout_s:
             return False
-        # A kept connection has nothing to say: what can be read is an end of stream or a late error.
+        # If an idle connection is readable, it has an EOF or a late error.
         return not (isinstance(self._stream, trio.SocketStream) and self._stream.socket.is_readable())
 
     async def exchange(
         self, method: str, target: str, headers: Headers, body: bytes | AsyncIterator[bytes], timeout_s: float
     ) -> h11.Response:
-        """Send one request and read the head of its answer; closes itself when that fails."""
+        """Send a request and read the response head. Close the connection on failure."""
         self.has_answered = False
         try:
             return await self._exchange(method, target, headers, body, timeout_s)
@@ -205,7 +203,7 @@ class _Connection:
                     await self._send(timeout_s, h11.Data(data=piece))
                 await self._send(timeout_s, h11.EndOfMessage())
         except trio.BrokenResourceError:
-            # A server that refuses a body answers before it has read all of it, and closes.
+            # A server that rejects a body may respond and close before reading all of it.
             if self._h11.our_state is h11.SEND_BODY:
                 self._h11.send_failed()
         with trio.fail_after(timeout_s):
@@ -223,41 +221,41 @@ class _Connection:
             if isinstance(event, h11.Response):
                 return event
             if not isinstance(event, h11.InformationalResponse):
-                raise PeerProtocolError(f"the server answered with {type(event).__name__} where a head was due")
+                raise PeerProtocolError(f"expected a response head from the server, got {type(event).__name__}")
 
     async def _next_event(self) -> h11.Event | type[h11.PAUSED]:
         try:
             while (event := self._h11.next_event()) is h11.NEED_DATA:
                 received = await self._stream.receive_some(RECEIVE_BYTES)
                 if not received and not self.has_answered and not self._h11.trailing_data[0]:
-                    raise trio.BrokenResourceError("the server closed the connection before it answered")
+                    raise trio.BrokenResourceError("the server closed the connection before responding")
                 self.has_answered = self.has_answered or bool(received)
                 self._h11.receive_data(bytes(received))
                 if self._h11.their_state is h11.SEND_RESPONSE:
                     self._check_greeting(self._h11.trailing_data[0])
         except h11.RemoteProtocolError as error:
             if self._h11.trailing_data[1]:
-                raise trio.BrokenResourceError(f"the server broke off its answer: {error}") from error
-            raise PeerProtocolError(f"the answer is no HTTP/1.1: {error}") from error
+                raise trio.BrokenResourceError(f"the server's response was cut off: {error}") from error
+            raise PeerProtocolError(f"the response is not valid HTTP/1.1: {error}") from error
         if isinstance(event, h11.ConnectionClosed):
-            raise trio.BrokenResourceError("the server closed the connection before it answered")
-        assert not isinstance(event, type) or event is h11.PAUSED, f"{event} is no event"
+            raise trio.BrokenResourceError("the server closed the connection before responding")
+        assert not isinstance(event, type) or event is h11.PAUSED, f"{event} is not an event"
         return event
 
     def _check_greeting(self, received: bytes) -> None:
-        """Refuse at once what does not begin like HTTP: another server may wait for us to speak on."""
+        """Fail fast on non-HTTP data; a server of another protocol may be waiting for more input."""
         if received[: len(_GREETING)] != _GREETING[: len(received)]:
-            raise PeerProtocolError(f"the answer is no HTTP/1.1: it begins with {received[:20]!r}")
+            raise PeerProtocolError(f"the response is not valid HTTP/1.1: it starts with {received[:20]!r}")
 
     async def receive_piece(self) -> bytes | None:
-        """The next piece of the body, None after the last."""
+        """Return the next body chunk, or None at the end."""
         if self._h11.their_state in {h11.DONE, h11.MUST_CLOSE, h11.CLOSED}:
             return None
         event = await self._next_event()
         return bytes(event.data) if isinstance(event, h11.Data) else None
 
     def rewind(self) -> bool:
-        """Get ready for another request; False when that is impossible."""
+        """Prepare for another request. Return False if the connection cannot be reused."""
         if self._h11.our_state is not h11.DONE or self._h11.their_state is not h11.DONE:
             return False
         self._h11.start_next_cycle()

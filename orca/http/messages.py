@@ -1,4 +1,4 @@
-"""What a handler is given and what it gives back."""
+"""Request and response types for HTTP handlers."""
 
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -12,19 +12,18 @@ import trio
 from orca.errors import ErrorEnvelope, InvalidRequestError, OrcaError, PayloadTooLargeError, to_body
 
 Headers: TypeAlias = tuple[tuple[str, str], ...]
-"""Fields in order, names in lower case."""
+"""Headers in order, with lowercase names."""
 
 QUERY_FIELDS_MAX: Final = 1000
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 
 
 class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Bounds of one connection. Times are seconds, sizes bytes.
+    """Per-connection limits, in seconds and bytes.
 
-    `head_timeout_s` runs from the first byte of a head to its end, and bounds a client
-    that sends one byte at a time. `body_timeout_s` and `send_timeout_s` bound the wait
-    for progress, not the whole transfer, so that large bodies may take their time.
-    `body_bytes_max` is what `Request.read` allows where its caller names no limit.
+    `head_timeout_s` covers the whole request head, which stops clients that send one byte at a time. `body_timeout_s`
+    and `send_timeout_s` limit stalls, not the whole transfer, so large bodies can be slow. `body_bytes_max` is the
+    default limit of `Request.read`.
     """
 
     head_bytes_max: int = 32 * 1024
@@ -36,14 +35,14 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Request:
-    """One request. `target` is as it was sent; `path` and `query` are its decoded parts.
+    """An HTTP request. `target` is as received; `path` and `query` are its parts.
 
-    `segments` are the parts of the path between its slashes, each decoded for itself,
-    so that an encoded slash stays inside its segment. `peer` names the other end.
+    `segments` are the path segments, decoded separately so that an encoded slash stays within its segment. `peer`
+    identifies the client.
     """
 
     def __init__(self, method: str, target: str, headers: Headers, peer: str, body: AsyncIterator[bytes]) -> None:
-        """Raises `InvalidRequestError` for a target that cannot be decoded."""
+        """Parse `target`. Raises `InvalidRequestError` if it cannot be decoded."""
         self.method = method
         self.target = target
         self.headers = headers
@@ -55,25 +54,24 @@ class Request:
         self.query = _query(raw_query)
 
     def header(self, name: str) -> str | None:
-        """The first field `name` (lower case), or None."""
+        """Return the first header called `name` (lowercase), or None."""
         return next((value for key, value in self.headers if key == name), None)
 
     @property
     def content_type(self) -> str:
-        """The media type of the body in lower case, without its parameters; may be empty."""
+        """The body's lowercase media type without parameters, or an empty string."""
         return (self.header("content-type") or "").partition(";")[0].strip().lower()
 
     @property
     def has_body(self) -> bool:
-        """Whether its head announces content."""
+        """Whether the headers announce a body."""
         return self.header("transfer-encoding") is not None or int(self.header("content-length") or "0") > 0
 
     def chunks(self, bytes_max: int) -> AsyncIterator[bytes]:
-        """The body as it comes, once.
+        """Iterate over the body, once.
 
-        Raises `PayloadTooLargeError` at once when the declared length is above
-        `bytes_max`. The iterator raises it as soon as more has come, and
-        `InvalidRequestError` when the body breaks off or its framing is wrong.
+        Raises `PayloadTooLargeError` if the declared length exceeds `bytes_max`. The iterator raises it if the received
+        data does, and `InvalidRequestError` if the body is truncated or malformed.
         """
         declared = self.header("content-length")
         if declared is not None and int(declared) > bytes_max:
@@ -81,12 +79,12 @@ class Request:
         return _Bounded(self._body, bytes_max)
 
     async def read(self, bytes_max: int) -> bytes:
-        """The whole body; raises like `chunks`."""
+        """Read the whole body. Raises like `chunks`."""
         return b"".join([piece async for piece in self.chunks(bytes_max)])
 
 
 class _Bounded(AsyncIterator[bytes]):
-    """`pieces`, up to `bytes_max` bytes; no generator, so that leaving it half-read needs no care."""
+    """Limits `pieces` to `bytes_max` bytes. Not a generator, so it needs no cleanup if abandoned."""
 
     def __init__(self, pieces: AsyncIterator[bytes], bytes_max: int) -> None:
         self._pieces = pieces
@@ -102,7 +100,7 @@ class _Bounded(AsyncIterator[bytes]):
 
 
 class Response(msgspec.Struct, frozen=True, kw_only=True):
-    """A complete answer; the length is added when it is sent."""
+    """A complete response. `Content-Length` is added when it is sent."""
 
     status: int = 200
     headers: Headers = ()
@@ -110,11 +108,10 @@ class Response(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StreamResponse(msgspec.Struct, frozen=True, kw_only=True):
-    """An answer made while it is sent.
+    """A streamed response.
 
-    `content` is entered before the head goes out, so that what its entry raises still
-    becomes an ordinary error answer. It is left when its pieces end, when the client
-    leaves, or when the server stops.
+    `content` is entered before the head is sent, so errors on entry become normal error responses. It is exited when
+    the stream ends, the client disconnects or the server stops.
     """
 
     content: AbstractAsyncContextManager[AsyncIterator[bytes]]
@@ -123,7 +120,7 @@ class StreamResponse(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Upgrade(msgspec.Struct, frozen=True, kw_only=True):
-    """Hands the connection over: `run` gets a stream that starts with the request's own bytes."""
+    """Hands the connection to `run`, as a stream that starts with the request's own bytes."""
 
     run: Callable[[trio.abc.Stream], Awaitable[None]]
 
@@ -132,7 +129,7 @@ Reply: TypeAlias = Response | StreamResponse | Upgrade
 
 
 def error_response(error: OrcaError, *, status: int | None = None, headers: Headers = ()) -> Response:
-    """What is answered for `error`; `status` replaces the one of its class."""
+    """Build the response for `error`. `status` overrides the status of its class."""
     return Response(
         status=status or error.http_status,
         headers=(("content-type", "application/json"), ("cache-control", "no-store"), *headers),
@@ -141,35 +138,35 @@ def error_response(error: OrcaError, *, status: int | None = None, headers: Head
 
 
 def _too_large(what: str, bytes_max: int) -> PayloadTooLargeError:
-    return PayloadTooLargeError(f"{what}; at most {bytes_max} are taken here")
+    return PayloadTooLargeError(f"{what}; the limit is {bytes_max}")
 
 
 def _origin_form(target: str) -> str:
-    """`target` without the scheme and host of an absolute form (RFC 9112 §3.2.2)."""
+    """Strip the scheme and host from an absolute-form target (RFC 9112 §3.2.2)."""
     for scheme in ("http://", "https://"):
         if target.lower().startswith(scheme):
             host, slash, rest = target[len(scheme) :].partition("/")
             return slash + rest if slash else "/" + host[host.find("?") :] if "?" in host else "/"
     if not target.startswith("/"):
-        raise InvalidRequestError(f"the request target {target[:80]!r} is no path; write it like /v1/status")
+        raise InvalidRequestError(f"invalid request target {target[:80]!r}: expected a path such as /v1/status")
     return target
 
 
 def _decoded(segment: str, path: str) -> str:
     if _BAD_PERCENT.search(segment):
-        raise InvalidRequestError(f"the path {path[:80]!r} has a % that two hex digits do not follow")
+        raise InvalidRequestError(f"invalid path {path[:80]!r}: % must be followed by two hex digits")
     try:
         return unquote_to_bytes(segment).decode()
     except UnicodeDecodeError as error:
-        raise InvalidRequestError(f"the path {path[:80]!r} is not UTF-8 where it is percent-encoded") from error
+        raise InvalidRequestError(f"invalid path {path[:80]!r}: percent-encoded text is not UTF-8") from error
 
 
 def _query(text: str) -> tuple[tuple[str, str], ...]:
     if _BAD_PERCENT.search(text):
-        raise InvalidRequestError(f"the query {text[:80]!r} has a % that two hex digits do not follow")
+        raise InvalidRequestError(f"invalid query {text[:80]!r}: % must be followed by two hex digits")
     try:
         return tuple(parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=QUERY_FIELDS_MAX))
     except UnicodeDecodeError as error:
-        raise InvalidRequestError(f"the query {text[:80]!r} is not UTF-8 where it is percent-encoded") from error
+        raise InvalidRequestError(f"invalid query {text[:80]!r}: percent-encoded text is not UTF-8") from error
     except ValueError as error:
         raise InvalidRequestError(f"the query has more than {QUERY_FIELDS_MAX} fields") from error

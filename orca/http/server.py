@@ -1,17 +1,18 @@
-"""The server's half: one connection, one task, one request after another."""
+"""HTTP/1.1 server: one task per connection, one request at a time."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import h11
 import trio
 
+from orca import compat
 from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
 from orca.http.messages import Headers, HttpLimits, Reply, Request, Response, StreamResponse, Upgrade, error_response
 
 Handler: TypeAlias = Callable[[Request], Awaitable[Reply]]
 OnError: TypeAlias = Callable[[Request | None, Exception], Response]
-"""Makes the answer for what a handler raised, and logs it if nobody else will."""
+"""Builds the response for a handler's exception, and logs it if necessary."""
 
 RECEIVE_BYTES: Final = 16 * 1024
 SEND_BYTES: Final = 64 * 1024
@@ -23,12 +24,12 @@ _BODILESS: Final = frozenset({204, 304})
 
 
 class _ClientGoneError(Exception):
-    """The connection is of no more use: the client left, or takes nothing."""
+    """The client disconnected or stopped reading."""
 
 
-def answer_error(request: Request | None, error: Exception) -> Response:
-    """The plainest `OnError`: the error's own answer, and 500 for what is not in the tree."""
-    return error_response(error if isinstance(error, OrcaError) else OrcaError("the server failed to answer"))
+def default_on_error(request: Request | None, error: Exception) -> Response:
+    """Map an OrcaError to its response and anything else to 500. This is the default `OnError`."""
+    return error_response(error if isinstance(error, OrcaError) else OrcaError("internal server error"))
 
 
 async def serve_http(
@@ -37,12 +38,11 @@ async def serve_http(
     *,
     limits: HttpLimits | None = None,
     peer: str = "",
-    on_error: OnError = answer_error,
+    on_error: OnError = default_on_error,
 ) -> None:
-    """Serve the requests of one connection until either side ends it, then close it.
+    """Serve one connection until either side closes it.
 
-    Whatever the client sends or `handler` raises ends in an answer or in the end of
-    this connection, never in an exception; only cancellation passes through.
+    Client and handler errors produce a response or close the connection. Only cancellation propagates.
     """
     connection = _Connection(stream, limits or HttpLimits(), peer, on_error)
     try:
@@ -66,15 +66,17 @@ class _Connection:
         self._body_bytes = 0
 
     async def serve_one(self, handler: Handler) -> bool:
-        """Whether the connection can take another request."""
+        """Serve one request and return whether the connection can be reused."""
         try:
             head = await self._read_head()
         except h11.RemoteProtocolError as error:
-            answer = InvalidRequestError(f"this is not HTTP/1.1 as RFC 9112 has it: {error}")
+            answer = InvalidRequestError(f"invalid HTTP/1.1 request (RFC 9112): {error}")
             await self._respond(error_response(answer, status=error.error_status_hint), method="GET")
             return await self._finish()
         except trio.TooSlowError:
-            slow = InvalidRequestError(f"the head of the request was not whole after {self._limits.head_timeout_s:g} s")
+            slow = InvalidRequestError(
+                f"timed out after {self._limits.head_timeout_s:g} s waiting for the request headers"
+            )
             await self._respond(error_response(slow, status=408), method="GET")
             return await self._finish()
         if head is None:
@@ -87,7 +89,7 @@ class _Connection:
             reply = await handler(request)
         except _ClientGoneError:
             raise
-        except Exception as error:  # noqa: BLE001 - the boundary: whatever a handler raises is answered
+        except Exception as error:  # noqa: BLE001 - every handler error becomes a response
             reply = self._on_error(request, error)
         return await self._reply(request, head, reply, method)
 
@@ -105,9 +107,9 @@ class _Connection:
     # Reading
 
     async def _read_head(self) -> h11.Request | None:
-        """The next head; None when the client ended the connection or stayed idle.
+        """Read the next request head, or return None on disconnect or idle timeout.
 
-        Raises h11's error and `trio.TooSlowError`.
+        Raises h11 errors and `trio.TooSlowError`.
         """
         if not self._held and not self._h11.trailing_data[0]:
             with trio.move_on_after(self._limits.idle_timeout_s) as scope:
@@ -121,7 +123,7 @@ class _Connection:
             return None
         size = len(event.target) + sum(len(name) + len(value) + 4 for name, value in event.headers)
         if size > self._limits.head_bytes_max:
-            message = f"the head has {size} bytes; at most {self._limits.head_bytes_max} are taken"
+            message = f"the request head has {size} bytes; the limit is {self._limits.head_bytes_max}"
             raise h11.RemoteProtocolError(message, error_status_hint=431)
         self._body_read = trio.Event()
         self._body_bytes = 0
@@ -129,12 +131,12 @@ class _Connection:
             name == b"transfer-encoding" or (name == b"content-length" and value != b"0")
             for name, value in event.headers
         ):
-            self._h11.next_event()  # the end of a message that has no body
+            self._h11.next_event()  # consume EndOfMessage
             self._body_read.set()
         return event
 
     async def _fill(self) -> None:
-        """Give h11 more bytes, or the end of the stream."""
+        """Feed more data, or EOF, to h11."""
         received, self._held = self._held, b""
         if not received:
             try:
@@ -148,7 +150,7 @@ class _Connection:
         return Request(head.method.decode("ascii"), head.target.decode("ascii"), headers, self._peer, _Body(self))
 
     async def body_piece(self) -> bytes:
-        """The next piece of the body; empty at its end. Raises `InvalidRequestError`."""
+        """Return the next body chunk, or empty bytes at the end. Raises `InvalidRequestError`."""
         if self._body_read.is_set():
             return b""
         try:
@@ -159,10 +161,12 @@ class _Connection:
                     await self._fill()
         except trio.TooSlowError as error:
             raise InvalidRequestError(
-                f"nothing more of the body came for {self._limits.body_timeout_s:g} s after {self._body_bytes} bytes"
+                f"the request body stalled for {self._limits.body_timeout_s:g} s after {self._body_bytes} bytes"
             ) from error
         except h11.RemoteProtocolError as error:
-            raise InvalidRequestError(f"the body broke off after {self._body_bytes} bytes: {error}") from error
+            raise InvalidRequestError(
+                f"the request body was cut off after {self._body_bytes} bytes: {error}"
+            ) from error
         if isinstance(event, h11.Data):
             self._body_bytes += len(event.data)
             return bytes(event.data)
@@ -172,7 +176,7 @@ class _Connection:
     # Writing
 
     async def _send(self, *events: h11.Event) -> None:
-        """Put `events` on the wire; raises `_ClientGoneError` when the client takes nothing."""
+        """Send `events`. Raises `_ClientGoneError` if the client stops reading."""
         pieces = b"".join(self._h11.send(event) or b"" for event in events)
         view = memoryview(pieces)
         try:
@@ -204,8 +208,8 @@ class _Connection:
         failure: Exception | None = None
         try:
             async with reply.content as pieces:
-                # From here nothing may be raised through the context: one that holds a
-                # nursery would wrap it in a group, and its owner would see our troubles.
+                # Do not raise through the context from here on: a nursery inside it would wrap our error in a group and
+                # expose it to the context's owner.
                 is_begun = True
                 failure = await self._pump(reply, pieces, method)
         except Exception as error:  # noqa: BLE001 - the boundary, as above
@@ -221,7 +225,7 @@ class _Connection:
         raise _ClientGoneError from failure
 
     async def _pump(self, reply: StreamResponse, pieces: AsyncIterator[bytes], method: str) -> Exception | None:
-        """Send the head and all pieces; what stopped it, or None."""
+        """Send the head and all chunks. Return the exception that stopped it, or None."""
         failure: Exception | None = _ClientGoneError()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch, nursery.cancel_scope)
@@ -239,9 +243,9 @@ class _Connection:
         return failure
 
     async def _watch(self, scope: trio.CancelScope) -> None:
-        """Cancel `scope` when the client leaves; keep what else it sends for later.
+        """Cancel `scope` when the client disconnects, and buffer anything else it sends.
 
-        Waits for the end of the request's body first: until then its reader owns the stream.
+        Starts after the request body has been read; until then, the body's reader owns the stream.
         """
         await self._body_read.wait()
         while len(self._held) < HELD_BYTES_MAX:
@@ -266,9 +270,9 @@ class _Connection:
     # Between requests
 
     async def _drain(self) -> None:
-        """Take what is left of a small body, so that the connection can be kept.
+        """Discard the rest of a small body so that the connection can be reused.
 
-        A client that waits for `100 Continue` sends none; a large rest is not worth it.
+        A client that is waiting for `100 Continue` sends no body, and a large one is not worth reading.
         """
         if self._h11.their_state is not h11.SEND_BODY or self._h11.they_are_waiting_for_100_continue:
             return
@@ -289,10 +293,10 @@ class _Connection:
         return False
 
     async def _linger(self) -> None:
-        """Read on for a moment after our last byte.
+        """Keep reading briefly after our last byte.
 
-        Closing a socket with unread bytes sends a reset, which can destroy the answer
-        before the client has read it (RFC 9112 §9.6).
+        Closing a socket with unread data sends a reset, which can discard the response before the client reads it (RFC
+        9112 §9.6).
         """
         if not isinstance(self._stream, trio.abc.HalfCloseableStream):
             return
@@ -317,7 +321,7 @@ class _Body(AsyncIterator[bytes]):
 
 
 class _PrefixedStream(trio.abc.Stream):
-    """`stream` with `first` in front of what it receives."""
+    """Stream that yields `first` before the data of `stream`."""
 
     def __init__(self, first: bytes, stream: trio.abc.Stream) -> None:
         self._first = first
@@ -339,3 +343,7 @@ class _PrefixedStream(trio.abc.Stream):
 
     async def aclose(self) -> None:
         await self._stream.aclose()
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

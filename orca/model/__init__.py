@@ -1,7 +1,8 @@
-"""The nouns of Orca: pure values that every package shares, importing nothing of ours.
+"""Orca's data model: plain values shared by all packages. No I/O.
 
-One meaning each. A *node* is a computer that runs the agent. A *service* is what
-a person asked for, an *allocation* one placed copy of it, a *revision* one
-accepted version of its spec. A *runtime* (Docker or Wasm) can run a workload; an
-*instance* is what the runtime made for an allocation.
+A *node* is a host that runs the agent. A *service* is a workload as the user specified it, and a *revision* is one
+accepted version of its spec. An *allocation* is one placed replica of a service. A *runtime* (Docker or Wasm) runs
+workloads, and an *instance* is what it creates for an allocation.
+
+The docstrings of API bodies appear as descriptions in the OpenAPI document.
 """

@@ -1,17 +1,17 @@
-"""Alerts: what is wrong now or was lately, the evidence, what it may come from, and what people said about it."""
+"""Alerts, with their evidence, possible causes, acknowledgements and silences."""
 
 import enum
 
 import msgspec
 
+from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, RequestId, ServiceId, SilenceId
 from orca.model.units import WallMs
-from orca.model.view import NodeSilence, Observation
 
 
 class AlertRule(enum.Enum):
-    """Which rule found it; the name is stable."""
+    """The rule that raised an alert. The names are stable."""
 
     CRASH_LOOP = "crash-loop"
     OUT_OF_MEMORY = "out-of-memory"
@@ -45,19 +45,20 @@ class AlertRule(enum.Enum):
     GOSSIP_FALSE_POSITIVES = "gossip-false-positives"
     SCALE_LIMIT = "scale-limit"
     VOLUME_LOST = "volume-lost"
+    RELAY_FULL = "relay-full"
     OWN = "own"
-    """One that the cluster's people made."""
+    """A custom rule."""
 
 
 class AlertState(enum.Enum):
-    """Whether it still holds."""
+    """Whether an alert is still firing."""
 
     FIRING = "firing"
     RESOLVED = "resolved"
 
 
 class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
-    """One candidate: what it would be, the fact that speaks for it, and the command that checks or mends it."""
+    """A possible cause, its supporting evidence (`because`), and a command to check or fix it."""
 
     cause: str
     because: str
@@ -65,26 +66,26 @@ class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RankedBy(enum.Enum):
-    """Who put possible causes in their order."""
+    """The method that ranked the possible causes."""
 
     RULES = "rules"
     WORDS = "words"
-    """Those of the program's output."""
+    """Keywords in the workload's logs."""
     MODEL = "model"
-    """The language model of the node that answers, among the causes that rules and words let through."""
+    """The responding node's language model, choosing among the causes that rules and keywords allow."""
 
 
 class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How possible causes came to their order; `note`: what a model changed, or why none was asked."""
+    """Ranking method for the possible causes. `note` says what the model changed, or why it was not used."""
 
     by: RankedBy
     note: str = ""
 
 
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a larger model of the operator's, `model`, wrote of an alert: sentences that its evidence supports.
+    """Alert summary written by the external `model`, limited to sentences that the evidence supports.
 
-    `note`: how much was left out, or why there is no text.
+    `note` says how much was omitted, or why there is no text.
     """
 
     model: str
@@ -93,7 +94,7 @@ class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AlertDeed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What somebody said about an alert; it holds until `ends_at_ms`, None: until the alert is over."""
+    """An acknowledgement or manual resolution. It lasts until `ends_at_ms` or, if null, until the alert resolves."""
 
     by: str
     at_ms: WallMs
@@ -102,7 +103,7 @@ class AlertDeed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class SilenceView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Until `ends_at_ms` nobody is told of alerts that all its given fields fit; one that is not given fits any."""
+    """Suppresses notifications until `ends_at_ms` for alerts that match all fields that are set."""
 
     id: SilenceId
     by: str
@@ -117,7 +118,7 @@ class SilenceView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
 
 class EarlierRun(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An alert as it was once. `change`: what was changed of its service before it was over; empty: nothing."""
+    """An earlier occurrence of an alert. `change` is the service change that preceded its resolution, if any."""
 
     alert: str
     since_ms: WallMs
@@ -126,17 +127,15 @@ class EarlierRun(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One alert. `id` is the rule and the subject, so what happens again to the same subject is the same alert.
+    """An alert. `id` combines the rule and the subject, so a recurrence has the same ID.
 
-    `facts` are sentences that the events support; `quotes` are words of events, without control characters and
-    without what looks like a secret. `causes` are possible ones, the likeliest first. `nodes` are where it happened,
-    of a member the member itself. `stands_for`: alerts that are not shown, because they come from this one.
-    `resolved_by`: somebody said that it is over, and nothing has happened since. `told`: channels that know that it
-    fires. `change`: of one that is over, as in `EarlierRun`. `earlier`: the same alert the last times, then those of
-    its service that had the same likeliest cause.
+    `facts` are statements derived from events. `quotes` are event messages with control characters and likely secrets
+    removed. `causes` are ordered by likelihood. `nodes` are the affected nodes. `stands_for` lists alerts that are
+    hidden because this one causes them. `resolved_by` is set after a manual resolution with no new events since. `told`
+    lists the notified channels. `change` is as in `EarlierRun`. `earlier` lists previous occurrences, then the
+    service's other alerts with the same most likely cause.
 
-    `output`: what its copies printed, quoted, the most telling line first; it, `ranking` and `prose` are only in
-    `GET /v1/alerts/causes`.
+    `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
     """
 
     id: str
@@ -166,7 +165,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One alert with what its copies printed. `silent`: nodes whose part of that is missing."""
+    """An alert with its replicas' log output. `silent` lists nodes that did not respond."""
 
     observation: Observation
     alert: AlertView
@@ -174,7 +173,7 @@ class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
 
 
 class AlertsReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Alerts, firing ones first. `looked_from_ms`: what was over before may be missing; None: nothing is."""
+    """Alerts, firing ones first. Alerts resolved before `looked_from_ms`, if it is set, may be missing."""
 
     observation: Observation
     alerts: tuple[AlertView, ...]
@@ -183,7 +182,7 @@ class AlertsReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
 
 class RuleView(msgspec.Struct, frozen=True, kw_only=True):
-    """What a rule looks for, in sentences: when it fires, when it is over, and what hides it."""
+    """Description of a rule: when it fires, when it resolves, and which rules suppress it."""
 
     rule: AlertRule
     severity: Severity
@@ -193,20 +192,20 @@ class RuleView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RulesReply(msgspec.Struct, frozen=True, kw_only=True):
-    """All rules."""
+    """All built-in alert rules."""
 
     rules: tuple[RuleView, ...]
 
 
 class SilencesReply(msgspec.Struct, frozen=True, kw_only=True):
-    """Silences that have not ended; of a change the one that was made or ended."""
+    """The active silences or, after a change, the silence that was created or ended."""
 
     observation: Observation
     silences: tuple[SilenceView, ...] = ()
 
 
 class AcknowledgeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Somebody sees to `alerts` (ids): why, and for how long at most (None: until they are over)."""
+    """Acknowledges `alerts` (IDs) for at most `ttl_s` or, if null, until they resolve."""
 
     alerts: tuple[str, ...]
     reason: str = ""
@@ -215,7 +214,7 @@ class AcknowledgeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unkno
 
 
 class ResolveRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`alerts` (ids) are over, and why that is known; what happens from now on raises them again."""
+    """Marks `alerts` (IDs) as resolved. New events fire them again."""
 
     alerts: tuple[str, ...]
     reason: str = ""
@@ -223,7 +222,7 @@ class ResolveRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
 
 class SilenceRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """For `ttl_s` nobody is told of alerts that all the given fields fit; `node` is a name or an id."""
+    """Suppresses notifications for `ttl_s` for alerts that match all given fields. `node` is a name or ID."""
 
     reason: str
     ttl_s: float

@@ -1,4 +1,4 @@
-"""One placed copy of a service: what was decided, and what its node sees."""
+"""Allocations (placed replicas): their desired and observed state."""
 
 import enum
 
@@ -10,18 +10,17 @@ from orca.model.units import WallMs
 
 
 class DesiredStatus(enum.Enum):
-    """What the cluster decided about an allocation; it never goes back from `stopped`."""
+    """Desired state of an allocation. `stopped` is final."""
 
     RUNNING = "running"
     STOPPED = "stopped"
 
 
 class Phase(enum.Enum):
-    """How far an allocation is, as its node sees it.
+    """Lifecycle phase of an allocation, as observed by its node.
 
-    pending → preparing (pull, compile) → starting → running → stopping → stopped.
-    A copy that died and will be tried again is in `backoff`; one that ended for good is
-    `completed` (exit 0) or `failed`.
+    pending → preparing (pull, compile) → starting → running → stopping → stopped. A replica that is waiting to restart
+    is in `backoff`. One that exited permanently is `completed` (exit code 0) or `failed`.
     """
 
     PENDING = "pending"
@@ -38,12 +37,18 @@ class Phase(enum.Enum):
 TERMINAL_PHASES = frozenset({Phase.STOPPED, Phase.COMPLETED, Phase.FAILED})
 
 
-class Allocation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, gc=False):
-    """A decision: copy number `slot` of `service` at `revision` belongs on `node`.
+class Health(enum.Enum):
+    """Why a running replica with a `healthcheck` is not ready: it still has time to pass, or it has failed."""
 
-    `template` is the hash of what a running copy depends on; a newer revision with the
-    same template takes the copy over as it is. `gpus` are the devices that it has for itself. `moves_to`:
-    where its successor is to be, for a better spread.
+    STARTING = "starting"
+    UNHEALTHY = "unhealthy"
+
+
+class Allocation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, gc=False):
+    """Placement decision: replica `slot` of `service` at `revision` runs on `node`.
+
+    `template` hashes the settings that a running replica depends on; a newer revision with the same template keeps the
+    replica. `gpus` are its exclusive devices. `moves_to` is the node chosen for its replacement by rebalancing.
     """
 
     id: AllocationId
@@ -59,7 +64,7 @@ class Allocation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
-    """Where `port` of an instance is reached from its own node."""
+    """Address at which an instance's `port` is reachable from its own node."""
 
     port: int
     host: str
@@ -68,7 +73,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PrepareProgress(msgspec.Struct, frozen=True, kw_only=True):
-    """How far a pull or a compilation is; `total` 0 means unknown."""
+    """Progress of a pull or compilation. `total` is 0 if unknown."""
 
     step: str
     current: int = 0
@@ -76,12 +81,11 @@ class PrepareProgress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """A belief: what the node `node` last saw of one allocation.
+    """Observed state of an allocation, written only by its node.
 
-    Only that node writes it. `version` counts its changes in one life of that node, and begins anew with the next.
-    `is_ready` decides traffic. `reason` says in words why it is where it is ("exit code 1 (3 restarts)").
-    `since_ms` is when the phase or readiness last changed, `ready_since_ms` when it
-    last became ready.
+    `version` counts changes and resets when the node restarts. `is_ready` controls traffic. `reason` explains the phase
+    ("exit code 1 (3 restarts)"). `since_ms` is the last change of phase or readiness, and `ready_since_ms` the last
+    time it became ready. `address` is a running container's address in the cluster network, if it has one.
     """
 
     allocation: AllocationId
@@ -100,3 +104,5 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     next_start_at_ms: WallMs | None = None
     endpoints: tuple[Endpoint, ...] = ()
     progress: PrepareProgress | None = None
+    health: Health | None = None
+    address: str = ""

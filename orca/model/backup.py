@@ -1,20 +1,20 @@
-"""What a backup of a cluster's state says of itself, and requests about backups."""
+"""Backup metadata, settings and API bodies."""
 
 from collections.abc import Callable
 from typing import Final
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import BlobDigest, ClusterId, LogIndex, RequestId, SecretId, ServiceId, SpecRevision
 from orca.model.units import Bytes, WallMs
-from orca.model.view import Observation
 
 BACKUP_FORMAT: Final = 1
-"""Of the whole file; a newer one is refused before anything else of it is read."""
+"""File format version. A newer version is rejected before anything else is read."""
 
 
 class BackupService(msgspec.Struct, frozen=True, kw_only=True):
-    """A service in a backup; the data of its `volumes` is not."""
+    """A service in a backup. The data in its `volumes` is not included."""
 
     id: ServiceId
     revision: SpecRevision
@@ -24,18 +24,17 @@ class BackupService(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupNode(msgspec.Struct, frozen=True, kw_only=True):
-    """A node as it was; a restored cluster has none of them, but who comes back can be labelled alike."""
+    """A node at the time of the backup. Nodes are not restored; this record helps to label their replacements."""
 
     name: str
     labels: dict[str, str] = {}
 
 
 class BackupContents(msgspec.Struct, frozen=True, kw_only=True):
-    """What is in a backup and where it is from.
+    """Contents and origin of a cluster backup.
 
-    `index` is the log entry up to which it has everything. `is_confirmed`: a quorum said that this was all there was;
-    without one others may have known more. `epoch` is that of the group. `missing` are modules and files of services
-    that were on no node that answered.
+    `index` is the last included log entry. `is_confirmed` means that a quorum confirmed it as the latest. `epoch` is
+    the Raft group's epoch. `missing` lists modules and files that no reachable node had.
     """
 
     format: int
@@ -56,9 +55,9 @@ class BackupContents(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeContents(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What is in the backup of a volume, which is called `<project>/<name>`, and where it is from.
+    """Contents and origin of the backup of a volume, named `<project>/<name>`.
 
-    `files` and `size_bytes` are known to who has read it.
+    `files` and `size_bytes` are known only after reading the whole backup.
     """
 
     format: int
@@ -72,21 +71,21 @@ class VolumeContents(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class VolumeRestored(msgspec.Struct, frozen=True, kw_only=True):
-    """The volume has the files of a backup now, on `node`."""
+    """A volume that was restored on `node`."""
 
     volume: str
     node: str
 
 
 class RecoveryKeyRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Backups are sealed for `recipient` from now on: the public half of a recovery key, `age1...`."""
+    """Sets the public key (`age1...`) that future backups are encrypted to."""
 
     recipient: str
     request_id: RequestId | None = None
 
 
 class BackupView(msgspec.Struct, frozen=True, kw_only=True):
-    """One that the cluster made by itself; `place` is a path on `node`, or the program that took it there."""
+    """A scheduled backup. `place` is its path on `node`, or the command that received it."""
 
     made_at_ms: WallMs
     node: str
@@ -95,7 +94,7 @@ class BackupView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SavedVolumeView(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume on `node` that is saved with the cluster: its newest backup, which `place` is empty without."""
+    """The latest scheduled backup of a volume on `node`. `place` is empty if there is none yet."""
 
     volume: str
     node: str
@@ -107,9 +106,9 @@ class SavedVolumeView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupsReply(msgspec.Struct, frozen=True, kw_only=True):
-    """For whom backups are sealed (empty while there is no recovery key), and those made by themselves, newest first.
+    """The backup recipient (empty without a recovery key) and the scheduled backups, newest first.
 
-    `every_s`: how often; None while no node's settings ask for it. `overdue_s`: for how long one has been missing.
+    `every_s` is the interval, or null if no node schedules backups. `overdue_s` is how late the next one is.
     """
 
     observation: Observation
@@ -122,34 +121,38 @@ class BackupsReply(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Backups of the cluster's state that are made by themselves, by one of the nodes that are told so here."""
+    """Scheduled cluster backups. One of the nodes that configure this section takes each backup."""
 
     every_hours: float = 0.0
-    """How often; 0: this node makes none."""
+    """Interval between backups. 0 disables them on this node."""
 
     directory: str = ""
-    """Where they go: a folder on another computer, mounted here, or one whose content is taken away."""
+    """Destination directory. It should be a remote mount, or be copied off the host."""
 
     command: tuple[str, ...] = ()
-    """A program that takes each on its standard input, as ["sh", "-c", "rclone rcat far:backups/$ORCA_BACKUP_NAME"]:
-    that name has the time in it."""
+    """Program that receives each backup on standard input.
+
+    Example: ["sh", "-c", "rclone rcat remote:backups/$ORCA_BACKUP_NAME"]. The name contains a timestamp.
+    """
 
     keep: int = 14
-    """So many of this cluster stay in the directory; older ones are removed after each new one."""
+    """Number of this cluster's backups to keep in `directory`. Older ones are deleted after each backup."""
 
     def __post_init__(self) -> None:
         if not (self.every_hours == 0 or 1 / 60 <= self.every_hours <= 24 * 366):
-            raise ValueError(f"backup.every_hours is {self.every_hours:g}; a minute (0.0167) to a year (8784) is right")
+            raise ValueError(
+                f"backup.every_hours is {self.every_hours:g}; must be between 0.0167 (a minute) and 8784 (a year)"
+            )
         if bool(self.every_hours) != (bool(self.directory) != bool(self.command)):
-            raise ValueError("backup needs every_hours, and either directory or command: where backups go")
+            raise ValueError("backup requires every_hours and exactly one of directory and command")
         if self.directory and not self.directory.startswith("/"):
-            raise ValueError(f"backup.directory is {self.directory!r}; a whole path is needed, which begins with /")
+            raise ValueError(f"backup.directory is {self.directory!r}; must be an absolute path")
         if self.keep < 1:
-            raise ValueError(f"backup.keep is {self.keep}; 1 or more is right")
+            raise ValueError(f"backup.keep is {self.keep}; must be at least 1")
 
 
 class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What a new node begins with: a backup, and where the recovery key comes from that opens it."""
+    """The backup that a new node restores, and a callback that provides its recovery key."""
 
     file: str
     read_key: Callable[[], str]

@@ -1,17 +1,78 @@
-"""An image that must be built before the service that uses it can run."""
+"""Image builds that must run before a service is deployed."""
+
+from typing import Annotated, Final
 
 import msgspec
+from msgspec import Meta
 
 from orca.model.ids import ServiceId
+from orca.model.spec import Ulimit
+
+BUILD_MEDIA: Final = "application/vnd.orca.build"
+"""A build request whose body is `BuildOptions` as one line of JSON, followed by the tar archive."""
+BUILD_PROJECT_HEADER: Final = "orca-project"
+CONTEXTS_DIRECTORY: Final = ".orca-contexts"
+"""Directory of the archive that has the local additional contexts, each under its index."""
+SECRET_BYTES_MAX: Final = 500 * 1024
+"""BuildKit's limit."""
+
+# The node puts these values into options of `docker buildx build`, where a comma or a path could name its own files.
+NAME_PATTERN: Final = r"^[\w./][\w.:/@-]*\Z"
+URL_PATTERN: Final = r"^((https?|git|ssh)://|git@|github\.com/)\S+\Z"
+IMAGE_SCHEME: Final = "docker-image://"
+NETWORKS: Final = ("default", "none", "host")
+ENTITLEMENTS: Final = ("network.host", "security.insecure")
+_Name = Annotated[str, Meta(pattern=NAME_PATTERN)]
+_Url = Annotated[str, Meta(pattern=URL_PATTERN)]
+_Source = Annotated[str, Meta(pattern=rf"{URL_PATTERN}|^{IMAGE_SCHEME}\S+\Z")]
+_Text = Annotated[str, Meta(pattern=r"^[^\x00]*\Z")]
+
+
+class BuildOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The settings of a build besides its context, Dockerfile path, arguments and target.
+
+    `dockerfile_text` is a Dockerfile that is not in the context, and `url` a context that the engine fetches.
+    Additional contexts are in `named_contexts` (URLs and images) or `local_contexts` (sent in the archive).
+    """
+
+    dockerfile_text: str = ""
+    url: _Url | None = None
+    named_contexts: dict[_Name, _Source] = {}
+    local_contexts: tuple[_Name, ...] = ()
+    secrets: dict[_Name, bytes] = {}
+    ssh_keys: dict[_Name, bytes] = {}
+    network: _Name = "default"
+    entitlements: tuple[_Name, ...] = ()
+    extra_hosts: tuple[_Text, ...] = ()
+    ulimits: tuple[Ulimit, ...] = ()
+    no_cache_stages: tuple[_Name, ...] = ()
+    labels: dict[_Text, _Text] = {}
+    tags: tuple[_Name, ...] = ()
+    no_cache: bool = False
+    pull: bool = False
+    platform: _Name | None = None
+    cache_from: tuple[_Name, ...] = ()
+    shm_bytes: int = 0
+
+    def __repr__(self) -> str:
+        return f"BuildOptions({', '.join(self.given())})"
+
+    def given(self) -> list[str]:
+        """List the options that are set."""
+        return list(msgspec.to_builtins(self, builtin_types=(bytes,)))
+
+    def essential(self) -> list[str]:
+        """List the options that are set and that only BuildKit provides. Release 0.1.0 ignored the others."""
+        optional = ("labels", "tags", "no_cache", "pull", "platform", "cache_from", "shm_bytes")
+        return [name for name in self.given() if name not in optional]
 
 
 class BuildSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How the image of `service` is made.
+    """Build instructions for the image of `service`.
 
-    `image` is the tag to produce, the same that the service's `ContainerImage` names.
-    `context` is the directory sent to the engine (absolute when the file's own directory
-    is known, else as written, relative to that file); `dockerfile` is relative to it.
-    `target` names a stage, None the last one.
+    `image` is the tag to produce, as named by the service's `ContainerImage`. `context` is the absolute build
+    directory, or `options.url`. `dockerfile` is absolute or relative to `context`. `target` is a build stage, by
+    default the last. `directories` are the absolute paths of `options.local_contexts`.
     """
 
     service: ServiceId
@@ -20,3 +81,5 @@ class BuildSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     dockerfile: str = "Dockerfile"
     args: dict[str, str] = {}
     target: str | None = None
+    options: BuildOptions = BuildOptions()
+    directories: tuple[str, ...] = ()

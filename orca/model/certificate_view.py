@@ -1,17 +1,17 @@
-"""Certificates of a public CA as the API shows them."""
+"""API bodies for ACME certificates."""
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import RequestId, ServiceId
 from orca.model.units import WallMs
-from orca.model.view import Observation
 
 
 class CertificateView(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the certificate of `domain` stands.
+    """Certificate status of `domain`.
 
-    `issuer` signed the one that is shown, until `until_ms`; without one the cluster's own CA stands in. `next_at_ms` is
-    when the next one is ordered. `failures` counts those in a row since the last success.
+    `issuer` signed the current certificate, which expires at `until_ms`; if it is empty, the cluster CA is used.
+    `next_at_ms` is the time of the next order. `failures` counts consecutive failures.
     """
 
     domain: str
@@ -26,7 +26,7 @@ class CertificateView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class IssuerView(msgspec.Struct, frozen=True, kw_only=True):
-    """The CA that is asked; `agreed_by` agreed to its terms."""
+    """The configured ACME CA. `agreed_by` accepted its terms of service."""
 
     directory: str
     contacts: tuple[str, ...]
@@ -36,7 +36,7 @@ class IssuerView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CertificatesReply(msgspec.Struct, frozen=True, kw_only=True):
-    """All of them by domain; `issuer` None: no CA is asked."""
+    """Certificates, sorted by domain. `issuer` is null if ACME is not configured."""
 
     observation: Observation
     certificates: tuple[CertificateView, ...] = ()
@@ -44,11 +44,10 @@ class CertificatesReply(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UseIssuerRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Which CA to ask from now on, by its ACME directory; an empty one: none any more.
+    """Sets the ACME CA by its directory URL. An empty `directory` disables ACME.
 
-    `agree` says that its terms were read and are agreed to. `roots` (PEM) vouch for its HTTPS, instead of those that
-    each computer trusts. `key_id` and `key_secret` are for CAs that want an account: what they gave, the key as a
-    secret of the whole cluster.
+    `agree` accepts the CA's terms of service. `roots` (PEM) replaces the system trust store for its HTTPS endpoint.
+    `key_id` and `key_secret` (the name of a cluster secret) configure external account binding.
     """
 
     directory: str

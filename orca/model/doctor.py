@@ -1,18 +1,18 @@
-"""What `orca doctor` finds: reports of nodes, and findings with what mends them."""
+"""API bodies for `orca doctor`: node reports, findings and fixes."""
 
 import enum
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.event import Severity
 from orca.model.ids import NodeId
 from orca.model.node import RuntimeState
 from orca.model.units import WallMs
-from orca.model.view import Observation
 
 
 class LinkKind(enum.Enum):
-    """A way from one node to another: a gossip ping by UDP or by TCP, or a call over the mesh."""
+    """Connection type between two nodes: gossip over UDP or TCP, or the mesh."""
 
     UDP = "udp"
     TCP = "tcp"
@@ -20,9 +20,9 @@ class LinkKind(enum.Enum):
 
 
 class LinkView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One try to reach `peer`, made by the node whose report this is. `rtt_ms` None: it did not answer.
+    """Result of one attempt to reach `peer`. `rtt_ms` is null if it did not respond.
 
-    With both `rtt_ms` and a `problem` it answers over a connection that it made, and could not be dialled.
+    If both `rtt_ms` and `problem` are set, the peer could not be dialed but responded over a connection it opened.
     """
 
     peer: NodeId
@@ -33,12 +33,44 @@ class LinkView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_good(self) -> bool:
-        """Whether the peer answered."""
+        """Whether the peer responded."""
         return self.rtt_ms is not None
 
 
+class PathKind(enum.Enum):
+    """What carries service traffic between two nodes."""
+
+    WIREGUARD = "wireguard"
+    WIREGUARD_GO = "wireguard-go"
+    VXLAN = "vxlan"
+    RELAY = "relay"
+
+
+class PathView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The path of service traffic to `peer`. `address` is the peer's UDP endpoint, if a tunnel to it is configured.
+
+    `problem` says why the path is the relay, or what is wrong with the tunnel. `fix` is empty if this pair needs no
+    fix of its own.
+    """
+
+    peer: NodeId
+    kind: PathKind
+    address: str = ""
+    problem: str = ""
+    fix: str = ""
+
+
+class TunnelReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A node's end of the cluster network. `problem` affects all its paths; `mtu` is 0 without a tunnel."""
+
+    paths: tuple[PathView, ...] = ()
+    mtu: int = 0
+    problem: str = ""
+    fix: str = ""
+
+
 class DiskView(msgspec.Struct, frozen=True, kw_only=True):
-    """Room where the node keeps its data."""
+    """Disk space of a directory where the node stores data."""
 
     path: str
     free_bytes: int
@@ -46,10 +78,10 @@ class DiskView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node found out about itself and its ways to others.
+    """A node's report on itself and its connections.
 
-    `store_bytes` of `store_bytes_max` are in use. `certificate_ends_at_ms` None: it has no certificate.
-    `names_problem`: why its containers find only services on the same computer by name; empty when they find all.
+    `certificate_ends_at_ms` is null if it has no certificate. `names_problem`, if set, explains why its containers can
+    resolve only services on the same host. `tunnel` is null for a release without a cluster network.
     """
 
     node: NodeId
@@ -65,12 +97,13 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     certificate_ends_at_ms: WallMs | None = None
     is_gossip_sealed: bool = True
     names_problem: str = ""
+    tunnel: TunnelReport | None = None
 
 
 class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One node as the observer could examine it: its report, or why there is none.
+    """A node's report, or the reason why there is none.
 
-    `clock_offset_ms`: how much its clock is ahead of the observer's, right within `clock_error_ms`.
+    `clock_offset_ms` is how far its clock is ahead of the observer's, accurate to `clock_error_ms`.
     """
 
     node: NodeId
@@ -84,7 +117,7 @@ class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Something that is wrong or will be; `mend` is the command or the line that puts it right."""
+    """A current or upcoming problem. `mend` is the command or setting that fixes it."""
 
     severity: Severity
     subject: str
@@ -93,7 +126,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DoctorReply(msgspec.Struct, frozen=True, kw_only=True):
-    """All nodes as the one that was asked could examine them. `outlook`: what happens when a node dies."""
+    """Diagnosis of all nodes. `outlook` describes the effect of a node failure."""
 
     observation: Observation
     nodes: tuple[NodeExamination, ...]

@@ -1,4 +1,4 @@
-"""What happens to services, allocations and nodes, as people read it."""
+"""Events about services, allocations and nodes."""
 
 import enum
 
@@ -9,7 +9,7 @@ from orca.model.units import WallMs
 
 
 class EventKind(enum.Enum):
-    """What happened; the name is stable and goes to logs, API and alerts."""
+    """The type of an event. Names and values are stable: they appear in the API and in fingerprints."""
 
     SERVICE_DEPLOYED = "service.deployed"
     SERVICE_SCALED = "service.scaled"
@@ -78,6 +78,7 @@ class EventKind(enum.Enum):
     BACKUP_FAILED = "backup.failed"
     VOLUME_LOST = "volume.lost"
     VOLUME_RECOVERED = "volume.recovered"
+    RELAY_FULL = "relay.full"
 
 
 CLUSTER_KINDS = frozenset(
@@ -93,11 +94,11 @@ CLUSTER_KINDS = frozenset(
         EventKind.CLUSTER_EVENT,
     }
 )
-"""What comes by gossip; `orca events --cluster` shows these."""
+"""Events that come from gossip; `orca events --cluster` shows these."""
 
 
 class Severity(enum.Enum):
-    """How much a person should care."""
+    """The importance of an event."""
 
     INFO = "info"
     WARNING = "warning"
@@ -105,11 +106,12 @@ class Severity(enum.Enum):
 
 
 class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One line of a node's history.
+    """One entry of a node's event log.
 
-    `sequence` counts up by one on its node and survives restarts, so a reader can ask
-    for everything after the last one that it saw. `message` is a whole sentence. `log_index`: the
-    entry of the cluster's log that made it, which is the same on every node. `figure`: the one that has gone too far.
+    `sequence` increases by one per event on its node and survives restarts. `message` is for humans and may change
+    between releases. `log_index` is the Raft entry that caused the event, `figure` the metric that crossed a threshold,
+    `subject` the member, runtime, domain or webhook concerned, and `actor` who requested the change. `fingerprint` is
+    equal on all nodes that record the same event.
     """
 
     sequence: int
@@ -124,3 +126,7 @@ class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     exit_code: int | None = None
     log_index: LogIndex | None = None
     figure: str = ""
+    subject: str = ""
+    actor: str = ""
+    is_out_of_memory: bool = False
+    fingerprint: int | None = None

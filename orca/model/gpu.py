@@ -1,4 +1,4 @@
-"""GPUs: what a node has, and what a copy asks for."""
+"""GPU inventory and requests."""
 
 import msgspec
 
@@ -6,7 +6,7 @@ from orca.model.units import Bytes, format_bytes
 
 
 class GpuFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """A device of a node. `id` is its UUID, which stays the same when the computer starts again."""
+    """A GPU of a node. `id` is its UUID, which is stable across reboots."""
 
     id: str
     model: str
@@ -14,18 +14,18 @@ class GpuFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GpuRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """`count` whole devices for one copy alone, each of a `model` with that in its name, and with so much memory."""
+    """Request for `count` exclusive GPUs whose name contains `model` and that have at least `memory_bytes`."""
 
     count: int = 1
     model: str = ""
     memory_bytes: Bytes | None = None
 
     def fits(self, device: GpuFacts) -> bool:
-        """Whether `device` is one of those that are asked for."""
+        """Return whether `device` satisfies the request."""
         return self.model.casefold() in device.model.casefold() and device.memory_bytes >= (self.memory_bytes or 0)
 
     def __str__(self) -> str:
-        """`2 GPUs (A100, 20 GiB)`."""
+        """Format as `2 GPUs (A100, 20 GiB)`."""
         named = ", ".join(
             part for part in (self.model, format_bytes(self.memory_bytes) if self.memory_bytes else "") if part
         )

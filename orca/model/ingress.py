@@ -1,4 +1,4 @@
-"""How the proxy of every node treats requests for a service, beside where they go."""
+"""Per-service settings of the ingress proxy."""
 
 import enum
 from typing import Final
@@ -9,36 +9,36 @@ from orca.model.route_rules import NO_RULES, RouteRules
 
 
 class HttpsMode(enum.Enum):
-    """What becomes of a request that comes in the clear."""
+    """Handling of plain HTTP requests."""
 
     BOTH = "both"
-    """It is served like one in TLS."""
+    """Serve them like HTTPS requests."""
     REDIRECT = "redirect"
-    """It is sent to HTTPS (308), where its domain has a certificate."""
+    """Redirect them to HTTPS (308) if the domain has a certificate."""
 
 
 class CopyProtocol(enum.Enum):
-    """What the copies of a service speak."""
+    """Protocol between the proxy and a service's replicas."""
 
     HTTP = "http"
     """HTTP/1.1."""
     H2C = "h2c"
-    """HTTP/2 without TLS and from the first byte, as servers of gRPC do (RFC 9113 §3.3)."""
+    """Cleartext HTTP/2 with prior knowledge, as used by gRPC servers (RFC 9113 §3.3)."""
 
 
 class Balance(enum.Enum):
-    """Which of the ready copies are asked first."""
+    """Load balancing policy."""
 
     NEAR = "near"
-    """Those on the node that the request came to, then those in its zone, as long as they keep up with the others."""
+    """Prefer replicas on the receiving node, then in its zone, unless they are overloaded."""
     EVEN = "even"
-    """All alike."""
+    """Treat all replicas equally."""
 
 
 class TlsSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A certificate of one's own for the domains of a service: the names of the secrets that hold it and its key.
+    """A user-provided certificate for a service's domains, as the names of two secrets in PEM format.
 
-    Both are PEM; after the certificate come those of who signed it.
+    The certificate is followed by its chain.
     """
 
     certificate: str
@@ -46,30 +46,31 @@ class TlsSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class RelayedPort(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What comes to port `listen` of every node is passed on to `port` of the copies."""
+    """Forwards port `listen` on every node to `port` on the replicas."""
 
     listen: int
     port: int
 
 
 class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What holds for all routes of a service; nothing of it needs new copies.
+    """Proxy settings for all routes of a service. Changing them does not replace replicas.
 
-    `queue_timeout_s`: how long a request waits for a copy while none is ready: longer than a restart or the gap
-    between two copies, shorter than people's patience; 0 answers 503 at once. `queue_max`: how many requests one
-    node lets wait for the service; the next one gets its 503 at once. A service that is stopped, or scaled to
-    nothing, has nobody to wait for. `https`: whether requests in the clear are sent to HTTPS; by default both are
-    served. `tls`: a certificate of one's own; None: one of the cluster's CA, or with `acme` one of the public CA that
-    the cluster asks. `rules` hold for every route that has none of its own.
-    `tcp`: ports whose connections are passed on as they are, and `udp`: whose datagrams are.
-    `passes_tls`: so is TLS for its domains, which the copies end themselves. `proxy_protocol`: the version (1, 2) by
-    which copies are told who such a client is; 0: they are not.
-    `pages` are what people see in HTML instead of the proxy's own words, by status or for `maintenance`.
-    `balance`: which copies are asked first. A copy that has just become ready gets more and more requests for
-    `slow_start_s`, then its full share. While a revision is tried out beside the old one (canary, blue-green), requests
-    that have `preview_header`, in lower case, go to it.
-    `copy_max`: how many requests each node has under way at one copy, 0 for any number; more wait like those that find
-    none ready. `has_breaker`: while every copy fails, requests get 503 at once and the copies have their rest.
+    `queue_timeout_s` is how long a request waits while no replica is ready; the default covers a restart, and 0 returns
+    503 immediately. `queue_max` limits the waiting requests per node; further ones get 503. Requests do not wait for a
+    stopped service or one scaled to zero.
+
+    `https` controls plain HTTP requests. `tls` is a user-provided certificate; without it, the cluster CA or, with
+    `acme`, the public CA issues one. `rules` apply to every route without its own.
+
+    `tcp` and `udp` forward raw ports. `passes_tls` forwards TLS for the service's domains without terminating it.
+    `proxy_protocol` is the PROXY protocol version (1 or 2; 0 is off) sent on forwarded connections.
+
+    `pages` are custom HTML pages, by status code or `maintenance`. `balance` is the load balancing policy. A newly
+    ready replica ramps up to its full share over `slow_start_s`. During a canary or blue-green rollout, requests with
+    `preview_header` (lowercase) go to the new revision.
+
+    `copy_max` (`replica_requests_max` in files) limits each node's concurrent requests per replica; 0 is unlimited, and
+    excess requests queue. With `has_breaker`, requests get 503 immediately while all replicas are failing.
     """
 
     queue_timeout_s: float = 5.0
@@ -91,15 +92,15 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     preview_header: str = ""
 
 
-_OWN_ENDS: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")
+_PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")
 
 
 def why_not_public(domain: str) -> str:
-    """Why no public CA certifies `domain`; empty where one may (RFC 6761, RFC 6762, RFC 8375)."""
+    """Return why a public CA cannot certify `domain`, or an empty string (RFC 6761, RFC 6762, RFC 8375)."""
     name = domain.lower().removesuffix(".")
     if ":" in name or name.replace(".", "").isdecimal():
-        return "an IP address is certified by the cluster's own CA only"
+        return "only the cluster CA certifies IP addresses"
     if "." not in name:
-        return "a name without a dot means something in your own network only"
-    end = next((one for one in _OWN_ENDS if name == one or name.endswith(f".{one}")), "")
-    return f"names below .{end} mean something in your own network only" if end else ""
+        return "a name without a dot is not public"
+    end = next((one for one in _PRIVATE_SUFFIXES if name == one or name.endswith(f".{one}")), "")
+    return f"names under .{end} are not public" if end else ""

@@ -1,21 +1,21 @@
-"""Deploy locks as the API shows them."""
+"""API bodies for deploy locks."""
 
 import msgspec
 
-from orca.model.holding import LockView
+from orca.model.core_api_view import Observation
 from orca.model.ids import ProjectName, RequestId
-from orca.model.view import Observation
+from orca.model.lock_and_lease_view import LockView
 
 
 class LocksReply(msgspec.Struct, frozen=True, kw_only=True):
-    """Locks that are held; of a change those that were acquired or released."""
+    """The held locks or, after a change, those that were acquired or released."""
 
     observation: Observation
     locks: tuple[LockView, ...] = ()
 
 
 class LockRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Lock `projects`, all or none: why, and after how long that ends by itself (None: never)."""
+    """Locks all of `projects` atomically. The lock expires after `ttl_s`, or never if that is null."""
 
     projects: tuple[ProjectName, ...]
     note: str = ""

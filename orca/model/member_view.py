@@ -1,19 +1,19 @@
-"""What a node shows of the members of the gossip and of its keys: bodies of the HTTP API."""
+"""API bodies for gossip members, status and keys."""
 
 import enum
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import NodeId
-from orca.model.view import Observation
 
 
 class _View(msgspec.Struct, frozen=True, kw_only=True):
-    """A part of an answer; unknown keys are ignored, so that newer nodes may add some."""
+    """Response body. Unknown fields are ignored, so that newer nodes can add some."""
 
 
 class MemberState(enum.Enum):
-    """What is believed of a member of the gossip."""
+    """Observed state of a gossip member."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -21,25 +21,24 @@ class MemberState(enum.Enum):
     LEFT = "left"
     FAILED = "failed"
     REMOVED = "removed"
-    """Taken out of the cluster by its operators, whatever it says of itself."""
+    """Removed by an operator, regardless of what the member itself reports."""
 
     @property
     def is_gone(self) -> bool:
-        """Whether it is not to be reached."""
+        """Whether the member is unreachable."""
         return self in {MemberState.LEFT, MemberState.FAILED, MemberState.REMOVED}
 
     @property
     def is_for_good(self) -> bool:
-        """Whether it is not expected back as who it was."""
+        """Whether the member is not expected to return with the same identity."""
         return self in {MemberState.LEFT, MemberState.REMOVED}
 
 
 class MemberView(_View, frozen=True):
-    """A member as the node that answers sees it; `id` is empty for one that is no Orca node.
+    """A member as seen by the responding node. `id` is null if it is not an Orca node.
 
-    `state_age_ms`: for how long it has been in this state. `heard_age_ms`: how long ago it last
-    answered the observer itself; None when it never did, or is the observer. `rtt_ms`: of
-    recent probes, smoothed.
+    `state_age_ms` is the time in its current state. `heard_age_ms` is the time since its last direct response, or null
+    if there was none or it is the observer. `rtt_ms` is the smoothed round-trip time of recent probes.
     """
 
     name: str
@@ -56,7 +55,7 @@ class MemberView(_View, frozen=True):
 
 
 class NodesReply(_View, frozen=True):
-    """All members, by name. `health_score`: how slow the observer takes itself to be, 0 is well."""
+    """All members, sorted by name. `health_score` rates the observer's own slowness; 0 is healthy."""
 
     observation: Observation
     members: tuple[MemberView, ...]
@@ -64,11 +63,10 @@ class NodesReply(_View, frozen=True):
 
 
 class GossipReply(_View, frozen=True):
-    """How gossip is doing on this node. Counters run since its start.
+    """Gossip status of this node. Counters start at 0 when the node starts.
 
-    `drops`: what came in and was not taken in, by layer and cause. `agent`: the RPC address of the Serf agent
-    that keeps the membership, empty when the node does; `problem`: why that agent cannot be asked at present.
-    `rpc`: where this node serves Serf's RPC, empty when it does not.
+    `drops` counts discarded messages by layer and cause. `agent` is the RPC address of the Serf agent that provides
+    membership, if any, and `problem` explains why it is unreachable. `rpc` is this node's Serf RPC address, if any.
     """
 
     observation: Observation
@@ -87,9 +85,9 @@ class GossipReply(_View, frozen=True):
 
 
 class KeyReport(_View, frozen=True):
-    """What members said to one operation on their keyrings; keys are shown by fingerprint.
+    """Result of one keyring operation. Keys are shown by fingerprint.
 
-    `silent`: who did not answer. `keys`, `primary_keys`: how many members have each.
+    `silent` lists members that did not respond. `keys` and `primary_keys` count the members that have each key.
     """
 
     operation: str
@@ -103,7 +101,7 @@ class KeyReport(_View, frozen=True):
 
 
 class KeysReply(_View, frozen=True):
-    """The keys of the cluster, or what a rotation did, step by step."""
+    """The cluster's gossip keys, or the steps of a rotation."""
 
     observation: Observation
     reports: tuple[KeyReport, ...]
@@ -112,16 +110,16 @@ class KeysReply(_View, frozen=True):
 
 
 class GossipKeyReply(_View, frozen=True):
-    """The key that seals gossip, base64: who has it reads and writes whatever members say."""
+    """The gossip encryption key in base64. Anyone who has it can read and forge gossip messages."""
 
     observation: Observation
     key: str
 
 
 class RotateRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Replace the gossip keys by `key` (base64 of 16, 24 or 32 bytes), or by one that the node makes.
+    """Replaces the gossip keys with `key` (16, 24 or 32 bytes in base64) or a generated one.
 
-    With `allow_absent` also while members have failed: they will need the key from a person.
+    With `allow_absent`, failed members do not block the rotation, but an operator must give them the key.
     """
 
     key: str = ""
@@ -129,7 +127,7 @@ class RotateRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
 
 class UserEventRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """An event for every member; `payload` is text. With the name at most 512 bytes."""
+    """A user event for all members. `name` and the text `payload` may total at most 512 bytes."""
 
     name: str
     payload: str = ""

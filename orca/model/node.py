@@ -1,4 +1,4 @@
-"""What others must know of a node."""
+"""Information that a node publishes about itself."""
 
 import enum
 
@@ -11,7 +11,7 @@ from orca.model.units import Bytes, MilliCpu
 
 
 class RuntimeState(msgspec.Struct, frozen=True, kw_only=True):
-    """Whether a runtime of a node can take work, and why not."""
+    """Availability of a node's runtime. `reason` explains why it is unavailable."""
 
     kind: RuntimeKind
     is_available: bool
@@ -20,10 +20,10 @@ class RuntimeState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """A node as the scheduler and people see it; only the node itself writes it.
+    """A node's self-reported properties, used by the scheduler.
 
-    `api` is where its API listens, as a URL; often only the node's own computer can knock there. `takes_requests` is
-    off while it ends: its copies cannot be reached from other nodes until it is back.
+    `api` is its API URL, often reachable only from its own host. `takes_requests` is false while it shuts down, when
+    other nodes cannot reach its replicas.
     """
 
     id: NodeId
@@ -42,15 +42,22 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeAvailability(enum.Enum):
-    """What people decided about a node: it takes work, keeps what it has, or gives it away."""
+    """Scheduling state set by operators: accepting replicas, keeping only existing ones, or moving them away."""
 
     ACTIVE = "active"
     CORDONED = "cordoned"
     DRAINING = "draining"
 
 
+class Transport(enum.Enum):
+    """The kind of tunnel that carries the cluster network between hosts."""
+
+    WIREGUARD = "wireguard"
+    VXLAN = "vxlan"
+
+
 class NodeAddresses(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Where peers reach a node, as `host:port`; empty is not known or not offered."""
+    """A node's addresses as `host:port`. Empty means unknown or not offered."""
 
     mesh: str = ""
     gossip: str = ""

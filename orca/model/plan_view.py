@@ -1,13 +1,13 @@
-"""What a deploy would do, as the API shows it."""
+"""API bodies for deploy plans."""
 
 import msgspec
 
+from orca.model.core_api_view import ChangeAction, FieldChange, Observation
 from orca.model.ids import NodeId, ServiceId
-from orca.model.view import ChangeAction, FieldChange, Observation
 
 
 class PlacementPreview(msgspec.Struct, frozen=True, kw_only=True):
-    """Where copies would go, or why none can."""
+    """The node that replicas would be placed on, or the reason why they cannot be placed."""
 
     node: NodeId | None
     copies: int
@@ -16,7 +16,7 @@ class PlacementPreview(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MountPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """How one mount is provided.
+    """Planned handling of one mount.
 
     `kind` is `volume`, `image-volume`, `bind` or `tmpfs`. `handling` is `shipped` (with the revision), `pinned` (to
     `nodes`, by name), `lost`, `shared`, or `unpinned`. `volume` is the name that `orca backup volume` takes.
@@ -31,10 +31,10 @@ class MountPlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
-    """What a deploy would do to one service; `replaces_copies` says that new copies are needed.
+    """Planned changes to one service. `replaces_copies` means that its replicas would be replaced.
 
-    `job_before` and `job_after`: the jobs that would run before the first new copy, and once all is done.
-    `image_digest` identifies the image that would run; it is empty if the image is yet to be built or was not found.
+    `job_before` would run before the first new replica, and `job_after` after the rollout. `image_digest` identifies
+    the image that would run; it is empty if the image is yet to be built or was not found.
     """
 
     service: ServiceId
@@ -50,7 +50,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):
-    """What a deploy of the same body would do now. Nothing was changed. `refusal`: why it would be refused."""
+    """The predicted result of deploying the same body now. `refusal` is the reason why it would be rejected."""
 
     observation: Observation
     services: tuple[ServicePlan, ...]

@@ -1,22 +1,22 @@
-"""The group that decides, as the API shows it."""
+"""API bodies for the Raft group."""
 
 import enum
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberState
-from orca.model.view import Observation
 
 
 class RecoverRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Start the group anew from the node that is asked. With `force` also when others may know more."""
+    """Forces a new Raft group from the receiving node. `force` proceeds even if others may have a newer log."""
 
     force: bool = False
 
 
 class QuorumRole(enum.Enum):
-    """A node's place in the group that decides."""
+    """A node's role in the Raft group."""
 
     LEADER = "leader"
     VOTER = "voter"
@@ -25,11 +25,11 @@ class QuorumRole(enum.Enum):
 
 
 class QuorumMember(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A node and its place in the group.
+    """A node's role and replication progress.
 
-    `state`: as gossip has it, None when it does not know the node. `index`, `lag`, `contact_age_ms`:
-    how far its log goes, by how many entries it is behind, and how long ago it was heard;
-    only the leader knows those of others. `reason`: why it was chosen, or let go.
+    `state` is its gossip state, or null if unknown. `index` is its last log index, `lag` the number of entries it is
+    behind, and `contact_age_ms` the time since its last contact; only the leader knows these for other nodes. `reason`
+    explains why it is or is not a voter.
     """
 
     id: NodeId
@@ -45,10 +45,9 @@ class QuorumMember(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 class QuorumReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The group that decides. `epoch` counts how often it was started anew by hand.
+    """Status of the Raft group. `epoch` counts forced recoveries.
 
-    `wanted`: how many voters a cluster of this size should have. `has_quorum`: whether, as far as
-    gossip knows, enough voters live for anything to be decided.
+    `wanted` is the target number of voters. `has_quorum` is whether gossip shows a majority of voters alive.
     """
 
     observation: Observation

@@ -1,17 +1,17 @@
-"""Quotas of projects as the API shows them."""
+"""API bodies for project quotas."""
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import ProjectName, RequestId
 from orca.model.units import Bytes, MilliCpu
-from orca.model.view import Observation
 
 
 class QuotaView(msgspec.Struct, frozen=True, kw_only=True):
-    """What the copies of `project` may take together (None: as much as there is), and what they take.
+    """A project's limits (null is unlimited) and usage. `copies` is the replica limit.
 
-    `unbound`: copies that say no limit of cpu or memory, so that these count as nothing.
+    `unbound` counts replicas without a CPU or memory limit; a missing limit counts as zero.
     """
 
     project: ProjectName
@@ -25,14 +25,14 @@ class QuotaView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QuotasReply(msgspec.Struct, frozen=True, kw_only=True):
-    """Quotas by project; of a change the one that was set or removed."""
+    """Quotas by project or, after a change, the quota that was set or removed."""
 
     observation: Observation
     quotas: tuple[QuotaView, ...] = ()
 
 
 class QuotaRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The limits to change: null lifts one, what is not given stays."""
+    """Limits to change. Null removes a limit; an omitted field keeps it."""
 
     cpu_milli: int | UnsetType | None = UNSET
     memory_bytes: int | UnsetType | None = UNSET

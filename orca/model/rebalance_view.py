@@ -1,25 +1,25 @@
-"""Moving copies so that nodes have about the same: as the state keeps it and the API shows it."""
+"""Rebalancing mode and its API bodies."""
 
 import enum
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import AllocationId, NodeId, RequestId, ServiceId
-from orca.model.view import Observation
 
 
 class Rebalancing(enum.Enum):
-    """When copies move only to spread them better."""
+    """Mode that controls when replicas are moved to even out load."""
 
     NEVER = "never"
     ONCE = "once"
-    """Until nothing gets clearly better, and then no more."""
+    """Rebalance until no move helps, then stop."""
     ALWAYS = "always"
-    """Also after the next node joins or comes back."""
+    """Also rebalance whenever a node joins or returns."""
 
 
 class MoveView(msgspec.Struct, frozen=True, kw_only=True):
-    """A copy that would be better elsewhere."""
+    """A proposed move of one replica."""
 
     allocation: AllocationId
     service: ServiceId
@@ -31,7 +31,7 @@ class MoveView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RebalanceReply(msgspec.Struct, frozen=True, kw_only=True):
-    """What is set, and the moves that would make it clearly better now; of very many the first."""
+    """The current mode and the moves that would improve the spread. A long list is truncated."""
 
     observation: Observation
     rebalancing: Rebalancing
@@ -39,7 +39,7 @@ class RebalanceReply(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RebalanceRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """When to rebalance from now on; None changes nothing and shows the moves."""
+    """Sets the rebalancing mode. Null changes nothing and only returns the moves."""
 
     rebalancing: Rebalancing | None = None
     request_id: RequestId | None = None

@@ -2,10 +2,10 @@
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import ProjectName, RequestId
-from orca.model.registry import RegistryCredentials
+from orca.model.registry_credentials import RegistryCredentials
 from orca.model.units import WallMs
-from orca.model.view import Observation
 
 
 class RegistryLoginRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

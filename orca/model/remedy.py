@@ -1,16 +1,16 @@
-"""What may be done about an alert: a closed list of actions, each of which a person could as well do by hand."""
+"""Remedies for alerts: a fixed set of actions that an operator could also take manually."""
 
 import enum
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import ServiceId, SpecRevision
 from orca.model.units import Bytes
-from orca.model.view import Observation
 
 
 class RemedyAction(enum.Enum):
-    """Nothing else is ever done by `orca alerts fix`."""
+    """The only actions that `orca alerts fix` takes."""
 
     ROLLBACK = "rollback"
     RAISE_MEMORY = "raise-memory"
@@ -19,7 +19,7 @@ class RemedyAction(enum.Enum):
 
 
 class Remedy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One action with all that it needs. `text` says what it does, `because` what speaks for it."""
+    """An action and its parameters. `text` describes it and `because` justifies it."""
 
     action: RemedyAction
     service: ServiceId
@@ -31,7 +31,7 @@ class Remedy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class RemediesReply(msgspec.Struct, frozen=True, kw_only=True):
-    """What may be done about `alert`, the likeliest to help first; none: a person has to look."""
+    """Remedies for `alert`, most promising first. If there are none, an operator must investigate."""
 
     observation: Observation
     alert: str

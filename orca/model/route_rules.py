@@ -1,4 +1,4 @@
-"""What the proxy does with a request on its way to a service, beside carrying it: limits, proofs, fields."""
+"""Per-route proxy rules: limits, authentication and headers."""
 
 import msgspec
 
@@ -6,11 +6,11 @@ from orca.model.units import Bytes
 
 
 class _Part(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A part of a spec: immutable, compared by value, strict when decoded."""
+    """Part of a spec: immutable, compared by value and strictly decoded."""
 
 
 class RateSpec(_Part, frozen=True):
-    """`requests` in `per_s` seconds; `burst` of them may come at once, 0: all of them."""
+    """Rate limit of `requests` per `per_s` seconds. `burst` defaults to `requests` if it is 0."""
 
     requests: int
     per_s: float = 1.0
@@ -18,9 +18,9 @@ class RateSpec(_Part, frozen=True):
 
 
 class AskSpec(_Part, frozen=True):
-    """Who decides whether a request may pass: a GET of `url` that answers 2xx lets it (forward authentication).
+    """Forward authentication: a request is allowed if a GET of `url` returns 2xx.
 
-    The fields `headers` of that answer go on to the service, and the client's own of the same name do not.
+    The listed `headers` of that response are passed to the service, replacing any sent by the client.
     """
 
     url: str
@@ -28,7 +28,7 @@ class AskSpec(_Part, frozen=True):
 
 
 class RedirectSpec(_Part, frozen=True):
-    """The client is sent to `to`, an http URL: with `keeps_path` to the same path and query below it."""
+    """Redirects to the HTTP URL `to`. `keeps_path` appends the request's path and query."""
 
     to: str
     is_permanent: bool = True
@@ -36,16 +36,16 @@ class RedirectSpec(_Part, frozen=True):
 
 
 class RouteRules(_Part, frozen=True):
-    """Nothing of it is on by itself. A *client* is an IPv4 address or an IPv6 network of 64 bits.
+    """Request rules, all off by default. A *client* is an IPv4 address or an IPv6 /64 network.
 
-    `timeout_s`: from the end of a request to the head of its answer, 60 s by default. `body_bytes_max`: longer bodies
-    are refused (413). `allow` and `deny` are addresses or networks; who is in `deny`, or not in an `allow` that is not
-    empty, gets 403. `rate` limits each client and `total_rate` all together, about, in the whole cluster; `client_max`
-    is how many requests of one client may be under way at once (429). `users` names a secret with lines of
-    `name:bcrypt-hash`, as `htpasswd -B` writes them. `request_headers` and `response_headers` are set; an empty value
-    removes. `security_headers` adds those that scanners ask for, where the service does not send them itself.
-    `compress`: text is sent in gzip to clients that take it. `sticky` is the name of a cookie that keeps a browser with
-    its copy for as long as that is ready.
+    `timeout_s` (default 60) runs from the end of the request to the response headers. Bodies over `body_bytes_max` get
+    413. Addresses in `deny`, or outside a non-empty `allow`, get 403. `rate` (per client) and `total_rate` are
+    approximate cluster-wide limits, and `client_max` limits a client's concurrent requests (429). `users` names a
+    secret with `name:bcrypt-hash` lines from `htpasswd -B`. `ask` is `forward_auth` in files.
+
+    `request_headers` and `response_headers` set headers; an empty value removes one. `security_headers` adds common
+    security headers that the service does not send. `compress` gzips text responses. `sticky` names a cookie that keeps
+    a browser on one replica while that is ready.
     """
 
     timeout_s: float | None = None

@@ -1,20 +1,19 @@
-"""What goes where, as the API shows it."""
+"""API bodies for routes and maintenance mode."""
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import AllocationId, NodeId, RequestId, ServiceId, SpecRevision
-from orca.model.view import Observation
 
 
 class _View(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A part of an answer; unknown fields of a newer node are ignored."""
+    """Response body. Unknown fields are ignored, so that newer nodes can add some."""
 
 
 class RouteCopyView(_View, frozen=True):
-    """A copy that a route leads to, or why it does not.
+    """A replica behind a route. `reason` explains why it gets no requests; it is empty otherwise.
 
-    `percent` is its share of the requests, where revisions have shares; None: all copies are alike. `reason` is empty
-    for a copy that gets requests.
+    `percent` is its share of requests when traffic is split between revisions, else null.
     """
 
     allocation: AllocationId
@@ -27,9 +26,9 @@ class RouteCopyView(_View, frozen=True):
 
 
 class RouteView(_View, frozen=True):
-    """Requests for `domain` (None: any) below `path` that meet `conditions` go to `service`.
+    """Routes requests for `domain` (null for any) under `path` that meet `conditions` to `service`.
 
-    `state` says in words what becomes of them when no copy gets them; `rules` what is done with them on the way.
+    `state` describes what happens when no replica gets them. `rules` describes the rules applied to them.
     """
 
     domain: str | None
@@ -42,14 +41,14 @@ class RouteView(_View, frozen=True):
 
 
 class RoutesReply(_View, frozen=True):
-    """All routes, as the node that answers sends requests: the one that is looked at first comes first."""
+    """The responding node's routes, in matching order."""
 
     observation: Observation
     routes: tuple[RouteView, ...]
 
 
 class MaintenanceRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Answer requests for a service with a page that says `message`, until that is ended."""
+    """Serves a maintenance page with `message` until maintenance is ended."""
 
     message: str = ""
     request_id: RequestId | None = None

@@ -1,20 +1,19 @@
-"""How a service gets as many copies as it has to do."""
+"""Autoscaling settings."""
 
 from typing import Final
 
 import msgspec
 
 IDLE_S: Final = 900
-"""After so long without anybody a service goes to sleep that may."""
+"""Default idle time before a service scales to zero."""
 
 
 class ScaleSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Between `copies_min` and `copies_max` copies, so many that each has about its target to do.
+    """Scales between `copies_min` and `copies_max` replicas to keep each near its target load.
 
-    `cpu_percent` is of the processor time that a copy may have (`resources.cpu`; without that of one core),
-    `answers_per_s` counts the requests that the ingress answered for it. Of two targets the one counts that wants more.
-
-    Who may have no copy at all *sleeps* when nobody asked for it for `idle_s`, and is woken by the next who does.
+    `cpu_percent` is relative to `resources.cpu`, or else one core. `answers_per_s` is the ingress request rate per
+    replica. With both targets, the higher replica count wins. If `copies_min` is 0, the service *sleeps* after `idle_s`
+    without requests, and the next request wakes it.
     """
 
     copies_max: int
@@ -25,5 +24,5 @@ class ScaleSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     @property
     def may_sleep(self) -> bool:
-        """Whether it has no copies while nobody asks for it."""
+        """Whether the service can scale to zero."""
         return self.copies_min == 0

@@ -1,14 +1,14 @@
-"""Secrets as the API shows and takes them. No answer ever holds a value."""
+"""API bodies for secrets. Responses never contain values."""
 
 import msgspec
 
+from orca.model.core_api_view import Observation, ServiceChange
 from orca.model.ids import RequestId, SecretId, ServiceId, StateRevision
 from orca.model.units import WallMs
-from orca.model.view import Observation, ServiceChange
 
 
 class SecretView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A secret without its value. `users`: the services whose present spec uses it."""
+    """A secret, without its value. `users` are the services whose current spec uses it."""
 
     id: SecretId
     version: StateRevision
@@ -19,14 +19,14 @@ class SecretView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class SecretsReply(msgspec.Struct, frozen=True, kw_only=True):
-    """Secrets by id."""
+    """Secrets, sorted by ID."""
 
     observation: Observation
     secrets: tuple[SecretView, ...]
 
 
 class SetSecretsRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Set secrets, all or none: `<project>/<name>` (no project: the whole cluster) to base64 of the value."""
+    """Sets secrets atomically: `<project>/<name>` (no project for cluster-wide) to the base64 value."""
 
     values: dict[SecretId, bytes]
     request_id: RequestId | None = None
@@ -36,7 +36,7 @@ class SetSecretsRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknow
 
 
 class SecretsChangeReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What became of a change. `changes` are the services that get new copies because of it."""
+    """Result of changing secrets. `changes` lists the services whose replicas are replaced."""
 
     observation: Observation
     changed: tuple[SecretId, ...] = ()
@@ -45,7 +45,7 @@ class SecretsChangeReply(msgspec.Struct, frozen=True, kw_only=True, omit_default
 
 
 class DataKeyReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The data key after a rotation, and how many secrets were sealed anew with it."""
+    """The data key version after a rotation, and the number of re-encrypted secrets."""
 
     observation: Observation
     version: int

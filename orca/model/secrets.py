@@ -1,60 +1,60 @@
-"""How a spec names secrets, and which secret a name means.
+"""Secret references in specs, and their resolution.
 
-A value of `env` may hold `${secrets.NAME}`, and a file may be one (`FileSpec.secret`); the ingress may have a
-certificate from two of them (`TlsSpec`). `NAME` means the secret of the service's own project, or else the one of the
-whole cluster (whose project is empty).
+Secrets are used as `${secrets.NAME}` in `env`, as files (`FileSpec.secret`), and for ingress certificates (`TlsSpec`).
+`NAME` refers to the project's secret, or else to the cluster-wide one, whose project is empty.
 """
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from orca import compat
 from orca.model.ids import ProjectName, SecretId, display_name
-from orca.model.registry import LOGIN_PREFIX
+from orca.model.registry_credentials import LOGIN_PREFIX
 from orca.model.spec import ServiceSpec
 
 SECRET_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
 SECRET_BYTES_MAX: Final = 128 * 1024
-OWN_PROJECT: Final = ProjectName("@acme")
-"""Where the cluster seals what a public CA gave it: no service has a project of such a name, so none can use it."""
+ACME_PROJECT: Final = ProjectName("@acme")
+"""Reserved project for ACME keys and certificates. It is not a valid project name, so no service can read them."""
 _REFERENCE: Final = re.compile(r"\$\{secrets\.([^}]*)\}")
 
 
 def secret_id(project: ProjectName | None, name: str) -> SecretId:
-    """The id of secret `name` of `project`; None: of the whole cluster."""
+    """Return the ID of secret `name` in `project`, or of the cluster-wide secret for None."""
     return SecretId(f"{project or ''}/{name}")
 
 
 def certificate_secret(domain: str) -> SecretId:
-    """Where the certificate of `domain` from a public CA is kept, with its key."""
-    return secret_id(OWN_PROJECT, domain)
+    """Return the secret that holds the ACME certificate and key of `domain`."""
+    return secret_id(ACME_PROJECT, domain)
 
 
-def is_own(secret: SecretId) -> bool:
-    """Whether it is the cluster's own, which people neither see nor set."""
-    return secret.startswith((f"{OWN_PROJECT}/", LOGIN_PREFIX))
+def is_internal(secret: SecretId) -> bool:
+    """Return whether `secret` is internal, so that users can neither list nor set it."""
+    return secret.startswith((f"{ACME_PROJECT}/", LOGIN_PREFIX))
 
 
 def split_secret_id(secret: SecretId) -> tuple[ProjectName | None, str]:
-    """The project (None: the whole cluster) and the name that `secret` was made of."""
+    """Split a secret ID into its project (None if cluster-wide) and name."""
     project, _, name = secret.partition("/")
     return (ProjectName(project) if project else None), name
 
 
-def named_in(text: str) -> tuple[str, ...]:
-    """The names in the references of `text`, in order, as they are written."""
+def referenced_secrets(text: str) -> tuple[str, ...]:
+    """Return the secret names referenced in `text`, in order."""
     return tuple(_REFERENCE.findall(text))
 
 
 def secrets_of(spec: ServiceSpec) -> tuple[str, ...]:
-    """Every secret that the copies of `spec` get, once each, in order."""
-    names = [name for value in spec.env.values() for name in named_in(value)]
+    """Return the distinct secrets that the replicas of `spec` receive, in order."""
+    names = [name for value in spec.env.values() for name in referenced_secrets(value)]
     names += [file.secret for file in spec.files if file.secret is not None]
     return tuple(dict.fromkeys(names))
 
 
 def ingress_secrets_of(spec: ServiceSpec) -> tuple[str, ...]:
-    """Every secret that the ingress needs for `spec`, which its copies do not get."""
+    """Return the secrets that only the ingress needs for `spec`."""
     tls = spec.ingress.tls
     names = [] if tls is None else [tls.certificate, tls.key]
     names += [one.users for one in (spec.ingress.rules, *(route.rules for route in spec.routes)) if one and one.users]
@@ -62,7 +62,7 @@ def ingress_secrets_of(spec: ServiceSpec) -> tuple[str, ...]:
 
 
 def find_secret(project: ProjectName, name: str, exists: Callable[[SecretId], bool]) -> SecretId | None:
-    """Which secret `name` means in `project`, None when there is none."""
+    """Resolve `name` in `project`, or return None if there is no such secret."""
     for found in (secret_id(project, name), secret_id(None, name)):
         if exists(found):
             return found
@@ -70,9 +70,9 @@ def find_secret(project: ProjectName, name: str, exists: Callable[[SecretId], bo
 
 
 def fill_environment(spec: ServiceSpec, secrets: Mapping[str, bytes]) -> dict[str, str]:
-    """`env` of `spec` with each reference replaced by its secret's value; what a value contains is not read again.
+    """Return the `env` of `spec` with secret references substituted. Values are not expanded again.
 
-    `secrets` has every name that `spec` uses; those that stand in `env` are UTF-8.
+    `secrets` must contain every referenced name, with UTF-8 values for those in `env`.
     """
     if not secrets:
         return dict(spec.env)
@@ -80,8 +80,12 @@ def fill_environment(spec: ServiceSpec, secrets: Mapping[str, bytes]) -> dict[st
 
 
 def missing_secret(spec: ServiceSpec, name: str) -> str:
-    """What to say when `spec` names a secret that does not exist."""
+    """Return the error message for a reference to a missing secret."""
     return (
-        f"{display_name(spec.id)} names the secret {name}, and neither project {spec.project} nor the cluster has one; "
+        f"{display_name(spec.id)} uses the secret {name}, but neither project {spec.project} nor the cluster has it; "
         f"set it with `orca secrets set {spec.project}/{name}`"
     )
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

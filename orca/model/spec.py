@@ -1,17 +1,18 @@
-"""What a person asks for: one service, in canonical units.
+"""The service spec, in canonical units.
 
-Files (TOML, Compose) are read by `orca.specs`, which turns `512Mi` and `1m30s`
-into the numbers kept here; the HTTP API speaks this form. A spec is a value: two
-equal specs ask for the same thing.
+`orca.specs` converts files (TOML, Compose), with values such as `512Mi` and `1m30s`, into this form, which the HTTP API
+uses directly. Specs are compared by value.
 """
 
 import enum
+import math
 from typing import Any, TypeAlias
 
 import msgspec
 
-from orca.model.deploying import DeploySpec
+from orca.model.container_options import ContainerOptions
 from orca.model.gpu import GpuRequest
+from orca.model.healthcheck import DOCKER_DEFAULTS, Healthcheck
 from orca.model.ids import (
     DEFAULT_PROJECT,
     BlobDigest,
@@ -22,21 +23,24 @@ from orca.model.ids import (
     service_id,
 )
 from orca.model.ingress import IngressSpec
+from orca.model.mount_options import MountOptions
+from orca.model.network_options import NetworkOptions
+from orca.model.rollout_settings import DeploySpec
 from orca.model.route_rules import RedirectSpec, RouteRules
-from orca.model.saving import SavingSpec
 from orca.model.scaling import ScaleSpec
 from orca.model.units import Bytes, MilliCpu
+from orca.model.volume_backup_setting import SavingSpec
 
 
 class RuntimeKind(enum.Enum):
-    """What can run a workload."""
+    """Runtime that runs a workload."""
 
     DOCKER = "docker"
     WASM = "wasm"
 
 
 class PullPolicy(enum.Enum):
-    """When an image is fetched from its registry."""
+    """Policy for pulling an image from its registry."""
 
     ALWAYS = "always"
     MISSING = "missing"
@@ -44,10 +48,9 @@ class PullPolicy(enum.Enum):
 
 
 class RestartPolicy(enum.Enum):
-    """What happens when a workload ends by itself.
+    """Policy for a workload that exits.
 
-    `always` is a service: it runs again whatever its exit code was. `on-failure`
-    runs again after a non-zero exit. `never` is a job: its first exit is its end.
+    `always` restarts after any exit, `on-failure` after a non-zero exit code, and `never` makes it a one-time job.
     """
 
     ALWAYS = "always"
@@ -63,7 +66,7 @@ class Protocol(enum.Enum):
 
 
 class MountKind(enum.Enum):
-    """Where the files of a mount live."""
+    """Storage behind a mount."""
 
     VOLUME = "volume"
     BIND = "bind"
@@ -71,7 +74,7 @@ class MountKind(enum.Enum):
 
 
 class DependencyCondition(enum.Enum):
-    """What a service waits for in another one before its first copy starts."""
+    """Condition that a dependency must meet before the first replica starts."""
 
     STARTED = "started"
     HEALTHY = "healthy"
@@ -79,25 +82,25 @@ class DependencyCondition(enum.Enum):
 
 
 class ServiceMode(enum.Enum):
-    """Whether a number of copies is wanted, or one on every node that may take one."""
+    """Whether a service has a fixed replica count or one replica on every eligible node."""
 
     REPLICATED = "replicated"
     GLOBAL = "global"
 
 
 class PlacementStrategy(enum.Enum):
-    """Whether copies go where there is most room, or fill a node before the next is begun."""
+    """Whether replicas go to the node with the most free capacity or fill one node at a time."""
 
     SPREAD = "spread"
     BIN_PACK = "bin-pack"
 
 
 class WasmWorld(enum.Enum):
-    """How a module is called; `AUTO` is decided from the module's own imports and exports.
+    """Calling convention of a module. `AUTO` detects it from the module's imports and exports.
 
-    `COMMAND`: a WASI p1 program run once (a job). `WAGI`: a WASI p1 program run once
-    a request, request in environment and stdin, response on stdout. `HTTP`: a WASI p2
-    component that exports `wasi:http/incoming-handler`.
+    `COMMAND`: a WASI p1 program run once (a job). `WAGI`: a WASI p1 program run per request, with the request in its
+    environment and stdin and the response on stdout. `HTTP`: a WASI p2 component that exports
+    `wasi:http/incoming-handler`.
     """
 
     AUTO = "auto"
@@ -107,7 +110,7 @@ class WasmWorld(enum.Enum):
 
 
 class _Value(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A part of a spec: immutable, compared by value, strict when decoded."""
+    """Part of a spec: immutable, compared by value and strictly decoded."""
 
 
 class Ulimit(_Value, frozen=True):
@@ -119,7 +122,7 @@ class Ulimit(_Value, frozen=True):
 
 
 class ImageOrigin(_Value, frozen=True):
-    """How a pinned image was obtained. It has no effect on what runs.
+    """Provenance of a pinned image. It has no effect on what runs.
 
     `fingerprint` hashes the layers and configuration for one platform. `node` had the image under its name; it is None
     if a registry resolved the name. A built image has the hash of its `source` and the fingerprints of its `bases`.
@@ -134,13 +137,12 @@ class ImageOrigin(_Value, frozen=True):
 class ContainerImage(_Value, frozen=True, tag="container"):
     """A container, run by Docker.
 
-    `command` and `entrypoint` are argument vectors and None keeps the image's own.
-    `init` puts a small PID 1 in front, so that a program without a SIGTERM handler
-    stops at once instead of after `stop_timeout_s`.
+    `command` and `entrypoint` are argument lists; None keeps the image's default. `init` runs a minimal PID 1, so that
+    a program without a SIGTERM handler stops immediately instead of after `stop_timeout_s`.
 
-    The cluster fills in `digest` and `volumes` when it resolves `image`: the content identity that every
-    replica of the revision runs, and the paths that the image declares with `VOLUME`. It also fills in
-    `origin`. The API omits all three from responses and ignores them in requests.
+    The cluster fills in `digest` and `volumes` when it resolves `image`: the content identity that every replica of the
+    revision runs, and the paths that the image declares with `VOLUME`. It also fills in `origin`. The API omits all
+    three from responses and ignores them in requests.
     """
 
     image: str
@@ -162,13 +164,13 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     digest: str = ""
     volumes: tuple[str, ...] = ()
     origin: ImageOrigin | None = None
+    options: ContainerOptions | None = None
 
 
 class WasmModule(_Value, frozen=True, tag="wasm"):
     """A WebAssembly module or component, run by wasmtime.
 
-    `name` is what people call the file; `module` is its content. `request_timeout_s`
-    bounds one HTTP call; a command runs as long as it needs.
+    `module` is its digest and `name` its file name. `request_timeout_s` limits HTTP requests, not commands.
     """
 
     module: BlobDigest
@@ -184,8 +186,7 @@ WorkloadSource: TypeAlias = ContainerImage | WasmModule
 class PortSpec(_Value, frozen=True):
     """A port on which the workload listens.
 
-    `host_port` publishes it on the node itself (`host_ip` narrows that); without it
-    the port is reachable only by the proxy and inside the project's network.
+    `host_port` publishes it on the node, at `host_ip`. Otherwise only the proxy and the project's network can reach it.
     """
 
     port: int
@@ -195,12 +196,11 @@ class PortSpec(_Value, frozen=True):
 
 
 class RouteSpec(_Value, frozen=True):
-    """Requests for `domain` (None: any) below `path` go to `port` of this service.
+    """Routes requests for `domain` (None for any) under `path` to `port` of this service.
 
-    With `strip_path` the prefix is cut off before the request is forwarded, and `new_path` takes its place. Only
-    requests with one of `methods` and all of `headers` are meant, by name in lower case, where an empty value stands
-    for any; the others go where the same path leads without such conditions. With `redirect` the client is sent
-    elsewhere. `rules`: None: those of the service's ingress.
+    `strip_path` replaces the prefix with `new_path`. The route matches only requests with one of `methods` and all of
+    `headers` (lowercase names; an empty value matches any); other requests fall back to an unconditional route for the
+    same path. `redirect` redirects instead of forwarding. `rules` defaults to the service's ingress rules.
     """
 
     domain: str | None = None
@@ -215,13 +215,13 @@ class RouteSpec(_Value, frozen=True):
 
     @property
     def claim(self) -> tuple[str | None, str, tuple[str, ...], tuple[tuple[str, str], ...]]:
-        """What only one route may ask for: domain, path, and the conditions."""
+        """Key that must be unique across routes: domain, path and conditions."""
         conditions = tuple(sorted(self.headers.items()))
         return self.domain, self.path.rstrip("/") or "/", tuple(sorted(self.methods)), conditions
 
 
 class HttpCheck(_Value, frozen=True, tag="http"):
-    """Well when a GET of `path` answers 200 to 399 within the probe's timeout."""
+    """Passes if a GET of `path` returns 200 to 399 within the probe's timeout."""
 
     path: str
     port: int | None = None
@@ -229,13 +229,13 @@ class HttpCheck(_Value, frozen=True, tag="http"):
 
 
 class TcpCheck(_Value, frozen=True, tag="tcp"):
-    """Well when `port` accepts a connection."""
+    """Passes if `port` accepts a connection."""
 
     port: int | None = None
 
 
 class ExecCheck(_Value, frozen=True, tag="exec"):
-    """Well when `command`, run inside the workload, exits 0."""
+    """Passes if `command`, run in the workload, exits with code 0."""
 
     command: tuple[str, ...]
 
@@ -244,7 +244,7 @@ HealthCheck: TypeAlias = HttpCheck | TcpCheck | ExecCheck
 
 
 class ProbeSpec(_Value, frozen=True):
-    """One kind of health question, how often it is asked and how answers count."""
+    """A health check with its interval, timeout and thresholds."""
 
     check: HealthCheck
     interval_s: float = 5.0
@@ -255,7 +255,7 @@ class ProbeSpec(_Value, frozen=True):
 
 
 class Resources(_Value, frozen=True):
-    """What one copy may use; None is unlimited and counts as nothing when placing."""
+    """Resource limits of one replica. None is unlimited and counts as zero for placement."""
 
     cpu_milli: MilliCpu | None = None
     memory_bytes: Bytes | None = None
@@ -264,12 +264,12 @@ class Resources(_Value, frozen=True):
 
 
 class MountSpec(_Value, frozen=True):
-    """Files that outlive a copy (`volume`), of the node (`bind`) or of nobody (`tmpfs`).
+    """A persistent `volume`, a host path (`bind`) or a `tmpfs`.
 
-    `source` is the volume's name or the node's absolute path, empty for `tmpfs`. A `shared` source has the same
-    files on every node (NFS). `is_data` is false for files that need no protection, such as a cache. A bind with
-    `content` is shipped with the revision (`orca.model.bundle`); its `source` is then only a label. A missing
-    bind directory is created unless it `must_exist`.
+    `source` is the volume name or absolute host path, and is empty for `tmpfs`. A `shared` source has the same files on
+    every node (NFS). `is_data` is false for files that need no protection, such as a cache. A bind with `content` is
+    shipped with the revision (`orca.model.config_bundle`); its `source` is then only a label. A missing bind directory
+    is created unless it `must_exist`.
     """
 
     target: str
@@ -281,12 +281,13 @@ class MountSpec(_Value, frozen=True):
     is_data: bool = True
     must_exist: bool = False
     content: BlobDigest | None = None
+    options: MountOptions | None = None
 
 
 class FileSpec(_Value, frozen=True):
-    """A small file mounted read-only at `target`: of known `content`, the value of a `secret`, or a singleton's fence.
+    """A small file mounted read-only at `target`: `content`, a `secret`, or a singleton's fencing token.
 
-    Exactly one of the three is given. A secret's file lies in memory, never on a disk.
+    Exactly one of the three is set. Secret files are kept in memory, never on disk.
     """
 
     target: str
@@ -297,35 +298,45 @@ class FileSpec(_Value, frozen=True):
 
 
 class DependencySpec(_Value, frozen=True):
-    """`service` of the same project must meet `condition` first."""
+    """Dependency on `service` in the same project, which must meet `condition` first.
+
+    Unless it `is_required`, the wait also ends when that service fails or is absent. With `restarts`, a deploy or
+    restart that replaces that service's replicas replaces this one's too.
+    """
 
     service: ServiceName
     condition: DependencyCondition = DependencyCondition.STARTED
+    is_required: bool = True
+    restarts: bool = False
 
 
 class RestartSpec(_Value, frozen=True):
-    """When to run again; `attempts_max` bounds consecutive tries of `on-failure`."""
+    """Restart policy. `attempts_max` limits consecutive attempts with `on-failure`.
+
+    With `may_finish`, the workload is a service whatever the policy, but a replica that exits with code 0 by itself is
+    complete. Compose needs this, because its files do not say whether a container is a server or a one-shot.
+    """
 
     policy: RestartPolicy = RestartPolicy.ALWAYS
     attempts_max: int | None = None
+    may_finish: bool = False
 
 
 class Preference(_Value, frozen=True):
-    """Nodes for which `match` (`orca.model.constraint`) holds are better by `weight`, or worse if that is negative."""
+    """Adds `weight`, which may be negative, to the score of nodes that satisfy the expression `match`."""
 
     match: str
     weight: int = 50
 
 
 class PlacementSpec(_Value, frozen=True):
-    """Which nodes may run it, and which of them are best.
+    """Placement constraints and preferences.
 
-    Every label must match, every one of `constraints` must hold (`orca.model.constraint`), and the node has the
-    name or id `node` if given. It runs only where a copy of each of `beside` is to run, and where none of
-    `apart_from` is; both name services of the same project. At most `copies_per_node_max` go to one node.
+    A node must match all `labels` and `constraints` (`orca.model.placement_constraint`) and, if set, the name or ID
+    `node`. It must run a replica of every service in `beside` and none in `apart_from`, both in the same project.
+    `copies_per_node_max` (`replicas_per_node_max` in files) limits the replicas per node.
 
-    `spread` names a label over whose values copies are spread evenly. Among those that are equal in this, the sum of
-    the weights of `prefer` counts, then `strategy`.
+    Replicas are spread evenly over the values of the label `spread`. Ties are broken by `prefer`, then `strategy`.
     """
 
     labels: dict[str, str] = {}
@@ -340,10 +351,10 @@ class PlacementSpec(_Value, frozen=True):
 
 
 class DisconnectSpec(_Value, frozen=True):
-    """What happens to copies whose node is not heard of any more.
+    """Handling of replicas on an unreachable node.
 
-    After `replace_after_s` others start elsewhere; None: never, they are waited for. A node that has not heard from the
-    group for `stop_after_s` stops its own copies; None: it keeps them.
+    They are replaced after `replace_after_s`, or never if that is None. A node that has lost contact with the Raft
+    group for `stop_after_s` stops its own replicas; with None it keeps them.
     """
 
     replace_after_s: float | None = 3.0
@@ -351,36 +362,37 @@ class DisconnectSpec(_Value, frozen=True):
 
 
 class SingletonSpec(_Value, frozen=True):
-    """At most one copy runs at any time in the whole cluster, held to that by a lease of `lease_s`.
+    """Guarantees at most one running replica in the cluster, using a lease of `lease_s`.
 
-    The node of the copy renews the lease while it can. When it cannot, it stops the copy before the lease ends, and no
-    other node starts one before that.
+    If the replica's node cannot renew the lease, it stops the replica before the lease expires. No other node starts
+    one until then.
     """
 
     lease_s: float = 15.0
 
     @property
     def stop_s(self) -> float:
-        """How long before its lease ends a copy that cannot be kept is told to stop, at most."""
+        """Maximum time before lease expiry at which the replica is told to stop."""
         return self.lease_s / 3
 
 
 DEFAULT_PRIORITY = 50
-"""Of 0 to 100: when there is not room for all, copies of services with a higher one are placed first.
+"""Priority from 0 to 100. When capacity is short, higher priorities are placed first.
 
-Copies of a service that `preempts` also take the place of others whose priority is lower by `PREEMPTION_DISTANCE`."""
+A service with `preempts` also evicts replicas whose priority is at least `PREEMPTION_DISTANCE` lower.
+"""
 PREEMPTION_DISTANCE = 10
 
 
 class MissedRun(enum.Enum):
-    """What becomes of a run whose moment passed while nobody could decide it."""
+    """Handling of a run whose time passed while the cluster could not start it."""
 
     SKIP = "skip"
     RUN = "run"
 
 
 class OverlapPolicy(enum.Enum):
-    """What becomes of a run that is due while an earlier one is not over."""
+    """Handling of a run that is due while the previous one is still running."""
 
     FORBID = "forbid"
     ALLOW = "allow"
@@ -388,10 +400,10 @@ class OverlapPolicy(enum.Enum):
 
 
 class ScheduleSpec(_Value, frozen=True):
-    """When it runs: at the moments of the calendar, after events, or both; one of them is given.
+    """Runs the service on a cron schedule, after events, or both.
 
-    `cron` are its five fields (`orca.specs.schedule`), read in `time_zone`; `events` are kinds of events, in which `*`
-    stands for any characters (`orca.specs.event_trigger`).
+    `cron` has five fields (`orca.specs.cron_schedule`) and uses `time_zone`. `events` are event kinds, with `*` as a
+    wildcard (`orca.specs.event_trigger`).
     """
 
     cron: str = ""
@@ -402,14 +414,14 @@ class ScheduleSpec(_Value, frozen=True):
 
 
 class LogSpec(_Value, frozen=True):
-    """How much of a copy's output is kept on its node."""
+    """Log retention per replica on its node."""
 
     file_bytes_max: Bytes = Bytes(10 * 2**20)
     files_max: int = 3
 
 
 class ServiceSpec(_Value, frozen=True):
-    """One service, whole. Built by `orca.specs` or decoded from the API."""
+    """Complete specification of a service."""
 
     name: ServiceName
     source: WorkloadSource
@@ -444,6 +456,8 @@ class ServiceSpec(_Value, frozen=True):
     singleton: SingletonSpec | None = None
     scale: ScaleSpec | None = None
     backup: SavingSpec | None = None
+    network: NetworkOptions | None = None
+    healthcheck: Healthcheck | None = None
 
     @property
     def id(self) -> ServiceId:
@@ -452,23 +466,72 @@ class ServiceSpec(_Value, frozen=True):
 
     @property
     def runtime(self) -> RuntimeKind:
-        """Which runtime can run it."""
+        """The runtime that runs this service."""
         return RuntimeKind.WASM if isinstance(self.source, WasmModule) else RuntimeKind.DOCKER
 
     @property
     def main_port(self) -> int | None:
-        """The port that routes and probes mean when they name none."""
+        """Default port for routes and probes."""
         return self.ports[0].port if self.ports else None
 
     @property
     def is_global(self) -> bool:
-        """Whether one copy is wanted on every node, and `replicas` means nothing."""
+        """Whether the service runs on every node, ignoring `replicas`."""
         return self.mode is ServiceMode.GLOBAL
 
     @property
     def is_job(self) -> bool:
-        """Whether its own end is success rather than something to heal."""
-        return self.restart.policy is not RestartPolicy.ALWAYS or self.schedule is not None
+        """Whether the workload is expected to exit."""
+        ends = self.restart.policy is not RestartPolicy.ALWAYS and not self.restart.may_finish
+        return ends or self.schedule is not None
+
+    @property
+    def may_complete(self) -> bool:
+        """Whether a replica can exit for good."""
+        return self.is_job or self.restart.may_finish
+
+
+def plain_probes(healthcheck: Healthcheck | None) -> dict[str, ProbeSpec]:
+    """Return the probes, by field name, that stood for `healthcheck` before specs had that field.
+
+    They are part of the template of existing replicas, so they must not change.
+    """
+    if healthcheck is None or not healthcheck.command:
+        return {}
+    full = healthcheck.over(DOCKER_DEFAULTS)
+
+    def probe(interval_s: float, failures: int) -> ProbeSpec:
+        return ProbeSpec(
+            check=ExecCheck(command=full.command),
+            interval_s=min(max(interval_s, 0.1), 86400.0),
+            timeout_s=min(max(full.timeout_s, 0.01), 3600.0),
+            failure_threshold=min(failures, 10_000),
+        )
+
+    probes = dict.fromkeys(("readiness", "liveness"), probe(full.interval_s, full.retries))
+    if full.start_period_s > 0:
+        interval_s = healthcheck.start_interval_s or min(full.interval_s, full.start_interval_s)
+        probes["startup"] = probe(interval_s, math.ceil(full.start_period_s / max(interval_s, 0.1)) + full.retries)
+    return probes
+
+
+LIFECYCLE_PENDING = (
+    "until every node is upgraded, a failing Compose healthcheck restarts its container, an image's HEALTHCHECK is not "
+    "used, and `restart` has its earlier meaning; deploy again afterward"
+)
+
+
+def without_lifecycle_options(spec: ServiceSpec) -> ServiceSpec:
+    """Return the closest spec that a node on schema 1 can read."""
+    replace = msgspec.structs.replace
+    probes = {name: getattr(spec, name) or probe for name, probe in plain_probes(spec.healthcheck).items()}
+    return replace(
+        spec,
+        **probes,
+        healthcheck=None,
+        restart=replace(spec.restart, may_finish=False),
+        depends_on=tuple(replace(one, is_required=True, restarts=False) for one in spec.depends_on),
+    )
 
 
 _NOT_IN_TEMPLATE = (
@@ -478,10 +541,9 @@ _NOT_IN_TEMPLATE = (
 
 
 def canonical(value: Any) -> Any:
-    """`value` in builtins, without what equals its default: equal specs give equal forms.
+    """Convert `value` to builtins, omitting defaults, so that equal specs give equal results.
 
-    msgspec's own `omit_defaults` compares most defaults by identity, so a written 10.0
-    would differ from a default 10.0.
+    msgspec's `omit_defaults` compares most defaults by identity, so an explicit 10.0 would differ from a default 10.0.
     """
     if isinstance(value, msgspec.Struct):
         plain: dict[str, Any] = {}
@@ -502,12 +564,11 @@ def canonical(value: Any) -> Any:
 
 
 def template_of(spec: ServiceSpec) -> bytes:
-    """The canonical bytes of what a running copy depends on.
+    """Return the canonical bytes, for hashing, of the settings that a running replica depends on.
 
-    Two specs with equal templates need no new copies: only the number of copies, the
-    routes, the placement or the way of deploying differ. Callers hash it.
+    Specs with equal templates need no new replicas: they differ only in scale, routes, placement or rollout settings.
     """
-    plain = canonical(spec)
+    plain = canonical(without_lifecycle_options(spec))  # a node applies the other changes to a running replica
     for key in _NOT_IN_TEMPLATE:
         plain.pop(key, None)
     plain["source"].pop("origin", None)

@@ -11,9 +11,9 @@ from typing import Final
 
 import msgspec
 
-from orca.model.deploying import DeployStrategy
 from orca.model.ids import ProjectName
-from orca.model.job import is_run
+from orca.model.job_derivation import is_run
+from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec
 
 _SYSTEM_PATH: Final = re.compile(
@@ -25,7 +25,7 @@ _SCRATCH_PATHS: Final = frozenset({"/tmp", "/var/tmp", "/run", "/var/run"})  # n
 
 
 class VolumeKind(enum.Enum):
-    """How a volume was declared. The Compose loader gives anonymous volumes a name."""
+    """Origin of a volume. The Compose loader gives anonymous volumes a name."""
 
     NAMED = "volume"
     IMAGE = "image-volume"
@@ -52,39 +52,44 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def label(self) -> str:
-        """Its name in messages."""
+        """Display name for messages."""
         return volume_label(self.id, self.path)
 
 
 def volume_label(volume: str, path: str) -> str:
-    """A volume's name in messages, with the host path of a bind mount."""
+    """Return a volume's display name, including the host path of a bind mount."""
     return f"{volume} ({path})" if path else volume
 
 
 def image_volume_name(service: str, slot: int, target: str) -> str:
-    """The volume behind a `VOLUME` path. Each replica has its own, as in Compose."""
+    """Return the volume name for a `VOLUME` path. Each replica has its own, as in Compose."""
     return _derived_name(f"{service}.{slot + 1}{target}")
 
 
 def _derived_name(text: str) -> str:
-    """A readable name; the hash keeps `/a-b` apart from `/a/b` and from names that users choose."""
+    """Derive a readable name. The hash keeps `/a-b` apart from `/a/b` and from names that users choose."""
     readable = re.sub(r"[^A-Za-z0-9]+", "-", text)[-40:].strip("-") or "path"
     return f"{readable}-{hashlib.sha256(text.encode(errors='surrogatepass')).hexdigest()[:8]}"
 
 
 def is_scratch_path(target: str) -> bool:
-    """Whether an image's `VOLUME` at `target` holds only temporary files."""
+    """Return whether an image's `VOLUME` at `target` holds only temporary files."""
     return target in _SCRATCH_PATHS
 
 
+def is_system_path(path: str) -> bool:
+    """Return whether the host path is a socket, a device or a part of the operating system, and so not data."""
+    return _SYSTEM_PATH.fullmatch(path) is not None
+
+
 def is_socket_directory(mount: MountSpec) -> bool:
-    """Whether `mount` is a writable directory below /run, which is not data and is gone after every boot."""
+    """Return whether `mount` is a writable directory below /run, which is not data and is cleared on boot."""
     is_writable_bind = mount.kind is MountKind.BIND and not mount.read_only
     return is_writable_bind and re.fullmatch(r"/(var/)?run/(?!media/|.*sock)[^.]+", mount.source) is not None
 
 
 def image_mounts(spec: ServiceSpec, slot: int) -> tuple[MountSpec, ...]:
-    """Mounts for the `VOLUME` paths that the spec leaves uncovered. One-off and scheduled runs keep none."""
+    """Return mounts for the `VOLUME` paths that the spec does not cover. One-off and scheduled runs get none."""
     if not isinstance(spec.source, ContainerImage) or not spec.source.volumes or is_run(spec) or spec.schedule:
         return ()
     if spec.is_global:
@@ -98,12 +103,12 @@ def image_mounts(spec: ServiceSpec, slot: int) -> tuple[MountSpec, ...]:
 
 
 def volumes_of(spec: ServiceSpec, slot: int = 0) -> tuple[Volume, ...]:
-    """Every volume that replica `slot` mounts. Shipped files, tmpfs and system paths are not volumes."""
+    """Return the volumes that replica `slot` mounts. Shipped files, tmpfs and system paths are not volumes."""
     found = []
     for mount in spec.mounts:
         if mount.kind is MountKind.VOLUME:
             found.append(Volume(project=spec.project, name=mount.source, kind=VolumeKind.NAMED, mount=mount))
-        elif mount.kind is MountKind.BIND and mount.content is None and not _SYSTEM_PATH.fullmatch(mount.source):
+        elif mount.kind is MountKind.BIND and mount.content is None and not is_system_path(mount.source):
             name = _derived_name(mount.source)
             found.append(Volume(project=spec.project, name=name, kind=VolumeKind.BIND, mount=mount))
     for mount in image_mounts(spec, slot):
@@ -112,34 +117,42 @@ def volumes_of(spec: ServiceSpec, slot: int = 0) -> tuple[Volume, ...]:
 
 
 def written_volumes(spec: ServiceSpec, slot: int = 0) -> tuple[Volume, ...]:
-    """The volumes that replica `slot` writes data to, shared ones included."""
+    """Return the volumes that replica `slot` writes data to, including shared ones."""
     return tuple(one for one in volumes_of(spec, slot) if one.mount.is_data and not one.mount.read_only)
 
 
 def local_volumes(spec: ServiceSpec, slot: int = 0) -> tuple[Volume, ...]:
-    """The volumes of replica `slot` whose data exists only on certain nodes, read-only ones included."""
+    """Return the volumes of replica `slot` whose data exists only on certain nodes, including read-only ones."""
     return tuple(one for one in volumes_of(spec, slot) if one.mount.is_data and not one.mount.shared)
 
 
 def pinned_volumes(spec: ServiceSpec, slot: int = 0) -> tuple[Volume, ...]:
-    """The volumes that replica `slot` writes on its own node."""
+    """Return the volumes that replica `slot` writes on its own node."""
     return tuple(one for one in local_volumes(spec, slot) if not one.mount.read_only)
 
 
 def needs_exclusive_data(spec: ServiceSpec) -> bool:
-    """Whether a replica must stop before its replacement opens the same data."""
+    """Return whether a replica must stop before its replacement opens the same data."""
     chose_overlap = spec.deploy.allows_overlap or spec.deploy.strategy is not DeployStrategy.ROLLING
     return not chose_overlap and bool(written_volumes(spec))
 
 
 def without_overlap(spec: ServiceSpec) -> ServiceSpec:
-    """`spec` without the record of an explicit start-first order."""
+    """Return `spec` without the record of an explicit start-first order."""
     return msgspec.structs.replace(spec, deploy=msgspec.structs.replace(spec.deploy, allows_overlap=False))
 
 
+def needs_storage_options(spec: ServiceSpec) -> bool:
+    """Return whether `without_storage_options` would give `spec` other files."""
+    options = [one.options for one in spec.mounts if one.options is not None]
+    is_elsewhere = any(one.is_external or one.driver or one.driver_options for one in options)
+    return is_elsewhere or any(one.content for one in spec.mounts)
+
+
 def without_storage_options(spec: ServiceSpec) -> ServiceSpec:
-    """`spec` as a node that only knows schema 1 can read it."""
+    """Return `spec` in a form that a node on schema 1 can read."""
     mounts = (
-        msgspec.structs.replace(one, shared=False, is_data=True, must_exist=False, content=None) for one in spec.mounts
+        msgspec.structs.replace(one, shared=False, is_data=True, must_exist=False, content=None, options=None)
+        for one in spec.mounts
     )
     return msgspec.structs.replace(without_overlap(spec), mounts=tuple(mounts))

@@ -1,7 +1,6 @@
-"""Amounts with units: strict to read, plain to write.
+"""Parse and format quantities: `512Mi`, `1.5Gi`, `250m`, `0.5`, `1m30s`.
 
-`512Mi`, `1.5Gi`, `250m`, `0.5`, `1m30s`. A number that cannot be read is an
-error that says what is allowed, never "no limit".
+Invalid input is always an error that states the allowed forms, never "no limit".
 """
 
 import re
@@ -9,10 +8,10 @@ from fractions import Fraction
 from typing import Final, NewType
 
 Instant = NewType("Instant", float)
-"""Seconds on a monotonic clock; only differences mean anything."""
+"""Seconds on a monotonic clock. Only differences are meaningful."""
 
 WallMs = NewType("WallMs", int)
-"""Milliseconds since 1970 UTC, for people and for records; never for deciding order."""
+"""Unix time in milliseconds, for display and records. Never use it for ordering."""
 
 Bytes = NewType("Bytes", int)
 MilliCpu = NewType("MilliCpu", int)
@@ -56,65 +55,57 @@ DURATION_S_MAX: Final = 366 * 86400
 
 
 def parse_bytes(text: str | int) -> Bytes:
-    """An amount of memory or disk in bytes: `512Mi`, `1.5Gi`, `64M`, `1048576`.
+    """Parse a size in bytes: `512Mi`, `1.5Gi`, `64M`, `1048576`.
 
-    `K M G T` are powers of 1000, `Ki Mi Gi Ti` powers of 1024; case is ignored, so
-    `512m` is 512 million bytes. Raises ValueError for anything
-    else, for a fraction of a byte and for more than 2**60.
+    `K M G T` are powers of 1000 and `Ki Mi Gi Ti` powers of 1024. Case is ignored, so `512m` is 512 million bytes.
+    Raises ValueError for other forms, fractional bytes and more than 2**60.
     """
     if isinstance(text, int):
         number, unit = Fraction(text), ""
     else:
         match = _BYTES.fullmatch(text.strip())
         if match is None or match[2].lower() not in _BYTE_FACTORS:
-            raise ValueError(f"{text!r} is not an amount of bytes; write it like 512Mi, 1.5Gi, 64M or 1048576")
+            raise ValueError(f"invalid size {text!r}: expected a value such as 512Mi, 1.5Gi, 64M or 1048576")
         number, unit = Fraction(match[1]), match[2].lower()
     amount = number * _BYTE_FACTORS[unit]
     if amount.denominator != 1:
-        raise ValueError(f"{text!r} is a fraction of a byte; write a whole number of bytes")
+        raise ValueError(f"{text!r} is not a whole number of bytes")
     if not 0 < amount <= BYTES_MAX:
-        raise ValueError(f"{text!r} is outside 1 byte to 2**60 bytes")
+        raise ValueError(f"{text!r} is out of range: must be between 1 and 2**60 bytes")
     return Bytes(int(amount))
 
 
 def parse_cpu(text: str | float) -> MilliCpu:
-    """A share of cores in thousandths: `250m`, `0.5`, `2`.
-
-    Raises ValueError for anything else, for less than one thousandth and for more
-    than 1,000 cores.
-    """
+    """Parse a CPU amount into millicores: `250m`, `0.5`, `2`. Raises ValueError outside 1m to 1,000 cores."""
     shown = str(text) if isinstance(text, str) else repr(text)
     match = _CPU.fullmatch(shown.strip())
     if match is None:
-        raise ValueError(f"{shown} is not an amount of cpu; write it like 0.5, 2 or 250m (thousandths of a core)")
+        raise ValueError(f"invalid CPU amount {shown}: expected a value such as 0.5, 2 or 250m (thousandths of a core)")
     milli = Fraction(match[1]) * (1 if match[2] else 1000)
     if milli.denominator != 1:
-        raise ValueError(f"{shown} is finer than a thousandth of a core; write it like 250m or 0.25")
+        raise ValueError(f"{shown} is finer than a thousandth of a core; use a value such as 250m or 0.25")
     if not 0 < milli <= CPU_MILLI_MAX:
-        raise ValueError(f"{shown} is outside 1m to 1000 cores")
+        raise ValueError(f"{shown} is out of range: must be between 1m and 1000 cores")
     return MilliCpu(int(milli))
 
 
 def parse_duration_s(text: str | float) -> float:
-    """A duration in seconds: `500ms`, `10s`, `1m30s`, `2h`, or a bare number of seconds.
-
-    Raises ValueError for anything else and for more than 366 days.
-    """
+    """Parse a duration into seconds: `500ms`, `10s`, `1m30s`, `2h`, or a number. Raises ValueError above 366 days."""
     if isinstance(text, (int, float)):
         seconds = Fraction(text)
     else:
         stripped = text.strip()
         parts = [(match[1], match[2]) for match in _DURATION_PART.finditer(stripped)]
         if not parts or "".join(number + unit for number, unit in parts) != stripped:
-            raise ValueError(f"{text!r} is not a duration; write it like 500ms, 10s, 1m30s or 2h")
+            raise ValueError(f"invalid duration {text!r}: expected a value such as 500ms, 10s, 1m30s or 2h")
         seconds = sum((Fraction(n) * _DURATION_FACTORS[unit] for n, unit in parts), Fraction(0))
     if not 0 <= seconds <= DURATION_S_MAX:
-        raise ValueError(f"{text!r} is outside 0 s to 366 days")
+        raise ValueError(f"{text!r} is out of range: must be between 0 s and 366 days")
     return float(seconds)
 
 
 def format_bytes(amount: int) -> str:
-    """`amount` bytes for people: at most four digits and a binary unit, `512 MiB`."""
+    """Format a size with at most four digits and a binary unit: `512 MiB`."""
     value = float(amount)
     for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
         if value < 1000 or unit == "TiB":
@@ -124,12 +115,12 @@ def format_bytes(amount: int) -> str:
 
 
 def format_cpu(milli: int) -> str:
-    """`milli` thousandths of a core for people: `0.25`, `2`."""
+    """Format millicores as cores: `0.25`, `2`."""
     return f"{milli / 1000:g}"
 
 
 def format_duration(seconds: float) -> str:
-    """`seconds` for people, two units at most: `350ms`, `4.2s`, `1m30s`, `3d4h`."""
+    """Format a duration with at most two units: `350ms`, `4.2s`, `1m30s`, `3d4h`."""
     if seconds < 0:
         return "-" + format_duration(-seconds)
     if seconds < 1:

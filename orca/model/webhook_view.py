@@ -1,30 +1,30 @@
-"""Webhooks as the API shows them."""
+"""API bodies for webhooks."""
 
 import re
 from typing import Final
 
 import msgspec
 
+from orca.model.core_api_view import Observation
 from orca.model.ids import ProjectName, RequestId, SecretId, WebhookId
 from orca.model.secrets import secret_id
 from orca.model.units import WallMs
-from orca.model.view import Observation
 
 WEBHOOK_NAME: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 SECRET_CHARACTERS_MIN: Final = 16
 CALL_PATH: Final = "/.well-known/orca/"
-"""Below this, on the domain of a webhook, git hosts call it by its name."""
+"""Path prefix, on the webhook's domain, under which Git hosts call it by name."""
 
 
 def webhook_secret(project: ProjectName, webhook: WebhookId) -> SecretId:
-    """Where the secret is kept by which calls of `webhook` are proved."""
+    """Return the secret that verifies the signatures of `webhook`."""
     return secret_id(project, f"webhook.{webhook}")
 
 
 class WebhookView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A branch of `repository` that is deployed to `project` when its git host calls `address`.
+    """Deploys a branch of `repository` to `project` when the Git host calls `address`.
 
-    `commit` was deployed last.
+    `commit` is the last deployed commit.
     """
 
     id: WebhookId
@@ -40,17 +40,17 @@ class WebhookView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
 
 class WebhooksReply(msgspec.Struct, frozen=True, kw_only=True):
-    """Webhooks by project; of a change the one that it was about."""
+    """Webhooks by project or, after a change, the affected webhook."""
 
     observation: Observation
     webhooks: tuple[WebhookView, ...] = ()
 
 
 class WebhookRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What to deploy, and on which `domain` of the ingress the git host is to call.
+    """Creates a webhook that the Git host calls on the ingress `domain`.
 
-    `secret` proves its calls; whoever asks makes it, so that to ask again changes nothing, and no answer shows it.
-    `credentials` names a secret with `user:password`, or a token alone, where not everybody may fetch.
+    `secret` verifies its signatures. The client generates it, which makes the request idempotent, and it is never
+    returned. For a private repository, `credentials` names a secret with `user:password` or a token.
     """
 
     project: ProjectName

@@ -1,13 +1,13 @@
-"""The interactive shell: every command of the command line without its first word, and what a prompt adds to them.
+"""The interactive shell: every CLI command without the leading `orca`, plus completion, filters and a toolbar.
 
-*pipeline* reads a line: words, and `|` before filters. *filters* are what stands behind a `|`. *known* is what the
-cluster looks like, for completion and the toolbar; the *prober*, a process of its own, asks for it every other second
-and says what it got, so nothing that is drawn while a person types ever waits for a node. *completer* and *toolbar*
-draw from that alone. *running* runs a command in a child process: it starts with all that the shell has imported, has
-Ctrl-C for itself, and may end as it likes. *session* is the loop around them.
+`line_execution` runs each line. `pipeline` parses it, `subprocess_pipeline` runs the command, and `filters` process its
+output. Commands run in a forked child, which reuses the shell's imports, receives Ctrl-C, and can exit without ending
+the shell.
 
-The node that is talked to may die. The prober notices, and says where the API of the others is; the shell moves to the
-first of them that answers and belongs to the same cluster, and says so in one line. A line that was being typed stays.
-*moving* makes sure that who answers is who was meant, and says what is missing where nobody can be talked to. Alerts
-have a prober of their own: they are asked of all nodes, and one that is silent must not make the rest look old.
+`prompt` draws completions and the toolbar only from `cluster_cache`, so typing never waits for a node. `status_poller`
+refreshes that cache from a separate process every two seconds. Alerts have their own poller, because they are collected
+from all nodes and one slow node must not make the rest stale.
+
+If the connected node fails, `switch_node` tries the other nodes' cached API addresses and picks the first that responds
+as the expected node of the same cluster. The shell reports the switch in one line and keeps the current input.
 """

@@ -1,4 +1,4 @@
-"""What stands behind a `|`: lines in, lines out. Pure."""
+"""Output filters for shell pipelines: lines in, lines out. No I/O."""
 
 import itertools
 import re
@@ -12,18 +12,18 @@ from orca.errors import UNREADABLE, InvalidRequestError
 
 Lines = Iterable[str]
 HELP: Final = {
-    "grep": "grep [-i] [-v] PATTERN: lines that match a regular expression, or with -v do not",
-    "head": "head [N]: the first 10 lines, or N",
-    "tail": "tail [N]: the last 10 lines, or N",
-    "count": "count: how many lines there are",
-    "sort": "sort [-r]: in order, or backwards",
-    "json": "json [PATH]: a part of a JSON document, as in services[].name",
+    "grep": "grep [-i] [-v] PATTERN: lines that match (-v: do not match) a regular expression",
+    "head": "head [N]: the first N lines (default: 10)",
+    "tail": "tail [N]: the last N lines (default: 10)",
+    "count": "count: the number of lines",
+    "sort": "sort [-r]: sort lines (-r: in reverse)",
+    "json": "json [PATH]: select from a JSON document, as in services[].name",
 }
 _LINES: Final = 10
 
 
 def make_filter(words: Sequence[str]) -> Callable[[Lines], Iterator[str]]:
-    """The filter that `words` ask for. Raises InvalidRequestError for one that is not known, or wrongly used."""
+    """Build the filter for `words`. Raises InvalidRequestError for an unknown filter or invalid arguments."""
     name, *given = words
     makers: dict[str, Callable[[list[str]], Callable[[Lines], Iterator[str]]]] = {
         "grep": _grep,
@@ -34,7 +34,7 @@ def make_filter(words: Sequence[str]) -> Callable[[Lines], Iterator[str]]:
         "json": _json,
     }
     if name not in makers:
-        raise InvalidRequestError(f"no filter is called {name!r}", hint=f"there are {', '.join(makers)}")
+        raise InvalidRequestError(f"unknown filter {name!r}", hint=f"available filters: {', '.join(makers)}")
     return makers[name](given)
 
 
@@ -47,7 +47,7 @@ def _grep(given: list[str]) -> Callable[[Lines], Iterator[str]]:
     try:
         pattern = re.compile(patterns[0], re.IGNORECASE if "i" in letters else 0)
     except re.error as error:
-        raise InvalidRequestError(f"{patterns[0]!r} is no regular expression: {error}") from error
+        raise InvalidRequestError(f"invalid regular expression {patterns[0]!r}: {error}") from error
     wants_match = "v" not in letters
     return lambda lines: (line for line in lines if (pattern.search(line) is not None) is wants_match)
 
@@ -93,8 +93,8 @@ def _json(given: list[str]) -> Callable[[Lines], Iterator[str]]:
         try:
             document = msgspec.json.decode(text)
         except UNREADABLE as error:
-            hint = "put --json behind the command"
-            raise InvalidRequestError(f"this is no JSON document: {error}", hint=hint) from error
+            hint = "add --json to the command"
+            raise InvalidRequestError(f"the output is not a JSON document: {error}", hint=hint) from error
         found = _walk(document, path)
         for one in found:
             if isinstance(one, str):
@@ -106,7 +106,7 @@ def _json(given: list[str]) -> Callable[[Lines], Iterator[str]]:
 
 
 def _walk(document: Any, path: str) -> list[Any]:
-    """The parts at `path`; a key that is not there gives nothing, as `[]` of what is no list."""
+    """Return the values at `path`. A missing key, or `[]` on a non-list, matches nothing."""
     found = [document]
     for step in re.findall(r"[^.\[\]]+|\[\d*\]", path):
         if step == "[]":
@@ -120,4 +120,4 @@ def _walk(document: Any, path: str) -> list[Any]:
 
 
 def _usage(name: str) -> InvalidRequestError:
-    return InvalidRequestError(f"{name} is not used like this", hint=HELP[name])
+    return InvalidRequestError(f"invalid arguments for {name}", hint=HELP[name])

@@ -1,7 +1,4 @@
-"""A line of the shell: `command | filter | filter`, and what follows `&&` if that went well. Pure.
-
-Commands may begin with `orca`, as everywhere else.
-"""
+"""Parse shell lines: `command | filter | filter`, chained with `&&`. A leading `orca` is optional. No I/O."""
 
 import re
 import shlex
@@ -20,14 +17,14 @@ _APOSTROPHE: Final = re.compile(r"(?<=\w)'(?=\w)")
 
 
 class Pipeline(msgspec.Struct, frozen=True):
-    """The words of a command, and those of each filter that its output goes through."""
+    """Arguments of a command and of each of its output filters."""
 
     command: tuple[str, ...]
     filters: tuple[tuple[str, ...], ...] = ()
 
 
 def is_incomplete(text: str) -> bool:
-    """Whether more lines belong to it: a quote is open, or it ends with a backslash, a `|` or a `&&`."""
+    """Return whether the line continues: it has an open quote or ends with a backslash, `|` or `&&`."""
     if text.rstrip(" ").endswith("\\"):
         return True
     try:
@@ -38,34 +35,34 @@ def is_incomplete(text: str) -> bool:
 
 
 def parse(text: str) -> tuple[Pipeline, ...]:
-    """What a line asks for, one after the other; nothing for an empty one and for a comment (`# …`).
+    """Parse a line into pipelines. Empty lines and comments (`# …`) have none.
 
-    Raises InvalidRequestError for an open quote and for an empty place beside a `|` or a `&&`.
+    Raises InvalidRequestError for an open quote or a missing operand of `|` or `&&`.
     """
     try:
         words = _words(text.replace("\\\n", " "))
     except ValueError as error:
-        raise InvalidRequestError(f"the line cannot be read: {error}", hint="close the quote") from error
-    return tuple(_pipeline(step) for step in _parted(words, _AND)) if words else ()
+        raise InvalidRequestError(f"cannot parse the line: {error}", hint="close the quote") from error
+    return tuple(_pipeline(step) for step in _split_at(words, _AND)) if words else ()
 
 
 def _pipeline(words: Sequence[str]) -> Pipeline:
-    command, *filters = _parted(words, _PIPE)
+    command, *filters = _split_at(words, _PIPE)
     if command[:1] == (_PROGRAM,):
         command = command[1:]
     if not (command and all(filters)):
-        raise InvalidRequestError("nothing stands on one side of a `|` or `&&`", hint="logs web | grep error | tail 5")
+        raise InvalidRequestError("missing command next to `|` or `&&`", hint="logs web | grep error | tail 5")
     return Pipeline(command, tuple(filters))
 
 
-def _parted(words: Sequence[str], mark: str) -> list[tuple[str, ...]]:
-    """What stands before, between and behind the `mark`s."""
+def _split_at(words: Sequence[str], mark: str) -> list[tuple[str, ...]]:
+    """Split `words` at each `mark`."""
     places = [-1, *(at for at, word in enumerate(words) if word == mark), len(words)]
     return [tuple(words[start + 1 : end]) for start, end in pairwise(places)]
 
 
 def last_stage(text: str) -> tuple[list[str], str, bool]:
-    """What is being typed: the whole words of the last stage, the begun one, and whether it is a filter."""
+    """Return the last stage's complete words, its partial word, and whether it is a filter."""
     before, _, stage = text.rpartition(_AND)[2].rpartition(_PIPE)
     try:
         words = shlex.split(stage)
@@ -79,15 +76,15 @@ def last_stage(text: str) -> tuple[list[str], str, bool]:
 
 
 def _words(text: str) -> list[str]:
-    """Words as a POSIX shell reads them, with each `|` outside quotes as one of its own."""
+    """Split `text` like a POSIX shell, with each unquoted `|` as its own word."""
     if text.lstrip().startswith("ask ") and '"' not in text:
-        text = _APOSTROPHE.sub(r"\'", text)  # a question in plain words: `ask why isn't web up`
+        text = _APOSTROPHE.sub(r"\'", text)  # allow apostrophes in questions: `ask why isn't web up`
     reader = shlex.shlex(text, posix=True, punctuation_chars=_PIPE)
     reader.whitespace_split = True
     reader.commenters = "#"
     words: list[str] = []
     for word in reader:
         if set(word) == {_PIPE} and len(word) > 1:
-            raise ValueError("`||` is not known here")
+            raise ValueError("`||` is not supported")
         words.append(word)
     return words

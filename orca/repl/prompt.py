@@ -1,4 +1,4 @@
-"""The prompt: completion, history, the toolbar, and the keys."""
+"""The shell's prompt: completion, history, toolbar and key bindings."""
 
 import os
 import time
@@ -17,29 +17,29 @@ from prompt_toolkit.history import FileHistory, InMemoryHistory
 from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.output import ColorDepth
 
+from orca.repl.cluster_cache import ClusterCache
 from orca.repl.filters import HELP as FILTERS
-from orca.repl.known import Known
+from orca.repl.line_execution import BUILT_IN, Session
 from orca.repl.pipeline import is_incomplete, last_stage
-from orca.repl.session import BUILT_IN, Session
 
 REFRESH_S: Final = 1.0
 STALE_S: Final = 6.0
 COMPLETED_CHARACTERS_MAX: Final = 2000
-"""A longer text was pasted, and nobody wants it completed."""
+"""Longer input was pasted and is not completed."""
 
-Complete = Callable[[Sequence[str], str, Known], Iterable[tuple[str, str]]]
-"""Whole words, the begun one, and what is known: what may stand there, each with a word of help."""
+Complete = Callable[[Sequence[str], str, ClusterCache], Iterable[tuple[str, str]]]
+"""Returns completions and their help, given the complete words, the partial word and the cache."""
 
 
 class LineCompleter(Completer):
-    """Completes commands, options and live names; draws from what is known, and never asks a node."""
+    """Completes commands, options and names from the cache, without contacting a node."""
 
     def __init__(self, session: Session, complete: Complete) -> None:
         self._session = session
         self._complete = complete
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterable[Completion]:
-        """What may stand at the cursor."""
+        """Yield the completions at the cursor."""
         text = document.text_before_cursor
         if len(text) > COMPLETED_CHARACTERS_MAX:
             return
@@ -65,17 +65,17 @@ class LineCompleter(Completer):
 
 
 def toolbar(session: Session) -> StyleAndTextTuples:
-    """One line: where we are, who leads, who decides, what is not well, the alerts, and how old that is."""
+    """Render the toolbar: node, leader, voters, service health, alerts and the age of this data."""
     latest, good = session.prober.latest(), session.prober.last_good
     if not good.node:
-        return [("", f" {session.address}: {latest.error or 'asking …'}")]
+        return [("", f" {session.address}: {latest.error or 'loading …'}")]
     age_s = max(0.0, time.monotonic() - good.at)
     parts = [
         good.node,
         f"leader {good.leader}" if good.leader else "no leader",
-        f"{good.voters_alive} of {good.voters} decide",
+        f"{good.voters_alive} of {good.voters} voters",
         f"{good.alive} of {len(good.nodes)} alive",
-        f"{len(good.services)} services" + (f", {good.unwell} not well" if good.unwell else ""),
+        f"{len(good.services)} services" + (f", {good.unwell} unhealthy" if good.unwell else ""),
         _alerts_text(session.alerts.latest()),
     ]
     text = " " + " · ".join(parts)
@@ -84,14 +84,14 @@ def toolbar(session: Session) -> StyleAndTextTuples:
     return [("", f"{text} · now")]
 
 
-def _alerts_text(known: Known) -> str:
+def _alerts_text(known: ClusterCache) -> str:
     if known.error or not known.at:
         return "alerts unknown"
     return "1 alert" if known.alerts == 1 else f"{known.alerts or 'no'} alerts"
 
 
 class Prompt:
-    """Asks for lines. `history`: the file that keeps them, None for none."""
+    """Reads input lines. `history` is the history file, or None to keep it in memory."""
 
     def __init__(
         self,
@@ -113,8 +113,8 @@ class Prompt:
             color_depth=ColorDepth.DEPTH_1_BIT if os.environ.get("NO_COLOR") else None,
         )
 
-    def ask(self) -> str:
-        """The next line, or lines. Raises EOFError for Ctrl-D and KeyboardInterrupt for Ctrl-C."""
+    def read(self) -> str:
+        """Read the next input. Raises EOFError on Ctrl-D and KeyboardInterrupt on Ctrl-C."""
         name = self._session.prober.last_good.node or self._session.address
         return self._prompt.prompt(f"{name}> ")
 
@@ -139,7 +139,7 @@ class Prompt:
             words, begun, _ = last_stage(event.current_buffer.document.text_before_cursor)
             text = event.current_buffer.text
             if text.count("'") % 2 or text.count('"') % 2:
-                event.current_buffer.insert_text("?")  # inside quotes it is a character like others
+                event.current_buffer.insert_text("?")  # literal inside quotes
                 return
             asked = [*words, begun] if begun and not words else words
             run_in_terminal(lambda: print(self._session.help_text(asked)))  # noqa: T201

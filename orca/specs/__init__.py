@@ -1,38 +1,30 @@
-"""Reading service files: text to specs, or one error that names every problem.
+"""Parse service files into specs, or raise one error that lists every problem.
 
-Two formats, one path. A TOML service file (`[[service]]` tables) or a Compose file
-becomes a *document* whose values know their line (`toml_text`, `yaml_text`). A *reader*
-(`service_file`, `compose`) walks it with cursors (`section`) that record a problem and go
-on, so that one pass finds all of them, and notes which line each field of the spec came
-from. Then the *rules* (`rules`, `limits`) look at the finished specs, alone, together and
-beside what is deployed; they know nothing of files, so the node applies the same rules to
-what the API sends. Only when nothing was found are specs given out (`load`). All of it is
-pure; `files` is the only module that touches the disk, and it blocks.
+TOML service files (`[[service]]` tables) and Compose files share one pipeline:
 
-Input is hostile until read: 1 MiB a file, 32 levels deep, 200,000 YAML values after
-aliases, no tags, no duplicate keys, at most 200 problems reported.
+1. `toml_parser` or `yaml_parser` builds a `parse_tree` in which every value has a line number.
+   `compose.assembly` merges the files of a Compose project into one tree.
+2. A reader (`service_file`, `compose`) walks it with `typed_cursor`, which records problems and continues, so one pass
+   finds them all. The reader also records the line that each spec field came from.
+3. `service_validation` and `project_validation` check the specs alone, together, and against deployed services. They
+   know nothing about files, so the node applies the same checks to API requests.
+4. `text_loader` returns specs only if there were no problems.
 
-Defaults that are decided here:
+Only `file_loader` does I/O, and it blocks. Input is untrusted: the limits are 1 MiB per file, 32 nesting levels,
+200,000 YAML values after alias expansion and 200 reported problems. Duplicate keys and unknown tags are rejected.
 
-- A TOML service with a TCP port and no word on health or readiness is ready when its
-  first TCP port accepts a connection (every 5 s, timeout 2 s, 3 failures). `readiness = false`
-  leaves it unprobed. `health = "/path"` probes readiness and liveness by HTTP.
-- A Compose service without a health check is ready when it runs, as with Docker; so are
-  its sizes (`512m` is 512 MiB). Without `restart` it is kept running, unless a neighbour
-  waits for `service_completed_successfully`: then it is a job. Labels `orca.domain`,
-  `orca.path` and `orca.health` give it a route and an HTTP probe.
-- A service that publishes a host port is replaced stop-first unless it says otherwise:
-  two copies cannot hold one port of a node.
-- A Wasm service with a route and no port listens on 80, a number that only the proxy sees.
-- `${secrets.NAME}` in `env` and `{ secret = "NAME" }` under `files` name a secret of the
-  service's project, or else of the whole cluster. Whether there is one is for the node to
-  say: a deploy that names a secret that does not exist is refused. A Compose file's secrets
-  with a `file`, `content` or `environment` are set under its project before it is deployed;
-  `external: true` is one that is there already.
+Defaults chosen here:
 
-A node needs `rules` all the time and the readers only when a file is sent to it, so nothing is
-imported here.
+- A TOML service with a TCP port and no `health` or `readiness` is ready when its first TCP port accepts a connection
+  (every 5 s, timeout 2 s, 3 failures). `readiness = false` disables this. `health = "/path"` sets HTTP readiness and
+  liveness probes.
+- As in Docker, a Compose service without a health check is ready when it runs, and `512m` is 512 MiB. The manual's
+  Compose page lists where a Compose service differs.
+- A service that publishes a host port is updated stop-first, because two replicas cannot bind the same port.
+- A Wasm service with a route and no port gets port 80, which only the proxy sees.
+- `${secrets.NAME}` in `env` and `{ secret = "NAME" }` in `files` refer to a project secret, or else a cluster
+  secret. The node rejects a deploy that refers to a missing secret. Compose secrets with `file`, `content` or
+  `environment` are stored in the project before the deploy; `external: true` refers to an existing secret.
 
-Left out on purpose: includes and extends (a spec is one file), external networks and
-volumes (Orca makes its own), device access, static addresses.
+This module imports nothing, because a node always needs validation but needs the readers only when it receives a file.
 """

@@ -1,15 +1,13 @@
-"""How files ask for GPUs: `gpu = 1` in a service file, `devices` and `gpus` in a Compose file."""
+"""GPU requests: `gpu = 1` in a service file, `devices` and `gpus` in a Compose file."""
 
-from typing import Final
-
+from orca.model.container_options import DeviceRequest
 from orca.model.gpu import GpuRequest
-from orca.specs.section import Item, Section
-
-COUNT_WANTED: Final = "a number of devices, as 1"
+from orca.specs.container_option_readers import read_names, read_settings
+from orca.specs.typed_cursor import Item, Section
 
 
 def read_gpu(item: Item) -> GpuRequest | None:
-    """A number of devices, or `{ count, model, memory }`."""
+    """Read a device count or `{ count, model, memory }`."""
     if not item.is_table:
         count = item.integer()
         return None if count is None else GpuRequest(count=count)
@@ -21,32 +19,33 @@ def read_gpu(item: Item) -> GpuRequest | None:
     )
 
 
-def read_devices(item: Item) -> GpuRequest | None:
-    """Compose's list of devices, of which Orca knows NVIDIA's GPUs; a copy has to name a number, not `all`."""
-    if not item.is_list:
-        item.refuse("it does not say how many", "[{ driver: nvidia, count: 1, capabilities: [gpu] }]")
-        return None
-    found = [_read_device(one) for one in item.items()]
-    if len(found) > 1:
-        item.refuse("devices of several kinds cannot be asked for", "one entry")
-    return found[0] if found else None
+def read_device_requests(item: Item) -> tuple[DeviceRequest, ...]:
+    """Read `all` or a list of device requests."""
+    if item.is_list:
+        return tuple(_read_request(one) for one in item.items())
+    return (DeviceRequest(),) if item.choice({"all": True}) else ()
 
 
-def _read_device(item: Item) -> GpuRequest | None:
-    table = Section(
-        item,
-        ("driver", "count", "capabilities"),
-        refused={"device_ids": "Orca chooses the devices; write a count"},
-        ignored={"options": "options are not passed on"},
-        allows_extensions=True,
-    )
-    if (driver := table.get("driver")) is not None:
-        driver.choice({"nvidia": True})
-    if (capabilities := table.get("capabilities")) is not None and "gpu" not in capabilities.strings():
-        capabilities.refuse("only GPUs can be asked for", "[gpu]")
+def _read_request(item: Item) -> DeviceRequest:
+    keys = ("driver", "count", "device_ids", "capabilities", "options")
+    table = Section(item, keys, allows_extensions=item.node.is_loose)
     count = table.get("count")
-    if count is None or count.node.value == "all":
-        (count or item).refuse("a copy cannot have all devices of a node that is not known yet", COUNT_WANTED)
+    return DeviceRequest(
+        driver=table.read("driver", Item.text, ""),
+        count=None if count is None or count.node.value in ("all", "-1", -1) else count.integer(),
+        device_ids=table.read("device_ids", read_names, ()),
+        capabilities=table.read("capabilities", Item.strings, ()) or ("gpu",),
+        options=table.read("options", read_settings, {}),
+    )
+
+
+def exclusive_gpus(requests: tuple[DeviceRequest, ...]) -> GpuRequest | None:
+    """Return the reservation for a plain number of NVIDIA GPUs, or None for any other request."""
+    if len(requests) != 1 or not requests[0].is_nvidia_gpu or requests[0].device_ids or requests[0].count is None:
         return None
-    number = count.integer()
-    return None if number is None else GpuRequest(count=number)
+    return GpuRequest(count=requests[0].count)
+
+
+def read_devices(item: Item) -> GpuRequest | None:
+    """Read a Compose device list and return the GPUs that it reserves."""
+    return exclusive_gpus(read_device_requests(item))

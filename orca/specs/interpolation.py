@@ -1,9 +1,8 @@
-"""`${VARIABLE}` in Compose files, by the rules of the Compose specification.
+"""Variable interpolation, with the same results as Docker Compose.
 
-`$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`, `${NAME:?message}`,
-`${NAME?message}`, `${NAME:+other}`, `${NAME+other}`; `$$` is a dollar sign. Defaults may
-hold further variables; values of variables are never read again, so nothing can grow
-without end. `${secrets.NAME}` is left as it is: the node that starts a copy fills it in.
+Supports `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`, `${NAME:?message}`, `${NAME?message}`,
+`${NAME:+other}`, `${NAME+other}` and `$$`. Any other `$` is literal. Defaults may contain variables, but values are not
+expanded again, so expansion terminates. `${secrets.NAME}` is left for the node that starts the replica.
 """
 
 import re
@@ -12,95 +11,89 @@ from typing import Final
 
 DEPTH_MAX: Final = 8
 OUTPUT_CHARACTERS_MAX: Final = 4 * 2**20
-"""Over all values of one file: a long variable named often must not fill the memory."""
+"""Limit for a whole file, so that repeating a long variable cannot exhaust memory."""
 
-_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_OPERATOR: Final = re.compile(r":?[-?+]")
-_SECRET: Final = re.compile(r"\$\{secrets\.[^}]*\}")
-_HOW: Final = "write ${NAME}, ${NAME:-default} or $$ for a dollar sign"
+_REFERENCE: Final = re.compile(
+    r"\$(?:(?P<dollar>\$)|(?P<secret>\{secrets\.[^}$]*\})|(?P<bare>[A-Za-z_]\w*)"
+    r"|\{(?:(?P<braced>[A-Za-z_]\w*)(?:\}|(?P<operator>:?[-?+])))?)",
+    re.ASCII,
+)
+_BRACE: Final = re.compile(r"\{.?|\}|\n")
+_HOW: Final = "use ${NAME}, ${NAME:-default}, or $$ for a dollar sign"
 
 
 class InterpolationError(ValueError):
-    """A variable that cannot be filled in; the message says why."""
+    """A variable cannot be expanded."""
 
 
 class Interpolator:
-    """Fills variables from `environment` and remembers which had no value."""
+    """Expands variables from `environment` and records the unset ones.
 
-    def __init__(self, environment: Mapping[str, str]) -> None:
+    With `keeps_unset`, a reference to an unset variable stays as written instead of becoming empty.
+    """
+
+    def __init__(self, environment: Mapping[str, str], *, keeps_unset: bool = False) -> None:
         self._environment = environment
+        self._keeps_unset = keeps_unset
         self._budget = OUTPUT_CHARACTERS_MAX
         self.unset: list[str] = []
 
     def fill(self, text: str) -> str:
-        """`text` with its variables replaced; raises InterpolationError."""
-        if "$" not in text:
-            return text
-        filled, end = self._scan(text, 0, 0)
-        assert end == len(text), "the outermost scan reads to the end"
-        self._budget -= len(filled)
+        """Expand the variables in `text`. Raises InterpolationError."""
+        return self._expand(text, 0) if "$" in text else text
+
+    def _expand(self, text: str, depth: int) -> str:
+        pieces, at = [], 0
+        while (found := _REFERENCE.search(text, at)) is not None:
+            pieces.append(text[at : found.start()])
+            value, at = self._replace(found, depth)
+            self._spend(len(value) + len(pieces[-1]))
+            pieces.append(value)
+        return "".join((*pieces, text[at:]))
+
+    def _spend(self, characters: int) -> None:
+        self._budget -= characters
         if self._budget < 0:
-            raise InterpolationError(f"variables fill more than {OUTPUT_CHARACTERS_MAX} characters")
-        return filled
+            raise InterpolationError(f"variables expand to more than {OUTPUT_CHARACTERS_MAX} characters")
 
-    def _scan(self, text: str, at: int, depth: int) -> tuple[str, int]:
-        """Fill from `at` on: to the end, or inside braces to the brace that closes them."""
-        pieces: list[str] = []
-        length = 0
-        while at < len(text):
-            if depth and text[at] == "}":
-                return "".join(pieces), at
-            if text[at] != "$":
-                end = at + 1
-                while end < len(text) and text[end] != "$" and not (depth and text[end] == "}"):
-                    end += 1
-                piece, at = text[at:end], end
-            else:
-                piece, at = self._variable(text, at, depth)
-            pieces.append(piece)
-            length += len(piece)
-            if length > OUTPUT_CHARACTERS_MAX:
-                raise InterpolationError(f"variables fill more than {OUTPUT_CHARACTERS_MAX} characters")
-        if depth:
-            raise InterpolationError(f"a variable's closing brace is missing; {_HOW}")
-        return "".join(pieces), at
-
-    def _variable(self, text: str, at: int, depth: int) -> tuple[str, int]:
-        if text.startswith("$$", at):
-            return "$", at + 2
-        if secret := _SECRET.match(text, at):
-            return secret[0], secret.end()
-        if plain := _NAME.match(text, at + 1):
-            return self._value(plain[0]), plain.end()
-        name = _NAME.match(text, at + 2) if text.startswith("${", at) else None
-        if name is None:
-            raise InterpolationError(f"{text[at : at + 12]!r} is no variable; {_HOW}")
-        if text.startswith("}", name.end()):
-            return self._value(name[0]), name.end() + 1
-        operator = _OPERATOR.match(text, name.end())
-        if operator is None or depth >= DEPTH_MAX:
-            raise InterpolationError(f"{text[at : at + 24]!r} is no variable; {_HOW}")
-        unset_before = len(self.unset)
-        word, end = self._scan(text, operator.end(), depth + 1)
-        chosen, uses_word = self._choose(name[0], operator[0], word)
-        if not uses_word:
-            del self.unset[unset_before:]
-        return chosen, end + 1
-
-    def _choose(self, name: str, operator: str, word: str) -> tuple[str, bool]:
+    def _replace(self, found: re.Match[str], depth: int) -> tuple[str, int]:
+        """Return the value of one reference and the offset after it."""
+        text, name, operator = found.string, found["bare"] or found["braced"], found["operator"]
+        if found["dollar"] or found["secret"]:
+            return found["dollar"] or found[0], found.end()
+        if name is None or depth >= DEPTH_MAX:
+            raise InterpolationError(f"invalid variable {text[found.start() : found.start() + 12]!r}; {_HOW}")
         value = self._environment.get(name)
+        if value is not None and any("\ud800" <= character <= "\udfff" for character in value):
+            raise InterpolationError(f"variable {name} is not valid UTF-8")
+        if operator is None:
+            if value is None:
+                self.unset.append(name)
+                value = found[0] if self._keeps_unset else ""
+            return value, found.end()
+        end = _closing_brace(text, found.start())
         is_given = bool(value) if operator.startswith(":") else value is not None
-        if operator.endswith("+"):
-            return (word, True) if is_given else ("", False)
-        if is_given:
-            return value or "", False
+        if is_given != operator.endswith("+"):
+            return value or "", end + 1
+        word = self._expand(text[found.end() : end], depth + 1)
         if operator.endswith("?"):
             raise InterpolationError(f"variable {name} is not set" + (f": {word[:200]}" if word else ""))
-        return word, True
+        return word, end + 1
 
-    def _value(self, name: str) -> str:
-        value = self._environment.get(name)
-        if value is None:
-            self.unset.append(name)
-            return ""
-        return value
+
+def _closing_brace(text: str, start: int) -> int:
+    """Return the offset of the brace that ends the reference at `start`.
+
+    That is the matching brace, or else the last one on the line. Like Compose, ignore the character after a `{`.
+    """
+    depth, last = 0, -1
+    for brace in _BRACE.finditer(text, start):
+        if brace[0] == "\n":
+            break
+        depth += -1 if brace[0] == "}" else 1
+        last = brace.end() - 1 if brace[0].endswith("}") else last
+        if depth == 0:
+            break
+    if last < 0:
+        raise InterpolationError(f"missing closing brace in a variable; {_HOW}")
+    return last

@@ -1,12 +1,12 @@
-"""Ports as people write them: `80`, `8080:80`, `127.0.0.1:53:53/udp`, `9000-9010:80-90`."""
+"""Parse port notation: `80`, `8080:80`, `127.0.0.1:53:53/udp`, `9000-9010:80-90`."""
 
 import re
 from typing import Final
 
 from orca.model.spec import PortSpec, Protocol
-from orca.specs.findings import shown
+from orca.specs.error_collector import shown
 
-RANGE_MAX: Final = 200
+RANGE_MAX: Final = 1_000
 PORT_ALLOWED: Final = '80, "8080:80", "127.0.0.1:53:53/udp"'
 
 _PORT: Final = re.compile(
@@ -16,26 +16,23 @@ _PORT: Final = re.compile(
 
 
 def parse_ports(text: str) -> tuple[PortSpec, ...]:
-    """The ports that `text` names; one, unless it is a range.
-
-    Numbers are checked by the rules, not here. Raises ValueError.
-    """
+    """Parse a port or port range. The numbers are validated later. Raises ValueError."""
     match = _PORT.fullmatch(text.strip())
     if match is None:
-        raise ValueError(f"{shown(text)} is no port; write it like {PORT_ALLOWED}")
+        raise ValueError(f"invalid port {shown(text)}: expected a value such as {PORT_ALLOWED}")
     name = (match["protocol"] or "tcp").lower()
     if name not in {"tcp", "udp"}:
-        raise ValueError(f"protocol {shown(name)} is not supported; write tcp or udp")
+        raise ValueError(f"protocol {shown(name)} is not supported; use tcp or udp")
     protocol = Protocol(name)
-    address = (match["ip"] or "0.0.0.0").strip("[]")  # noqa: S104 - what Docker does too
+    address = (match["ip"] or "0.0.0.0").strip("[]")  # noqa: S104 - same default as Docker
     ports = parse_range(match["port"])
     if not match["host"]:
         if match["ip"]:
-            raise ValueError(f"{shown(text)} has an address but no host port; write it like 127.0.0.1:8080:80")
+            raise ValueError(f"{shown(text)} has an address but no host port; use the form 127.0.0.1:8080:80")
         return tuple(PortSpec(port=port, protocol=protocol) for port in ports)
     hosts = parse_range(match["host"])
     if len(hosts) != len(ports):
-        raise ValueError(f"{shown(text)} pairs {len(hosts)} host ports with {len(ports)} ports")
+        raise ValueError(f"{shown(text)} maps {len(hosts)} host ports to {len(ports)} container ports")
     return tuple(
         PortSpec(port=port, protocol=protocol, host_port=host, host_ip=address)
         for host, port in zip(hosts, ports, strict=True)
@@ -43,11 +40,12 @@ def parse_ports(text: str) -> tuple[PortSpec, ...]:
 
 
 def parse_range(text: str) -> tuple[int, ...]:
-    """The numbers of `80` or `80-90`; raises ValueError."""
+    """Parse `80` or `80-90`. Raises ValueError."""
     first, dash, last = text.partition("-")
     if not first.isdecimal() or (dash and not last.isdecimal()) or len(text) > 24:
-        raise ValueError(f"{shown(text)} is no port and no range of ports")
+        raise ValueError(f"invalid port or port range {shown(text)}")
     low, high = int(first), int(last or first)
     if high < low or high - low >= RANGE_MAX:
-        raise ValueError(f"{shown(text)} is no range of 1 to {RANGE_MAX} ports")
+        advice = "" if high < low else "; for more, use the host's network with network_mode"
+        raise ValueError(f"invalid port range {shown(text)}: must contain 1 to {RANGE_MAX} ports{advice}")
     return tuple(range(low, high + 1))

@@ -9,7 +9,7 @@ import msgspec
 
 from orca.model.ids import ServiceId
 from orca.model.spec import MountKind, MountSpec
-from orca.specs.reading import ReadService
+from orca.specs.reader_types import ReadService
 
 _CONFIG_NAME: Final = re.compile(
     r".*\.(conf|cfg|cnf|ini|toml|ya?ml|hcl|properties|env|template|tmpl|vcl|sh|py|js|php|rb|lua|sql|html|css|pem|crt|key)"
@@ -29,14 +29,14 @@ class RelativeBind(msgspec.Struct, frozen=True, kw_only=True):
     asks_to_write: bool
 
     def is_config_file(self) -> bool:
-        """Whether a file mounted without `ro` or `rw` is named or placed like configuration. In doubt it is data."""
+        """Return whether a file mounted without `ro` or `rw` looks like configuration. If unclear, it is data."""
         names = [posixpath.basename(path) for path in (self.mount.source, self.mount.target)]
         is_in_etc = "/etc/" in self.mount.target and not any(map(_DATA_NAME.fullmatch, names))
         return not self.asks_to_write and (is_in_etc or any(map(_CONFIG_NAME.fullmatch, names)))
 
 
 def relative_binds(service: ReadService, filename: str) -> Iterator[RelativeBind]:
-    """The bind mounts of `service` whose source is a relative path."""
+    """Yield the bind mounts of `service` whose source is a relative path."""
     for index, mount in enumerate(service.spec.mounts):
         if mount.kind is not MountKind.BIND or mount.shared:
             continue
@@ -48,7 +48,7 @@ def relative_binds(service: ReadService, filename: str) -> Iterator[RelativeBind
             written, *rest = str(value).split(":")
             asks_to_write = "rw" in rest[-1].split(",")
         if not written.startswith(("/", "~")):
-            where = f"{filename}:{item.line}"
+            where = f"{item.node.file or filename}:{item.line}"
             yield RelativeBind(
                 service=service.id, mount=mount, written=written, where=where, asks_to_write=asks_to_write
             )

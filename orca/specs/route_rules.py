@@ -1,24 +1,25 @@
-"""Limits, proofs and fields of requests: the same keys in `[service.ingress]` and in one route, which then has its own.
+"""Request limits, authentication and headers, set in `[service.ingress]` or on a single route.
 
-A route takes over what the ingress says and changes what it names itself; `false` switches something off again.
+A route inherits the ingress settings and overrides those that it sets. `false` turns an inherited setting off.
 """
 
 import ipaddress
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from orca import compat
 from orca.model.ids import ServiceName
 from orca.model.route_rules import AskSpec, RateSpec, RouteRules
 from orca.model.spec import ServiceSpec
 from orca.model.units import parse_duration_s
-from orca.specs.findings import Fault, shown
-from orca.specs.reading import Context
+from orca.specs.error_collector import Fault, shown
+from orca.specs.reader_types import Context
 from orca.specs.secret_files import secret_or_file
-from orca.specs.section import Item, Section
+from orca.specs.typed_cursor import Item, Section
 
 RULE_KEYS: Final = (
-    *("timeout", "body_max", "allow", "deny", "rate", "total_rate", "client_max", "users", "ask"),
+    *("timeout", "body_max", "allow", "deny", "rate", "total_rate", "client_max", "users", "forward_auth"),
     *("request_headers", "response_headers", "security_headers", "compress", "sticky"),
 )
 STICKY_COOKIE: Final = "orca"
@@ -26,21 +27,21 @@ FIELD_NAME: Final = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,64}")
 HTTP_URL: Final = re.compile(r"https?://[A-Za-z0-9.\-_\[\]:]{1,260}(?:/[A-Za-z0-9\-._~!$&'()*+,;=:@%/?]{0,1023})?")
 _RATE: Final = re.compile(r"([0-9]{1,9})/([0-9.]*[a-z]+)")
 _RATE_ALLOWED: Final = '"10/s", "300/m" or { requests = 300, per = "1m", burst = 50 }'
-_USERS_ALLOWED: Final = '"${secrets.users}" or the path of a file that `htpasswd -B` wrote'
-_OF_THE_PROXY: Final = frozenset(
+_USERS_ALLOWED: Final = '"${secrets.users}" or the path of a file created with `htpasswd -B`'
+_RESERVED_HEADERS: Final = frozenset(
     {
         *("connection", "content-length", "expect", "host", "keep-alive", "proxy-connection", "te", "trailer"),
         *("transfer-encoding", "upgrade", "x-request-id"),
     }
 )
-"""Fields that say how the message is to be read, or that the proxy itself answers for."""
+"""Headers that control message framing or are managed by the proxy."""
 _ENTRIES_MAX: Final = 1_000
 
 
 def read_rules(
     table: Section, origins: dict[str, Item], path: str, base: RouteRules, service: ServiceName, context: Context
 ) -> RouteRules:
-    """The rules in `table`, over those of `base`; `path` is where they are in the spec."""
+    """Read the rules in `table` on top of `base`. `path` is their location in the spec."""
 
     def users(item: Item) -> str | None:
         return secret_or_file(item, f"{service}-users", _USERS_ALLOWED, context)
@@ -54,9 +55,9 @@ def read_rules(
         "total_rate": ("total_rate", _rate),
         "client_max": ("client_max", Item.integer),
         "users": ("users", users),
-        "ask": ("ask", _ask),
-        "request_headers": ("request_headers", _fields),
-        "response_headers": ("response_headers", _fields),
+        "forward_auth": ("ask", _forward_auth),
+        "request_headers": ("request_headers", _headers),
+        "response_headers": ("response_headers", _headers),
         "security_headers": ("security_headers", Item.boolean),
         "compress": ("compress", Item.boolean),
         "sticky": ("sticky", _sticky),
@@ -80,7 +81,7 @@ def _rate(item: Item) -> RateSpec | None:
         table = Section(item, ("requests", "per", "burst"))
         requests = table.read("requests", Item.integer, None)
         if requests is None:
-            item.refuse("the rate has no number of requests", _RATE_ALLOWED)
+            item.refuse("the rate has no requests value", _RATE_ALLOWED)
             return None
         return RateSpec(
             requests=requests,
@@ -91,17 +92,17 @@ def _rate(item: Item) -> RateSpec | None:
     match = None if text is None else _RATE.fullmatch(text.strip())
     if match is None:
         if text is not None:
-            item.refuse(f"{shown(text)} is no rate", _RATE_ALLOWED)
+            item.refuse(f"invalid rate {shown(text)}", _RATE_ALLOWED)
         return None
     number, unit = match.groups()
     try:
         return RateSpec(requests=int(number), per_s=parse_duration_s(unit if unit[0].isdigit() else f"1{unit}"))
     except ValueError:
-        item.refuse(f"{shown(text)} is no rate", _RATE_ALLOWED)
+        item.refuse(f"invalid rate {shown(text)}", _RATE_ALLOWED)
         return None
 
 
-def _ask(item: Item) -> AskSpec | None:
+def _forward_auth(item: Item) -> AskSpec | None:
     if not item.is_table:
         url = item.filled_text()
         return None if url is None else AskSpec(url=url)
@@ -109,13 +110,16 @@ def _ask(item: Item) -> AskSpec | None:
     url = table.read("url", Item.filled_text, None)
     if url is None:
         if not table.has("url"):
-            item.refuse("nobody is named to ask", '"http://auth.internal:9091/verify", or { url = …, headers = […] }')
+            item.refuse(
+                "the URL of the authentication service is missing",
+                '"http://auth.internal:9091/verify", or { url = …, headers = […] }',
+            )
         return None
     return AskSpec(url=url, headers=tuple(name.lower() for name in table.read("headers", Item.strings, ())))
 
 
-def _fields(item: Item) -> dict[str, str]:
-    """`{ Name = "value" }`; `false` or an empty value removes the field."""
+def _headers(item: Item) -> dict[str, str]:
+    """Read `{ Name = "value" }`. `false` or an empty value removes the header."""
     found = {name: "" if entry.is_false else entry.text() for name, entry in item.entries()}
     return {name: value for name, value in found.items() if value is not None}
 
@@ -124,11 +128,8 @@ def _sticky(item: Item) -> str | None:
     return STICKY_COOKIE if item.node.value is True else item.filled_text()
 
 
-# ---------------------------------------------------------------------------- what may be
-
-
 def find_rule_faults(spec: ServiceSpec) -> Iterator[Fault]:
-    """What no proxy could do of what `spec` asks for."""
+    """Validate the rules of the ingress and of each route."""
     yield from _rules("ingress.rules", spec.ingress.rules)
     for index, route in enumerate(spec.routes):
         if route.rules is not None:
@@ -139,7 +140,7 @@ def _rules(path: str, rules: RouteRules) -> Iterator[Fault]:
     if rules.timeout_s is not None and not 0.01 <= rules.timeout_s <= 86_400:
         yield Fault(f"{path}.timeout_s", f"{rules.timeout_s:g} s is out of range", "10ms to 24h")
     if rules.body_bytes_max is not None and rules.body_bytes_max < 0:
-        yield Fault(f"{path}.body_bytes_max", "a body cannot be shorter than nothing", "0 or more")
+        yield Fault(f"{path}.body_bytes_max", "the body size limit cannot be negative", "0 or more")
     if rules.client_max is not None and not 1 <= rules.client_max <= 1_000_000:
         yield Fault(f"{path}.client_max", f"{rules.client_max} is out of range", "1 to 1000000")
     for field, networks in (("allow", rules.allow), ("deny", rules.deny)):
@@ -148,20 +149,22 @@ def _rules(path: str, rules: RouteRules) -> Iterator[Fault]:
         yield from () if rate is None else _rate_faults(f"{path}.{field}", rate)
     for field, names in (("request_headers", rules.request_headers), ("response_headers", rules.response_headers)):
         for name, value in names.items():
-            yield from field_faults(f"{path}.{field}", name, value)
+            yield from header_faults(f"{path}.{field}", name, value)
     if rules.ask is not None:
         if HTTP_URL.fullmatch(rules.ask.url) is None:
-            yield Fault(f"{path}.ask", f"{shown(rules.ask.url)} cannot be asked", "http://host:port/path, or https")
+            yield Fault(
+                f"{path}.ask", f"invalid authentication URL {shown(rules.ask.url)}", "http://host:port/path, or https"
+            )
         for name in rules.ask.headers:
-            yield from field_faults(f"{path}.ask", name, "")
+            yield from header_faults(f"{path}.ask", name, "")
     if rules.sticky is not None and FIELD_NAME.fullmatch(rules.sticky) is None:
-        yield Fault(f"{path}.sticky", f"{shown(rules.sticky)} is no name of a cookie", "true, or a name like 'shop'")
+        yield Fault(f"{path}.sticky", f"invalid cookie name {shown(rules.sticky)}", "true, or a name like 'shop'")
 
 
 def _networks(path: str, networks: Iterable[str]) -> Iterator[Fault]:
     for count, network in enumerate(networks):
         if count == _ENTRIES_MAX:
-            yield Fault(path, "there are too many networks", f"at most {_ENTRIES_MAX}")
+            yield Fault(path, "too many networks", f"at most {_ENTRIES_MAX}")
             return
         try:
             ipaddress.ip_network(network)
@@ -171,14 +174,18 @@ def _networks(path: str, networks: Iterable[str]) -> Iterator[Fault]:
 
 def _rate_faults(path: str, rate: RateSpec) -> Iterator[Fault]:
     if not (1 <= rate.requests <= 10**9 and 0.001 <= rate.per_s <= 86_400 and 0 <= rate.burst <= 10**9):
-        yield Fault(path, "the rate is out of range", "1 or more requests in 1ms to 24h")
+        yield Fault(path, "the rate is out of range", "1 or more requests per 1ms to 24h")
 
 
-def field_faults(path: str, name: str, value: str) -> Iterator[Fault]:
-    """Why a field cannot be set, or asked for: `name` is none, it is the proxy's own, or `value` would end the line."""
+def header_faults(path: str, name: str, value: str) -> Iterator[Fault]:
+    """Validate a header: the name must be valid and not reserved, and the value must be one line of ASCII."""
     if FIELD_NAME.fullmatch(name) is None:
-        yield Fault(path, f"{shown(name)} is no name of a header", "letters, digits and '-'")
-    elif name.lower() in _OF_THE_PROXY:
-        yield Fault(path, f"{shown(name)} is written by the proxy itself", "another header")
+        yield Fault(path, f"invalid header name {shown(name)}", "letters, digits and '-'")
+    elif name.lower() in _RESERVED_HEADERS:
+        yield Fault(path, f"header {shown(name)} is managed by the proxy", "another header")
     if len(value) > 8_192 or not value.isascii() or not (value.isprintable() and value == value.strip()):
-        yield Fault(path, f"the value of {shown(name)} cannot stand in a header", "printable ASCII in one line")
+        yield Fault(path, f"invalid value for header {shown(name)}", "one line of printable ASCII")
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

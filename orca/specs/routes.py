@@ -1,4 +1,4 @@
-"""Which requests go to a service: `domain`, `path`, `triggers` and `routes` of a service file."""
+"""Read and validate a service's `domain`, `path`, `triggers` and `routes`."""
 
 import re
 from collections.abc import Iterator
@@ -7,12 +7,12 @@ from typing import Final
 from orca.model.ids import ServiceName
 from orca.model.route_rules import RedirectSpec, RouteRules
 from orca.model.spec import RouteSpec
+from orca.specs.cron_schedule import CRON
+from orca.specs.error_collector import Fault, shown
 from orca.specs.event_trigger import EVENT
-from orca.specs.findings import Fault, shown
-from orca.specs.reading import Context
-from orca.specs.route_rules import HTTP_URL, RULE_KEYS, field_faults, read_rules
-from orca.specs.schedule import CRON
-from orca.specs.section import Item, Section, suggestion
+from orca.specs.reader_types import Context
+from orca.specs.route_rules import HTTP_URL, RULE_KEYS, header_faults, read_rules
+from orca.specs.typed_cursor import Item, Section, suggestion
 
 ROUTE_KEYS: Final = (
     *("domain", "path", "strip_path", "replace_path", "port", "methods", "headers", "redirect"),
@@ -29,7 +29,7 @@ _REDIRECT_ALLOWED: Final = '"https://example.com", or { to = "https://example.co
 def read_routes(
     section: Section, origins: dict[str, Item], base: RouteRules, service: ServiceName, context: Context
 ) -> tuple[RouteSpec, ...]:
-    """All routes of a service; `base` are the rules of its ingress, which a route of its own starts from."""
+    """Read all routes of a service. `base` holds the ingress rules, which routes inherit."""
     found: list[RouteSpec] = []
 
     def add(item: Item, route: RouteSpec) -> None:
@@ -80,7 +80,7 @@ def _route(table: Section, rules: RouteRules | None) -> RouteSpec:
 
 
 def _conditions(item: Item) -> dict[str, str]:
-    """`{ Name = "value" }`, or `true` for any value."""
+    """Read header conditions: `{ Name = "value" }`, or `true` for any value."""
     found = {name: "" if entry.node.value is True else entry.filled_text() for name, entry in item.entries()}
     return {name: value for name, value in found.items() if value is not None}
 
@@ -93,7 +93,7 @@ def _redirect(item: Item) -> RedirectSpec | None:
     to = table.read("to", Item.filled_text, None)
     if to is None:
         if not table.has("to"):
-            item.refuse("the redirect leads nowhere", _REDIRECT_ALLOWED)
+            item.refuse("the redirect has no target", _REDIRECT_ALLOWED)
         return None
     keeps_path = table.read("keep_path", Item.boolean, True)
     return RedirectSpec(
@@ -104,7 +104,7 @@ def _redirect(item: Item) -> RedirectSpec | None:
 
 
 def clean_prefix(path: str) -> str:
-    """A path prefix without its trailing slashes, which would not change what it matches."""
+    """Strip trailing slashes from a path prefix; they do not affect matching."""
     return path.rstrip("/") or ("/" if path else path)
 
 
@@ -114,7 +114,7 @@ def _trigger(item: Item) -> str | None:
         return None
     kind, mark, pattern = text.partition(":")
     if mark and kind in (CRON, EVENT):
-        return None  # `orca.specs.schedule` reads it
+        return None  # `orca.specs.cron_schedule` reads it
     if not mark or kind != "http":
         name = shown(f"{kind}:" if mark else text)
         message = f"trigger {name} is not supported{suggestion(kind, ('http', CRON, EVENT))}"
@@ -122,26 +122,26 @@ def _trigger(item: Item) -> str | None:
         return None
     prefix = pattern.removesuffix("*")
     if not prefix.startswith("/") or "*" in prefix:
-        item.refuse(f"{shown(text)} is no path pattern", '"http:/path" or "http:/path/*"')
+        item.refuse(f"invalid path pattern {shown(text)}", '"http:/path" or "http:/path/*"')
         return None
     return clean_prefix(prefix)
 
 
 def find_route_faults(path: str, route: RouteSpec) -> Iterator[Fault]:
-    """What is wrong with one route, but for its port."""
+    """Validate a route, except for its port."""
     domain = route.domain
     if domain is not None and not _DOMAIN.fullmatch(domain.removeprefix("*.")):
-        allowed = "a lower-case host name without scheme, port and path, for example example.com or *.example.com"
-        yield Fault(f"{path}.domain", f"{shown(domain)} is no domain", allowed)
+        allowed = "a lowercase host name without scheme, port or path, such as example.com or *.example.com"
+        yield Fault(f"{path}.domain", f"invalid domain {shown(domain)}", allowed)
     for field, prefix in (("path", route.path), ("new_path", route.new_path or "/")):
         segments = prefix.split("/")
         if not _URL_PATH.fullmatch(prefix) or "." in segments or ".." in segments or "//" in prefix:
-            allowed = "a path such as /api, without '..', '//', query and spaces"
-            yield Fault(f"{path}.{field}", f"{shown(prefix)} is no path prefix", allowed)
+            allowed = "a path such as /api, without '..', '//', a query or spaces"
+            yield Fault(f"{path}.{field}", f"invalid path prefix {shown(prefix)}", allowed)
     for method in route.methods:
         if not _METHOD.fullmatch(method) or method in ("CONNECT", "TRACE"):
-            yield Fault(f"{path}.methods", f"{shown(method)} is never served", "GET, HEAD, POST, PUT, PATCH, …")
+            yield Fault(f"{path}.methods", f"method {shown(method)} is not supported", "GET, HEAD, POST, PUT, PATCH, …")
     for name, value in route.headers.items():
-        yield from field_faults(f"{path}.headers", name, value)
+        yield from header_faults(f"{path}.headers", name, value)
     if route.redirect is not None and not HTTP_URL.fullmatch(route.redirect.to):
-        yield Fault(f"{path}.redirect", f"{shown(route.redirect.to)} is no http URL", _REDIRECT_ALLOWED)
+        yield Fault(f"{path}.redirect", f"{shown(route.redirect.to)} is not an HTTP URL", _REDIRECT_ALLOWED)

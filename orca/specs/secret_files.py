@@ -1,17 +1,17 @@
-"""Values that are a secret, or a file next to the service file, whose content becomes a secret of the service."""
+"""Values that are either a secret reference or a file whose content is stored as a secret."""
 
-from orca.model.secrets import SECRET_NAME, named_in
-from orca.specs.findings import shown
-from orca.specs.reading import Context
-from orca.specs.section import Item
+from orca.model.secrets import SECRET_NAME, referenced_secrets
+from orca.specs.error_collector import shown
+from orca.specs.reader_types import Context
+from orca.specs.typed_cursor import Item
 
 
 def secret_or_file(entry: Item, own: str, allowed: str, context: Context) -> str | None:
-    """The name of the secret that `entry` means: the one that it names, or `own` with the content of a file."""
+    """Return the name of the referenced secret or, for a file, store its content as secret `own`."""
     text = entry.filled_text()
     if text is None:
         return None
-    names = named_in(text)
+    names = referenced_secrets(text)
     if not names:
         content = context.files.load(entry, text)
         if content is None:
@@ -19,6 +19,6 @@ def secret_or_file(entry: Item, own: str, allowed: str, context: Context) -> str
         context.files.secrets[own] = content
         return own
     if text != f"${{secrets.{names[0]}}}" or not SECRET_NAME.fullmatch(names[0]):
-        entry.refuse(f"{shown(text)} is not one secret and nothing else", allowed)
+        entry.refuse(f"{shown(text)} must be a single secret reference", allowed)
         return None
     return names[0]

@@ -1,7 +1,6 @@
-"""Reads a TOML service file: `[[service]]` tables into specs."""
+"""Read the `[[service]]` tables of a TOML service file into specs."""
 
-from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from orca.model.build import BuildSpec
 from orca.model.ids import DEFAULT_PROJECT, BlobDigest, ProjectName, ServiceName, service_id
@@ -21,17 +20,18 @@ from orca.model.spec import (
     WasmWorld,
     WorkloadSource,
 )
-from orca.specs.document import Node
-from orca.specs.findings import shown
-from orca.specs.ingress_parts import read_ingress
+from orca.specs.build_section import read_build
+from orca.specs.container_options import SERVICE_FILE_KEYS, read_options
+from orca.specs.cron_schedule import read_schedule_and_triggers
+from orca.specs.error_collector import shown
+from orca.specs.ingress import read_ingress
+from orca.specs.network_options import with_service_file_networks
+from orca.specs.parse_tree import Node
 from orca.specs.placement import read_disconnect, read_mode, read_placement
-from orca.specs.reading import SERVICES_MAX, Context, ReadService, note_origins
+from orca.specs.reader_types import SERVICES_MAX, Context, ReadService, note_origins
 from orca.specs.routes import read_routes
-from orca.specs.saving import read_saving
 from orca.specs.scaling import read_scale
-from orca.specs.schedule import read_when
-from orca.specs.section import Item, Section
-from orca.specs.service_parts import (
+from orca.specs.service_file_fields import (
     read_dependencies,
     read_deploy,
     read_env,
@@ -42,28 +42,12 @@ from orca.specs.service_parts import (
     read_probes,
     read_resources,
     read_restart,
-    read_ulimits,
 )
 from orca.specs.singleton import read_singleton
-from orca.specs.words import read_argv, read_hosts, resolve_path
+from orca.specs.typed_cursor import Item, Section
+from orca.specs.volume_backup_setting import read_backup
 
-_CONTAINER_READERS: Final[dict[str, tuple[str, Callable[[Item], Any]]]] = {
-    "pull": ("pull", lambda item: item.choice({policy.value: policy for policy in PullPolicy})),
-    "command": ("command", read_argv),
-    "entrypoint": ("entrypoint", read_argv),
-    "user": ("user", Item.filled_text),
-    "working_dir": ("working_dir", Item.filled_text),
-    "hostname": ("hostname", Item.filled_text),
-    "init": ("init", Item.boolean),
-    "privileged": ("privileged", Item.boolean),
-    "read_only": ("read_only", Item.boolean),
-    "cap_add": ("cap_add", Item.strings),
-    "cap_drop": ("cap_drop", Item.strings),
-    "ulimits": ("ulimits", read_ulimits),
-    "shm_size": ("shm_bytes", Item.size),
-    "extra_hosts": ("extra_hosts", read_hosts),
-    "stop_signal": ("stop_signal", Item.filled_text),
-}
+_CONTAINER_KEYS: Final = ("image", "build", "pull", "network_mode", "links", *SERVICE_FILE_KEYS)
 _WASM_KEYS: Final = ("module", "world", "args", "request_timeout")
 _COMMON_KEYS: Final = (
     *("name", "project", "runtime", "replicas", "port", "ports", "domain", "domains", "path", "routes", "triggers"),
@@ -72,28 +56,30 @@ _COMMON_KEYS: Final = (
     *("depends_on", "log", "ingress", "mode", "priority", "preempt", "disconnect", "schedule", "singleton", "scale"),
     "backup",
 )
-SERVICE_KEYS: Final = (*_COMMON_KEYS, "image", "build", *_CONTAINER_READERS, *_WASM_KEYS)
+SERVICE_KEYS: Final = (*_COMMON_KEYS, *_CONTAINER_KEYS, *_WASM_KEYS)
 _WASM_PORT: Final = 80
-"""What a Wasm service with a route listens on when it names no port: nobody else sees the number."""
+"""Default port of a Wasm service with a route. Only the proxy sees it."""
 
 
 def read_service_file(root: Node, context: Context) -> list[ReadService]:
-    """Every service of a TOML document; problems go to the context's findings."""
+    """Read every service. Problems are recorded in `context.findings`."""
     top = Section(Item(root, "", context.findings), ("project", "service"))
     project = ProjectName(top.read("project", Item.filled_text, context.project or DEFAULT_PROJECT))
     services = top.get("service")
     if services is None:
-        context.findings.refuse(1, "service", "the file has no service", '[[service]] with name = "…" and image = "…"')
+        context.findings.refuse(
+            1, "service", "the file defines no services", '[[service]] with name = "…" and image = "…"'
+        )
         return []
     if services.is_table:
-        services.refuse("services are written as a list of tables", "[[service]] with two brackets")
+        services.refuse("service must be an array of tables", "[[service]] with double brackets")
         return []
     items = services.items()
     if len(items) > SERVICES_MAX:
-        services.refuse(f"{len(items)} services in one file are too many", f"at most {SERVICES_MAX}")
+        services.refuse(f"too many services in one file: {len(items)}", f"at most {SERVICES_MAX}")
         return []
     if not items:
-        services.refuse("the file has no service", '[[service]] with name = "…" and image = "…"')
+        services.refuse("the file defines no services", '[[service]] with name = "…" and image = "…"')
     return [_service(item, index, project, context) for index, item in enumerate(items)]
 
 
@@ -104,7 +90,6 @@ def _service(item: Item, index: int, project: ProjectName, context: Context) -> 
     if not section.has("name"):
         item.refuse("the service has no name", 'name = "web"')
     project = ProjectName(section.read("project", Item.text, project))
-    identity = service_id(project, name)
     source, build = _source(section, name, project, context, origins)
     ports = read_ports(section, origins)
     ingress = read_ingress(section.get("ingress"), origins, name, context)
@@ -143,7 +128,6 @@ def _service(item: Item, index: int, project: ProjectName, context: Context) -> 
         resources=resources,
         mounts=read_mounts(section, origins, context),
         files=read_files(section, origins, context),
-        networks=section.read("networks", Item.strings, ("default",)),
         aliases=section.read("aliases", Item.strings, ()),
         internal=section.read("internal", Item.boolean, False),
         restart=section.read("restart", read_restart, RestartSpec()),
@@ -159,16 +143,17 @@ def _service(item: Item, index: int, project: ProjectName, context: Context) -> 
         deploy=read_deploy(section.get("deploy"), replicas, publishes=publishes or is_singleton),
         depends_on=() if dependencies is None else read_dependencies(dependencies, origins),
         log=section.read("log", read_log, LogSpec()),
-        schedule=read_when(section, origins),
+        schedule=read_schedule_and_triggers(section, origins),
         singleton=section.read("singleton", read_singleton, None),
         scale=scale,
-        backup=section.read("backup", read_saving, None),
+        backup=section.read("backup", read_backup, None),
     )
-    return ReadService(id=identity, item=item, spec=spec, origins=origins, build=build)
+    spec = with_service_file_networks(spec, section, origins)
+    return ReadService(id=service_id(project, name), item=item, spec=spec, origins=origins, build=build)
 
 
 def _note(origins: dict[str, Item], section: Section, field: str, key: str) -> None:
-    """Remember the item of `key`, and of the keys below it, as the origin of `field`."""
+    """Record the item of `key` and its children as the origin of `field`."""
     item = section.get(key)
     if item is not None:
         note_origins(origins, field, item)
@@ -182,9 +167,9 @@ def _source(
     is_wasm = module is not None or (runtime == "wasm" and not section.has("image", "build"))
     if (given := section.get("runtime")) is not None and runtime is not None and (runtime == "wasm") is not is_wasm:
         has, needs = ("a module", "wasm") if is_wasm else ("no module", "docker")
-        given.refuse(f"runtime {shown(runtime)} does not fit: the service has {has}", needs)
+        given.refuse(f"runtime {shown(runtime)} does not match: the service has {has}", needs)
     if is_wasm:
-        for key in ("image", "build", *_CONTAINER_READERS):
+        for key in _CONTAINER_KEYS:
             if (entry := section.get(key)) is not None:
                 entry.refuse(f"{key!r} is for containers; this service is a Wasm module", ", ".join(_WASM_KEYS))
         return _module(section, context, origins), None
@@ -219,41 +204,20 @@ def _module(section: Section, context: Context, origins: dict[str, Item]) -> Was
 def _container(
     section: Section, name: ServiceName, project: ProjectName, context: Context, origins: dict[str, Item]
 ) -> tuple[ContainerImage, BuildSpec | None]:
-    plain: dict[str, Any] = {}
-    for key, (field, parse) in _CONTAINER_READERS.items():
-        if (entry := section.get(key)) is not None:
-            origins[f"source.{field}"] = entry
-            value = parse(entry)
-            if value is not None:
-                plain[field] = value
+    plain = read_options(section, context, origins, is_compose=False)
+    if pull := section.read("pull", lambda item: item.choice({one.value: one for one in PullPolicy}), None):
+        plain["pull"] = pull
     if (image := section.get("image")) is not None:
         origins["source.image"] = image
     building = section.get("build")
     if image is None and building is None:
         section.item.refuse(
-            "the service has nothing to run", 'image = "nginx:alpine", build = "." or module = "./web.wasm"'
+            "the service needs an image, a build or a module",
+            'image = "nginx:alpine", build = "." or module = "./web.wasm"',
         )
     tag = section.read("image", Item.filled_text, f"{project}-{name}:latest" if building else "unreadable")
     build = None
     if building is not None:
-        plain.setdefault("pull", PullPolicy.NEVER)  # nobody but this build has the image
-        build = _build(building, tag, name, project, context)
+        plain.setdefault("pull", PullPolicy.NEVER)  # the image exists only locally
+        build = read_build(building, tag, name, project, context)
     return ContainerImage(image=tag, **plain), build
-
-
-def _build(item: Item, tag: str, name: ServiceName, project: ProjectName, context: Context) -> BuildSpec | None:
-    dockerfile, args, target = "Dockerfile", {}, None
-    if item.is_table:
-        table = Section(item, ("context", "dockerfile", "args", "target"))
-        where = table.read("context", Item.filled_text, ".")
-        dockerfile = table.read("dockerfile", Item.filled_text, "Dockerfile")
-        args = table.read("args", Item.string_map, {})
-        target = table.read("target", Item.filled_text, None)
-    else:
-        where = item.filled_text() or "."
-    path = resolve_path(item, where, context.directory, context.environment)
-    if path is None:
-        return None
-    return BuildSpec(
-        service=service_id(project, name), image=tag, context=path, dockerfile=dockerfile, args=args, target=target
-    )

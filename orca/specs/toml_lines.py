@@ -1,10 +1,8 @@
-"""On which line each key of a TOML document stands.
+"""Find the line number of every table, key and array element in a TOML document.
 
-`tomllib` reads values but says nothing of places, so this scanner walks the same text
-and notes the line of every table, key and element. It accepts everything that TOML
-1.0 accepts and does not judge the rest: text that it cannot follow ends the scan, and
-`tomllib`, asked next, says what is wrong. It bounds the nesting and the length of
-dotted keys first, because `tomllib` takes quadratic time over a key of 100,000 parts.
+`tomllib` does not report positions, so this scanner makes its own pass. It accepts all of TOML 1.0 and stops at invalid
+text, leaving the error to `tomllib`. It runs first and limits nesting and dotted key length, because `tomllib` takes
+quadratic time on a key with 100,000 parts.
 """
 
 import bisect
@@ -14,7 +12,7 @@ from typing import Final, NoReturn, TypeAlias
 
 import msgspec
 
-from orca.specs.document import DEPTH_MAX
+from orca.specs.parse_tree import DEPTH_MAX
 
 Path: TypeAlias = tuple[str | int, ...]
 
@@ -32,7 +30,7 @@ _ESCAPES: Final = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r", '"': '
 
 
 class NestedTooDeepError(ValueError):
-    """Tables or dotted keys go deeper than any service file does; `line` says where."""
+    """Tables or dotted keys exceed the nesting limit at `line`."""
 
     def __init__(self, line: int) -> None:
         super().__init__(f"tables or lists are nested deeper than {DEPTH_MAX} levels")
@@ -40,7 +38,7 @@ class NestedTooDeepError(ValueError):
 
 
 class Duplicate(msgspec.Struct, frozen=True):
-    """A key that is given a second time on `line`, first on `first_line`."""
+    """A key defined on `first_line` and again on `line`."""
 
     path: Path
     line: int
@@ -48,23 +46,20 @@ class Duplicate(msgspec.Struct, frozen=True):
 
 
 class TomlPlaces(msgspec.Struct, frozen=True):
-    """The line of every path, counted from 1, and the keys that are given twice."""
+    """The line (starting at 1) of every path, and the duplicate keys."""
 
     lines: dict[Path, int]
     duplicates: tuple[Duplicate, ...] = ()
 
 
-class _LostError(Exception):
-    """The text is no TOML from here on."""
+class _InvalidTomlError(Exception):
+    """The scanner reached invalid TOML."""
 
 
 def find_places(text: str) -> TomlPlaces:
-    """Where the keys of `text` stand, as far as it can be followed.
-
-    Raises NestedTooDeepError. Linear in the length of `text`.
-    """
+    """Scan `text` up to the first syntax error, in linear time. Raises NestedTooDeepError."""
     scanner = _Scanner(text)
-    with contextlib.suppress(_LostError):  # tomllib reports it
+    with contextlib.suppress(_InvalidTomlError):  # tomllib reports it
         scanner.scan()
     return TomlPlaces(lines=scanner.lines, duplicates=tuple(scanner.duplicates))
 
@@ -117,7 +112,7 @@ class _Scanner:
         self._table = path
 
     def _resolve(self, parts: tuple[str, ...]) -> Path:
-        """`parts` with the number of the newest element after each array of tables."""
+        """Insert the index of the latest element after each array of tables in `parts`."""
         path: Path = ()
         for part in parts:
             path += (part,)
@@ -223,7 +218,7 @@ class _Scanner:
         return bisect.bisect_right(self._line_starts, self.at)
 
     def _lost(self) -> NoReturn:
-        raise _LostError
+        raise _InvalidTomlError
 
 
 def _unescaped(match: re.Match[str]) -> str:

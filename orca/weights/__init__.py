@@ -1,11 +1,9 @@
-"""Language models as files on this computer: where they lie, and how one gets there.
+"""Download, convert and locate language model files on this host.
 
-A node reads one GGUF file, the format of llama.cpp, and fetches nothing by itself. `orca model get` brings one from a
-model hub (`hub.py`) into the folder where nodes look (`places.py`). What its makers publish is mostly in the format of
-transformers; that is rewritten here with 8 bits a weight (`conversion.py`, `tokenizer.py`, `tensors.py`), so nobody has
-to trust a stranger's copy. The model of nodes that were told nothing else, `DEFAULT`, is pinned: its revision, and what
-its files contain.
+A node reads one GGUF file (llama.cpp's format) and never downloads anything. `orca model get` fetches a model from a
+hub (`download`) into the directory that nodes search (`model_paths`). Models in the transformers format are converted
+locally to 8-bit GGUF (`gguf_conversion`, `tokenizer_json_reader`), so no third-party conversion has to be trusted. The
+default model is pinned by revision and file digests.
 
-The client of the hub and the writer of GGUF belong to the extra `ai` and are imported by who gets a model, never by a
-node.
+The hub client and the GGUF writer belong to the `ai` extra. Nodes never import them.
 """

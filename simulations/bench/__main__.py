@@ -1,81 +1,96 @@
-"""All benches, or those named, in one table: `python -m simulations.bench [NAME...]`."""
+"""Run all benchmarks, or the named ones, and print one table: `python -m simulations.bench [NAME...]`."""
 
 import argparse
+import subprocess
 import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 from simulations.bench import (
-    causes,
-    cli,
+    cause_ranking_accuracy,
+    cli_startup_time,
+    compose_plan_time,
     consensus,
+    container_recovery_time,
     deploy,
-    failover,
-    figures,
     gossip,
-    heal,
-    idle,
+    idle_resource_usage,
     join,
+    language_model_cost,
+    leader_failover,
     mesh,
-    metrics,
-    model,
-    notices,
+    metrics_scrape_cost,
+    notifications,
     partition,
     proxy,
-    schedule,
-    shell,
-    smuggling,
-    swarm,
+    scheduler_throughput,
+    shell_completion_latency,
+    timeseries,
     wasm,
 )
-from simulations.bench.report import Line, say, show
+from simulations.bench.report import Measurement, print_progress, show
 
-BENCHES: Final[dict[str, Callable[[], list[Line]]]] = {
-    "causes": causes.main,
+BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
+    "causes": cause_ranking_accuracy.main,
     "deploy": deploy.main,
-    "failover": failover.main,
-    "figures": figures.main,
-    "heal": heal.main,
-    "idle": idle.main,
-    "cli": cli.main,
+    "failover": leader_failover.main,
+    "figures": timeseries.main,
+    "heal": container_recovery_time.main,
+    "idle": idle_resource_usage.main,
+    "cli": cli_startup_time.main,
     "consensus": consensus.main,
     "mesh": mesh.main,
     "join": join.main,
-    "metrics": metrics.main,
-    "model": model.main,
-    "notices": notices.main,
+    "metrics": metrics_scrape_cost.main,
+    "model": language_model_cost.main,
+    "notices": notifications.main,
     "gossip": gossip.main,
     "partition": partition.main,
+    "plan": compose_plan_time.main,
     "proxy": proxy.main,
-    "schedule": schedule.main,
-    "shell": shell.main,
-    "smuggling": smuggling.main,
-    "swarm": swarm.main,
+    "schedule": scheduler_throughput.main,
+    "shell": shell_completion_latency.main,
     "wasm": wasm.measure,
 }
 
-
+IN_CHECKOUT: Final = ("network", "smuggling", "swarm")
+"""Programs in `tests/bench/`, which is not packaged. Each prints its own table."""
 PARTS: Final = {"join"}
-"""Belong to another one, and may be run alone."""
+"""Benchmarks that run as part of another one, but can also run alone."""
 
 
 def main() -> int:
-    """Run them one after the other; 2 for a name that is none."""
+    """Run the benchmarks in sequence. Return 2 for an unknown name."""
+    known = (*BENCHES, *IN_CHECKOUT)
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(BENCHES))
-    parser.add_argument("--only", action="append", choices=tuple(swarm.PARTS), default=[], help="a part of swarm")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
+    parser.add_argument("--only", action="append", default=[], help="run only this part of the swarm benchmark")
     given = parser.parse_args()
-    names = given.names or (["swarm"] if given.only else [name for name in BENCHES if name not in PARTS])
-    unknown = [name for name in names if name not in BENCHES]
+    names = given.names or (["swarm"] if given.only else [name for name in known if name not in PARTS])
+    unknown = [name for name in names if name not in known]
     if unknown:
-        say(f"no bench is called {', '.join(unknown)}; there are {', '.join(BENCHES)}")
+        print_progress(f"unknown benchmark {', '.join(unknown)}: choose from {', '.join(known)}")
         return 2
-    lines: list[Line] = []
+    lines: list[Measurement] = []
+    failed = False
     for name in names:
-        say(f"{name} ...")
-        lines += swarm.main(given.only) if name == "swarm" else BENCHES[name]()
-    show(lines)
-    return 0
+        print_progress(f"{name} ...")
+        if name in BENCHES:
+            lines += BENCHES[name]()
+        else:
+            failed |= not _run_in_checkout(name, [f"--only={part}" for part in given.only if name == "swarm"])
+    if not set(names) <= set(IN_CHECKOUT):
+        show(lines)
+    return int(failed)
+
+
+def _run_in_checkout(name: str, arguments: list[str]) -> bool:
+    root = Path(__file__).parents[2]
+    if not (root / "tests" / "bench").is_dir():
+        print_progress(f"cannot run {name}: it needs the test harness; run it from a clone of the repository")
+        return False
+    return subprocess.call([sys.executable, "-m", f"tests.bench.{name}", *arguments], cwd=root) == 0
 
 
 if __name__ == "__main__":

@@ -1,43 +1,12 @@
-"""The group beside etcd and PySyncObj: `python -m simulations.bench.consensus`.
+"""Compare Orca's Raft with etcd and PySyncObj: `python -m simulations.bench.consensus`.
 
-Three voters each, on this computer and the same disk; etcd and ours sync every write. The load comes from a process of
-its own over one connection to the leader, with 1, 64 and 1,000 puts in flight; PySyncObj makes
-it inside its leader and does not sync. Then, for ours: what a quiet group costs, what
-100,000 commands leave in memory, and how fast a follower that missed them catches up.
+Each runs three voters on this host and the same disk. Orca and etcd sync every write, and a separate process loads them
+over one connection to the leader with 1, 64 and 1,000 puts in flight. PySyncObj generates load inside its leader and
+does not sync. The systems alternate so that background load affects all of them; results are medians of three rounds.
+Goals, against etcd with grpcio: twice its throughput, and at most 1.2 times its latency with one put in flight.
 
-All kinds are loaded in turns, and the median of three rounds counts, so that what else the computer does hits each.
-On two quiet cores of an AMD EPYC, where a write and its sync took 0.28 ms; etcd through grpcio | by a client that costs
-nothing; PySyncObj with its journal, not synced:
-
-=================  ==============  ====================  ==============  ==============
-in flight, size    ours            etcd                  PySyncObj       goal
-=================  ==============  ====================  ==============  ==============
-commits/s
-64, 100 B                   7,616        2,870 |  8,097           4,020  2 x etcd
-1,000, 100 B               14,000        2,470 | 15,632           5,128  2 x etcd
-64, 1 KB                    6,720        2,761 |  5,436           3,995  2 x etcd
-1,000, 1 KB                 9,372        2,582 | 10,148           5,042  2 x etcd
-p50, ms
-1, 100 B                      2.9          1.4 |    1.2             0.6  1.2 x etcd
-1, 1 KB                       3.0          1.9 |    1.3             0.8  1.2 x etcd
-=================  ==============  ====================  ==============  ==============
-
-With many in flight the goal is met against etcd as a Python program has it, where the client is the limit; etcd itself
-does about as many as we do. With one it is missed: a change passes six threads of three processes, and the way to the
-thread that writes, and back, costs as much as the disk. That the loop waits for no disk is worth that.
-
-==============================================  ======  =====
-                                                  ours   goal
-==============================================  ======  =====
-a quiet leader, % of a core                       0.60    0.5
-the leader after 100,000 commands, MB               67     60
-100,000 commands behind, by a snapshot, s          2.2     10
-100,000 commands behind, by the log alone, s       2.6     10
-leader killed, next write done, p95, s             1.2    2.0
-==============================================  ======  =====
-
-A quiet leader of etcd's takes 1.5 to 2.1 %. Of the 67 MB 52 are there before the first command, 21 of them pages of
-files that processes share; 4 are of tools that developers have and users do not.
+For Orca only, it also measures an idle leader's CPU (goal 0.5% of a core), its memory after 100,000 commands (60 MB),
+and the time a follower needs to catch up on them (10 s).
 """
 
 import os
@@ -58,12 +27,12 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from simulations.bench.authority import AUTHORITY, CLUSTER, Authority
-from simulations.bench.consensus_load import Load, middle
-from simulations.bench.idle import Usage
+from simulations.bench.consensus_load_generator import Load, median_load
+from simulations.bench.docker_sandbox import ROOT, until
+from simulations.bench.idle_resource_usage import Usage
 from simulations.bench.node_process import free_port
-from simulations.bench.report import Line, say, show
-from simulations.bench.sandbox import ROOT, until
+from simulations.bench.report import Measurement, print_progress, show
+from simulations.bench.stub_certificate_authority import AUTHORITY, CLUSTER, Authority
 
 IN_FLIGHT: Final = (1, 64, 1_000)
 SIZES: Final = (100, 1_024)
@@ -83,14 +52,14 @@ _PEERS: Final[dict[str, tuple[str, dict[int, float]]]] = {
     "etcd": ("etcd, bare client", {}),
     "pysyncobj": ("PySyncObj, not synced", {}),
 }
-"""What each is called in the table, and the goals beside it."""
+"""The table label of each baseline, and the goals relative to it."""
 
 
 class Group(Protocol):
-    """Three voters."""
+    """A Raft group of three voters."""
 
     def stop(self) -> None:
-        """End all of them."""
+        """Stop all voters."""
         ...
 
 
@@ -101,7 +70,7 @@ MEMBER: Final = "simulations.bench.consensus_member"
 
 
 class Worker:
-    """A process that takes orders on its standard input."""
+    """A subprocess that reads commands from standard input."""
 
     def __init__(self, words: Sequence[str]) -> None:
         self.words = words
@@ -110,72 +79,72 @@ class Worker:
         )
         self.pid = self._process.pid
 
-    def hear(self) -> dict[str, Any]:
-        """Its next line."""
+    def read_response(self) -> dict[str, Any]:
+        """Read its next line of JSON."""
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         if not line:
-            raise RuntimeError(f"{' '.join(self.words[:2])} ended by itself: {self._process.wait()}")
+            raise RuntimeError(f"{' '.join(self.words[:2])} exited unexpectedly with code {self._process.wait()}")
         try:
             return msgspec.json.decode(line, type=dict[str, Any])
         except msgspec.MsgspecError as error:
-            raise RuntimeError(f"{' '.join(self.words[:2])} said {line!r}") from error
+            raise RuntimeError(f"invalid output from {' '.join(self.words[:2])}: {line!r}") from error
 
-    def ask(self, *words: object) -> dict[str, Any]:
-        """Its answer to an order."""
+    def request(self, *words: object) -> dict[str, Any]:
+        """Send a command and return the response."""
         assert self._process.stdin is not None
         self._process.stdin.write(" ".join(map(str, words)) + "\n")
         self._process.stdin.flush()
-        return self.hear()
+        return self.read_response()
 
     def kill(self) -> None:
-        """`kill -9`."""
+        """Kill the process with SIGKILL."""
         self._process.send_signal(signal.SIGKILL)
         self._process.wait()
 
 
 class Orca:
-    """Our three."""
+    """Three Orca voters."""
 
     def __init__(self, folder: Path, *, kept: int = KEPT, module: str = MEMBER) -> None:
         self._module = module
         self._ports = {f"n{number}": free_port() for number in range(1, VOTERS + 1)}
-        self._doors = {name: free_port() for name in self._ports}
+        self._client_ports = {name: free_port() for name in self._ports}
         self._folder = folder
         self._kept = kept
-        Authority(folder / AUTHORITY, CLUSTER)  # made before the members want their certificates at once
+        Authority(folder / AUTHORITY, CLUSTER)  # create the CA before the members race to do it
         self.workers: dict[str, Worker] = {}
         for name in self._ports:
             self.start(name)
         self.leader = ""
-        until(self._is_led, "a leader", pause_s=0.1, timeout_s=_SETTLE_S)
-        self.workers[self.leader].ask("prepare")
+        until(self._has_leader, "a leader is elected", pause_s=0.1, timeout_s=_SETTLE_S)
+        self.workers[self.leader].request("prepare")
 
     def start(self, name: str) -> Worker:
-        """Start a member; returns when it listens."""
+        """Start a member and wait until it listens."""
         peers = [f"{peer}={port}" for peer, port in self._ports.items()]
-        words = (self._module, name, self._folder / name, self._doors[name], self._kept, *peers)
+        words = (self._module, name, self._folder / name, self._client_ports[name], self._kept, *peers)
         worker = self.workers[name] = Worker(tuple(map(str, words)))
-        worker.hear()
+        worker.read_response()
         return worker
 
-    def _is_led(self) -> bool:
-        leaders = [name for name, worker in self.workers.items() if worker.ask("state")["leads"]]
+    def _has_leader(self) -> bool:
+        leaders = [name for name, worker in self.workers.items() if worker.request("state")["leads"]]
         self.leader = leaders[0] if leaders else ""
         return len(leaders) == 1
 
     def load(self, in_flight: int, size: int) -> Load:
-        """Puts on the leader."""
-        return _load("orca", self._doors[self.leader], in_flight, size)
+        """Send puts to the leader."""
+        return _load("orca", self._client_ports[self.leader], in_flight, size)
 
     def stop(self) -> None:
-        """Kill them."""
+        """Kill all voters."""
         for worker in self.workers.values():
             worker.kill()
 
 
 class Etcd:
-    """Three etcd servers with their defaults."""
+    """Three etcd servers with default settings."""
 
     def __init__(self, folder: Path) -> None:
         clients = [free_port() for _ in range(VOTERS)]
@@ -203,18 +172,18 @@ class Etcd:
         until(is_led, "etcd has a leader", pause_s=0.2, timeout_s=_SETTLE_S)
 
     def load(self, in_flight: int, size: int, client: str) -> Load:
-        """Puts on the leader, by one of two clients."""
+        """Send puts to the leader with the given client."""
         return _load(client, self._leader, in_flight, size)
 
     def stop(self) -> None:
-        """Kill them."""
+        """Kill all servers."""
         for process in self._processes:
             process.kill()
             process.wait()
 
 
 class PySyncObj:
-    """Three of PySyncObj, with a journal."""
+    """Three PySyncObj members with journals."""
 
     def __init__(self, folder: Path) -> None:
         names = [f"127.0.0.1:{free_port()}" for _ in range(VOTERS)]
@@ -230,31 +199,31 @@ class PySyncObj:
         self._leader = self._workers[0]
 
         def is_led() -> bool:
-            leaders = [worker for worker in self._workers if worker.ask("state")["leads"]]
+            leaders = [worker for worker in self._workers if worker.request("state")["leads"]]
             self._leader = leaders[0] if leaders else self._leader
             return bool(leaders)
 
         until(is_led, "PySyncObj has a leader", pause_s=0.2, timeout_s=_SETTLE_S)
 
     def load(self, in_flight: int, size: int) -> Load:
-        """Puts in the leader."""
-        return msgspec.convert(self._leader.ask(in_flight, size, LOAD_S), Load)
+        """Generate puts inside the leader."""
+        return msgspec.convert(self._leader.request(in_flight, size, LOAD_S), Load)
 
     def stop(self) -> None:
-        """Kill them."""
+        """Kill all members."""
         for worker in self._workers:
             worker.kill()
 
 
 def _missing() -> dict[str, str]:
-    """What cannot be compared here, and why."""
+    """Return the unavailable baselines, each with the reason."""
     missing: dict[str, str] = {}
     if shutil.which("etcd") is None:
         missing |= dict.fromkeys(("etcd", "grpc"), "etcd is not installed (Debian: etcd-server)")
     elif find_spec("grpc") is None:
-        missing["grpc"] = "grpcio is not installed (the extra `bench`)"
+        missing["grpc"] = "grpcio is not installed (install the `bench` extra)"
     if find_spec("pysyncobj") is None:
-        missing["pysyncobj"] = "PySyncObj is not installed (the extra `bench`)"
+        missing["pysyncobj"] = "PySyncObj is not installed (install the `bench` extra)"
     return missing
 
 
@@ -268,12 +237,12 @@ def _metrics(port: int) -> str:
 
 
 def _load(kind: str, port: int, in_flight: int, size: int) -> Load:
-    words = ("simulations.bench.consensus_load", kind, port, in_flight, size, LOAD_S)
+    words = ("simulations.bench.consensus_load_generator", kind, port, in_flight, size, LOAD_S)
     done = subprocess.run(
         [sys.executable, "-m", *map(str, words)], cwd=ROOT, capture_output=True, text=True, check=False
     )
     if done.returncode:
-        raise RuntimeError(f"{kind} took no load: {done.stderr.strip()}")
+        raise RuntimeError(f"load generator for {kind} failed: {done.stderr.strip()}")
     return msgspec.json.decode(done.stdout, type=Load)
 
 
@@ -287,7 +256,7 @@ def _folder() -> Iterator[Path]:
 
 
 def _sync_ms(folder: Path) -> float:
-    """The median of one small write and its sync on this disk."""
+    """Return the median time of one small synced write on this disk."""
     times = []
     with (folder / "sync").open("wb", buffering=0) as file:
         for _ in range(SYNCS):
@@ -299,7 +268,7 @@ def _sync_ms(folder: Path) -> float:
 
 
 def _loads(folder: Path, groups: ExitStack) -> dict[str, Callable[[int, int], Load]]:
-    """How each kind that can be had here is loaded; their groups run until `groups` is closed."""
+    """Start every available system and return its load function. They run until `groups` is closed."""
 
     def begin(group: G) -> G:
         groups.callback(group.stop)
@@ -308,7 +277,7 @@ def _loads(folder: Path, groups: ExitStack) -> dict[str, Callable[[int, int], Lo
     loads: dict[str, Callable[[int, int], Load]] = {"orca": begin(Orca(folder)).load}
     missing = _missing()
     for kind, reason in missing.items():
-        say(f"{reason}, so nothing is compared with {kind}")
+        print_progress(f"skipping {kind}: {reason}")
     if "etcd" not in missing:
         etcd = begin(Etcd(folder))
         loads |= {kind: partial(etcd.load, client=kind) for kind in ("grpc", "etcd") if kind not in missing}
@@ -317,24 +286,24 @@ def _loads(folder: Path, groups: ExitStack) -> dict[str, Callable[[int, int], Lo
     return loads
 
 
-def measure_loads() -> list[Line]:
-    """Throughput and latency of all kinds, in turns: whatever else the computer does hits each of them."""
+def measure_loads() -> list[Measurement]:
+    """Measure throughput and latency, alternating between systems so that background load affects all of them."""
     found: dict[tuple[str, int, int], Load] = {}
     with _folder() as folder, ExitStack() as groups:
         loads = _loads(folder, groups)
         for size, in_flight in product(SIZES, IN_FLIGHT):
             rounds = [{kind: load(in_flight, size) for kind, load in loads.items()} for _ in range(ROUNDS)]
             for kind in loads:
-                load = found[kind, size, in_flight] = middle([one[kind] for one in rounds])
-                say(
+                load = found[kind, size, in_flight] = median_load([one[kind] for one in rounds])
+                print_progress(
                     f"  {kind}: {size} B, {in_flight} in flight: {load.rate:,.0f}/s, "
                     f"p50 {load.p50_s * 1000:.2f} ms, p99 {load.p99_s * 1000:.2f} ms, {load.failed} failed"
                 )
     return [line for size in SIZES for in_flight in IN_FLIGHT for line in _lines(found, size, in_flight)]
 
 
-def _lines(found: dict[tuple[str, int, int], Load], size: int, in_flight: int) -> Iterator[Line]:
-    """Time a put is the measure, so that less is better everywhere."""
+def _lines(found: dict[tuple[str, int, int], Load], size: int, in_flight: int) -> Iterator[Measurement]:
+    """Report time per put, so that lower is better in every row."""
     ours = found["orca", size, in_flight]
     for kind, (name, goals) in _PEERS.items():
         theirs = found.get((kind, size, in_flight))
@@ -343,8 +312,8 @@ def _lines(found: dict[tuple[str, int, int], Load], size: int, in_flight: int) -
         if in_flight == 1:
             what, unit, result, limit = "p50", "ms", ours.p50_s * 1000, theirs.p50_s * 1000
         else:
-            what, unit, result, limit = f"a put ({ours.rate:,.0f}/s)", "us", 1e6 / ours.rate, 1e6 / theirs.rate
-        yield Line(
+            what, unit, result, limit = f"time per put ({ours.rate:,.0f}/s)", "us", 1e6 / ours.rate, 1e6 / theirs.rate
+        yield Measurement(
             bench="consensus",
             what=f"{what}, {size} B, {in_flight} in flight",
             unit=unit,
@@ -360,8 +329,8 @@ def _rss_mb(pid: int) -> float:
     return int(text.partition("VmRSS:")[2].split()[0]) / 1024
 
 
-def measure_memory_and_catching_up(kept: int, what: str) -> list[Line]:
-    """Leave one follower behind by so many commands, and start it again."""
+def measure_memory_and_catching_up(kept: int, what: str) -> list[Measurement]:
+    """Kill a follower, commit `COMMANDS` commands, then restart it and time its catch-up."""
     with _folder() as folder:
         group = Orca(folder, kept=kept)
         try:
@@ -370,39 +339,41 @@ def measure_memory_and_catching_up(kept: int, what: str) -> list[Line]:
             if kept == KEPT:
                 usage = Usage(leader.pid)
                 lines.append(
-                    Line(bench="consensus", what="a quiet leader", unit="% CPU", result=usage.cpu_percent,
+                    Measurement(bench="consensus", what="idle leader", unit="% CPU", result=usage.cpu_percent,
                          goal=IDLE_PERCENT, is_goal_of_ratio=False)
                 )  # fmt: skip
             behind = next(name for name in group.workers if name != group.leader)
             group.workers[behind].kill()
-            applied = leader.ask("fill", COMMANDS, 100)["applied"]
+            applied = leader.request("fill", COMMANDS, 100)["applied"]
             if kept == KEPT:
                 lines.append(
-                    Line(bench="consensus", what=f"the leader after {COMMANDS:,} commands", unit="MB",
+                    Measurement(bench="consensus", what=f"leader memory after {COMMANDS:,} commands", unit="MB",
                          result=_rss_mb(leader.pid), goal=RSS_MB, is_goal_of_ratio=False)
                 )  # fmt: skip
             began = time.monotonic()
             worker = group.start(behind)
-            worker.ask("wait", applied)
+            worker.request("wait", applied)
             took_s = time.monotonic() - began
-            name = f"a follower {COMMANDS:,} commands behind, start included: {what}"
+            name = f"catch-up of {COMMANDS:,} commands, including startup: {what}"
             lines.append(
-                Line(bench="consensus", what=name, unit="s", result=took_s, goal=CATCH_UP_S, is_goal_of_ratio=False)
+                Measurement(
+                    bench="consensus", what=name, unit="s", result=took_s, goal=CATCH_UP_S, is_goal_of_ratio=False
+                )
             )
             return lines
         finally:
             group.stop()
 
 
-def main() -> list[Line]:
-    """Everything, with the disk's own speed first."""
+def main() -> list[Measurement]:
+    """Measure the disk's sync time, then everything else."""
     with _folder() as folder:
-        sync = Line(bench="consensus", what="a write and its sync on this disk", unit="ms", result=_sync_ms(folder))
+        sync = Measurement(bench="consensus", what="synced write on this disk", unit="ms", result=_sync_ms(folder))
     return [
         sync,
         *measure_loads(),
-        *measure_memory_and_catching_up(KEPT, "a snapshot and what follows"),
-        *measure_memory_and_catching_up(2 * COMMANDS, "the log alone"),
+        *measure_memory_and_catching_up(KEPT, "snapshot and log"),
+        *measure_memory_and_catching_up(2 * COMMANDS, "log only"),
     ]
 
 

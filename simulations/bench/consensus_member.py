@@ -1,11 +1,10 @@
-"""One voter of the group that is measured: `simulations.bench.consensus` starts three.
+"""One voter process of the Raft benchmark. `simulations.bench.consensus` starts three.
 
-What a node runs for the group and nothing else: `ReplicaDriver`, its log with every
-write synced, the mesh. The door takes changes from another process, as gRPC does for etcd: each
-frame is a value to put; all that came at once is proposed together, and answered one by one
-when it is committed, applied and visible.
+Runs only the Raft parts of a node: `ReplicaDriver`, its log with every write synced, and the mesh. A listener accepts
+writes from another process, as gRPC does for etcd. Each frame is a value to put. Frames that arrive together are
+proposed together, and each gets a response once it is committed, applied and visible.
 
-Orders come as lines on standard input, answers leave as lines of JSON.
+Commands arrive as lines on standard input; responses are lines of JSON.
 """
 
 import gc
@@ -25,76 +24,81 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.replica import AppliedCommand, Replica
-from consensus.scheduler.beliefs import Beliefs
+from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
-from consensus.state.commands import AdmitNode, PutDataKey, PutSecrets, SealedEntry
-from node.group.transport import RaftTransport
+from consensus.state.commands import AdmitNode, EncryptedEntry, PutDataKey, PutSecrets
+from node.cluster.replication.raft_transport import RaftTransport
 from node.mesh.driver import Mesh, MeshAddress
-from node.mesh.frames import FrameStream
-from node.mesh.purpose import Purpose
-from node.store.directory import DataDirectory
-from node.store.environment import Environment
-from node.store.log_store import FileLogStore
+from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.stream_purpose import Purpose
+from node.store.data_directory import DataDirectory
+from node.store.lmdb_environment import Environment
+from node.store.raft_log_store import FileLogStore
 from orca.errors import NodeUnreachableError, OrcaError
 from orca.model.ids import LogIndex, NodeId, RequestId, SecretId
 from orca.model.units import Instant, WallMs
-from simulations.bench.authority import AUTHORITY, CLUSTER, Authority
+from simulations.bench.stub_certificate_authority import AUTHORITY, CLUSTER, Authority
 
 NAMES: Final = 1_000
-"""So many different secrets are put, again and again."""
+"""Number of distinct secrets that the puts cycle through."""
 MAP_BYTES: Final = 2 * 2**30
 
 
 class SystemClock:
-    """The computer's."""
+    """The host's clock."""
 
     def now(self) -> Instant:
-        """Monotonic seconds."""
+        """Return monotonic seconds."""
         return Instant(time.monotonic())
 
     def wall(self) -> WallMs:
-        """Milliseconds since 1970."""
+        """Return milliseconds since the Unix epoch."""
         return WallMs(time.time_ns() // 1_000_000)
 
 
 class RandomIds:
-    """Ids nobody had before."""
+    """A source of random ids."""
 
     def fresh(self) -> str:
-        """Twelve characters."""
+        """Return a new 12-character id."""
         return secrets.token_hex(6)
 
 
-class Quiet:
-    """Nobody listens to this replica."""
+class NullListener:
+    """A replica listener that ignores state changes."""
 
     def applied(self, commands: list[AppliedCommand]) -> None:
-        """Nothing to do."""
+        """Do nothing."""
 
     def noted(self, message: str) -> None:
-        """Tell who watches the bench."""
+        """Print the message to standard error."""
         print(message, file=sys.stderr)
 
     def store_refused(self, reason: str) -> None:
-        """A bench whose disk is full is void."""
+        """Exit: results are invalid once the disk is full."""
         raise SystemExit(reason)
 
     def restored(self) -> None:
-        """Nothing to do."""
+        """Do nothing."""
 
     def group_changed(self) -> None:
-        """Nothing to do."""
+        """Do nothing."""
 
     def outranked(self, epoch: int) -> None:
-        """Cannot be: nobody starts this group anew."""
-        raise SystemExit(f"outranked by epoch {epoch}")
+        """Exit: the benchmark never forces a new quorum."""
+        raise SystemExit(f"superseded by epoch {epoch}")
 
 
 class Member:
-    """A voter and its door."""
+    """A voter and its client listener."""
 
     def __init__(
-        self, name: str, folder: Path, ports: dict[str, int], kept: int, beliefs: Callable[[], Beliefs] = Beliefs
+        self,
+        name: str,
+        folder: Path,
+        ports: dict[str, int],
+        kept: int,
+        beliefs: Callable[[], ObservedState] = ObservedState,
     ) -> None:
         self.node = NodeId(name)
         self._ports = ports
@@ -106,7 +110,7 @@ class Member:
         rng = random.Random(secrets.randbits(64))
         credentials = Authority(folder.parent / AUTHORITY, CLUSTER).credentials(self.node)
         self._mesh = Mesh(self.node, rng, address_of=self._address_of, credentials=credentials)
-        transport = RaftTransport(self._mesh)
+        transport = RaftTransport(self._mesh, lambda peer, message: self.driver.receive(peer, message))
         replica = Replica(self.node, voters, store.load(), rng, RandomIds(), log_entries_kept=kept)
         self.driver = ReplicaDriver(
             replica,
@@ -114,10 +118,9 @@ class Member:
             write=store.save,
             load=store.load,
             beliefs=beliefs,
-            listener=Quiet(),
+            listener=NullListener(),
             transport=transport,
         )
-        transport.receive = self.driver.receive
         self._transport = transport
         self._next = 0
         self._name = secrets.token_hex(4)
@@ -127,7 +130,7 @@ class Member:
         return None if port is None else MeshAddress("127.0.0.1", port)
 
     async def run(self, door: int) -> None:
-        """Serve until standard input ends."""
+        """Serve until standard input closes."""
         async with trio.open_nursery() as nursery:
             handlers = {Purpose.RAFT: self._transport.serve}
             run = partial(self._mesh.run, stream_handlers=handlers, unreachable=self.driver.unreachable)
@@ -137,16 +140,16 @@ class Member:
             gc.collect()
             gc.freeze()
             print("{}", flush=True)
-            await self._obey()
+            await self._serve_commands()
             nursery.cancel_scope.cancel()
         self._store.close()
         self._environment.close()
 
-    async def _obey(self) -> None:
+    async def _serve_commands(self) -> None:
         async for line in trio.wrap_file(sys.stdin):
-            print(msgspec.json.encode(await self._order(line.split())).decode(), flush=True)
+            print(msgspec.json.encode(await self._handle_command(line.split())).decode(), flush=True)
 
-    async def _order(self, words: list[str]) -> dict[str, Any]:
+    async def _handle_command(self, words: list[str]) -> dict[str, Any]:
         match words:
             case ["state"]:
                 raft = self.driver.raft
@@ -162,14 +165,14 @@ class Member:
                 await self.driver.wait_applied(LogIndex(int(index)))
                 return {"waited_s": time.monotonic() - started}
             case _:
-                return {"error": f"unknown order {words}"}
+                return {"error": f"unknown command {words}"}
 
     def _fresh(self) -> RequestId:
         self._next += 1
         return RequestId(f"{self._name}{self._next:x}")
 
     async def _prepare(self) -> None:
-        """Let there be a key, so that secrets can be put."""
+        """Create a data key so that secrets can be stored."""
         now = self._clock.wall()
         await self.driver.propose(AdmitNode(node=self.node, name=self.node, at_ms=now))
         key = PutDataKey(version=1, wrapped={self.node: bytes(32)}, request_id=self._fresh(), actor="bench", at_ms=now)
@@ -179,7 +182,7 @@ class Member:
     def _command(self, value: bytes) -> PutSecrets:
         request = self._fresh()
         secret = SecretId(f"bench/key{self._next % NAMES}")
-        entry = SealedEntry(secret=secret, key_version=1, ciphertext=value)
+        entry = EncryptedEntry(secret=secret, key_version=1, ciphertext=value)
         return PutSecrets(entries=(entry,), request_id=request, actor="bench", at_ms=self._clock.wall())
 
     async def _fill(self, count: int, size: int) -> None:
@@ -204,7 +207,7 @@ class Member:
                 while values := await frames.receive_some():
                     nursery.start_soon(put, values)
         except* NodeUnreachableError:
-            pass  # the load has ended
+            pass  # the load generator disconnected
 
 
 def _check(ends: Sequence[Outcome | OrcaError]) -> None:
@@ -215,7 +218,7 @@ def _check(ends: Sequence[Outcome | OrcaError]) -> None:
 
 
 def serve(make: Callable[..., Member]) -> None:
-    """Be the member that `make` makes of the command line."""
+    """Build a member with `make` from the command line arguments, and run it."""
     structlog.configure(
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING),
@@ -227,7 +230,7 @@ def serve(make: Callable[..., Member]) -> None:
 
 
 def main() -> None:
-    """Be a member."""
+    """Run a member."""
     serve(Member)
 
 

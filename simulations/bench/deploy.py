@@ -1,22 +1,15 @@
-"""Deploys of 1, 10 and 50 replicas, against the bare engine and Swarm: `python -m simulations.bench.deploy`.
+"""Compare deploys of 1, 10 and 50 replicas with plain Docker and Swarm: `python -m simulations.bench.deploy`.
 
-All three run on one engine, with the same image, command, limits and init, in turn.
-Raw is create and start of the very bodies that Orca sends, in the best number of
-threads, on a bridge of its own made within the time, until each answers a TCP connect.
-Swarm is its service API with ports published in host mode, until every task has
-answered a GET: once on an overlay network of its own made within the time, so that
-services find each other by name as they do with the other two, and once without any,
-which spares the engine one more start of itself a container for the name server.
-Orca's time ends when every replica has answered through the proxy.
+All three alternate on one engine, with the same image, command, limits and init.
 
-Medians of one run on two cores, in seconds; rounds of the same differ by up to a fifth:
+- Raw: create a bridge network, then create and start containers with the same request bodies as Orca, using the fastest
+  thread count. Timed until each container accepts a TCP connection.
+- Swarm: its service API with ports published in host mode, timed until every task has responded to a GET. One variant
+  includes creating an overlay network, so that services resolve each other by name as in the other two. The other has
+  no network, which saves the engine one re-execution per container for the name server.
+- Orca: timed until every replica has responded through the proxy.
 
-    replicas   Orca    raw   Swarm   Swarm, no network
-           1   0.54   0.61    1.19    0.49
-          10   2.69   2.23    3.50    2.12
-          50   10.7    9.8    12.7    10.1
-
-Missed: 1.15 x raw at 10 (1.21), and Swarm without a network at each size, which is about as fast as raw or faster.
+Goals: at most 1.15 times raw, and no slower than Swarm.
 """
 
 import http.client
@@ -29,14 +22,14 @@ from pathlib import Path
 from threading import local
 from typing import Any, Final
 
-from node.runtime.base import Workload
-from node.runtime.docker.request import create_body
+from node.runtime.docker.create_request import create_body
+from node.runtime.interface import Workload
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
 from orca.model.spec import ContainerImage, PortSpec, PullPolicy, Resources, ServiceSpec
 from orca.model.units import Bytes
+from simulations.bench.docker_sandbox import COMMAND, IMAGE, PORT, EngineSocket, accepts, fetch_body, run_inside, until
 from simulations.bench.node_process import NodeProcess, domain_of, route_of, running_node
-from simulations.bench.report import Line, say, show
-from simulations.bench.sandbox import COMMAND, IMAGE, PORT, EngineSocket, accepts, body_of, run_inside, until
+from simulations.bench.report import Measurement, print_progress, show
 
 ROUNDS: Final = {1: 5, 10: 3, 50: 3}
 CONCURRENCIES: Final = (2, 4, 8)
@@ -49,7 +42,7 @@ _OWN_NETWORKS: Final = frozenset({"bridge", "host", "none", "ingress", "docker_g
 
 
 def spec(replicas: int) -> ServiceSpec:
-    """The service of all three."""
+    """Build the service that all three deploy."""
     return ServiceSpec(
         name=ServiceName(NAME),
         source=ContainerImage(image=IMAGE, pull=PullPolicy.NEVER, command=COMMAND),
@@ -61,14 +54,14 @@ def spec(replicas: int) -> ServiceSpec:
 
 
 class Engine:
-    """The engine, with a connection for each thread."""
+    """A Docker engine client with one connection per thread."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._local = local()
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        """One call by this thread."""
+        """Make one call on this thread's connection."""
         mine: EngineSocket | None = getattr(self._local, "engine", None)
         if mine is None:
             mine = self._local.engine = EngineSocket(self._path)
@@ -79,7 +72,7 @@ class Engine:
             raise
 
     def wait_empty(self) -> None:
-        """Return once no container is left, and no network of a project: taking them away costs time too."""
+        """Wait until all containers and project networks are gone, so that cleanup does not slow the next run."""
 
         def is_empty() -> bool:
             networks = {network["Name"] for network in self.call("GET", "/networks")}
@@ -89,7 +82,7 @@ class Engine:
 
 
 def raw_s(engine: Engine, replicas: int, concurrency: int) -> float:
-    """Seconds of concurrent creates and starts until each answers a connect."""
+    """Time concurrent creates and starts until each container accepts a connection."""
     network = f"raw-{replicas}-{concurrency}"
 
     def launch(slot: int) -> str:
@@ -108,7 +101,7 @@ def raw_s(engine: Engine, replicas: int, concurrency: int) -> float:
         engine.call("POST", f"/containers/{container}/start")
         found = engine.call("GET", f"/containers/{container}/json")
         address = found["NetworkSettings"]["Networks"][network]["IPAddress"]
-        until(lambda: accepts(address, PORT), "a container accepts", pause_s=0.002)
+        until(lambda: accepts(address, PORT), "a container accepts connections", pause_s=0.002)
         return container
 
     with ThreadPoolExecutor(concurrency) as threads:
@@ -122,7 +115,7 @@ def raw_s(engine: Engine, replicas: int, concurrency: int) -> float:
 
 
 def swarm_s(engine: Engine, replicas: int, network: str | None) -> float:
-    """Seconds from the service's creation until every task has answered; on an overlay `network` if named."""
+    """Time a Swarm service from creation until every task has responded, on overlay `network` if given."""
     task: dict[str, Any] = {
         "ContainerSpec": {"Image": IMAGE, "Command": list(COMMAND), "Init": True},
         "Resources": {"Limits": {"MemoryBytes": int(_MEMORY), "Pids": _PIDS}},
@@ -138,7 +131,7 @@ def swarm_s(engine: Engine, replicas: int, network: str | None) -> float:
     def all_answer() -> bool:
         for container in engine.call("GET", "/containers/json"):
             ports = [port["PublicPort"] for port in container["Ports"] if port.get("PublicPort")]
-            if ports and container["Id"] not in answered and body_of("127.0.0.1", ports[0]):
+            if ports and container["Id"] not in answered and fetch_body("127.0.0.1", ports[0]):
                 answered.add(container["Id"])
         return len(answered) >= replicas
 
@@ -147,7 +140,7 @@ def swarm_s(engine: Engine, replicas: int, network: str | None) -> float:
         engine.call("POST", "/networks/create", {"Name": network, "Driver": "overlay"})
         task["Networks"] = [{"Target": network}]
     service = engine.call("POST", "/services/create", body)["ID"]
-    until(all_answer, f"{replicas} Swarm tasks answer")
+    until(all_answer, f"{replicas} Swarm tasks respond")
     took_s = time.perf_counter() - started
     engine.call("DELETE", f"/services/{service}")
     if network is not None:
@@ -157,7 +150,7 @@ def swarm_s(engine: Engine, replicas: int, network: str | None) -> float:
 
 
 def orca_s(node: NodeProcess, replicas: int) -> float:
-    """Seconds from the deploy until every replica has answered through the proxy."""
+    """Time a deploy until every replica has responded through the proxy."""
     answered: set[str] = set()
     connection = http.client.HTTPConnection("127.0.0.1", node.ingress, timeout=5)
 
@@ -171,10 +164,10 @@ def orca_s(node: NodeProcess, replicas: int) -> float:
 
     started = time.perf_counter()
     node.deploy(spec(replicas))
-    # Which copy answers is drawn at random: asking before nearly all are there only takes their time.
-    pause_s = 0.02 if replicas == 1 else 0.1  # an answer about fifty copies costs the computer a few milliseconds
-    until(lambda: node.ready(NAME) >= replicas, f"{replicas} copies are ready", pause_s=pause_s)
-    until(all_answer, f"{replicas} copies answer", pause_s=0)
+    # The proxy picks replicas at random, so sending requests before they are ready only wastes CPU.
+    pause_s = 0.02 if replicas == 1 else 0.1  # a status query for 50 replicas costs a few milliseconds of CPU
+    until(lambda: node.ready(NAME) >= replicas, f"{replicas} replicas are ready", pause_s=pause_s)
+    until(all_answer, f"{replicas} replicas respond", pause_s=0)
     took_s = time.perf_counter() - started
     connection.close()
     node.remove(NAME)
@@ -182,7 +175,7 @@ def orca_s(node: NodeProcess, replicas: int) -> float:
 
 
 def _start_swarm(engine: Engine) -> str:
-    """Make the engine a swarm of one; why it could not be, or nothing."""
+    """Initialize a single-node swarm. Return the error message, or "" on success."""
     body = {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1", "ForceNewCluster": False}
     try:
         engine.call("POST", "/swarm/init", body)
@@ -191,15 +184,15 @@ def _start_swarm(engine: Engine) -> str:
     return ""
 
 
-def measure(directory: Path, _: EngineSocket) -> list[Line]:
-    """The three of them in turn, for each number of replicas."""
+def measure(directory: Path, _: EngineSocket) -> list[Measurement]:
+    """Measure all three in alternation for each replica count."""
     engine = Engine(directory / "d.sock")
     no_swarm = _start_swarm(engine)
     if no_swarm:
-        say(f"deploy: without Swarm, which cannot run here: {no_swarm}")
-    lines: list[Line] = []
+        print_progress(f"deploy: skipping Swarm, which cannot run here: {no_swarm}")
+    lines: list[Measurement] = []
     with running_node(directory, docker_url=f"unix://{directory / 'd.sock'}") as node:
-        until(lambda: node.call("GET", "/v1/node")["facts"]["runtimes"][0]["is_available"], "Docker is seen")
+        until(lambda: node.call("GET", "/v1/node")["facts"]["runtimes"][0]["is_available"], "Docker is available")
         orca_s(node, 1)
         for replicas, rounds in ROUNDS.items():
             tries: dict[str, Callable[[], float]] = {"orca": lambda n=replicas: orca_s(node, n)}  # type: ignore[misc]
@@ -213,26 +206,28 @@ def measure(directory: Path, _: EngineSocket) -> list[Line]:
                 for name, run in tries.items():
                     engine.wait_empty()
                     took[name].append(run())
-                    say(f"deploy: {replicas} replicas, {name}: {took[name][-1]:.2f} s")
+                    print_progress(f"deploy: {replicas} replicas, {name}: {took[name][-1]:.2f} s")
             lines += _compare(replicas, {name: statistics.median(all_s) for name, all_s in took.items()})
     with suppress(RuntimeError):
         engine.wait_empty()
     return lines
 
 
-def _compare(replicas: int, medians: dict[str, float]) -> list[Line]:
+def _compare(replicas: int, medians: dict[str, float]) -> list[Measurement]:
     raw = min((name for name in medians if name.startswith("raw")), key=lambda name: medians[name])
     what = f"{replicas} replica{'s' if replicas > 1 else ''}"
     limits = [(medians[raw], f"({raw})", GOAL_RAW)]
     limits += [(took_s, f"({name})", GOAL_SWARM) for name, took_s in medians.items() if name.startswith("swarm")]
     return [
-        Line(bench="deploy", what=what, unit="s", result=medians["orca"], limit=limit, limit_name=limit_name, goal=goal)
+        Measurement(
+            bench="deploy", what=what, unit="s", result=medians["orca"], limit=limit, limit_name=limit_name, goal=goal
+        )
         for limit, limit_name, goal in limits
     ]
 
 
-def main() -> list[Line]:
-    """Measure in a sandbox."""
+def main() -> list[Measurement]:
+    """Run the benchmark in a Docker sandbox."""
     return run_inside("simulations.bench.deploy", measure)
 
 

@@ -1,35 +1,16 @@
-"""Membership beside real Serf agents: `python -m simulations.bench.gossip [PART...] [SIZE...]`.
+"""Compare membership with real Serf agents: `python -m simulations.bench.gossip [PART...] [SIZE...]`.
 
-Each cell, one kind of member and one size, runs in a network namespace of its own, so
-that what the loopback interface counts is the cluster's traffic and nothing else. The parts:
+Each cell (one implementation at one cluster size) runs in its own network namespace, so the loopback counters show only
+the cluster's traffic. Serf runs the `lan` profile; Orca runs `lan` and `orca`. The parts are:
 
-- `calm`: a cluster forms in a burst (everybody joins the first at once), and on it the rest: quiet
-  traffic, an event to all, late joiners, `kill -9`s.
-- `stall`: a quarter of the members stalls (`gossip_faults`).
-- `split`: two halves, cut and healed (`gossip_faults`).
+- `calm`: all members join the first simultaneously. Then idle traffic, an event broadcast, late joins and `kill -9` are
+  measured.
+- `stall`: a quarter of the members stall (see `gossip_under_faults`).
+- `split`: the cluster is partitioned in half, then healed (see `gossip_under_faults`).
 
-Orders are given through each kind's own door (Serf: its command line, ours: a line on
-standard input), and what is counted starts when the order is given.
-
-Figures of 2 cores, Serf 0.9.4 on `lan` beside ours on `lan` and on `orca`, all of one run; seconds, each member's share
-of traffic and CPU. One member may miss another in a burst and wait for a push/pull, as happened to Serf at 64:
-
-|                  | Serf, 16 | lan, 16 | orca, 16 | Serf, 64 | lan, 64 | orca, 64 |
-|------------------|---------:|--------:|---------:|---------:|--------:|---------:|
-| burst of joins   |     0.55 |    0.45 |     0.28 |       73 |     1.2 |      1.0 |
-| one joins        |     0.35 |    0.03 |     0.04 |     0.57 |    0.24 |     0.23 |
-| event to all     |     0.38 |    0.01 |     0.01 |     0.55 |    0.36 |     0.15 |
-| kill to first    |      6.7 |     6.8 |      2.9 |      8.6 |     9.5 |      4.1 |
-| kill to last     |      7.0 |     6.8 |      3.1 |      8.8 |     9.7 |      4.1 |
-| datagrams/s      |      2.0 |     2.1 |      4.1 |      2.0 |     2.1 |      4.1 |
-| bytes/s          |      268 |     302 |      376 |      308 |     363 |      363 |
-| CPU, %           |     0.28 |    0.16 |     0.28 |     0.27 |    0.18 |     0.31 |
-| resident, MB     |       15 |      37 |       37 |       15 |      37 |       37 |
-
-With a quarter of the members stalling nobody was taken for dead wrongly at 16, nor at 64 on `lan`, by Serf or by ours.
-
-These are medians of five deaths, which differ by a tenth from run to run: of twenty deaths among 64, Serf found the
-median one after 9.5 s. Constants and rules of `lan` are Serf's, and in simulation it takes 8.9 s.
+Commands go through each implementation's own interface (Serf's CLI, a line on Orca's standard input), and timing starts
+when the command is issued. Goals: `lan` is as fast as Serf, and `orca` detects a crash in half the time with at most
+1.5 times the traffic. See `_goals` for the rest.
 """
 
 import os
@@ -44,9 +25,9 @@ from typing import Final
 
 import msgspec
 
-from simulations.bench.gossip_faults import HEALED_S, Split, Stalled, measure_split, measure_stalls
-from simulations.bench.gossip_members import Fleet, fleet_of
-from simulations.bench.report import Line, say, show
+from simulations.bench.gossip_member_launcher import Fleet, make_fleet
+from simulations.bench.gossip_under_faults import HEALED_S, Split, Stalled, measure_split, measure_stalls
+from simulations.bench.report import Measurement, print_progress, show
 
 SIZES: Final = {"calm": (3, 16, 32, 64), "stall": (16, 64), "split": (16,)}
 QUIET_S: Final = 20.0
@@ -59,7 +40,7 @@ _LONG_S: Final = 120.0
 
 
 class Cell(msgspec.Struct, frozen=True, kw_only=True):
-    """What one kind did at one size; seconds, None for what never happened."""
+    """The results for one implementation at one size. Times are in seconds; None means it never happened."""
 
     kind: str
     profile: str
@@ -76,15 +57,15 @@ class Cell(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def measure_cell(kind: str, profile: str, size: int) -> Cell:
-    """Run one cell; must be called inside the namespace."""
-    fleet = fleet_of(kind, profile)
+    """Run one cell. Must be called inside the namespace."""
+    fleet = make_fleet(kind, profile)
     try:
         for number in range(size):
             fleet.start(number)
         if fleet.until(lambda member: [("joined", member.name)], timeout_s=_START_S) is None:
             raise RuntimeError(f"{kind}: {size} members did not start in {_START_S:g} s")
         burst_s = _burst(fleet)
-        fleet.pump(10.0)  # what a join stirs up comes to rest
+        fleet.pump(10.0)  # let the join traffic die down
         packets_s, bytes_s, cpu = _quiet(fleet)
         event_s = _event(fleet)
         join_s = _late_join(fleet, size)
@@ -111,17 +92,17 @@ def _burst(fleet: Fleet) -> float | None:
     asked = time.monotonic()
     for member in fleet.members[1:]:
         fleet.join(member, 0)
-    times = fleet.until(fleet.everybody_else, timeout_s=_LONG_S)
+    times = fleet.until(fleet.expected_joins, timeout_s=_LONG_S)
     if times is not None:
         return max(times) - asked
     for member in fleet.members[1:]:
-        fleet.join(member, 0)  # so that the rest can be measured
-    fleet.until(fleet.everybody_else, timeout_s=_LONG_S)
+        fleet.join(member, 0)  # retry, so that the rest can be measured
+    fleet.until(fleet.expected_joins, timeout_s=_LONG_S)
     return None
 
 
 def _quiet(fleet: Fleet) -> tuple[float, float, float]:
-    """Datagrams and bytes a second and CPU percent, for each member."""
+    """Return datagrams per second, bytes per second and CPU percent, per member."""
     packets, size, cpu = _datagrams(), _loopback_bytes(), fleet.cpu_s()
     began = time.monotonic()
     fleet.pump(QUIET_S)
@@ -143,14 +124,14 @@ def _event(fleet: Fleet) -> float | None:
 
 
 def _late_join(fleet: Fleet, size: int) -> float | None:
-    """Median over some newcomers, from the order to join until all see all; the process runs before."""
+    """Return the median time from a join command until all members see each other, excluding process startup."""
     took: list[float] = []
     for number in range(size, size + JOINS):
         late = fleet.start(number)
         fleet.pump(3.0)
         asked = time.monotonic()
         fleet.join(late, 1)
-        times = fleet.until(fleet.everybody_else, timeout_s=60.0)
+        times = fleet.until(fleet.expected_joins, timeout_s=60.0)
         if times is None:
             return None
         took.append(max(times) - asked)
@@ -158,9 +139,9 @@ def _late_join(fleet: Fleet, size: int) -> float | None:
 
 
 def _kills(fleet: Fleet) -> tuple[float | None, float | None]:
-    """Medians of the time from `kill -9` to the first and to the last who knows.
+    """Return the median times from `kill -9` to the first and the last detection.
 
-    Of large groups several die at the same moment: who is found when is chance, and medians of five differ by a tenth.
+    In large clusters several members are killed together: detection is random, and medians of five vary by 10%.
     """
     firsts: list[float] = []
     lasts: list[float] = []
@@ -191,18 +172,18 @@ def _loopback_bytes() -> int:
 
 
 def run_cell(part: str, kind: str, profile: str, size: int) -> bytes:
-    """The cell in a network namespace of its own; what it measured, as JSON."""
-    say(f"gossip: {part}: {kind} ({profile}), {size} members ...")
+    """Run a cell in a new network namespace and return its results as JSON."""
+    print_progress(f"gossip: {part}: {kind} ({profile}), {size} members ...")
     words = [_CELL, part, kind, profile, str(size)]
     command = ["unshare", "--net", sys.executable, "-m", "simulations.bench.gossip", *words]
     done = subprocess.run(command, cwd=_ROOT, check=True, stdout=subprocess.PIPE)
-    say(f"gossip: {done.stdout.decode()}")
+    print_progress(f"gossip: {done.stdout.decode()}")
     return done.stdout
 
 
-def _calm_lines(size: int) -> list[Line]:
+def _calm_lines(size: int) -> list[Measurement]:
     limit, *cells = (msgspec.json.decode(run_cell("calm", *kind, size), type=Cell) for kind in _KINDS)
-    lines: list[Line] = []
+    lines: list[Measurement] = []
     for cell in cells:
         goals = _goals(cell.profile)
         for what, unit, field in _FIELDS:
@@ -212,25 +193,27 @@ def _calm_lines(size: int) -> list[Line]:
     return lines
 
 
-def _stall_lines(size: int) -> list[Line]:
+def _stall_lines(size: int) -> list[Measurement]:
     limit, *cells = (msgspec.json.decode(run_cell("stall", *kind, size), type=Stalled) for kind in _KINDS)
-    lines: list[Line] = []
+    lines: list[Measurement] = []
     for cell in cells:
         name = f"{size} members, a quarter stalling, {cell.profile}: "
         goal = 0.5 if cell.profile == "orca" else 1.0
         lines += [
-            _line(name + "false deaths", "", cell.false_deaths, limit.false_deaths, limit.false_deaths, is_ratio=False),
-            _line(name + "kill to first", "s", cell.first_s, limit.first_s, goal),
-            _line(name + "kill to last", "s", cell.last_s, limit.last_s, goal),
+            _line(
+                name + "false positives", "", cell.false_deaths, limit.false_deaths, limit.false_deaths, is_ratio=False
+            ),
+            _line(name + "kill to first detection", "s", cell.first_s, limit.first_s, goal),
+            _line(name + "kill to last detection", "s", cell.last_s, limit.last_s, goal),
         ]
     return lines
 
 
-def _split_lines(size: int) -> list[Line]:
+def _split_lines(size: int) -> list[Measurement]:
     limit, *cells = (msgspec.json.decode(run_cell("split", *kind, size), type=Split) for kind in _KINDS)
     return [
         _line(
-            f"{size} members, two halves, {cell.profile}: repair to all see all",
+            f"{size} members, partitioned in half, {cell.profile}: heal to convergence",
             "s",
             cell.healed_s,
             HEALED_S if limit.healed_s is None else limit.healed_s,
@@ -243,8 +226,8 @@ def _split_lines(size: int) -> list[Line]:
 
 def _line(
     what: str, unit: str, result: float | None, limit: float | None, goal: float | None, *, is_ratio: bool = True
-) -> Line:
-    return Line(
+) -> Measurement:
+    return Measurement(
         bench="gossip",
         what=what,
         unit=unit,
@@ -259,15 +242,15 @@ def _line(
 _KINDS: Final = (("serf", "lan"), ("orca", "lan"), ("orca", "orca"))
 _PARTS: Final = {"calm": _calm_lines, "stall": _stall_lines, "split": _split_lines}
 _FIELDS: Final = (
-    ("burst of joins", "s", "burst_s"),
-    ("one joins, all see all", "s", "join_s"),
-    ("event to all", "s", "event_s"),
-    ("kill to first", "s", "first_s"),
-    ("kill to last", "s", "last_s"),
-    ("datagrams, each", "/s", "packets_s"),
-    ("bytes, each", "B/s", "bytes_s"),
-    ("CPU, each", "%", "cpu_percent"),
-    ("RSS, each", "MB", "rss_mb"),
+    ("all join at once", "s", "burst_s"),
+    ("one joins", "s", "join_s"),
+    ("event reaches all", "s", "event_s"),
+    ("kill to first detection", "s", "first_s"),
+    ("kill to last detection", "s", "last_s"),
+    ("datagrams per member", "/s", "packets_s"),
+    ("bytes per member", "B/s", "bytes_s"),
+    ("CPU per member", "%", "cpu_percent"),
+    ("RSS per member", "MB", "rss_mb"),
 )
 
 
@@ -275,15 +258,17 @@ def _goals(profile: str) -> dict[str, tuple[float, bool]]:
     goals = {"burst_s": (5.0, False), "event_s": (1.0, False), "cpu_percent": (0.5, False)}
     if profile == "orca":
         return {**goals, "first_s": (0.5, True), "last_s": (0.5, True), "bytes_s": (1.5, True)}
-    # No slower than Serf, as far as so few deaths can tell: two runs of the same differ by up to a tenth.
+    # No slower than Serf, within the noise of so few kills: identical runs differ by up to 10%.
     return {**goals, "join_s": (1.0, True), "first_s": (1.1, True), "last_s": (1.1, True)}
 
 
-def main(parts: Sequence[str] = tuple(SIZES), sizes: Sequence[int] = ()) -> list[Line]:
-    """All cells of these parts, at their own sizes unless others are given; or why there are none."""
+def main(parts: Sequence[str] = tuple(SIZES), sizes: Sequence[int] = ()) -> list[Measurement]:
+    """Run every cell of `parts`, at the default sizes unless `sizes` is given. Skip if a prerequisite is missing."""
     missing = [name for name in ("serf", "unshare", "nsenter", "ip", "iptables") if shutil.which(name) is None]
     if missing or os.geteuid() != 0:
-        say(f"gossip: left out: {', '.join(missing) + ' missing' if missing else 'a network namespace needs root'}")
+        print_progress(
+            f"gossip: skipped: {', '.join(missing) + ' missing' if missing else 'a network namespace needs root'}"
+        )
         return []
     return [line for part in parts for size in sizes or SIZES[part] for line in _PARTS[part](size)]
 

@@ -1,7 +1,7 @@
-"""One member of ours in a process of its own: `python -m simulations.bench.gossip_member NAME HOST PORT PROFILE`.
+"""One Orca gossip member process: `python -m simulations.bench.gossip_member NAME HOST PORT PROFILE`.
 
-Says in one line each whom it sees join, fail and leave and which user events reach it; takes
-`join HOST:PORT`, `event NAME` and `leave` on its standard input, one a line.
+Prints one line for each join, failure, leave and user event it observes. Reads the commands `join HOST:PORT`, `event
+NAME` and `leave` from standard input, one per line.
 """
 
 import os
@@ -15,13 +15,13 @@ from gossip.driver import GossipDriver, open_sockets, resolve_seed
 from gossip.machine import ORCA_TAG, Gossip, config_of
 from gossip.serf import EventRequested, LeaveRequested, StatusChanged, UserEventReceived
 from gossip.swim import PROFILES, JoinRequested
-from node.sources import SystemClock
+from node.core.clock_and_ids import SystemClock
 
 RETRY_S = 1.0
 
 
 def show(news: object) -> None:
-    """Print what a watcher counts."""
+    """Print the events that the benchmark counts."""
     match news:
         case StatusChanged(change=change, members=members):
             lines = "".join(f"{change.value} {member.node}\n" for member in members)
@@ -32,23 +32,23 @@ def show(news: object) -> None:
     os.write(sys.stdout.fileno(), lines.encode())
 
 
-async def obey(driver: GossipDriver) -> None:
-    """Do what standard input says; a join that finds nobody is tried again, as an agent would."""
+async def serve_commands(driver: GossipDriver) -> None:
+    """Run the commands on standard input."""
     handle = 0
     async for data in trio.lowlevel.FdStream(os.dup(sys.stdin.fileno())):
         for line in bytes(data).decode().splitlines():
             word, _, rest = line.partition(" ")
             if word == "join":
                 handle += 1
-                driver.tell(JoinRequested(handle=handle, addresses=tuple(await resolve_seed(rest, 7946))))
+                driver.submit(JoinRequested(handle=handle, addresses=tuple(await resolve_seed(rest, 7946))))
             elif word == "event":
-                driver.tell(EventRequested(name=rest))
+                driver.submit(EventRequested(name=rest))
             elif word == "leave":
-                driver.tell(LeaveRequested())
+                driver.submit(LeaveRequested())
 
 
 async def main(name: str, host: str, port: int, profile: str) -> None:
-    """Be a member until killed."""
+    """Run a member until it is killed."""
     clock = SystemClock()
     sockets = await open_sockets(host, port)
     machine = Gossip(
@@ -65,7 +65,7 @@ async def main(name: str, host: str, port: int, profile: str) -> None:
     async with trio.open_nursery() as nursery:
         await nursery.start(driver.run, sockets)
         os.write(sys.stdout.fileno(), f"joined {name}\n".encode())
-        nursery.start_soon(obey, driver)
+        nursery.start_soon(serve_commands, driver)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A node in a process of its own, as a person runs one."""
+"""Run a node as a subprocess, as a user would."""
 
 import http.client
 import os
@@ -13,14 +13,14 @@ from typing import Any
 
 import msgspec
 
+from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ServiceName
 from orca.model.spec import ContainerImage, PullPolicy, RouteSpec, ServiceSpec
-from orca.model.view import DeployRequest
-from simulations.bench.sandbox import ROOT, body_of, until
+from simulations.bench.docker_sandbox import ROOT, fetch_body, until
 
 
 class NodeProcess:
-    """A running node. Its doors are on 127.0.0.1."""
+    """A running node that listens on 127.0.0.1."""
 
     def __init__(self, pid: int, api: int, ingress: int, timeout_s: float = 30.0) -> None:
         self.pid = pid
@@ -28,10 +28,10 @@ class NodeProcess:
         self._api = http.client.HTTPConnection("127.0.0.1", api, timeout=timeout_s)
 
     def call(self, method: str, path: str, body: bytes | None = None, kind: str = "application/json") -> Any:
-        """The reply of one API call. Raises RuntimeError when it is refused."""
+        """Make one API call and return its response. Raises RuntimeError on an error status."""
         try:
             self._api.request(method, path, body, {} if body is None else {"content-type": kind})
-        except ConnectionError:  # the node has closed what was silent for long
+        except ConnectionError:  # the node closed the idle connection
             self._api.close()
             self._api.request(method, path, body, {} if body is None else {"content-type": kind})
         answer = self._api.getresponse()
@@ -41,46 +41,46 @@ class NodeProcess:
         return msgspec.json.decode(content) if content[:1] == b"{" else None
 
     def fresh(self, timeout_s: float) -> "NodeProcess":
-        """The same node through a connection of its own, which gives up after `timeout_s`."""
+        """Return a client for the same node with a new connection and the given timeout."""
         return NodeProcess(self.pid, self.api, self.ingress, timeout_s)
 
     def deploy(self, *specs: ServiceSpec) -> None:
-        """Put services; they are `routed` by their names."""
+        """Deploy services."""
         self.call("POST", "/v1/deploys", msgspec.json.encode(DeployRequest(specs=specs)))
 
     def ready(self, name: str) -> int:
-        """How many copies of a service are ready."""
+        """Return the number of ready replicas of a service."""
         return int(self.call("GET", f"/v1/services/default/{name}")["service"]["ready"])
 
-    def ask(self, name: str) -> str | None:
-        """The body of a GET to a service through the proxy; None unless it was answered with 200."""
-        return body_of("127.0.0.1", self.ingress, headers=(("host", domain_of(name)),))
+    def fetch(self, name: str) -> str | None:
+        """Send a GET to a service through the proxy. Return the body if the status is 200, otherwise None."""
+        return fetch_body("127.0.0.1", self.ingress, headers=(("host", domain_of(name)),))
 
     def remove(self, name: str) -> None:
-        """Take a service away and wait until nothing of it is left."""
+        """Remove a service and wait until no allocation is left."""
         self.call("DELETE", f"/v1/services/default/{name}")
         until(lambda: not self.call("GET", "/v1/allocations")["allocations"], f"{name} is removed", pause_s=0.1)
 
 
 def idle_spec(number: int) -> ServiceSpec:
-    """A service that wants no copy: known, and nothing else."""
+    """Build a service with zero replicas."""
     image = ContainerImage(image="none:1", pull=PullPolicy.NEVER)
     return ServiceSpec(name=ServiceName(f"service-{number}"), source=image, replicas=0)
 
 
 def domain_of(name: str) -> str:
-    """Where the proxy serves a service of a bench."""
+    """Return the domain at which the proxy serves a benchmark service."""
     return f"{name}.localhost"
 
 
 def route_of(name: str) -> tuple[RouteSpec, ...]:
-    """The routes of a service of a bench."""
+    """Return the routes of a benchmark service."""
     return (RouteSpec(domain=domain_of(name)),)
 
 
 @contextmanager
 def running_node(directory: Path, *options: str, docker_url: str = "") -> Iterator[NodeProcess]:
-    """A node with its data below `directory`; stopped at the end."""
+    """Run a node with its data under `directory`, and stop it on exit."""
     api, ingress = free_port(), free_port()
     settings = directory / "cluster.toml"
     settings.write_text(f'docker_url = "{docker_url}"\n')
@@ -94,11 +94,11 @@ def running_node(directory: Path, *options: str, docker_url: str = "") -> Iterat
 
     def answers() -> bool:
         if process.poll() is not None:
-            raise RuntimeError(f"the node ended:\n{log.read_text()[-3000:]}")
-        return body_of("127.0.0.1", api, "/healthz") is not None
+            raise RuntimeError(f"the node exited:\n{log.read_text()[-3000:]}")
+        return fetch_body("127.0.0.1", api, "/healthz") is not None
 
     try:
-        until(answers, "the node's API answers")
+        until(answers, "the node's API responds")
         yield NodeProcess(process.pid, api, ingress)
     finally:
         process.send_signal(signal.SIGTERM)
@@ -109,7 +109,7 @@ def running_node(directory: Path, *options: str, docker_url: str = "") -> Iterat
 
 
 def join_cluster(directory: Path, member: NodeProcess, *options: str) -> None:
-    """Make the data below `directory` that of a node of `member`'s cluster; nothing runs yet."""
+    """Join the node under `directory` to `member`'s cluster without starting it."""
     until(lambda: member.call("GET", "/v1/ca")["authorities"], "the cluster has its CA", pause_s=0.05)
     made = member.call("POST", "/v1/tokens")
     command = [
@@ -121,7 +121,7 @@ def join_cluster(directory: Path, member: NodeProcess, *options: str) -> None:
 
 
 def free_port() -> int:
-    """One that nobody has at present."""
+    """Return a port that is currently unused."""
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         return int(sock.getsockname()[1])

@@ -1,10 +1,11 @@
-"""Two halves of a cluster lose each other and meet again: `python -m simulations.bench partition`.
+"""Partition a cluster in half, then heal it: `python -m simulations.bench partition`.
 
-Six real nodes on six loopback addresses. The network between the first three and the others is cut, both ways, and
-mended after a while. What `orca nodes` prints on either side before, meanwhile and afterwards is shown: who is
-believed to live, for how long, and how old that knowledge is. Nobody's network is touched: all of it happens in a
-network namespace of its own, which needs `unshare`, `ip` and `iptables`, and no root where the kernel lets users
-have namespaces.
+Six real nodes run on six loopback addresses. Traffic between the first three and the rest is blocked in both
+directions, then restored (goal: converge within 60 s). The output of `orca nodes` on each side is printed before,
+during and after: which nodes are considered alive, since when, and how old that information is.
+
+Everything runs in a private network namespace, so the host's network is untouched. Needs `unshare`, `ip` and
+`iptables`, but not root if the kernel allows user namespaces.
 """
 
 import contextlib
@@ -19,13 +20,13 @@ from typing import Final
 
 import msgspec
 
+from simulations.bench.docker_sandbox import ROOT, until
 from simulations.bench.node_process import NodeProcess, join_cluster, running_node
-from simulations.bench.report import Line, say, show
-from simulations.bench.sandbox import ROOT, until
+from simulations.bench.report import Measurement, print_progress, show
 
 HALF: Final = 3
 CUT_S: Final = 15.0
-"""Long enough for everybody to be sure, and to see the ages grow."""
+"""Long enough for every node to detect the partition, and for the displayed ages to grow."""
 HEAL_GOAL_S: Final = 60.0
 GOSSIP_PORT: Final = 7946
 _INSIDE: Final = "--inside"
@@ -33,23 +34,23 @@ _SETTLE_S: Final = 90.0
 _STATES: Final = ("alive", "failed")
 
 
-def main() -> list[Line]:
-    """Seconds until each half has given the other up, and until all see all again."""
+def main() -> list[Measurement]:
+    """Measure the time until each half marks the other failed, and until the cluster converges again."""
     namespace = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--user", "--map-root-user", "--net"]
     with tempfile.NamedTemporaryFile(prefix="orca-bench-", suffix=".json") as result:
         command = [*namespace, sys.executable, "-m", "simulations.bench.partition", _INSIDE, result.name]
         subprocess.run(command, cwd=ROOT, check=True)
-        return msgspec.json.decode(Path(result.name).read_bytes(), type=list[Line])
+        return msgspec.json.decode(Path(result.name).read_bytes(), type=list[Measurement])
 
 
 def _inside(result: Path) -> None:
-    """The same from within the namespace; the lines are left in `result`."""
+    """Run the benchmark inside the namespace and write the results to `result`."""
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     with (
         tempfile.TemporaryDirectory(prefix="orca-bench-", ignore_cleanup_errors=True) as folder,
         _six_nodes(Path(folder)) as nodes,
     ):
-        lines = _story(nodes)
+        lines = _partition_and_heal(nodes)
     result.write_bytes(msgspec.json.encode(lines))
 
 
@@ -72,7 +73,7 @@ def _host(number: int) -> str:
     return f"127.0.0.{number + 1}"
 
 
-def _story(nodes: Sequence[NodeProcess]) -> list[Line]:
+def _partition_and_heal(nodes: Sequence[NodeProcess]) -> list[Measurement]:
     here, there = nodes[:HALF], nodes[HALF:]
     _wait(nodes, (len(nodes), 0))
     _show("together", here, there)
@@ -84,16 +85,16 @@ def _story(nodes: Sequence[NodeProcess]) -> list[Line]:
     _wait(nodes, (HALF, HALF))
     lost_s = time.monotonic() - cut_at
     time.sleep(max(0.0, CUT_S - lost_s))
-    _show(f"cut for {time.monotonic() - cut_at:.0f} s", here, there)
+    _show(f"partitioned for {time.monotonic() - cut_at:.0f} s", here, there)
     subprocess.run(["iptables", "-F", "OUTPUT"], check=True)
     mended_at = time.monotonic()
     _wait(nodes, (len(nodes), 0))
     healed_s = time.monotonic() - mended_at
-    _show(f"mended {healed_s:.1f} s ago", here, there)
+    _show(f"healed {healed_s:.1f} s ago", here, there)
     return [
-        Line(bench="partition", what="cut in halves, all of the other half given up", unit="s", result=lost_s),
-        Line(
-            bench="partition", what="mended, all see all", unit="s", result=healed_s, goal=HEAL_GOAL_S,
+        Measurement(bench="partition", what="partition to other half marked failed", unit="s", result=lost_s),
+        Measurement(
+            bench="partition", what="heal to convergence", unit="s", result=healed_s, goal=HEAL_GOAL_S,
             is_goal_of_ratio=False,
         ),
     ]  # fmt: skip
@@ -104,7 +105,7 @@ def _cut(sender: str, to: str) -> None:
 
 
 def _wait(nodes: Sequence[NodeProcess], expected: tuple[int, int]) -> None:
-    """Return once every node counts so many members alive and failed."""
+    """Wait until every node reports the expected (alive, failed) member counts."""
 
     def look() -> bool:
         return all(_count(node) == expected for node in nodes)
@@ -119,13 +120,13 @@ def _count(node: NodeProcess) -> tuple[int, int]:
 
 
 def _show(moment: str, here: Sequence[NodeProcess], there: Sequence[NodeProcess]) -> None:
-    """What `orca nodes` prints on the first node of each half."""
+    """Print the output of `orca nodes` on the first node of each half."""
     for side, half in (("here", here), ("there", there)):
-        say(f"\n{moment}, as the first node {side} sees it:")
+        print_progress(f"\n{moment}, as the first node {side} sees it:")
         command = [sys.executable, "-m", "orca", "nodes", "--node", f"http://127.0.0.1:{half[0].api}"]
         environ = {**os.environ, "COLUMNS": "110"}
         done = subprocess.run(command, cwd=ROOT, env=environ, check=True, capture_output=True, text=True)
-        say(done.stdout.rstrip())
+        print_progress(done.stdout.rstrip())
 
 
 if __name__ == "__main__":

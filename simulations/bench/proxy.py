@@ -1,32 +1,17 @@
-"""The proxy beside nginx, HAProxy, Caddy and aiohttp: `python -m simulations.bench proxy`.
+"""Compare the proxy with nginx, HAProxy, Caddy and aiohttp: `python -m simulations.bench proxy`.
 
-All of them with one worker, in front of the same nginx, asked by the same wrk in turns within one run. Every request
-has another URL and twelve header fields, as browsers send them. The figure is what a request costs in processor time
-(user and system) of the proxy's own process, which other work on the computer disturbs less than it does the rate.
-Two quiet cores of an AMD EPYC under KVM, medians of three goes of two seconds; runs differ by a fifth:
+Each runs one worker in front of the same local nginx, and wrk loads them in alternation. Every request has a different
+URL and twelve browser-like headers. The metric is the proxy's CPU time (user and system) per request, which is less
+sensitive to background load than the request rate is.
 
-    CPU us a request     nginx   HAProxy   Caddy   aiohttp    ours
-    8 keep-alive            50        47     134       364      93
-    64 keep-alive           44        44     161       381      80    at most 2 x nginx, half of Caddy: met, barely
-    64 with rules           56        49     198       530      96    only ours has the rules
-    1,000 keep-alive        74       118     462       990     109    in 49 MB (goal 60)
-    16, close               90        89     198       561     214
-    16, copy closes        152       138     372       945     258
-    1 MB bodies           1780      1153    1031      2031     490    cheaper than nginx: met
-    64 TLS keep-alive       83        72     263       819     147    1.2 x Caddy's rate: met
-    16 TLS, close         5198      5000    1152      6415    6077    all but Caddy shake hands by OpenSSL
-    1 MB TLS bodies       3224      2910    2534      2491    2236
+"With rules" is a service with address lists, a rate limit, security headers and one rewritten header; only Orca applies
+them. The two-worker variant counts the CPU and memory of the node and both workers. All replicas are local.
 
-With 64 connections p99 was 9.8 ms beside nginx's 4.5 (goal twice: missed). With 100 and 5,000 routes a request cost 87
-and 89 us. The loop was late by 4 to 17 ms at p99, whatever the load (goal 20). A thousand idle WebSockets take 69 MB
-(goal 60: missed; nginx 27, HAProxy 25, Caddy 103).
+Goals: at 64 connections, at most twice nginx's CPU time and p99 latency and half of Caddy's CPU time; 1 MB bodies
+cheaper than nginx; 1.2 times Caddy's TLS rate; p99 event loop delay within 20 ms; 60 MB for 1,000 connections.
 
-"With rules" is a service with address lists, a rate, security headers and one changed field. "Ours, two" are two
-workers, with the processor time and the memory of the node and both; on two cores, which wrk and the upstream need as
-well, they gain a sixth at 64 connections. All of this is for copies on the same node.
-
-`ORCA_BENCH_LOAD=TLS` measures these alone, `ORCA_BENCH_ONLY=nginx` beside one yardstick. Yardsticks that are not
-installed are left out: `apt-get install nginx wrk haproxy caddy`, `pip install aiohttp`.
+`ORCA_BENCH_LOAD=TLS` selects loads by name and `ORCA_BENCH_ONLY=nginx` selects a baseline. Missing baselines are
+skipped; install them with `apt-get install nginx wrk haproxy caddy` and `pip install aiohttp`.
 """
 
 import os
@@ -43,18 +28,18 @@ from typing import Final
 
 import msgspec
 
-from simulations.bench.proxy_end import HOST
-from simulations.bench.proxy_subjects import (
+from simulations.bench.proxy_launchers import (
     OURS,
-    OURS_TWICE,
+    OURS_TWO_WORKERS,
     OURS_WITH_ROUTES,
     Proxy,
+    baselines,
     prepared_folder,
     running_proxy,
     running_upstream,
-    yardsticks,
 )
-from simulations.bench.report import Line, say, show
+from simulations.bench.proxy_process import HOST
+from simulations.bench.report import Measurement, print_progress, show
 
 ROUNDS: Final = int(os.environ.get("ORCA_BENCH_ROUNDS", "3"))
 SECONDS: Final = int(os.environ.get("ORCA_BENCH_SECONDS", "3"))
@@ -83,7 +68,7 @@ end
 
 
 class _Load(msgspec.Struct, frozen=True, kw_only=True):
-    """One way of asking."""
+    """One load pattern."""
 
     name: str
     connections: int
@@ -97,7 +82,7 @@ LOADS: Final = (
     _Load(name="64 keep-alive", connections=64),
     _Load(name="64 with rules", connections=64, path="/guarded"),
     _Load(name="16, close", connections=16, closes=True),
-    _Load(name="16, copy closes", connections=16, path="/closing"),
+    _Load(name="16, replica closes", connections=16, path="/closing"),
     _Load(name="1,000 keep-alive", connections=1000),
     _Load(name="1 MB bodies", connections=8, path="/big"),
     _Load(name="64 TLS keep-alive", connections=64, is_tls=True),
@@ -113,11 +98,11 @@ GOALS: Final = {
     ("1 MB bodies", "nginx"): 1.0,
     ("64 TLS keep-alive", "caddy"): 0.83,
 }
-"""Of that yardstick's processor time."""
+"""Goals as a ratio to the baseline's CPU time."""
 
 
 class _Result(msgspec.Struct, frozen=True, kw_only=True):
-    """What one proxy did in one go."""
+    """The result of one proxy in one round."""
 
     requests: int
     rate: float
@@ -131,7 +116,7 @@ class _Result(msgspec.Struct, frozen=True, kw_only=True):
         return self.cpu_s / max(1, self.requests) * 1e6
 
 
-def _ask(load: _Load, folder: Path, name: str, proxy: Proxy) -> _Result:
+def _run_wrk(load: _Load, folder: Path, name: str, proxy: Proxy) -> _Result:
     script = folder / "load.lua"
     extra = 'wrk.headers["Connection"] = "close"' if load.closes else ""
     script.write_text(_WRK % (extra, load.path))
@@ -155,12 +140,12 @@ def _ask(load: _Load, folder: Path, name: str, proxy: Proxy) -> _Result:
     cpu_s = proxy.cpu_s() - before
     for line in said.splitlines():
         if "Socket errors" in line or "Non-2xx" in line:
-            say(f"proxy: {load.name}: {name}: {line.strip()}")
+            print_progress(f"proxy: {load.name}: {name}: {line.strip()}")
     requests = re.search(r"([0-9]+) requests in", said)
     rate = re.search(r"Requests/sec: +([0-9.]+)", said)
     p99 = re.search(r"99% +([0-9.]+)(us|ms|s)", said)
     if requests is None or rate is None or p99 is None:
-        raise SystemExit(f"wrk says something new: {said}")
+        raise SystemExit(f"cannot parse the output of wrk: {said}")
     p99_ms = float(p99[1]) * {"us": 0.001, "ms": 1.0, "s": 1000.0}[p99[2]]
     rss_mb, delay_ms = proxy.rss_mb(), proxy.loop_delay_ms()
     return _Result(
@@ -168,44 +153,44 @@ def _ask(load: _Load, folder: Path, name: str, proxy: Proxy) -> _Result:
     )
 
 
-def _lines(load: _Load, results: Mapping[str, list[_Result]]) -> Iterator[Line]:
+def _lines(load: _Load, results: Mapping[str, list[_Result]]) -> Iterator[Measurement]:
     def median(name: str, field: str) -> float:
         return float(statistics.median(getattr(one, field) for one in results[name]))
 
     for name, found in results.items():
-        say(
+        print_progress(
             f"proxy: {load.name:17} {name:18} {median(name, 'cpu_us'):8.1f} us/req {median(name, 'rate'):9.0f} req/s "
             f"p99 {median(name, 'p99_ms'):6.1f} ms  RSS {max(one.rss_mb for one in found):5.1f} MB"
         )
 
-    def beside(what: str, unit: str, field: str, ours: str, theirs: str, goal: float | None) -> Line:
+    def beside(what: str, unit: str, field: str, ours: str, theirs: str, goal: float | None) -> Measurement:
         result, limit = median(ours, field), median(theirs, field)
         what = f"{load.name}: {what}"
-        return Line(
+        return Measurement(
             bench="proxy", what=what, unit=unit, result=result, limit=limit, limit_name=f"({theirs})", goal=goal
         )
 
-    for name in yardsticks():
-        yield beside("CPU a request", "us", "cpu_us", OURS, name, GOALS.get((load.name, name)))
-    yield beside("requests a second, two workers", "", "rate", OURS_TWICE, OURS, None)
+    for name in baselines():
+        yield beside("CPU per request", "us", "cpu_us", OURS, name, GOALS.get((load.name, name)))
+    yield beside("requests per second, two workers", "", "rate", OURS_TWO_WORKERS, OURS, None)
     if "nginx" in results:
         yield beside("p99", "ms", "p99_ms", OURS, "nginx", 2.0 if load is MAIN else None)
     for name, routes in OURS_WITH_ROUTES.items() if load is MAIN else ():
-        yield beside(f"CPU a request, {routes} routes", "us", "cpu_us", name, OURS, 1.1)
-    yield _alone(f"{load.name}: delay of the loop, p99", "ms", median(OURS, "delay_ms"), 20)
+        yield beside(f"CPU per request, {routes} routes", "us", "cpu_us", name, OURS, 1.1)
+    yield _absolute_result(f"{load.name}: event loop delay, p99", "ms", median(OURS, "delay_ms"), 20)
     if load.connections == SOCKETS:
-        yield _alone(f"{load.name}: resident", "MB", median(OURS, "rss_mb"), 60)
+        yield _absolute_result(f"{load.name}: RSS", "MB", median(OURS, "rss_mb"), 60)
 
 
-def _alone(what: str, unit: str, result: float, goal: float | None) -> Line:
-    return Line(bench="proxy", what=what, unit=unit, result=result, goal=goal, is_goal_of_ratio=False)
+def _absolute_result(what: str, unit: str, result: float, goal: float | None) -> Measurement:
+    return Measurement(bench="proxy", what=what, unit=unit, result=result, goal=goal, is_goal_of_ratio=False)
 
 
-def _idle_websockets(name: str, folder: Path) -> Line:
-    """What a fresh proxy takes that holds `SOCKETS` of them; this process is both of their ends."""
+def _idle_websockets(name: str, folder: Path) -> Measurement:
+    """Measure the memory of a new proxy that holds `SOCKETS` idle WebSockets. This process is both ends of each."""
     upgrade = b"Connection: Upgrade\r\nUpgrade: websocket\r\n"
     key = b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
-    accept = b"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"  # the pair of RFC 6455 §1.3
+    accept = b"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"  # the example key pair from RFC 6455 §1.3
     with ExitStack() as stack:
         listener = stack.enter_context(socket.create_server((HOST, 0)))
         listener.settimeout(10)
@@ -216,30 +201,32 @@ def _idle_websockets(name: str, folder: Path) -> Line:
             copy = stack.enter_context(listener.accept()[0])
             copy.recv(4096)
             copy.sendall(b"HTTP/1.1 101 Switching Protocols\r\n%b%b\r\n" % (upgrade, accept))
-            assert client.recv(4096).startswith(b"HTTP/1.1 101"), f"{name} does not pass the upgrade on"
-        return _alone(f"1,000 idle WebSockets: resident, {name}", "MB", proxy.rss_mb(), 60 if name == OURS else None)
+            assert client.recv(4096).startswith(b"HTTP/1.1 101"), f"{name} did not forward the upgrade"
+        return _absolute_result(
+            f"1,000 idle WebSockets: RSS, {name}", "MB", proxy.rss_mb(), 60 if name == OURS else None
+        )
 
 
-def main() -> list[Line]:
-    """Every load against every proxy, in turns."""
+def main() -> list[Measurement]:
+    """Run every load against every proxy, in alternation."""
     missing = [name for name in ("nginx", "wrk") if shutil.which(name) is None]
     if missing:
-        say(f"proxy: left out, {' and '.join(missing)} not installed")
+        print_progress(f"proxy: skipped: {' and '.join(missing)} not installed")
         return []
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     wanted = os.environ.get("ORCA_BENCH_LOAD", "")
-    lines: list[Line] = []
+    lines: list[Measurement] = []
     with prepared_folder() as folder, ExitStack() as stack:
         if wanted in "idle WebSockets":
-            lines += [_idle_websockets(name, folder) for name in (*yardsticks(), OURS) if name != "aiohttp"]
+            lines += [_idle_websockets(name, folder) for name in (*baselines(), OURS) if name != "aiohttp"]
         upstream = stack.enter_context(running_upstream(folder))
-        every = (*yardsticks(), OURS, OURS_TWICE, *OURS_WITH_ROUTES)
+        every = (*baselines(), OURS, OURS_TWO_WORKERS, *OURS_WITH_ROUTES)
         proxies = {name: stack.enter_context(running_proxy(name, folder, upstream)) for name in every}
         for load in (one for one in LOADS if wanted in one.name):
             results = {name: list[_Result]() for name in every if load is MAIN or name not in OURS_WITH_ROUTES}
             for _ in range(ROUNDS):
                 for name, found in results.items():
-                    found.append(_ask(load, folder, name, proxies[name]))
+                    found.append(_run_wrk(load, folder, name, proxies[name]))
             lines += _lines(load, results)
     return lines
 

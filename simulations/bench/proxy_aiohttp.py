@@ -1,6 +1,6 @@
-"""The proxy that one would write with aiohttp, as a yardstick.
+"""A typical aiohttp reverse proxy, used as a baseline. It does not forward upgrades.
 
-`python -m simulations.bench.proxy_aiohttp UPSTREAM_PORT PORT TLS_PORT CHAIN`; it passes no upgrades on.
+Usage: `python -m simulations.bench.proxy_aiohttp UPSTREAM_PORT PORT TLS_PORT CHAIN`.
 """
 
 import asyncio
@@ -11,11 +11,11 @@ from typing import Any, Final
 from aiohttp import ClientSession, DummyCookieJar, TCPConnector, web
 
 HOST: Final = "127.0.0.1"
-_OF_ONE_HOP: Final = frozenset({"connection", "keep-alive", "transfer-encoding", "te", "upgrade"})
+_HOP_BY_HOP: Final = frozenset({"connection", "keep-alive", "transfer-encoding", "te", "upgrade"})
 
 
-def _passed_on(headers: Any) -> list[tuple[str, str]]:
-    return [(name, value) for name, value in headers.items() if name.lower() not in _OF_ONE_HOP]
+def _forwarded_headers(headers: Any) -> list[tuple[str, str]]:
+    return [(name, value) for name, value in headers.items() if name.lower() not in _HOP_BY_HOP]
 
 
 async def _serve(upstream: int, port: int, tls_port: int, chain: str) -> None:
@@ -23,9 +23,9 @@ async def _serve(upstream: int, port: int, tls_port: int, chain: str) -> None:
 
     async def carry(request: Any) -> Any:
         url, body = f"http://{HOST}:{upstream}{request.raw_path}", request.content if request.body_exists else None
-        headers = [*_passed_on(request.headers), ("X-Forwarded-For", request.remote)]
+        headers = [*_forwarded_headers(request.headers), ("X-Forwarded-For", request.remote)]
         async with session.request(request.method, url, headers=headers, data=body, allow_redirects=False) as answer:
-            response = web.StreamResponse(status=answer.status, headers=_passed_on(answer.headers))
+            response = web.StreamResponse(status=answer.status, headers=_forwarded_headers(answer.headers))
             await response.prepare(request)
             async for piece in answer.content.iter_any():
                 await response.write(piece)

@@ -1,7 +1,7 @@
-"""PySyncObj under load: `python -m simulations.bench.pysyncobj_member SELF OTHER OTHER JOURNAL`.
+"""One PySyncObj member under load: `python -m simulations.bench.pysyncobj_member SELF OTHER OTHER JOURNAL`.
 
-Its journal is on, which writes without ever syncing. The load is made inside the leader, which
-spares it the door that the others have to be reached through.
+Its journal is enabled, but PySyncObj never syncs it. Load is generated inside the leader, so it avoids the client
+connection that the other systems pay for.
 """
 
 import logging
@@ -14,26 +14,26 @@ from typing import Any
 import msgspec
 from pysyncobj import SyncObj, SyncObjConf, replicated
 
-from simulations.bench.consensus_load import NAMES, WARM_UP_S, Load, load_of
+from simulations.bench.consensus_load_generator import NAMES, WARM_UP_S, Load, summarize_load
 
 
 class Table(SyncObj):  # type: ignore[misc]
-    """Values by name."""
+    """A replicated key-value table."""
 
     def __init__(self, own: str, others: list[str], journal: str) -> None:
-        # Without batching a lone put is not held back for 50 ms.
+        # Batching would delay a single put by 50 ms.
         conf = SyncObjConf(autoTick=False, journalFile=journal, appendEntriesUseBatch=False, commandsQueueSize=100_000)
         super().__init__(own, others, conf)
         self.values: dict[int, bytes] = {}
 
     @replicated  # type: ignore[untyped-decorator]
     def put(self, name: int, value: bytes) -> None:
-        """Replicated."""
+        """Store a value on every member."""
         self.values[name] = value
 
 
 def drive(table: Table, in_flight: int, size: int, seconds: float) -> Load:
-    """The same as `consensus_load.drive`, without a socket."""
+    """Like `consensus_load_generator.drive`, but without a socket."""
     value = bytes(size)
     waiting = 0
     failed = 0
@@ -56,12 +56,12 @@ def drive(table: Table, in_flight: int, size: int, seconds: float) -> Load:
             if now >= counts_from:
                 times.append(now - began)
                 failed += error != 0
-    return load_of(times, failed, seconds)
+    return summarize_load(times, failed, seconds)
 
 
 def main() -> None:
-    """Follow, or when an order comes on standard input and this node leads, load."""
-    logging.disable(logging.CRITICAL)  # it often says that it truncates what was applied
+    """Run a member, and generate load when a command on standard input requests it."""
+    logging.disable(logging.CRITICAL)  # it often logs that it truncates applied entries
     *names, journal = sys.argv[1:]
     table = Table(names[0], names[1:], journal)
     orders = selectors.DefaultSelector()

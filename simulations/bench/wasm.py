@@ -1,21 +1,13 @@
-"""What a request to a Wasm instance costs, against the bare engine: `python -m simulations.bench.wasm`.
+"""Compare a request to a WebAssembly instance with plain Wasmtime: `python -m simulations.bench.wasm`.
 
-Bare is wasmtime's own Python binding: store, WASI, instantiate, run `_start`, in one
-thread, with the environment that the request becomes and the output caught by a
-callback, as the node must to pass on a long answer while it is produced. The engine
-hands custom output over to a thread of its own; the node does not (`node.runtime.wasm.stdio`).
-What bare costs when it writes to a file in memory that is read afterwards, which is
-cheaper but can neither stream nor bound what waits, is shown without a goal.
+The baseline uses Wasmtime's Python binding in one thread: create the store and WASI context with the request's
+environment, instantiate, and run `_start`. It captures output with a callback, as the node must in order to stream long
+responses. The engine passes custom output to a separate thread; the node does not
+(`node.runtime.wasm.guest_stdio_capture`). A second baseline, without a goal, writes to an in-memory file. That is
+cheaper, but can neither stream nor limit buffering.
 
-Endpoint is a GET over a kept connection, from another process, to an instance that
-starts the same module afresh. The goal is a ratio of at most 2. A component's line is
-there for comparison; its host functions are Python.
-
-Two cores and nothing else to do, medians:
-
-    what                    result     bare wasmtime    ratio
-    WAGI, fresh instance    0.436 ms   0.249 ms         1.75    <= 2   (output in a file: 0.206 ms, 2.12)
-    wasi:http component     0.798 ms   0.249 ms         3.20
+Orca is measured with GETs from another process over a kept-alive connection, with a fresh instance of the same module
+per request. The goal is a ratio of at most 2. A component, whose host functions are in Python, is shown for comparison.
 """
 
 import hashlib
@@ -28,42 +20,42 @@ from pathlib import Path
 
 import trio
 
-from node.runtime.base import RuntimeEvent, Workload
+from node.runtime.interface import RuntimeEvent, Workload
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.wagi import Request, make_environment
 from orca.model.allocation import PrepareProgress
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
 from orca.model.spec import PortSpec, ServiceSpec, WasmModule
 from orca.model.units import Instant, WallMs
-from simulations.bench.report import Line, show
+from simulations.bench.report import Measurement, show
 
 REQUESTS = 2000
 WARM_UP = 200
 GOAL = 2.0
-IN_MEMORY = Path("/dev/shm")  # a file system without a disk, on Linux
+IN_MEMORY = Path("/dev/shm")  # an in-memory file system on Linux
 ROOT = Path(__file__).parents[2]
 WAGI = ROOT / "orca" / "examples" / "hello" / "hello.wat"
 COMPONENT = ROOT / "tests" / "node" / "runtime" / "wasm" / "component.wat"
 
 
 class RealClock:
-    """The computer's clocks."""
+    """The host's clocks."""
 
     def now(self) -> Instant:
-        """Monotonic seconds."""
+        """Return monotonic seconds."""
         return Instant(time.monotonic())
 
     def wall(self) -> WallMs:
-        """Milliseconds since 1970."""
+        """Return milliseconds since the Unix epoch."""
         return WallMs(time.time_ns() // 1_000_000)
 
 
 def ignore(_event: RuntimeEvent | PrepareProgress) -> None:
-    """Nobody needs to know."""
+    """Discard the event."""
 
 
 def bare_p50_ms(file: Path | None = None) -> float:
-    """Of the engine alone; the output is caught by a callback, or in `file`."""
+    """Return the median time of Wasmtime alone, capturing output with a callback or in `file`."""
     import wasmtime
 
     config = wasmtime.Config()
@@ -101,7 +93,7 @@ def bare_p50_ms(file: Path | None = None) -> float:
 
 
 def client(port: int) -> None:
-    """In a process of its own: print the p50 in ms of GETs on one connection."""
+    """Print the median time in ms of GETs on one connection. Runs in a separate process."""
     took: list[float] = []
     request = b"GET /bench HTTP/1.1\r\nhost: bench\r\n\r\n"
     with socket.create_connection(("127.0.0.1", port)) as sock:
@@ -143,8 +135,8 @@ async def endpoint_p50_ms(directory: Path, source: Path) -> float:
     return float(done.stdout)
 
 
-def measure() -> list[Line]:
-    """A request to a module, and to a component where its source is at hand."""
+def measure() -> list[Measurement]:
+    """Measure requests to a module, and to a component if its source is available."""
     with tempfile.TemporaryDirectory() as directory:
         bare = bare_p50_ms()
         took = {"WAGI, fresh instance, p50": trio.run(endpoint_p50_ms, Path(directory), WAGI)}
@@ -154,7 +146,7 @@ def measure() -> list[Line]:
     with tempfile.NamedTemporaryFile(dir=IN_MEMORY if IN_MEMORY.is_dir() else None) as file:
         bare_to_file = bare_p50_ms(Path(file.name))
     lines = [
-        Line(
+        Measurement(
             bench="wasm",
             what=what,
             unit="ms",
@@ -167,12 +159,14 @@ def measure() -> list[Line]:
     ]
     wagi = lines[0]
     name = "(bare wasmtime, output in a file)"
-    to_file = Line(bench="wasm", what=wagi.what, unit="ms", result=wagi.result, limit=bare_to_file, limit_name=name)
+    to_file = Measurement(
+        bench="wasm", what=wagi.what, unit="ms", result=wagi.result, limit=bare_to_file, limit_name=name
+    )
     return [*lines, to_file]
 
 
 def main() -> None:
-    """The client of a measurement, or all of it."""
+    """Run the benchmark, or with `--client` only its client."""
     if sys.argv[1:2] == ["--client"]:
         client(int(sys.argv[2]))
     else:

@@ -1,15 +1,15 @@
-"""Judges of a run: one property a file.
+"""Property checkers, one topic per module.
 
-`raft` watches each step of every node: election safety, log matching, leader completeness and state-machine
-safety (Raft, figure 3.2 of the thesis). `promises` compares what a node says with what is on its disk. `linearizable`
-and `durability` know only what clients asked for and were told, so they judge any engine.
-`seats` tells whether those vote who should. Whether a group works again after everything was healed is asked by
-`scenarios.progress`.
+Raft: `raft` checks election safety, log matching, leader completeness and state machine safety at every step (figure
+3.2 of the thesis). `persist_before_send` compares a node's messages with its disk. `linearizable` and `durability` use
+only the client history, so they work with any engine. `voters` checks voter selection. Progress after healing is
+checked by `scenarios.liveness`.
 
-Of gossip: `completeness` (crashes are found in time), `accuracy` (the living are not buried), `convergence` (repaired,
-all agree), `traffic` (quiet without news, never a storm) and `memory` (tables and queues are bounded).
+Gossip (`gossip_base`): `failure_detection`, `false_death_reports`, `gossip_convergence`, `user_events`,
+`gossip_traffic` (low when idle, always bounded) and `gossip_memory_bounds` (tables and queues are bounded).
 
-Of whole nodes: `capacity` (no node runs more than it has), `replacement` (nothing that serves is told to stop before
-there is something in its place), `routes` (requests go where they are answered), `acknowledged` (what was confirmed
-stays) and `settled` (repaired, everything is as it was asked to be, once, and all nodes know it).
+Complete nodes (`node_base`): `capacity` (no overcommit), `replace_before_stop` (rollouts keep enough replicas serving),
+`routes_reach_live_replicas` (requests reach live replicas), `operator_change_durability` (confirmed changes persist),
+`service_convergence` (the desired state is reached after healing), `singletons`, `quotas`, `preemption` and
+`scaling_stability`.
 """

@@ -1,17 +1,17 @@
-"""No node ever runs more than it has, whatever it was told and believed."""
+"""Check that no node ever runs more than its capacity."""
 
-from simulations.checkers.nodes import NodeChecker
-from simulations.nodes.engine import Container
-from simulations.nodes.node import Computer
+from simulations.checkers.node_base import NodeChecker
+from simulations.nodes.container_engine import Container
+from simulations.nodes.node import Host
 
 
 class Capacity(NodeChecker):
-    """Counts what really runs, each time that a container starts."""
+    """Sums the resources of the running containers whenever one starts."""
 
     name = "capacity"
 
-    def container(self, computer: Computer, word: str, container: Container) -> None:
-        """Sum up what runs on that node."""
+    def container(self, computer: Host, word: str, container: Container) -> None:
+        """Check the host's total when a container starts."""
         if word != "started":
             return
         specs = [one.assignment.spec for one in computer.engine.containers.values() if one.is_running]

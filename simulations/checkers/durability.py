@@ -1,16 +1,16 @@
-"""Acknowledged writes are kept: each is in the final state of every node, with the answer that was given."""
+"""Check that every acknowledged write is in each node's final state, with the outcome the client saw."""
 
 from collections.abc import Mapping
 
 from orca.model.ids import NodeId
-from simulations.history import History
+from simulations.operation_history import History
 from simulations.registers import Registers
 
 NAME = "durability"
 
 
 def find_lost_writes(history: History, states: Mapping[NodeId, Registers]) -> list[str]:
-    """One line a write that some node does not know, or remembers otherwise."""
+    """Describe each write that some node is missing or recorded with a different outcome."""
     lost = []
     for record in history.acknowledged():
         request = record.operation.request

@@ -1,28 +1,28 @@
-"""Is a history linearizable? The search of Wing and Gong, with the memory of Lowe.
+"""Linearizability checker, using the search of Wing and Gong with Lowe's memoization.
 
-Wing, Gong: *Testing and Verifying Concurrent Objects* (1993). Lowe: *Testing for Linearizability* (2017):
-the search remembers which sets of operations led to which value, and never looks at a pair twice.
-Registers are independent, so each key is judged alone (Herlihy, Wing 1990: linearizability is local).
+Wing, Gong: *Testing and Verifying Concurrent Objects* (1993). Lowe: *Testing for Linearizability* (2017): the search
+never revisits a pair of (set of operations, resulting value). Registers are independent, so each key is checked
+separately (Herlihy, Wing 1990: linearizability is local).
 
-An operation whose outcome nobody knows may take effect at any time after its call, or never. One of those
-whose word nobody ever saw, and no swap expected, can be left out: whatever an answered operation says, it would say
-without it too (every answer to a write shows the whole value after it). That keeps the search small.
+An operation with an unknown outcome may take effect at any time after its call, or never. It is omitted if no client
+saw its word and no swap expected it: every write returns the whole resulting value, so the completed operations would
+have the same results without it. This keeps the search small.
 """
 
 from typing import Final
 
 import msgspec
 
-from simulations.history import Ending, History, Record
-from simulations.registers import Kind, Outcome, carry_out
+from simulations.operation_history import Ending, History, Record
+from simulations.registers import Kind, Outcome, apply_operation
 
 NAME: Final = "linearizability"
 STEPS_MAX: Final = 2_000_000
-"""Steps of the search a key; a history that needs more is reported as not judged, never as good."""
+"""Search steps per key. A history that needs more is reported as undecided, never as linearizable."""
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of one key. `longest` are the operations of the longest order that fits, when none fits whole."""
+    """The result for one key. On failure, `longest` is the longest valid order and `left` the remaining operations."""
 
     key: str
     is_linearizable: bool
@@ -40,18 +40,18 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def judge_history(history: History) -> list[Verdict]:
-    """The verdicts on all keys, in order of the key."""
-    return [judge_key(key, records) for key, records in sorted(history.by_key().items())]
+def check_history(history: History) -> list[Verdict]:
+    """Check every key and return the verdicts, sorted by key."""
+    return [check_key(key, records) for key, records in sorted(history.by_key().items())]
 
 
-def judge_key(key: str, records: list[Record], steps_max: int = STEPS_MAX) -> Verdict:
-    """Whether the operations on one register can be put in an order that explains all answers."""
+def check_key(key: str, records: list[Record], steps_max: int = STEPS_MAX) -> Verdict:
+    """Check whether some order of the operations on one register explains all responses."""
     return _Search(key, _relevant(records), steps_max).run()
 
 
 def _relevant(records: list[Record]) -> list[Record]:
-    """Without what did not happen, what said nothing, and what left no trace."""
+    """Drop failed operations, reads without a result, and writes that had no visible effect."""
     seen: set[str] = set()
     for record in records:
         if record.outcome is not None:
@@ -68,20 +68,20 @@ def _relevant(records: list[Record]) -> list[Record]:
 
 
 class _Node:
-    """A call or a return in a doubly linked list of both, in order of time."""
+    """A call or a return in a doubly linked list ordered by time."""
 
     __slots__ = ("after", "before", "match", "number", "record")
 
     def __init__(self, record: Record | None, number: int) -> None:
         self.record = record
         self.number = number
-        self.match: _Node | None = None  # a call's return
+        self.match: _Node | None = None  # for a call, its return
         self.before: _Node | None = None
         self.after: _Node | None = None
 
 
 class _Search:
-    """One key. Lift an operation out of the list when it is put next in the order; put it back when that fails."""
+    """The search for one key. An operation is unlinked when it joins the order, and relinked on backtracking."""
 
     def __init__(self, key: str, records: list[Record], steps_max: int) -> None:
         self._key = key
@@ -104,7 +104,7 @@ class _Search:
             last = node
 
     def run(self) -> Verdict:
-        """Search; the state is (operations in the order so far, value)."""
+        """Run the search over states of (operations ordered so far, value)."""
         value, taken = "", 0
         tried: set[tuple[int, str]] = {(0, "")}
         order: list[tuple[_Node, str]] = []
@@ -117,7 +117,7 @@ class _Search:
             if self._steps_left < 0:
                 return Verdict(key=self._key, is_linearizable=False, is_judged=False)
             if node.record is not None:
-                outcome = carry_out(value, node.record.operation)
+                outcome = apply_operation(value, node.record.operation)
                 after = (taken | 1 << node.number, outcome.value)
                 if _explains(outcome, node.record.outcome) and after not in tried:
                     tried.add(after)
@@ -131,7 +131,7 @@ class _Search:
                 else:
                     node = node.after
                 continue
-            # A return: whatever comes next in the order, its operation has to come before it. Go back.
+            # Reached the return of an operation that is not ordered yet, so nothing later can come first. Backtrack.
             if not order:
                 return self._refuted(longest)
             node, value = order.pop()
@@ -170,5 +170,5 @@ class _Search:
 
 
 def _explains(outcome: Outcome, told: Outcome | None) -> bool:
-    """Whether the client could have been told that; what nobody was told can have been anything."""
+    """Return whether `outcome` matches what the client saw. An unknown result matches anything."""
     return told is None or outcome == told

@@ -1,5 +1,6 @@
-"""No change that people ask for takes a project above its quota, or further above it."""
+"""Check that no user change takes a project above its quota, or further above it."""
 
+from consensus.log_store_interface import Entry, EntryKind
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
@@ -9,13 +10,12 @@ from consensus.state.commands import (
     decode_command,
 )
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.storage import Entry, EntryKind
 from orca.model.ids import LogIndex, NodeId, ProjectName, Term
-from simulations.checkers.nodes import NodeChecker
+from simulations.checkers.node_base import NodeChecker
 
 
 class Quotas(NodeChecker):
-    """Carries the log out once more, entry by entry, and counts the copies that are wanted before and after."""
+    """Replays the log and compares the desired replica count before and after each entry."""
 
     name = "quotas"
 
@@ -25,9 +25,9 @@ class Quotas(NodeChecker):
         self._index = LogIndex(0)
 
     def applied(self, node: NodeId, term: Term, entry: Entry, digest: int) -> None:
-        """Whoever applies an entry first tells what it did."""
+        """Check each entry when the first node applies it."""
         if self._state is None:
-            state = self.cluster.computers[node].replica.state
+            state = self.cluster.hosts[node].replica.state
             self._state, self._index = decode_snapshot(encode_snapshot(state)), LogIndex(entry.index - 1)
         if entry.index != self._index + 1:
             return
@@ -35,20 +35,20 @@ class Quotas(NodeChecker):
         if not entry.payload or entry.kind is not EntryKind.NORMAL:
             return
         command = decode_command(entry.payload)
-        before = {project: wanted(self._state, project) for project in self._state.quotas}
+        before = {project: desired_replicas(self._state, project) for project in self._state.quotas}
         apply(self._state, entry.index, command)
-        # What the cluster does by itself, such as going back, never fails by a quota; a new quota stops nothing.
+        # Automatic changes, such as rollbacks, are exempt from quotas, and a new quota stops no replicas.
         if not isinstance(command, Change) or isinstance(command, SetQuota | RemoveQuota):
             return
         for project, copies in before.items():
-            limit, after = self._state.quotas[project].copies, wanted(self._state, project)
+            limit, after = self._state.quotas[project].copies, desired_replicas(self._state, project)
             if limit is not None and after > max(limit, copies):
                 what = type(command).__name__
                 self.fail(
-                    f"{what} at {entry.index}: {project} wants {after} copies, not {copies}; its quota is {limit}"
+                    f"{what} at {entry.index}: {project} wants {after} replicas, not {copies}; its quota is {limit}"
                 )
 
 
-def wanted(state: ClusterState, project: ProjectName) -> int:
-    """How many copies the services of a project are to have."""
+def desired_replicas(state: ClusterState, project: ProjectName) -> int:
+    """Return the total desired replica count of a project."""
     return sum(one.replicas for one in state.services.values() if one.spec.project == project)

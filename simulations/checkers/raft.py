@@ -1,15 +1,15 @@
-"""The four safety properties of Raft that can be seen from outside its rules (thesis, figure 3.2)."""
+"""Check Raft's four externally observable safety properties (thesis, figure 3.2)."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from consensus.storage import Entry
+from consensus.log_store_interface import Entry
 from orca.model.ids import LogIndex, NodeId, Term
-from simulations.judge import Checker, TermAt
+from simulations.checker_base import Checker, TermAt
 
 
 class ElectionSafety(Checker):
-    """At most one node leads a term."""
+    """At most one node is leader in a term."""
 
     name = "election safety"
 
@@ -18,7 +18,7 @@ class ElectionSafety(Checker):
         self.leaders: dict[Term, NodeId] = {}
 
     def leads(self, node: NodeId, term: Term, snapshot_index: LogIndex, term_at: TermAt) -> None:
-        """Compare with who led that term before."""
+        """Compare with the known leader of that term."""
         first = self.leaders.setdefault(term, node)
         if first != node:
             self.fail(f"{first} and {node} both lead term {term}")
@@ -30,9 +30,9 @@ class _Link(NamedTuple):
 
 
 class LogMatching(Checker):
-    """Two logs with an entry of the same index and term are equal up to there.
+    """Two logs that have an entry with the same index and term are identical up to that entry.
 
-    By induction it is enough that an entry of one index and term has one content and one term before it, everywhere.
+    By induction, it suffices that each (index, term) has the same payload and preceding term on all nodes.
     """
 
     name = "log matching"
@@ -42,7 +42,7 @@ class LogMatching(Checker):
         self._links: dict[tuple[LogIndex, Term], _Link] = {}
 
     def stored(self, node: NodeId, prev_term: Term | None, entries: Sequence[Entry]) -> None:
-        """Compare each entry with the first one seen at its place."""
+        """Compare each entry with the first one seen at the same index and term."""
         for entry in entries:
             link = _Link(prev_term, entry.payload)
             first = self._links.setdefault((entry.index, entry.term), link)
@@ -64,7 +64,7 @@ class _Commit(NamedTuple):
 
 
 class LeaderCompleteness(Checker):
-    """What was committed in a term is in the log of every leader of a later term."""
+    """An entry committed in a term is in the log of every leader of a later term."""
 
     name = "leader completeness"
 
@@ -73,7 +73,7 @@ class LeaderCompleteness(Checker):
         self._committed: dict[LogIndex, _Commit] = {}
 
     def applied(self, node: NodeId, term: Term, entry: Entry, digest: int) -> None:
-        """Who applies first, says in which term it was committed."""
+        """Record the term of the first node to apply an entry as its commit term."""
         self._committed.setdefault(entry.index, _Commit(entry.term, term))
 
     def leads(self, node: NodeId, term: Term, snapshot_index: LogIndex, term_at: TermAt) -> None:
@@ -90,7 +90,7 @@ class LeaderCompleteness(Checker):
 
 
 class StateMachineSafety(Checker):
-    """All nodes apply the same entries in the same order, each once, and come to the same state."""
+    """All nodes apply the same entries once each, in the same order, and reach the same state."""
 
     name = "state machine safety"
 
@@ -101,12 +101,12 @@ class StateMachineSafety(Checker):
         self._reached: dict[NodeId, LogIndex] = {}
 
     def started(self, node: NodeId, applied: LogIndex, digest: int) -> None:
-        """A life begins where its snapshot ends."""
+        """Resume tracking from the node's snapshot."""
         self._reached[node] = applied
         self._compare(node, applied, digest)
 
     def applied(self, node: NodeId, term: Term, entry: Entry, digest: int) -> None:
-        """The next entry, equal to everybody's."""
+        """Check that the entry is the next one and matches what other nodes applied."""
         reached = self._reached.get(node, LogIndex(0))
         if entry.index != reached + 1:
             self.fail(f"{node} applied entry {entry.index} after {reached}")
@@ -120,7 +120,7 @@ class StateMachineSafety(Checker):
         self._compare(node, entry.index, digest)
 
     def restored(self, node: NodeId, index: LogIndex, digest: int) -> None:
-        """A snapshot never takes a state back, and is what the entries would have made."""
+        """Check that the snapshot moves the state forward and matches the result of applying the entries."""
         reached = self._reached.get(node, LogIndex(0))
         if index <= reached:
             self.fail(f"{node} went back from entry {reached} to a snapshot up to {index}")

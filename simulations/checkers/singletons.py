@@ -1,13 +1,13 @@
-"""No two copies of a singleton ever run at the same time, wherever they are and whoever still knows of them."""
+"""Check that two replicas of a singleton never run at the same time, anywhere."""
 
 from orca.model.ids import LeaseEpoch, ServiceId
-from simulations.checkers.nodes import NodeChecker
-from simulations.nodes.engine import Container
-from simulations.nodes.node import Computer
+from simulations.checkers.node_base import NodeChecker
+from simulations.nodes.container_engine import Container
+from simulations.nodes.node import Host
 
 
 class Singletons(NodeChecker):
-    """Looks at the engines of all computers, those that are cut off and those without a daemon among them."""
+    """Inspects the engines of all hosts, including partitioned hosts and those whose daemon is down."""
 
     name = "singletons"
 
@@ -16,8 +16,8 @@ class Singletons(NodeChecker):
         self.starts = 0
         self._fences: dict[ServiceId, LeaseEpoch] = {}
 
-    def container(self, computer: Computer, word: str, container: Container) -> None:
-        """When one starts nobody else may run, and its fence is no older one's."""
+    def container(self, computer: Host, word: str, container: Container) -> None:
+        """Check that a starting replica is the only one running, and that its fencing token has not decreased."""
         assignment = container.assignment
         service, fence = assignment.allocation.service, assignment.permit.fence
         if word != "started" or assignment.spec.singleton is None:
@@ -25,7 +25,7 @@ class Singletons(NodeChecker):
         self.starts += 1
         others = [
             f"{one.allocation} on {other.node}"
-            for other in self.cluster.computers.values()
+            for other in self.cluster.hosts.values()
             for one in other.engine.containers.values()
             if one.is_running and one is not container and one.assignment.allocation.service == service
         ]
@@ -34,6 +34,6 @@ class Singletons(NodeChecker):
         if fence is None:
             self.fail(f"{container.allocation} of {service} starts on {computer.node} without a lease")
         elif fence < self._fences.get(service, 0):
-            self.fail(f"{container.allocation} has the fence {fence}; one of {self._fences[service]} was there before")
+            self.fail(f"{container.allocation} has fencing token {fence}, but {self._fences[service]} was used before")
         else:
             self._fences[service] = fence

@@ -1,11 +1,12 @@
-"""Bugs planted in the real machine and around it, to show that the checkers find them.
+"""Mutation testing: bugs injected into the real code to show that the checkers catch them.
 
-Each is one class in `machines` (a rule of Raft left out), `shells` (what a process around it does wrong), `seats`
-(how the cluster elects its voters), `members`
-(a part of gossip with a rule broken) or `nodes` (a part of a whole node); its docstring says what. `python -m
-simulations mutations` makes this table anew: how many seeds, each under every plan of `simulations.scenarios.plans`, of
-`members` or of `nodes`, until a checker found the bug, under which plan, and which checker. A run counts only when the
-same seed is good without the bug.
+Each mutation is one class, whose docstring describes the bug. They are in `raft` (protocol rules),
+`raft_driver_and_disk` (disk, driver and state machine), `voter_selection`, `gossip` and `nodes` (components of a
+complete node).
+
+`python -m simulations mutations` runs successive seeds under each fault plan (from
+`simulations.scenarios.raft_fault_plans`, `gossip` or `nodes`) until a checker fails. A catch counts only if the same
+seed passes without the bug. The command prints this table: the number of seeds needed, the plan, and the checker.
 
 =========================  =====  =========  =====================
 bug                        seeds  plan       found by

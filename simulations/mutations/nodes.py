@@ -1,6 +1,6 @@
-"""Bugs in whole nodes: a part that decides something, with one rule broken.
+"""Mutations of complete nodes: decision-making components with one rule broken.
 
-A bug gets in by taking the place of the sound part in the module that uses it.
+A mutation replaces the correct component in the module that uses it.
 """
 
 import math
@@ -10,39 +10,40 @@ from typing import Any, Final
 
 import msgspec
 
-from consensus.answers import Answers
+from consensus.pending_requests import PendingRequests
 from consensus.raft import Accepted
-from consensus.scheduler import plan as planning
-from consensus.scheduler.feasible import Bounds
-from consensus.scheduler.fleet import Fleet
-from consensus.scheduler.reconcile import Need, Situation, reconcile
-from consensus.scheduler.scaling import Load, Scaler, Wish
-from consensus.state.applying import leases
-from consensus.state.applying import services as putting
+from consensus.scheduler import planner as planning
+from consensus.scheduler.autoscaling import Load, Recommendation, Scaler
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.feasible import AllowedNodes
+from consensus.scheduler.preemption import plan_evictions
+from consensus.scheduler.reconcile import ReconcileResult, SchedulingContext, reconcile
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import Eviction
+from consensus.state.handlers import leases
+from consensus.state.handlers import services as putting
 from consensus.state.records import LeaseRecord
-from node.health.verdict import BecameReady, HealthMonitor, HealthTransition
-from node.proxy.letting_go import Farewell
-from node.reconciler.copy import Copy
-from node.reconciler.machine import Reconciler
+from node.proxy.drain_messages import DrainRequest
+from node.workloads.health.machine import BecameReady, HealthMonitor, HealthTransition
+from node.workloads.reconciler.machine import Reconciler
+from node.workloads.reconciler.replica_state import AllocationState
 from orca.model.ids import LogIndex, NodeId, ServiceId, StateRevision
 from orca.model.scaling import ScaleSpec
 from orca.model.spec import ServiceSpec
 from orca.model.units import Instant
-from simulations.faults import calm
-from simulations.nodes import ingress, prober, replica, scaling
-from simulations.nodes.knobs import KNOBS
-from simulations.nodes.node import Computer
+from simulations.fault_selection import only_faults
+from simulations.nodes import ingress, prober, raft_replica, scaling
+from simulations.nodes.fault_settings import FAULTS
+from simulations.nodes.node import Host
 from simulations.scenarios.services import ServicesPlan
 
 
 class StopsOldFirst:
-    """Stops every copy of an older revision at once."""
+    """Stops all replicas of older revisions immediately."""
 
     @staticmethod
-    def put(situation: Situation, record: ServiceRecord) -> Need:
-        """The sound need, and those."""
+    def put(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
+        """Add every old replica to the stops."""
         need = reconcile(situation, record)
         copies = situation.copies.get(record.id, ())
         old = tuple(one.id for one in copies if one.template != record.current.template)
@@ -50,22 +51,22 @@ class StopsOldFirst:
 
 
 class LeavesTheLost:
-    """Makes no copy again that was lost."""
+    """Never replaces a lost replica."""
 
     @staticmethod
-    def put(situation: Situation, record: ServiceRecord) -> Need:
-        """The sound need without slots, once there were copies."""
+    def put(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
+        """Drop the slots to fill once the rollout is healthy."""
         need = reconcile(situation, record)
         is_new = record.rollout.healthy < record.replicas
         return need if is_new else msgspec.structs.replace(need, slots=())
 
 
 class FillsOneNode:
-    """Gives everything to the first node, however full that is."""
+    """Places everything on the first node, regardless of capacity."""
 
     @staticmethod
-    def put(spec: ServiceSpec, fleet: Fleet, count: int, _bounds: Bounds | None = None) -> list[NodeId]:
-        """That one again."""
+    def put(spec: ServiceSpec, fleet: NodeTable, count: int, _bounds: AllowedNodes | None = None) -> list[NodeId]:
+        """Choose the first node."""
         chosen = [fleet.sites[0].id] * count if fleet.sites else []
         for node in chosen:
             fleet.add(node, spec)
@@ -73,35 +74,35 @@ class FillsOneNode:
 
 
 class BelievesInHealth(HealthMonitor):
-    """Takes what has started for ready."""
+    """Marks a replica ready as soon as it starts."""
 
     def on_started(self) -> list[HealthTransition]:
-        """Whoever is asked later says the same."""
+        """Report ready without probing."""
         super().on_started()
         self.is_ready = True
         return [BecameReady()]
 
 
 class StopsWithoutGoodbye(Reconciler):
-    """Ends a copy while requests are on their way to it."""
+    """Stops a replica without draining its requests."""
 
-    def _advance_to_end(self, copy: Copy) -> None:
+    def _advance_to_end(self, copy: AllocationState) -> None:
         copy.is_drained = True
         super()._advance_to_end(copy)
 
 
 class KeepsWhatItHas(Reconciler):
-    """Ends nothing that it is told to end."""
+    """Never stops replicas."""
 
-    def _advance_to_end(self, copy: Copy) -> None:
+    def _advance_to_end(self, copy: AllocationState) -> None:
         pass
 
 
-class AnswersTooSoon(Answers):
-    """Says that a change is done as soon as it has a place in the log, as the state then is."""
+class AnswersTooSoon(PendingRequests):
+    """Acknowledges a change as soon as it is appended to the log."""
 
     def accept(self, effect: Accepted, applied_index: LogIndex) -> None:
-        """Done, surely: the next revision of each service."""
+        """Report success before the commit."""
         super().accept(effect, applied_index)
         promise = self._promises.get(effect.proposal_id)
         if promise is not None and effect.index > applied_index:
@@ -110,52 +111,54 @@ class AnswersTooSoon(Answers):
 
 
 class SaysGoodbyeAtOnce:
-    """Says that it sends no request to a copy any more as soon as it is asked."""
+    """Acknowledges a drain immediately, while still routing to the replica."""
 
     @staticmethod
-    def put(_self: ingress.Ingress, _farewell: Farewell) -> bool:
-        """It says goodbye, and goes on."""
+    def put(_self: ingress.Ingress, _farewell: DrainRequest) -> bool:
+        """Never wait."""
         return False
 
 
 class TakesLeasesAway:
-    """Takes a lease for over as soon as its holder is silent, while that may still run."""
+    """Expires a lease as soon as its holder is unreachable, though it may still be running."""
 
     @staticmethod
     def put(_lease: LeaseRecord, _clock_ms: int) -> bool:
-        """It is."""
+        """Report every lease as expired."""
         return True
 
 
 class ForgetsQuotas:
-    """Lets a project take more than its quota."""
+    """Lets a project exceed its quota."""
 
     @staticmethod
     def put(_state: ClusterState, _arriving: Mapping[ServiceId, ServiceSpec | None]) -> None:
-        """Everything fits."""
+        """Accept everything."""
 
 
 class PutsNobodyOut:
-    """Makes no room for who matters more."""
+    """Never preempts for a service of higher priority."""
 
     @staticmethod
     def put(*_situation: object) -> tuple[list[Eviction], str]:
-        """There is none."""
+        """Evict nothing."""
         return [], ""
 
 
 class FollowsEveryFigure(Scaler):
-    """Gives a service what the last figures ask for, whatever others said."""
+    """Scales to the latest metrics, ignoring earlier samples."""
 
-    def step(self, service: ServiceId, scale: ScaleSpec, present: int, loads: Sequence[Load], now: Instant) -> Wish:
-        """So many copies, within the limits."""
+    def step(
+        self, service: ServiceId, scale: ScaleSpec, present: int, loads: Sequence[Load], now: Instant
+    ) -> Recommendation:
+        """Return the replica count for the current load, within the limits."""
         needed = max((math.ceil(one.total) for one in loads), default=present)
         replicas = max(scale.copies_min, min(scale.copies_max, needed))
-        return Wish(replicas=replicas, wanted=needed, peak=needed, reason="it has that to do")
+        return Recommendation(replicas=replicas, wanted=needed, peak=needed, reason="it has that to do")
 
 
 class NodeBug(msgspec.Struct, frozen=True, kw_only=True):
-    """A part with a bug, whose place it takes, and what is put there."""
+    """A mutation (`part`), the attribute that it replaces (`name` of `place`), and the replacement (`put`)."""
 
     part: type
     place: Any
@@ -168,29 +171,34 @@ BUGS: Final = (
     NodeBug(part=LeavesTheLost, place=planning, name="reconcile", put=LeavesTheLost.put),
     NodeBug(part=FillsOneNode, place=planning, name="choose_nodes", put=FillsOneNode.put),
     NodeBug(part=BelievesInHealth, place=prober, name="HealthMonitor", put=BelievesInHealth),
-    NodeBug(part=StopsWithoutGoodbye, place=Computer, name="reconciler_type", put=StopsWithoutGoodbye),
-    NodeBug(part=KeepsWhatItHas, place=Computer, name="reconciler_type", put=KeepsWhatItHas),
+    NodeBug(part=StopsWithoutGoodbye, place=Host, name="reconciler_type", put=StopsWithoutGoodbye),
+    NodeBug(part=KeepsWhatItHas, place=Host, name="reconciler_type", put=KeepsWhatItHas),
     NodeBug(part=SaysGoodbyeAtOnce, place=ingress.Ingress, name="_must_wait", put=SaysGoodbyeAtOnce.put),
-    NodeBug(part=AnswersTooSoon, place=replica, name="Answers", put=AnswersTooSoon),
-    NodeBug(part=TakesLeasesAway, place=leases, name="_is_over", put=TakesLeasesAway.put),
+    NodeBug(part=AnswersTooSoon, place=raft_replica, name=PendingRequests.__name__, put=AnswersTooSoon),
+    NodeBug(part=TakesLeasesAway, place=leases, name=leases._is_expired.__name__, put=TakesLeasesAway.put),  # noqa: SLF001
     NodeBug(part=ForgetsQuotas, place=putting, name="check_quotas", put=ForgetsQuotas.put),
-    NodeBug(part=PutsNobodyOut, place=planning, name="make_room", put=PutsNobodyOut.put),
+    NodeBug(part=PutsNobodyOut, place=planning, name=plan_evictions.__name__, put=PutsNobodyOut.put),
     NodeBug(part=FollowsEveryFigure, place=scaling, name="Scaler", put=FollowsEveryFigure),
 )
 PLANS: Final = (
     ServicesPlan(),
     ServicesPlan(
-        name="rollouts", nodes=4, services=6, chaos_s=30.0, mood=calm(KNOBS, deploy=1.0, scale=4.0, restart=4.0)
+        name="rollouts", nodes=4, services=6, chaos_s=30.0, mood=only_faults(FAULTS, deploy=1.0, scale=4.0, restart=4.0)
     ),
     ServicesPlan(
         name="rights",
         nodes=4,
         services=4,
         chaos_s=40.0,
-        mood=calm(KNOBS, deploy=4.0, scale=2.0, quota=4.0, singleton=3.0, crowd=2.0, crash=5.0, partition=8.0),
+        mood=only_faults(FAULTS, deploy=4.0, scale=2.0, quota=4.0, singleton=3.0, crowd=2.0, crash=5.0, partition=8.0),
     ),
     ServicesPlan(
-        name="surges", nodes=3, services=1, chaos_s=300.0, requests_per_s=1.0, mood=calm(KNOBS, surge=100.0, crash=60.0)
+        name="surges",
+        nodes=3,
+        services=1,
+        chaos_s=300.0,
+        requests_per_s=1.0,
+        mood=only_faults(FAULTS, surge=100.0, crash=60.0),
     ),
     ServicesPlan(
         name="slow",
@@ -198,16 +206,17 @@ PLANS: Final = (
         services=6,
         chaos_s=40.0,
         requests_per_s=200.0,
-        mood=calm(KNOBS, deploy=0.7, scale=2.0, crash=4.0, partition=8.0, slow_network=0.05, slow_disk=0.1),
+        mood=only_faults(FAULTS, deploy=0.7, scale=2.0, crash=4.0, partition=8.0, slow_network=0.05, slow_disk=0.1),
     ),
 )
-"""Each bug is hunted under all of these: whatever a seed draws, rollouts alone, changes that take long, who may run
-where others may not (singletons, quotas, priorities), and services with more or less to do."""
+"""Plans tried for each mutation: random faults, rollouts only, placement constraints (singletons, quotas, priorities),
+varying load, and slow changes.
+"""
 
 
 @contextmanager
-def planted(bug: NodeBug) -> Iterator[None]:
-    """Nodes that are made meanwhile have the bug."""
+def injected(bug: NodeBug) -> Iterator[None]:
+    """Inject the bug into every node created within the context."""
     sound = bug.place.__dict__[bug.name]
     setattr(bug.place, bug.name, bug.put)
     try:

@@ -1,31 +1,38 @@
-"""What the proxy of a node does, without bytes: routes, requests in flight, and the farewells before a copy stops."""
+"""A node's proxy without payloads: routes, requests in flight, and draining before a replica stops."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
 
 import msgspec
 
-from node.believed import Believed
-from node.ingress import routed_service
-from node.mesh.purpose import Purpose
+from node.core.observed_state import ObservedTable
+from node.ingress.route_builder import routed_service
+from node.mesh.stream_purpose import Purpose
 from node.proxy.balancer import pick_target
-from node.proxy.drain import InFlight
-from node.proxy.letting_go import DRAINED, UNROUTED, UNROUTED_S, Farewell, encode_farewell, read_farewell
-from node.proxy.routes import Route, RouteTable, Target, build_route_table
-from node.proxy.shares import TurnCounter
+from node.proxy.drain_messages import (
+    DRAINED,
+    UNROUTED,
+    UNROUTED_S,
+    DrainRequest,
+    encode_drain_request,
+    read_drain_request,
+)
+from node.proxy.in_flight_tracking import InFlight
+from node.proxy.route_table import Route, RouteTable, Target, build_route_table
+from node.proxy.weighted_round_robin import TurnCounter
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId
 from orca.model.units import Instant
-from simulations.nodes.life import Life
-from simulations.nodes.replica import ReplicaShell
-from simulations.nodes.wires import Wire, Wires
-from simulations.world import Chance, Timer
+from simulations.nodes.mesh import Connection, SimulatedMesh
+from simulations.nodes.process_lifetime import ProcessLifetime
+from simulations.nodes.raft_replica import ReplicaHost
+from simulations.world import RandomStream, Timer
 
-LOOK_S: Final = 0.02
-"""A request that waits for a copy looks again so often; the proxy's wakes with each new table."""
+POLL_INTERVAL_S: Final = 0.02
+"""Poll interval of a request that is waiting for a replica. The real proxy wakes on each new route table."""
 
 
 class _Waiting(msgspec.Struct):
-    """Who waits for a copy to be without routes, and what was last looked at."""
+    """Callbacks waiting for a replica to leave the routes, and the inputs of the last check."""
 
     then: list[Callable[[], None]]
     seen: tuple[object, ...] = ()
@@ -33,54 +40,56 @@ class _Waiting(msgspec.Struct):
 
 
 class Ingress:
-    """The proxy of one life of a node. A table is made when it is looked at, of what is known then.
+    """The proxy of one daemon incarnation. Route tables are built on demand from the current state.
 
-    `others` gives the living nodes. `acknowledged` are the copies of which this node said that it sends nothing there.
+    `others` returns the live peers. `acknowledged` holds the replicas that this node promised not to route to.
     """
 
     def __init__(
         self,
         node: NodeId,
-        life: Life,
-        wires: Wires,
-        beliefs: Believed,
-        replica: ReplicaShell,
-        chance: Chance,
+        life: ProcessLifetime,
+        wires: SimulatedMesh,
+        beliefs: ObservedTable,
+        replica: ReplicaHost,
+        chance: RandomStream,
         others: Callable[[], Iterable[NodeId]],
     ) -> None:
         self.in_flight = InFlight()
         self.acknowledged: dict[AllocationId, None] = {}
         self._node = node
-        self._life = life
-        self._wires = wires
-        self._beliefs = beliefs
-        self._chance = chance
+        self._lifetime = life
+        self._mesh = wires
+        self._observed = beliefs
+        self._rng = chance
         self._replica = replica
         self._others = others
         self._turns = TurnCounter()
         self._unrouted: dict[AllocationId, _Waiting] = {}
         self._drains: dict[AllocationId, list[Callable[[], None]]] = {}
 
-    # ------------------------------------------------------------------------ routes
+    # Routing.
 
     def table(self, service: ServiceId) -> RouteTable:
-        """The routes of one service."""
-        state, beliefs = self._replica.state, self._beliefs
+        """Build the route table of one service."""
+        state, beliefs = self._replica.state, self._observed
         record = state.services.get(service)
         if record is None or not record.spec.routes:
             return build_route_table(())
         return build_route_table((routed_service(state, record, beliefs.statuses, self._node, beliefs.nodes),))
 
     def choose(self, service: ServiceId, domain: str, then: Callable[[Target | None], None]) -> None:
-        """Tell `then` where the next request for `domain` goes; None when nobody is there, for as long as one waits."""
+        """Call `then` with the target of a request for `domain`, or with None if the queue timeout expires first."""
         route = self.table(service).find(domain, "/")
-        self._choose(service, domain, self._life.world.now + (0.0 if route is None else route.queue_timeout_s), then)
+        self._choose(
+            service, domain, self._lifetime.world.now + (0.0 if route is None else route.queue_timeout_s), then
+        )
 
     def _choose(self, service: ServiceId, domain: str, until: float, then: Callable[[Target | None], None]) -> None:
         route = self.table(service).find(domain, "/")
         target = None if route is None else self._pick(route)
-        if target is None and self._life.world.now < until:
-            self._life.after(LOOK_S, lambda: self._choose(service, domain, until, then))
+        if target is None and self._lifetime.world.now < until:
+            self._lifetime.after(POLL_INTERVAL_S, lambda: self._choose(service, domain, until, then))
         else:
             then(target)
 
@@ -88,12 +97,12 @@ class Ingress:
         targets = route.targets
         if route.turns:
             targets = route.of_revision[self._turns.next(route.service, route.turns)]
-        return pick_target(targets, self.in_flight.count, self._chance)
+        return pick_target(targets, self.in_flight.count, self._rng)
 
     def request(self, target: Target, lasts_s: float) -> None:
-        """One is on its way to `target` for so long."""
+        """Track a request to `target` that takes `lasts_s` seconds."""
         self.in_flight.started(target.allocation)
-        self._life.after(lasts_s, lambda: self._ended(target.allocation))
+        self._lifetime.after(lasts_s, lambda: self._ended(target.allocation))
 
     def _ended(self, allocation: AllocationId) -> None:
         self.in_flight.ended(allocation)
@@ -102,42 +111,42 @@ class Ingress:
                 then()
 
     def routes_to(self, allocation: AllocationId) -> bool:
-        """Whether some route leads to the copy."""
+        """Return whether any route leads to the replica."""
         placed = self._replica.state.allocations.get(allocation)
         if placed is None:
             return False
         return any(target.allocation == allocation for target in self.table(placed.service).targets())
 
-    def look_again(self) -> None:
-        """What is known is different: whoever waits for a copy to be without routes may go on."""
+    def recheck_drains(self) -> None:
+        """Run the callbacks of replicas that have left the routes. Call after a state change."""
         for allocation in [one for one, seen in self._unrouted.items() if self._is_unrouted(one, seen)]:
             for then in self._unrouted.pop(allocation).then:
                 then()
 
     def _is_unrouted(self, allocation: AllocationId, waiting: "_Waiting") -> bool:
-        """Looked at only when something is different that decides it."""
+        """Return whether the replica has left the routes, rebuilding the table only if its inputs changed."""
         state, placed = self._replica.state, self._replica.state.allocations.get(allocation)
         if self._replica.applied < waiting.after:
             return False
         if placed is None:
             return True
         service = placed.service
-        versions = self._beliefs.view().status_versions or {}
+        versions = self._observed.view().status_versions or {}
         seen = (
-            state.copies.version_of(service),
+            state.allocation_table.version_of(service),
             versions.get(service, 0),
             state.services.get(service),
-            tuple(self._beliefs.nodes),
+            tuple(self._observed.nodes),
         )
         if seen == waiting.seen:
             return False
         waiting.seen = seen
         return not self.routes_to(allocation)
 
-    # ------------------------------------------------------------------------ before a copy stops
+    # Draining.
 
     def drain(self, allocation: AllocationId, timeout_s: float, then: Callable[[], None]) -> None:
-        """Call `then` when no node has a request on its way to the copy any more, or time is over."""
+        """Call `then` once no node has a request in flight to the replica, or on timeout."""
         waits = {None, *self._others()}
 
         def done(node: NodeId | None) -> None:
@@ -148,12 +157,12 @@ class Ingress:
 
         self._drain_here(allocation, timeout_s, lambda: done(None))
         for node in sorted(one for one in waits if one is not None):
-            farewell = Farewell(allocation=allocation, timeout_s=timeout_s, after=self._replica.applied)
-            _Asking(self._life, self._wires, self._node, node, farewell, done)
+            farewell = DrainRequest(allocation=allocation, timeout_s=timeout_s, after=self._replica.applied)
+            _DrainCall(self._lifetime, self._mesh, self._node, node, farewell, done)
 
     def _drain_here(self, allocation: AllocationId, timeout_s: float, then: Callable[[], None]) -> None:
-        """Wait for the requests of this node."""
-        now = Instant(self._life.world.now)
+        """Wait for this node's requests to finish."""
+        now = Instant(self._lifetime.world.now)
         is_told = False
 
         def end() -> None:
@@ -165,18 +174,18 @@ class Ingress:
 
         self.in_flight.begin(allocation, now, timeout_s)
         if self.in_flight.is_over(allocation, now):
-            self._life.after(0.0, end)
+            self._lifetime.after(0.0, end)
             return
         self._drains.setdefault(allocation, []).append(end)
-        self._life.after(timeout_s, end)
+        self._lifetime.after(timeout_s, end)
 
-    def _must_wait(self, farewell: Farewell) -> bool:
-        """Whether this node does not know of the stop yet, or routes to the copy."""
+    def _must_wait(self, farewell: DrainRequest) -> bool:
+        """Return whether this node has not applied the stop yet, or still routes to the replica."""
         return self._replica.applied < farewell.after or self.routes_to(farewell.allocation)
 
-    def serve(self, wire: Wire, peer: NodeId, payload: bytes) -> None:
-        """A peer asks this node to let go of a copy."""
-        farewell = read_farewell(payload, peer)
+    def serve(self, wire: Connection, peer: NodeId, payload: bytes) -> None:
+        """Handle a peer's request to drain a replica."""
+        farewell = read_drain_request(payload, peer)
         is_late = False
 
         def late() -> None:
@@ -190,7 +199,7 @@ class Ingress:
                 self._drain_here(farewell.allocation, farewell.allowed_s, lambda: wire.send(self._node, DRAINED))
 
         if self._must_wait(farewell):
-            self._life.after(UNROUTED_S, late)
+            self._lifetime.after(UNROUTED_S, late)
             waiting = self._unrouted.setdefault(farewell.allocation, _Waiting(then=[]))
             waiting.then.append(unrouted)
             waiting.after = max(waiting.after, farewell.after)
@@ -198,36 +207,36 @@ class Ingress:
             unrouted()
 
 
-class _Asking:
-    """One other node is asked to let go; `done` is called once, when it has or when it had its time."""
+class _DrainCall:
+    """A drain request to one peer. `done` is called on completion or timeout."""
 
     def __init__(
         self,
-        life: Life,
-        wires: Wires,
+        life: ProcessLifetime,
+        wires: SimulatedMesh,
         own: NodeId,
         node: NodeId,
-        farewell: Farewell,
+        farewell: DrainRequest,
         done: Callable[[NodeId], None],
     ) -> None:
-        self._life = life
+        self._lifetime = life
         self._node = node
-        self._farewell = farewell
+        self._request = farewell
         self._done = done
         self._wire = wires.open(own, node, Purpose.FAREWELL)
-        self._wire.on_payload[own] = lambda payload: life.do(lambda: self._hear(payload))
+        self._wire.on_payload[own] = lambda payload: life.do(lambda: self._receive(payload))
         self._wire.on_broken[own] = lambda: life.do(self._end)
-        self._wire.send(own, encode_farewell(farewell))
+        self._wire.send(own, encode_drain_request(farewell))
         self._began = life.world.now
         self._timer: Timer = life.after(UNROUTED_S, self._end)
 
-    def _hear(self, payload: bytes) -> None:
+    def _receive(self, payload: bytes) -> None:
         if payload == DRAINED:
             self._end()
             return
         self._timer.cancel()
-        left_s = self._began + UNROUTED_S + self._farewell.more_s - self._life.world.now
-        self._timer = self._life.after(left_s, self._end)
+        left_s = self._began + UNROUTED_S + self._request.more_s - self._lifetime.world.now
+        self._timer = self._lifetime.after(left_s, self._end)
 
     def _end(self) -> None:
         self._timer.cancel()

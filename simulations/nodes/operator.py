@@ -1,4 +1,4 @@
-"""People who change services and nodes, and ask again until they are answered."""
+"""A simulated operator that changes services and nodes, retrying each command until it gets a response."""
 
 import hashlib
 from collections.abc import Callable, Sequence
@@ -24,7 +24,6 @@ from consensus.state.commands import (
     UndrainNode,
 )
 from orca.errors import OrcaError
-from orca.model.deploying import DeploySpec, DeployStrategy, UpdateOrder
 from orca.model.ids import (
     DEFAULT_PROJECT,
     NodeId,
@@ -36,6 +35,7 @@ from orca.model.ids import (
     split_service_id,
 )
 from orca.model.node import NodeAvailability
+from orca.model.rollout_settings import DeploySpec, DeployStrategy, UpdateOrder
 from orca.model.spec import (
     DEFAULT_PRIORITY,
     PREEMPTION_DISTANCE,
@@ -51,40 +51,40 @@ from orca.model.spec import (
     template_of,
 )
 from orca.model.units import MilliCpu
-from simulations.faults import Mood
+from simulations.fault_selection import FaultMix
 from simulations.nodes.cluster import Cluster
-from simulations.nodes.engine import Image
-from simulations.nodes.node import Computer
+from simulations.nodes.container_engine import Image
+from simulations.nodes.node import Host
 from simulations.world import World
 
-PATIENCE_S: Final = 8.0
+TIMEOUT_S: Final = 8.0
 RETRY_S: Final = 0.5
 BAD_IMAGES: Final = (Image.SICK, Image.CRASHING, Image.MISSING)
 REPLICAS_MAX: Final = 4
 
 
-ALONE: Final = ProjectName("alone")
-CROWD: Final = ProjectName("crowd")
+SINGLETON_PROJECT: Final = ProjectName("alone")
+PREEMPTING_PROJECT: Final = ProjectName("crowd")
 SINGLETON_S: Final = 8.0
-"""Mean seconds from one deploy of a singleton to the next."""
+"""Mean seconds between singleton deploys."""
 LEASE_S: Final = 10.0
-"""Longer than it takes until a copy is made elsewhere: then nothing but the lease keeps the two apart."""
+"""Longer than it takes to reschedule a replica, so that only the lease prevents two from overlapping."""
 
 
-class Asked(msgspec.Struct, kw_only=True):
-    """One command, and what became of it; `outcome` None: nobody has said so yet."""
+class SubmittedCommand(msgspec.Struct, kw_only=True):
+    """A command and its `outcome`, which is None until there is a response."""
 
     command: Command
     outcome: Outcome | None = None
 
     @property
     def is_done(self) -> bool:
-        """Whether it was acknowledged as carried out."""
+        """Whether it was acknowledged as successful."""
         return self.outcome is not None and not self.outcome.error
 
 
 def service_of(number: int) -> ServiceId:
-    """The id of the service with that number."""
+    """Return the id of service `number`."""
     return ServiceId(f"default/s{number}")
 
 
@@ -93,41 +93,43 @@ def _entry_of(spec: ServiceSpec) -> SpecEntry:
 
 
 def domain_of(service: ServiceId) -> str:
-    """Where its requests come."""
+    """Return the domain that routes to the service."""
     return f"{service.partition('/')[2]}.test"
 
 
 class Operator:
-    """Changes what it likes, one change of a service at a time. `done` counts by knob what it was answered for."""
+    """Makes random changes, one at a time per service. `done` counts the successful ones by action."""
 
-    def __init__(self, world: World, cluster: Cluster, mood: Mood, services: int, cpu_milli: int) -> None:
-        self.asked: list[Asked] = []
+    def __init__(self, world: World, cluster: Cluster, mood: FaultMix, services: int, cpu_milli: int) -> None:
+        self.commands: list[SubmittedCommand] = []
         self.done = dict.fromkeys(("deploy", "staged", "bad_image", "scale", "restart", "drain", "stop", "quota"), 0)
         self.services = [service_of(number) for number in range(1, services + 1)]
-        """Those that everybody asks; singletons do without an answer while they move."""
-        self.singletons = [ServiceId(f"{ALONE}/one{number + 1}") for number in range(round(mood["singleton"]))]
+        """The services that receive traffic. Singletons are excluded, as they are unavailable while they move."""
+        self.singletons = [
+            ServiceId(f"{SINGLETON_PROJECT}/one{number + 1}") for number in range(round(mood["singleton"]))
+        ]
         self._world = world
         self._cluster = cluster
         self._mood = mood
         self._cpu_milli = cpu_milli
-        self._chance = world.chance("operator")
+        self._rng = world.random_stream("operator")
         self._busy: dict[ServiceId, None] = {}
         self._versions = 0
         self._is_over = False
 
     @property
     def is_idle(self) -> bool:
-        """Whether everything is answered."""
-        return all(one.outcome is not None for one in self.asked)
+        """Whether every command has a response."""
+        return all(one.outcome is not None for one in self.commands)
 
-    # ------------------------------------------------------------------------ what is changed
+    # Actions.
 
     def start(self) -> None:
-        """Begin."""
+        """Start making changes."""
         actions: dict[str, Callable[[], None]] = {
             "deploy": lambda: self._deploy_some(Image.GOOD, DeployStrategy.ROLLING, "deploy"),
             "staged": self._deploy_staged,
-            "bad_image": lambda: self._deploy_some(self._chance.pick(BAD_IMAGES), self._any_strategy(), "bad_image"),
+            "bad_image": lambda: self._deploy_some(self._rng.pick(BAD_IMAGES), self._any_strategy(), "bad_image"),
             "scale": self._scale,
             "restart": self._restart,
             "drain": self._drain,
@@ -138,43 +140,43 @@ class Operator:
             if self._mood.has(knob):
                 self._repeat(self._mood[knob], action)
         if self.singletons:
-            self._repeat(SINGLETON_S, lambda: self.deploy_singletons(self._chance.pick(self.singletons)))
+            self._repeat(SINGLETON_S, lambda: self.deploy_singletons(self._rng.pick(self.singletons)))
 
     def stop(self) -> None:
-        """Begin nothing new."""
+        """Stop making new changes."""
         self._is_over = True
 
     def _repeat(self, mean_s: float, action: Callable[[], None]) -> None:
         def again() -> None:
             if not self._is_over:
                 action()
-                self._world.after(self._chance.pause_s(mean_s), again)
+                self._world.after(self._rng.pause_s(mean_s), again)
 
-        self._world.after(self._chance.pause_s(mean_s), again)
+        self._world.after(self._rng.pause_s(mean_s), again)
 
     def deploy(self, services: list[ServiceId], image: Image, knob: str = "deploy", **deploy: Any) -> None:
-        """A new version of `services`, in one request."""
+        """Deploy a new version of `services` in one request."""
         self._versions += 1
         entries = tuple(self._entry(service, f"{image.value}:{self._versions}", deploy) for service in services)
-        self._ask(PutServices(entries=entries, **self._stamp()), services, knob)
+        self._submit(PutServices(entries=entries, **self._stamp()), services, knob)
 
     def put(self, specs: Sequence[ServiceSpec]) -> None:
-        """Services as they are given."""
-        self._ask(PutServices(entries=tuple(map(_entry_of, specs)), **self._stamp()), [], "deploy")
+        """Deploy the given specs."""
+        self._submit(PutServices(entries=tuple(map(_entry_of, specs)), **self._stamp()), [], "deploy")
 
     def renew(self, spec: ServiceSpec) -> None:
-        """A good version of a service, which is otherwise as it was."""
+        """Redeploy a service with a working image and no other change."""
         self._versions += 1
         self.put([msgspec.structs.replace(spec, source=ContainerImage(image=f"{Image.GOOD.value}:{self._versions}"))])
 
     def deploy_singletons(self, *services: ServiceId) -> None:
-        """A new version of each, of which there may never be two copies."""
+        """Deploy a new version of each singleton that has no command pending."""
         free = [one for one in services if one not in self._busy]
         if free:
             self._versions += 1
             specs = [self._make_singleton(one, f"{Image.GOOD.value}:{self._versions}") for one in free]
             entries = tuple(_entry_of(spec) for spec in specs)
-            self._ask(PutServices(entries=entries, **self._stamp()), free, "deploy")
+            self._submit(PutServices(entries=entries, **self._stamp()), free, "deploy")
 
     def _make_singleton(self, service: ServiceId, image: str) -> ServiceSpec:
         project, name = split_service_id(service)
@@ -192,13 +194,13 @@ class Operator:
             deploy=DeploySpec(order=UpdateOrder.STOP_FIRST),
         )
 
-    def crowd(self, count: int, copies: int, cpu_milli: int) -> None:
-        """Services that may put out those that matter less, one more than the other."""
+    def deploy_preempting(self, count: int, copies: int, cpu_milli: int) -> None:
+        """Deploy `count` preempting services of increasing priority."""
         self._versions += 1
         specs = [
             ServiceSpec(
                 name=ServiceName(f"vip{number}"),
-                project=CROWD,
+                project=PREEMPTING_PROJECT,
                 source=ContainerImage(image=f"{Image.GOOD.value}:{self._versions}"),
                 replicas=copies,
                 priority=DEFAULT_PRIORITY + 2 * PREEMPTION_DISTANCE * number,
@@ -210,26 +212,26 @@ class Operator:
         ]
         self.put(specs)
 
-    def disperse(self) -> None:
-        """They go again."""
-        self._ask(PutServices(entries=(), prune_projects=(CROWD,), **self._stamp()), [], "deploy")
+    def remove_preempting(self) -> None:
+        """Remove the preempting services."""
+        self._submit(PutServices(entries=(), prune_projects=(PREEMPTING_PROJECT,), **self._stamp()), [], "deploy")
 
     def _change_quota(self) -> None:
-        """Another number of copies for all together, or any."""
+        """Set a random replica quota for the project, or an unlimited one."""
         project = DEFAULT_PROJECT
-        copies = None if self._chance.happens(0.2) else self._chance.between(1, REPLICAS_MAX) * len(self.services)
-        self._ask(SetQuota(project=project, copies=copies, cpu_milli=10**9, **self._stamp()), [], "quota")
+        copies = None if self._rng.happens(0.2) else self._rng.between(1, REPLICAS_MAX) * len(self.services)
+        self._submit(SetQuota(project=project, copies=copies, cpu_milli=10**9, **self._stamp()), [], "quota")
 
     def lift_quotas(self) -> None:
-        """Everybody may have what there is."""
-        self._ask(RemoveQuota(project=DEFAULT_PROJECT, **self._stamp()), [], "quota")
+        """Remove the project's quota."""
+        self._submit(RemoveQuota(project=DEFAULT_PROJECT, **self._stamp()), [], "quota")
 
     def _entry(self, service: ServiceId, image: str, deploy: dict[str, Any]) -> SpecEntry:
         return _entry_of(self._make_spec(service, image, deploy))
 
     def _make_spec(self, service: ServiceId, image: str, deploy: dict[str, Any]) -> ServiceSpec:
-        """Manners that a service keeps for life come from its name, the rest from chance."""
-        manners, chance = self._world.chance(f"service {service}"), self._chance
+        """Build a spec. Settings that stay fixed across deploys derive from the service name; the rest are random."""
+        manners, chance = self._world.random_stream(f"service {service}"), self._rng
         is_probed = manners.happens(0.6)
         probe = ProbeSpec(check=TcpCheck(), interval_s=manners.pick((1.0, 2.0, 5.0)), failure_threshold=2)
         rules = {
@@ -257,7 +259,7 @@ class Operator:
 
     def _any_strategy(self) -> DeployStrategy:
         strategies = (DeployStrategy.ROLLING, DeployStrategy.CANARY, DeployStrategy.BLUE_GREEN)
-        return self._chance.pick((DeployStrategy.ROLLING, *strategies))
+        return self._rng.pick((DeployStrategy.ROLLING, *strategies))
 
     def _free(self) -> list[ServiceId]:
         return [service for service in self.services if service not in self._busy]
@@ -265,61 +267,61 @@ class Operator:
     def _deploy_some(self, image: Image, strategy: DeployStrategy, knob: str) -> None:
         free = self._free()
         if free:
-            self.deploy([self._chance.pick(free)], image, knob, strategy=strategy)
+            self.deploy([self._rng.pick(free)], image, knob, strategy=strategy)
 
     def _deploy_staged(self) -> None:
-        """A canary or a whole second set; one that waits already is often promoted instead."""
+        """Start a canary or blue-green deploy, or half of the time request a promotion instead."""
         free = self._free()
         if not free:
             return
-        service = self._chance.pick(free)
-        if self._chance.happens(0.5):
-            self._ask(PromoteService(service=service, **self._stamp()), [service], "staged")
+        service = self._rng.pick(free)
+        if self._rng.happens(0.5):
+            self._submit(PromoteService(service=service, **self._stamp()), [service], "staged")
             return
         self.deploy(
             [service],
             Image.GOOD,
             "staged",
-            strategy=self._chance.pick((DeployStrategy.CANARY, DeployStrategy.BLUE_GREEN)),
-            auto_promote_s=self._chance.pick((None, 1.0, 5.0)),
-            keep_old_s=self._chance.pick((0.0, 0.0, 4.0)),
+            strategy=self._rng.pick((DeployStrategy.CANARY, DeployStrategy.BLUE_GREEN)),
+            auto_promote_s=self._rng.pick((None, 1.0, 5.0)),
+            keep_old_s=self._rng.pick((0.0, 0.0, 4.0)),
         )
 
     def _scale(self) -> None:
         free = self._free()
         if free:
-            service = self._chance.pick(free)
-            replicas = self._chance.between(0 if self._chance.happens(0.2) else 1, REPLICAS_MAX)
-            self._ask(ScaleService(service=service, replicas=replicas, **self._stamp()), [service], "scale")
+            service = self._rng.pick(free)
+            replicas = self._rng.between(0 if self._rng.happens(0.2) else 1, REPLICAS_MAX)
+            self._submit(ScaleService(service=service, replicas=replicas, **self._stamp()), [service], "scale")
 
     def _restart(self) -> None:
         free = self._free()
         if not free:
             return
-        service = self._chance.pick(free)
+        service = self._rng.pick(free)
         leader = self._cluster.leader
         record = None if leader is None else leader.replica.state.services.get(service)
         if record is None:
             return
-        if self._chance.happens(0.5):
-            to = SpecRevision(self._chance.pick(record.revisions).revision)
-            self._ask(RollbackService(service=service, to=to, **self._stamp()), [service], "restart")
+        if self._rng.happens(0.5):
+            to = SpecRevision(self._rng.pick(record.revisions).revision)
+            self._submit(RollbackService(service=service, to=to, **self._stamp()), [service], "restart")
             return
         self._versions += 1
         template = f"{record.current.template.partition('+')[0]}+{self._versions}"
-        self._ask(RestartService(service=service, template=template, **self._stamp()), [service], "restart")
+        self._submit(RestartService(service=service, template=template, **self._stamp()), [service], "restart")
 
     def _stop_or_start(self) -> None:
         free = self._free()
         if free:
-            service = self._chance.pick(free)
-            is_stop, stamp = self._chance.happens(0.5), self._stamp()
+            service = self._rng.pick(free)
+            is_stop, stamp = self._rng.happens(0.5), self._stamp()
             command = StopService(service=service, **stamp) if is_stop else StartService(service=service, **stamp)
-            self._ask(command, [service], "stop")
+            self._submit(command, [service], "stop")
 
     def _drain(self) -> None:
-        """A node gives its work away, or only takes no more, or is as before again."""
-        node = self._chance.pick(list(self._cluster.computers))
+        """Undrain a node if any is unavailable; otherwise drain or cordon one."""
+        node = self._rng.pick(list(self._cluster.hosts))
         leader = self._cluster.leader
         closed = (
             []
@@ -331,49 +333,45 @@ class Operator:
             ]
         )
         if closed:
-            self._ask(UndrainNode(node=self._chance.pick(closed), **self._stamp()), [], "drain")
-        elif self._chance.happens(0.3):
-            self._ask(CordonNode(node=node, **self._stamp()), [], "drain")
+            self._submit(UndrainNode(node=self._rng.pick(closed), **self._stamp()), [], "drain")
+        elif self._rng.happens(0.3):
+            self._submit(CordonNode(node=node, **self._stamp()), [], "drain")
         else:
             self.drain(node)
 
     def drain(self, node: NodeId) -> None:
-        """`node` gives its work away."""
-        self._ask(DrainNode(node=node, **self._stamp()), [], "drain")
+        """Drain `node`."""
+        self._submit(DrainNode(node=node, **self._stamp()), [], "drain")
 
     def undrain(self, node: NodeId) -> None:
-        """`node` takes work again."""
-        self._ask(UndrainNode(node=node, **self._stamp()), [], "drain")
+        """Make `node` schedulable again."""
+        self._submit(UndrainNode(node=node, **self._stamp()), [], "drain")
 
     def scale(self, service: ServiceId, replicas: int) -> None:
-        """Another number of copies."""
-        self._ask(ScaleService(service=service, replicas=replicas, **self._stamp()), [service], "scale")
+        """Set the replica count of a service."""
+        self._submit(ScaleService(service=service, replicas=replicas, **self._stamp()), [service], "scale")
 
-    def set_running(self, service: ServiceId) -> None:
-        """Undo a stop."""
-        self._ask(StartService(service=service, **self._stamp()), [service], "stop")
-
-    # ------------------------------------------------------------------------ asking
+    # Submitting commands.
 
     def _stamp(self) -> dict[str, Any]:
-        at_ms = next(iter(self._cluster.computers.values())).wall()
-        return {"request_id": RequestId(f"r{len(self.asked)}"), "actor": "operator", "at_ms": at_ms}
+        at_ms = next(iter(self._cluster.hosts.values())).wall()
+        return {"request_id": RequestId(f"r{len(self.commands)}"), "actor": "operator", "at_ms": at_ms}
 
-    def _ask(self, command: Command, services: list[ServiceId], knob: str) -> None:
-        asked = Asked(command=command)
-        self.asked.append(asked)
+    def _submit(self, command: Command, services: list[ServiceId], knob: str) -> None:
+        asked = SubmittedCommand(command=command)
+        self.commands.append(asked)
         self._busy.update(dict.fromkeys(services))
         self._world.note(f"the operator asks for {type(command).__name__} of {' '.join(services) or 'a node'}")
         self._try(asked, services, knob)
 
-    def _try(self, asked: Asked, services: list[ServiceId], knob: str) -> None:
-        """Ask some node, which passes it to whoever it takes for the leader; once more when that fails."""
-        up = [one for one in self._cluster.computers.values() if one.replica.is_up]
+    def _try(self, asked: SubmittedCommand, services: list[ServiceId], knob: str) -> None:
+        """Send the command to a random node, which forwards it to its leader. Retry on failure."""
+        up = [one for one in self._cluster.hosts.values() if one.replica.is_up]
         if not up:
             self._world.after(RETRY_S, lambda: self._try(asked, services, knob))
             return
-        first = self._chance.pick(up)
-        leader = self._cluster.computers.get(first.replica.leader or first.node, first)
+        first = self._rng.pick(up)
+        leader = self._cluster.hosts.get(first.replica.leader or first.node, first)
         is_told = False
 
         def end(result: Outcome | OrcaError | None) -> None:
@@ -386,13 +384,13 @@ class Operator:
             else:
                 self._world.after(RETRY_S, lambda: self._try(asked, services, knob))
 
-        self._world.after(PATIENCE_S, lambda: end(None))
-        self._world.after(self._chance.pause_s(0.005), lambda: self._reach(first, leader, asked.command, end))
+        self._world.after(TIMEOUT_S, lambda: end(None))
+        self._world.after(self._rng.pause_s(0.005), lambda: self._reach(first, leader, asked.command, end))
 
     def _reach(
-        self, first: Computer, leader: Computer, command: Command, end: Callable[[Outcome | OrcaError | None], None]
+        self, first: Host, leader: Host, command: Command, end: Callable[[Outcome | OrcaError | None], None]
     ) -> None:
-        """Over the mesh, when that is not cut; the way back is the same."""
+        """Forward the command and its response over the mesh, unless the link is cut."""
         network = self._cluster.network
 
         def is_reached() -> bool:
@@ -402,7 +400,7 @@ class Operator:
         if is_reached() and leader.replica.is_up:
             leader.replica.propose(command, lambda result: end(result) if is_reached() and first.is_up else None)
 
-    def _settle(self, asked: Asked, services: list[ServiceId], knob: str, outcome: Outcome) -> None:
+    def _settle(self, asked: SubmittedCommand, services: list[ServiceId], knob: str, outcome: Outcome) -> None:
         asked.outcome = outcome
         for service in services:
             self._busy.pop(service, None)

@@ -1,44 +1,44 @@
-"""Services that have as many copies as they have to do, by the rules of `node.scaling.driver`.
+"""Autoscale services under varying load, as `node.services.autoscaling.driver` does.
 
-What each has to do is `work`, in processor time of whole copies. Its copies share it, none does more than it can, and
-the leader sees of it what the nodes tell that it reaches.
+A service's load (`work`) is measured in fully busy replicas. Its replicas share the load up to their capacity, and the
+leader sees only the metrics of the nodes that it can reach.
 """
 
 from collections.abc import Mapping
 from typing import Final
 
-from consensus.scheduler.scaling import Scaler, next_step
+from consensus.scheduler.autoscaling import Scaler, scaling_command
 from consensus.state.records import ServiceRecord
-from node.scaling.loads import CPU, loads_of
+from node.services.autoscaling.load_metrics import CPU, loads_of
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ProjectName, ServiceId, ServiceName
 from orca.model.scaling import ScaleSpec
-from orca.model.series import SeriesPoint, SeriesView
 from orca.model.spec import ContainerImage, PortSpec, Resources, RouteSpec, ServiceSpec
+from orca.model.timeseries import SeriesPoint, SeriesView
 from orca.model.units import MilliCpu
 from simulations.nodes.cluster import Cluster
-from simulations.nodes.engine import Image
-from simulations.nodes.node import Session
+from simulations.nodes.container_engine import Image
+from simulations.nodes.node import Daemon
 from simulations.world import World
 
-LOOK_S: Final = 15.0
+INTERVAL_S: Final = 15.0
 PROJECT: Final = ProjectName("busy")
-COPIES_MAX: Final = 6
+MAX_REPLICAS: Final = 6
 CPU_MILLI: Final = 10
 TARGET_PERCENT: Final = 50
 NOISE: Final = 0.05
-"""Figures are so much higher or lower than the truth."""
+"""Maximum relative error of the reported metrics."""
 
 
 def spec_of(number: int) -> ServiceSpec:
-    """The service with that number."""
+    """Build autoscaled service `number`."""
     return ServiceSpec(
         name=ServiceName(f"busy{number}"),
         project=PROJECT,
         source=ContainerImage(image=f"{Image.GOOD.value}:1"),
         ports=(PortSpec(port=80),),
         routes=(RouteSpec(domain=f"busy{number}.test"),),
-        scale=ScaleSpec(copies_max=COPIES_MAX, cpu_percent=TARGET_PERCENT),
+        scale=ScaleSpec(copies_max=MAX_REPLICAS, cpu_percent=TARGET_PERCENT),
         resources=Resources(cpu_milli=MilliCpu(CPU_MILLI)),
         stop_timeout_s=2.0,
         drain_timeout_s=1.0,
@@ -46,7 +46,7 @@ def spec_of(number: int) -> ServiceSpec:
 
 
 class Scaling:
-    """What there is to do, and the leaders that look at it."""
+    """The load on the autoscaled services, and the leaders' autoscalers."""
 
     def __init__(self, world: World, cluster: Cluster, count: int) -> None:
         self.specs = [spec_of(number) for number in range(1, count + 1)]
@@ -54,83 +54,83 @@ class Scaling:
         self.changed_at: dict[ServiceId, float] = dict.fromkeys(self.work, 0.0)
         self._world = world
         self._cluster = cluster
-        self._chance = world.chance("scaling")
+        self._rng = world.random_stream("scaling")
         self._scalers: dict[NodeId, Scaler] = {}
         self._is_over = False
 
     def start(self, every_s: float) -> None:
-        """Let there be more or less to do, so often on average, until `stop`; leaders look from now on."""
+        """Start the autoscalers, and change the load every `every_s` on average until `stop`."""
         if self.work:
-            self._world.after(LOOK_S, self._look)
-            self._world.after(self._chance.pause_s(every_s), lambda: self._change(every_s))
+            self._world.after(INTERVAL_S, self._evaluate)
+            self._world.after(self._rng.pause_s(every_s), lambda: self._change(every_s))
 
     def stop(self) -> None:
-        """What there is to do stays as it is."""
+        """Stop changing the load."""
         self._is_over = True
 
-    def ask(self, service: ServiceId, copies: float) -> None:
-        """From now on there is enough to do for so many copies."""
+    def set_load(self, service: ServiceId, copies: float) -> None:
+        """Set the load so that the service needs `copies` replicas."""
         self._world.note(f"{service} has work for {copies:.2f} copies")
         self.work[service] = copies * TARGET_PERCENT / 100
         self.changed_at[service] = self._world.now
 
     def _change(self, every_s: float) -> None:
         if not self._is_over:
-            self.ask(self._chance.pick(list(self.work)), self._chance.uniform(0, COPIES_MAX + 2))
-            self._world.after(self._chance.pause_s(every_s), lambda: self._change(every_s))
+            self.set_load(self._rng.pick(list(self.work)), self._rng.uniform(0, MAX_REPLICAS + 2))
+            self._world.after(self._rng.pause_s(every_s), lambda: self._change(every_s))
 
-    # ------------------------------------------------------------------------ the leader
+    # The leader's autoscaler.
 
-    def _look(self) -> None:
-        for computer in self._cluster.computers.values():
+    def _evaluate(self) -> None:
+        for computer in self._cluster.hosts.values():
             session = computer.session
             if session is None or not computer.replica.is_leader:
-                self._scalers.pop(computer.node, None)  # who leads again begins anew
-            elif not session.life.is_paused:
-                self._look_from(session, self._scalers.setdefault(computer.node, Scaler()))
-        self._world.after(LOOK_S, self._look)
+                self._scalers.pop(computer.node, None)  # a re-elected leader starts without history
+            elif not session.lifetime.is_paused:
+                self._evaluate_on_leader(session, self._scalers.setdefault(computer.node, Scaler()))
+        self._world.after(INTERVAL_S, self._evaluate)
 
-    def _look_from(self, session: Session, scaler: Scaler) -> None:
+    def _evaluate_on_leader(self, session: Daemon, scaler: Scaler) -> None:
         services = session.replica.state.services.values()
         found = [one for one in services if one.spec.scale is not None and not one.is_stopped]
-        scaler.forget_others([one.id for one in found])
+        scaler.retain([one.id for one in found])
         for record in found:
-            self._look_at(session, scaler, record)
+            self._evaluate_service(session, scaler, record)
 
-    def _look_at(self, session: Session, scaler: Scaler, record: ServiceRecord) -> None:
+    def _evaluate_service(self, session: Daemon, scaler: Scaler, record: ServiceRecord) -> None:
         scale, replica = record.spec.scale, session.replica
         assert scale is not None, "only who scales itself is looked at"
-        statuses = session.beliefs.statuses
+        statuses = session.observed.statuses
         ready = {
             one.id
             for one in replica.state.allocations_of(record.id)
             if one.desired is DesiredStatus.RUNNING and one.id in statuses and statuses[one.id].is_ready
         }
-        told = self._figures(session.node, record.id)
+        told = self._metrics(session.node, record.id)
         series = [one for found in told.values() for one in found]
-        loads = loads_of(record.spec, ready, series, is_whole=len(told) == len(self._cluster.computers))
+        loads = loads_of(record.spec, ready, series, is_whole=len(told) == len(self._cluster.hosts))
         wish = scaler.step(record.id, scale, record.spec.replicas, loads, session.now())
         blocked = replica.replica.blocked.get(record.id, "")
-        command = next_step(replica.state, record, wish, blocked, session.wall())
+        command = scaling_command(replica.state, record, wish, blocked, session.wall())
         if command is not None:
             replica.propose(command, lambda _: None)
 
-    def _figures(self, asker: NodeId, service: ServiceId) -> Mapping[NodeId, list[SeriesView]]:
-        """The processor time of each copy, by the node that tells of it."""
+    def _metrics(self, asker: NodeId, service: ServiceId) -> Mapping[NodeId, list[SeriesView]]:
+        """Return the CPU usage of each replica, by reporting node."""
         network = self._cluster.network
         copies = {
             computer.node: [
                 name
                 for name, one in computer.engine.containers.items()
-                if one.assignment.allocation.service == service and computer.engine.answers(name)
+                if one.assignment.allocation.service == service and computer.engine.responds(name)
             ]
-            for computer in self._cluster.computers.values()
+            for computer in self._cluster.hosts.values()
         }
         share = min(1.0, self.work[service] / max(1, sum(map(len, copies.values()))))
         found = {}
         for node, names in copies.items():
             is_reached = not (network.is_cut(asker, node) or network.is_cut(node, asker))
-            if self._cluster.computers[node].is_up and (node == asker or is_reached):
+            if self._cluster.hosts[node].is_up and (node == asker or is_reached):
                 found[node] = [
                     SeriesView(figure=CPU, node=node, service=service, allocation=name, points=(self._point(share),))
                     for name in names
@@ -138,5 +138,5 @@ class Scaling:
         return found
 
     def _point(self, share: float) -> SeriesPoint:
-        used = CPU_MILLI * share * self._chance.uniform(1 - NOISE, 1 + NOISE)
+        used = CPU_MILLI * share * self._rng.uniform(1 - NOISE, 1 + NOISE)
         return SeriesPoint(at_s=int(self._world.now), mean=used, peak=used)

@@ -1,36 +1,37 @@
-"""Named stories, and pinned seeds of old failures.
+"""Named scenarios and regression seeds.
 
-`raft` is chaos of all kinds for a group of our own machines; `elections`, `changes` and `reads` are harder on one
-part of it each; `subgroup` lets the cluster elect its voters while nodes come, leave and die; `recovery` starts a
-group anew that lost its quorum; `yardstick` gives the same clients to PySyncObj,
-the negative control. `gossip` is chaos for the members of a gossip cluster, `services` for whole nodes that run
-services, `services-large` the same for fifty of them with a thousand services.
+- `raft` injects all kinds of faults into a Raft group. `elections`, `changes` and `reads` each stress one area.
+- `subgroup` tests automatic voter selection while nodes join, leave and die.
+- `recovery` forces a new quorum after the old one is lost.
+- `yardstick` runs the same clients against PySyncObj, as a negative control.
+- `gossip` injects faults into a gossip cluster.
+- `services` injects faults into complete nodes. `services-large` has 50 nodes and 1,000 services.
 """
 
 from collections.abc import Callable
 from typing import Final
 
-from simulations.scenarios import gossip, raft, recovery, services, subgroup
-from simulations.scenarios.plans import PLANS, Plan
+from simulations.scenarios import gossip, quorum_recovery, raft, services, voter_selection
+from simulations.scenarios.raft_fault_plans import PLANS, Plan
 from simulations.scenarios.report import Report
 
 
-def _yardstick(seed: int, trace: Callable[[str], None] | None) -> Report:
-    from simulations.scenarios import yardstick  # needs the extra `bench`
+def _negative_control(seed: int, trace: Callable[[str], None] | None) -> Report:
+    from simulations.scenarios import pysyncobj_negative_control  # needs the `bench` extra
 
-    return yardstick.run(seed, trace)
+    return pysyncobj_negative_control.run(seed, trace)
 
 
-def _of(plan: Plan) -> Callable[[int, Callable[[str], None] | None], Report]:
+def _raft_scenario(plan: Plan) -> Callable[[int, Callable[[str], None] | None], Report]:
     return lambda seed, trace: raft.run(seed, plan, trace=trace)
 
 
 SCENARIOS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Report]]] = {
-    **{plan.name: _of(plan) for plan in PLANS},
-    recovery.NAME: recovery.run,
-    subgroup.NAME: subgroup.run,
+    **{plan.name: _raft_scenario(plan) for plan in PLANS},
+    quorum_recovery.NAME: quorum_recovery.run,
+    voter_selection.NAME: voter_selection.run,
     gossip.NAME: gossip.run,
     services.NAME: services.run,
     services.LARGE.name: lambda seed, trace: services.run(seed, trace, services.LARGE),
-    "yardstick": _yardstick,
+    "yardstick": _negative_control,
 }

@@ -1,20 +1,20 @@
-"""What a run came to."""
+"""The result of a simulation run."""
 
 from typing import Any
 
 import msgspec
 
-from simulations.faults import Mood
-from simulations.judge import Violation
+from simulations.checker_base import Violation
+from simulations.fault_selection import FaultMix
 
 
 class Report(msgspec.Struct, kw_only=True):
-    """The result of one seed; `digest` is the same for the same seed, always. `figures` are what it measured."""
+    """The result of one seed. The same seed always gives the same `digest`. `figures` holds the run's metrics."""
 
     scenario: str
     seed: int
     digest: str
-    mood: Mood
+    mood: FaultMix
     violations: list[Any]
     effects: dict[str, int]
     actions: int = 0
@@ -27,12 +27,12 @@ class Report(msgspec.Struct, kw_only=True):
 
     @property
     def is_good(self) -> bool:
-        """Whether nobody found anything."""
+        """Whether there were no violations."""
         return not self.violations
 
     @property
     def found_by(self) -> list[str]:
-        """The checkers that found something, in the order in which they did."""
+        """The checkers that reported violations, in order of their first."""
         names: dict[str, None] = {}
         for violation in self.violations:
             assert isinstance(violation, Violation)

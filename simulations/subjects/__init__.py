@@ -1,6 +1,6 @@
-"""The port that scenarios and checkers use, and engines other than ours behind it.
+"""The node interface that scenarios and checkers use, and adapters for other Raft engines.
 
-`port` is what an engine's node looks like to clients. `pysyncobj` puts PySyncObj 0.3 there, on virtual time. It is
-here as a negative control and as a yardstick, and no node may import it: it acknowledges writes that are
-on no disk, and forgets its term and its vote with the process. Our checkers have to find that.
+`raft_engine_interface` defines a node as clients see it. `pysyncobj` implements it with PySyncObj 0.3 on virtual time,
+as a negative control and baseline. Product code must not import it: PySyncObj acknowledges writes that are not on disk,
+and loses its term and vote on restart. The checkers must detect that.
 """

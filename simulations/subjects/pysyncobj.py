@@ -1,11 +1,11 @@
-"""PySyncObj 0.3 with its default configuration, on virtual time: a yardstick and a negative control.
+"""PySyncObj 0.3 with its default configuration on virtual time, as a baseline and negative control.
 
-Its clock, its chance and its poller are module globals; `on_virtual_time` replaces them for one run. Its transport
-is an argument, so the network is the simulator's: like TCP, in order and without loss as long as a connection
-holds, and what was on its way to a process that died does not reach the next one. Nodes have whole
-numbers for ids, because it iterates over sets of nodes, and hashes of whole numbers do not differ from run to run.
+Its clock, random generator and poller are module globals, which `on_virtual_time` replaces for one run. Its transport
+is the simulated network, with TCP semantics: ordered and lossless while connected, and messages to a crashed process do
+not reach its successor. Node ids are integers, because it iterates over sets of nodes and integer hashes are stable
+across runs.
 
-No node may import this: it is measured, never trusted.
+Product code must not import this module.
 """
 
 import _socket
@@ -19,18 +19,28 @@ from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from consensus.storage import Entry
+from consensus.log_store_interface import Entry
 from orca.model.ids import LogIndex, NodeId, Term
-from simulations.judge import Judge
+from simulations.checker_base import CheckerSet
 from simulations.network import Address, Network
-from simulations.registers import Answer, Done, Kind, Operation, Outcome, Refused, Registers, Unknown, encode_operation
-from simulations.subjects.port import Reply
+from simulations.registers import (
+    Done,
+    Kind,
+    Operation,
+    Outcome,
+    Registers,
+    Rejected,
+    Response,
+    Unknown,
+    encode_operation,
+)
+from simulations.subjects.raft_engine_interface import Reply
 from simulations.world import Timer, World
 
-# It puts functions of Windows in the place of these two, for the whole process.
+# Importing PySyncObj replaces these two with Windows versions for the whole process. Restore them.
 socket.inet_pton, socket.inet_ntop = _socket.inet_pton, _socket.inet_ntop
 TICK_S: Final = 0.05
-"""Its own default, `autoTickPeriod`; it also wakes up when something arrives."""
+"""PySyncObj's default `autoTickPeriod`. It also wakes when a message arrives."""
 _WAKE_S: Final = 0.0002
 _DEFINITE: Final = (
     FAIL_REASON.QUEUE_FULL,
@@ -41,27 +51,27 @@ _DEFINITE: Final = (
 
 
 class Packet(NamedTuple):
-    """A message of one life of a node to one life of another."""
+    """A message addressed to one incarnation of a node."""
 
     to_life: int
     message: Any
 
 
 class _NoPoller:
-    """There are no sockets to wait for."""
+    """A poller stub, since there are no sockets."""
 
     def poll(self, _timeout: float) -> None:
-        """Return at once."""
+        """Return immediately."""
 
 
 @contextmanager
 def on_virtual_time(world: World) -> Iterator[None]:
-    """PySyncObj's clock and chance are those of `world`, within one `with`."""
+    """Make PySyncObj use the clock and randomness of `world` within the context."""
     names = ("monotonicTime", "random", "createPoller")
     kept = {name: getattr(engine_module, name) for name in names}
     was_disabled = engine_module.logger.disabled
     engine_module.monotonicTime = lambda: world.now
-    engine_module.random = world.chance("pysyncobj")
+    engine_module.random = world.random_stream("pysyncobj")
     engine_module.createPoller = lambda _: _NoPoller()
     engine_module.logger.disabled = True
     try:
@@ -72,44 +82,44 @@ def on_virtual_time(world: World) -> Iterator[None]:
         engine_module.logger.disabled = was_disabled
 
 
-class _Wire(Transport):  # type: ignore[misc]
-    """The simulator's network, as PySyncObj wants it."""
+class _SimulatedTransport(Transport):  # type: ignore[misc]
+    """A PySyncObj transport over the simulated network."""
 
     def __init__(self, send: Callable[[int, Any], bool]) -> None:
         super().__init__(None, None, None)
         self._send = send
 
     def send(self, node: Node, message: Any) -> bool:
-        """Send to a node."""
+        """Send a message to a node."""
         return self._send(node.id, message)
 
     def destroy(self) -> None:
-        """Nothing is open."""
+        """Do nothing."""
 
     def connected(self, node: int) -> None:
-        """A connection came about."""
+        """Report a new connection."""
         self._onNodeConnected(Node(node))
 
     def disconnected(self, node: int) -> None:
-        """A connection broke."""
+        """Report a lost connection."""
         self._onNodeDisconnected(Node(node))
 
     def received(self, node: int, message: Any) -> None:
-        """A message came."""
+        """Deliver a message."""
         self._onMessageReceived(Node(node), message)
 
 
 class _Engine(SyncObj):  # type: ignore[misc]
-    """PySyncObj with registers; `on_applied` hears of each entry as it is applied."""
+    """PySyncObj with registers. `on_applied` is called for each applied entry."""
 
-    def __init__(self, number: int, others: list[int], wire: _Wire) -> None:
+    def __init__(self, number: int, others: list[int], wire: _SimulatedTransport) -> None:
         self.registers = Registers()
         self.on_applied: Callable[[LogIndex, bytes], None] = lambda _index, _command: None
         super().__init__(Node(number), [Node(other) for other in others], SyncObjConf(autoTick=False), transport=wire)
 
     @replicated  # type: ignore[untyped-decorator]
     def carry_out(self, payload: bytes) -> Outcome:
-        """Applied on every node."""
+        """Apply the payload on every node."""
         return self.registers.apply(payload)
 
     def _SyncObj__doApplyCommand(self, command: bytes) -> Any:  # noqa: N802 - its private name
@@ -120,12 +130,12 @@ class _Engine(SyncObj):  # type: ignore[misc]
 
     @property
     def newest(self) -> Any:
-        """Its newest entry, as it keeps it."""
+        """The last log entry, in PySyncObj's format."""
         return self._SyncObj__raftLog[-1]
 
     @property
     def entries(self) -> list[Entry]:
-        """Its log."""
+        """The log entries."""
         log = self._SyncObj__raftLog
         return [
             Entry(term=Term(term), index=LogIndex(index), payload=command)
@@ -133,15 +143,17 @@ class _Engine(SyncObj):  # type: ignore[misc]
         ]
 
     def term_at(self, index: LogIndex) -> Term:
-        """The term of an entry that is in its log."""
+        """Return the term of an entry in the log."""
         log = self._SyncObj__raftLog
         return Term(log[index - log[0][1]][2])
 
 
 class PySyncNode:
-    """One node over all its lives. Without `journalFile`, its default, a new life knows nothing."""
+    """One PySyncObj node across restarts. By default it has no `journalFile`, so a restart loses all state."""
 
-    def __init__(self, number: int, numbers: list[int], world: World, network: Network[Packet], judge: Judge) -> None:
+    def __init__(
+        self, number: int, numbers: list[int], world: World, network: Network[Packet], judge: CheckerSet
+    ) -> None:
         self.number = number
         self.life = 0
         self.peers: dict[int, PySyncNode] = {}
@@ -150,7 +162,7 @@ class PySyncNode:
         self._network = network
         self._judge = judge
         self._engine: _Engine | None = None
-        self._wire: _Wire | None = None
+        self._wire: _SimulatedTransport | None = None
         self._registers = Registers()
         self._connected: dict[int, int] = {}
         self._led_term = 0
@@ -160,37 +172,37 @@ class PySyncNode:
 
     @property
     def node(self) -> NodeId:
-        """Its name for the checkers."""
+        """The id that the checkers use."""
         return NodeId(f"p{self.number}")
 
     @property
     def is_up(self) -> bool:
-        """Whether its process runs."""
+        """Whether its process is running."""
         return self._engine is not None
 
     @property
     def is_leader(self) -> bool:
-        """Whether it leads, as far as it knows."""
+        """Whether it considers itself the leader."""
         return self._engine is not None and bool(self._engine._isLeader())  # noqa: SLF001
 
     @property
     def leader(self) -> NodeId | None:
-        """Who leads, as far as it knows."""
+        """The leader according to this node."""
         leader = None if self._engine is None else self._engine._getLeader()  # noqa: SLF001
         return None if leader is None else NodeId(f"p{leader.id}")
 
     @property
     def registers(self) -> Registers:
-        """Its replicated state."""
+        """The replicated state."""
         return self._registers
 
     def start(self) -> None:
-        """A new life."""
+        """Start a new incarnation."""
         self.life += 1
         self._connected = {}
         self._stored = []
         self._newest = None
-        self._wire = _Wire(self._send)
+        self._wire = _SimulatedTransport(self._send)
         self._engine = _Engine(self.number, self._others, self._wire)
         self._registers = self._engine.registers
         self._engine.on_applied = self._on_applied
@@ -200,7 +212,7 @@ class PySyncNode:
         self._tick_for_ever(self.life)
 
     def crash(self) -> None:
-        """The process is gone."""
+        """Kill the process."""
         if self._engine is None:
             return
         self._world.note(f"{self.node} crashes")
@@ -209,23 +221,23 @@ class PySyncNode:
         self.life += 1
 
     def submit(self, operation: Operation, reply: Reply) -> None:
-        """Who believes to lead answers reads from its own state: it has nothing better. Writes wait to be applied."""
+        """Submit an operation. The leader serves reads locally, as PySyncObj has no linearizable reads."""
         if self._engine is None:
             return
         self._world.note(f"{self.node} is asked for {operation.request}")
         if operation.kind is Kind.READ:
             is_leader = self.is_leader
-            reply(Done(outcome=Outcome(value=self._registers.read(operation.key))) if is_leader else Refused())
+            reply(Done(outcome=Outcome(value=self._registers.read(operation.key))) if is_leader else Rejected())
             return
 
         def answered(outcome: Outcome | None, error: int) -> None:
-            reply(_answer(outcome, error))
+            reply(_to_response(outcome, error))
 
         self._engine.carry_out(encode_operation(operation), callback=answered)
         self._wake()
 
-    def look_at_connections(self) -> None:
-        """Connect to who can be reached both ways, and give up who cannot; its timers for that are left out."""
+    def update_connections(self) -> None:
+        """Connect to peers that are reachable both ways and disconnect the rest, without PySyncObj's timeouts."""
         if self._wire is None:
             return
         for other in self._others:
@@ -272,15 +284,15 @@ class PySyncNode:
         if self._engine is None:
             return
         self._engine.doTick(0.0)
-        self._tell_what_changed(self._engine)
+        self._report_changes(self._engine)
 
-    def _tell_what_changed(self, engine: _Engine) -> None:
+    def _report_changes(self, engine: _Engine) -> None:
         is_leader = bool(engine._isLeader())  # noqa: SLF001
         if engine.newest is self._newest and not is_leader:
             return
         if engine.newest is not self._newest:
             self._newest = engine.newest
-            self._tell_stored(engine.entries)
+            self._report_stored(engine.entries)
         term = engine.raftCurrentTerm
         if is_leader and term != self._led_term:
             self._led_term = term
@@ -288,7 +300,7 @@ class PySyncNode:
             terms = {entry.index: entry.term for entry in self._stored}
             self._judge.leads(self.node, Term(term), LogIndex(0), terms.get)
 
-    def _tell_stored(self, entries: list[Entry]) -> None:
+    def _report_stored(self, entries: list[Entry]) -> None:
         common = 0
         for old, new in zip(self._stored, entries, strict=False):
             if (old.index, old.term) != (new.index, new.term):
@@ -304,7 +316,7 @@ class PySyncNode:
         self._judge.applied(self.node, Term(self._engine.raftCurrentTerm), entry, self._registers.digest)
 
 
-def _answer(outcome: Outcome | None, error: int) -> Answer:
+def _to_response(outcome: Outcome | None, error: int) -> Response:
     if error == FAIL_REASON.SUCCESS and outcome is not None:
         return Done(outcome=outcome)
-    return Refused() if error in _DEFINITE else Unknown()
+    return Rejected() if error in _DEFINITE else Unknown()

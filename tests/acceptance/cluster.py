@@ -56,9 +56,9 @@ class Cluster:
         """Run a command that must succeed, on any host."""
         return self.live[0].orca(*arguments).good()
 
-    def request(self, host, domain, path, method="GET"):
-        """Send a request from outside the cluster to the ingress of `host`."""
-        return request(self.client, method, f"http://{host.host.address}{path}", headers={"host": domain})
+    def request(self, host, domain, path, method="GET", port=80):
+        """Send a request from outside the cluster to the ingress of `host`, or to a published port."""
+        return request(self.client, method, f"http://{host.host.address}:{port}{path}", headers={"host": domain})
 
     def provision(self, hosts, release):
         """Boot the hosts with nothing on their disks but `release`."""
@@ -74,7 +74,12 @@ class Cluster:
         first, *others = self.live
         first.spawn("up", *options)
         wait_for(lambda: first.get("/v1/status").get("leader"), "the first node leads")
-        for host in others:
+        self.join(others)
+
+    def join(self, hosts):
+        """Run `orca join` on booted hosts."""
+        first = self.live[0]
+        for host in hosts:
             host.spawn("join", first.host.address, token=self.orca("token", "create", "--json").json()["token"])
         self.wait_for_members()
 
@@ -174,12 +179,14 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running_cluster(release, layers):
+def running_cluster(release, layers, size, transport="wireguard"):
+    """Yield a cluster of the first `size` hosts. The others have no power."""
     with contextlib.ExitStack() as stack:
         *networks, client = stack.enter_context(namespaces.hosts(4))
         directory = stack.enter_context(scratch_directory())
         registry = stack.enter_context(running_registry(client, directory, layers))
-        options = ("--registry-mirror", registry.url, "--insecure-registry", registry.url.removeprefix("http://"))
+        # Without the scheme in `--insecure-registry`, the BuildKit of Docker 20.10 insists on HTTPS.
+        options = ("--registry-mirror", registry.url, "--insecure-registry", registry.url)
         hosts = [
             IsolatedHost(network, directory / f"n{number}", f"n{number}", engine_options=options)
             for number, network in enumerate(networks, 1)
@@ -187,6 +194,9 @@ def running_cluster(release, layers):
         for host in hosts:
             stack.callback(host.cut_power)
         cluster = Cluster(hosts, client, registry)
-        cluster.provision(hosts, release)
+        cluster.provision(hosts[:size], release)
+        if transport != "wireguard":  # the default, and the first release rejects the key
+            for host in cluster.live:
+                host.use_transport(transport)
         cluster.form()
         yield cluster

@@ -69,9 +69,15 @@ def initial_release(current_release):
 
 
 @pytest.fixture(scope="module")
-def cluster(initial_release):
+def initial_size():
+    """The number of hosts that the cluster starts with. A module may override it."""
+    return 3
+
+
+@pytest.fixture(scope="module")
+def cluster(initial_release, initial_size):
     layers = layers_or_error()
     if isinstance(layers, Exception):
         raise layers
-    with running_cluster(initial_release, layers) as running:
+    with running_cluster(initial_release, layers, initial_size) as running:
         yield running

@@ -18,6 +18,7 @@ class Guestbook:
     version: str = "1"
     site_header: str = "guestbook"
     database_build: str = "1"
+    web_replicas: int = 2
 
     def check_out(self, host):
         """Copy the example to one host, with the edits made so far."""
@@ -46,7 +47,8 @@ class Guestbook:
         """Assert the version that every replica serves, every acknowledged row, and the page on every ingress."""
         self.check_app()
         headers = [replica.get(80, "/healthz").headers["x-site"] for replica in self.cluster.ready_replicas(WEB)]
-        assert headers == [self.site_header] * 2, f"nginx serves {headers} instead of {self.site_header}"
+        expected = [self.site_header] * self.web_replicas
+        assert headers == expected, f"nginx serves {headers} instead of {self.site_header}"
         build = self.writer.check().env["IMAGE_BUILD"]
         assert build == self.database_build, f"Postgres runs build {build} instead of {self.database_build}"
         self.cluster.ready_replicas(CACHE)

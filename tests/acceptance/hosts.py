@@ -4,6 +4,7 @@ Only system programs and the Python environment are shared, read-only, along wit
 host's `directory` (sockets, logs, Docker's and Orca's data) has the same path inside and outside.
 """
 
+import functools
 import json
 import os
 import shlex
@@ -24,8 +25,17 @@ INSTALLATION = "/opt/orca-release"
 """Also mounted at the path of the checkout, where the Python environment's editable install looks for Orca."""
 PROJECT = "/srv/project"
 """The working directory of every command."""
+HOME = "/var/lib/test-host"
+"""The home directory on a test host."""
 SHARED = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/alternatives", "/etc/apparmor.d", "/etc/ssl/certs")
 COPIED = ("passwd", "group", "nsswitch.conf", "ld.so.cache", "os-release", "protocols", "services")
+
+
+@functools.cache
+def docker_plugins():
+    """Return the programs of Docker's plugins, which may be outside `SHARED`, by their path on a host."""
+    plugins = json.loads(docker("info", "--format", "{{json .ClientInfo.Plugins}}")) or ()
+    return {f"{HOME}/.docker/cli-plugins/docker-{one['Name']}": Path(one["Path"]).resolve() for one in plugins}
 
 
 @dataclass
@@ -38,12 +48,15 @@ class IsolatedHost(Machine):
         """Give the host, which must be powered off, an empty disk."""
         assert not self.init
         shutil.rmtree(self.directory, ignore_errors=True)
-        for name in ("/etc", "/root", "/home", "/tmp", "/var/tmp", "/run", "/proc", "/old-root", PROJECT):
+        for name in ("/etc", "/root", "/home", HOME, "/tmp", "/var/tmp", "/run", "/proc", "/old-root", PROJECT):
             self.path(name).mkdir(parents=True)
         self.path("/var/run").symlink_to("../run")
         self.path("/etc/resolv.conf").symlink_to(self.directory / "resolv.conf")
         self.path("/etc/hosts").write_text(f"127.0.0.1 localhost {os.uname().nodename}\n")
-        self.path("/root/.gitconfig").write_text("[user]\nname = test\nemail = test@example.com\n")
+        self.path(f"{HOME}/.gitconfig").write_text("[user]\nname = test\nemail = test@example.com\n")
+        for plugin in map(self.path, docker_plugins()):
+            plugin.parent.mkdir(parents=True, exist_ok=True)
+            plugin.touch()
         for name in COPIED:
             if Path("/etc", name).exists():
                 shutil.copy(Path("/etc", name), self.path("/etc"))
@@ -61,6 +74,7 @@ class IsolatedHost(Machine):
             mount("bind", self.path(INSTALLATION), ROOT),
             mount("bind,ro", sys.base_prefix),
             mount("bind,ro", sys.prefix),
+            *(("mount", "-o", "bind,ro", program, self.path(path)) for path, program in docker_plugins().items()),
             mount("rbind", "/dev"),
             mount("rbind", "/sys"),
             mount("bind", self.directory),
@@ -81,7 +95,7 @@ class IsolatedHost(Machine):
 
     def environ(self):
         return {
-            "HOME": "/root",
+            "HOME": HOME,
             "PATH": f"{Path(sys.executable).parent}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             "PYTHONPATH": str(ROOT),
             "DOCKER_HOST": self.engine,
@@ -120,6 +134,11 @@ class IsolatedHost(Machine):
         text = self.path(path).read_text()
         assert old in text, f"{old!r} is not in {path} on {self.name}"
         self.path(path).write_text(text.replace(old, new))
+
+    def use_transport(self, transport):
+        """Configure the next daemon."""
+        self.path("/etc/cluster.toml").write_text(f'[network]\ntransport = "{transport}"\n')
+        self.options = ("--config", "/etc/cluster.toml")
 
     def stop_daemon(self):
         self.send(signal.SIGTERM)

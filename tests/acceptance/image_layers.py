@@ -1,4 +1,4 @@
-"""Build and cache the image layers with Postgres, Redis, nginx, Python and the example's requirements."""
+"""Build and cache the image layers with Postgres, Redis, nginx, etcd, iperf3, Python and the example's requirements."""
 
 import fcntl
 import hashlib
@@ -14,7 +14,7 @@ from tests.integration.node import ROOT
 
 EXAMPLE = ROOT / "orca" / "examples" / "guestbook"
 REQUIREMENTS = EXAMPLE / "app" / "requirements.txt"
-PACKAGES = "postgresql,redis-server,nginx-light,python3"
+PACKAGES = "postgresql,redis-server,nginx-light,python3,etcd-server,etcd-client,iperf3"
 SITE_PACKAGES = "usr/local/lib/python3.11/dist-packages"
 UNUSED = (
     "dev/*", "var/cache/*", "var/lib/apt", "var/lib/dpkg", "var/lib/postgresql/*", "etc/ssl/private/*",
@@ -28,23 +28,26 @@ SERVER_FILES = (
     "usr/lib/*/libstdc++*", "usr/lib/*/libunistring*", "usr/lib/*/libp11*", "usr/lib/*/libdb-*", "usr/lib/*/security",
 )  # fmt: skip
 """The second layer. The app's image does without it, and so is quicker to copy between hosts."""
+ETCD_FILES = ("usr/bin/etcd*",)
+"""A layer that only etcd's image has."""
 
 
 def image_layers():
-    """Return the paths of the base layer and the server layer, rebuilt when this file or the requirements change."""
+    """Return the paths of the base, server and etcd layers, rebuilt when this file or the requirements change."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "orca-tests"
     cache.mkdir(parents=True, exist_ok=True)
     recipe = hashlib.sha256(Path(__file__).read_bytes() + REQUIREMENTS.read_bytes()).hexdigest()[:16]
-    layers = [cache / f"{name}-{recipe}.tar.gz" for name in ("base", "servers")]
+    layers = [cache / f"{name}-{recipe}.tar.gz" for name in ("base", "servers", "etcd")]
     with (cache / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not all(layer.exists() for layer in layers):
             with scratch_directory() as scratch:
                 root = scratch / "root"
                 _install(root)
-                servers = [f"./{path.relative_to(root)}" for pattern in SERVER_FILES for path in root.glob(pattern)]
-                _pack(root, ["."], UNUSED + SERVER_FILES, layers[0])
-                _pack(root, servers, UNUSED, layers[1])
+                _pack(root, ["."], UNUSED + SERVER_FILES + ETCD_FILES, layers[0])
+                for patterns, layer in zip((SERVER_FILES, ETCD_FILES), layers[1:], strict=True):
+                    paths = [f"./{path.relative_to(root)}" for pattern in patterns for path in root.glob(pattern)]
+                    _pack(root, paths, UNUSED, layer)
     return layers
 
 

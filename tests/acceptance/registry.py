@@ -37,7 +37,10 @@ IMAGES = {
     "redis:7": {"Cmd": ["redis-server", "--protected-mode", "no"], "WorkingDir": "/data", "Volumes": {"/data": {}}},
     "nginx:stable": {"Cmd": ["nginx", "-g", "daemon off;"], "StopSignal": "SIGQUIT"},
     "python:3.11-slim": {"Cmd": ["python3"]},
+    "etcd:3": {"Cmd": ["etcd"]},
 }
+LAYERS = {"python": (0,), "etcd": (0, 2)}
+"""Indexes into `image_layers()`, for the images that do not consist of the first two."""
 
 
 class Registry:
@@ -51,19 +54,20 @@ class Registry:
         """Point the tag at an image that has `IMAGE_BUILD=build` in its environment, and return its digest."""
         name, tag = image.split(":")
         repository = f"{self.url}/v2/library/{name}"
-        count = 1 if name == "python" else 2
+        indexes = LAYERS.get(name, (0, 1))
+        layers = [self._layers[index] for index in indexes]
         config = {
             "os": "linux",
             "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
             "config": {**IMAGES[image], "Env": [PATH, f"IMAGE_BUILD={build}", *IMAGES[image].get("Env", ())]},
-            "rootfs": {"type": "layers", "diff_ids": self._diff_ids[:count]},
-            "history": [{"created_by": "debootstrap"}] * count,
+            "rootfs": {"type": "layers", "diff_ids": [self._diff_ids[index] for index in indexes]},
+            "history": [{"created_by": "debootstrap"}] * len(layers),
         }
         manifest = {
             "schemaVersion": 2,
             "mediaType": "application/vnd.docker.distribution.manifest.v2+json",
             "config": self._upload(repository, "container.image.v1+json", json.dumps(config).encode()),
-            "layers": [self._upload(repository, "image.rootfs.diff.tar.gzip", layer) for layer in self._layers[:count]],
+            "layers": [self._upload(repository, "image.rootfs.diff.tar.gzip", layer) for layer in layers],
         }
         body = json.dumps(manifest).encode()
         self._put(f"{repository}/manifests/{tag}", body, manifest["mediaType"])

@@ -3,6 +3,7 @@
 The databases all run on the first host, without constraints: only their data can keep them there.
 """
 
+from collections import Counter
 from types import SimpleNamespace
 
 import pytest
@@ -66,6 +67,20 @@ def write_config(host, text):
 
 def served_by_nginx(cluster):
     return {replica.get(80, "/").text for replica in cluster.ready_replicas(WEB)}
+
+
+def check_events_are_listed_once(host):
+    """Assert that `host` shows each event of a Raft entry once, whichever releases recorded it."""
+
+    def has_merged_all():
+        reply = host.get("/v1/events?everywhere=1&limit=1000")
+        events = [one for one in reply.get("events", ()) if one.get("log_index")]
+        counts = Counter((one["log_index"], one["kind"], one.get("service"), one.get("allocation")) for one in events)
+        repeated = [key for key, count in counts.items() if count > 1]
+        assert not repeated, f"{host.name} lists events more than once: {repeated}"
+        return events and not reply.get("silent")
+
+    wait_for(has_merged_all, f"{host.name} lists the events of every node")
 
 
 def upgrade(cluster, host, release, *, is_slow):
@@ -139,6 +154,21 @@ def test_upgrading_a_node_replaces_no_container_and_deploys_still_work(cluster, 
     check_databases(writers, update=0)
     assert served_by_nginx(cluster) == {"original"}
     assert cluster.container_starts() == before
+    for host in cluster.hosts:
+        check_events_are_listed_once(host)
+
+
+def test_containers_of_the_old_release_reach_each_other_through_the_tunnel(cluster):
+    (app,) = cluster.replicas("storage/app-named")
+    query = "select inet_client_addr() << '10.48.0.0/12'"
+    script = (
+        "import os, psycopg2; cursor = psycopg2.connect(os.environ['DATABASE_URL']).cursor(); "
+        f"cursor.execute({query!r}); print(cursor.fetchone()[0])"
+    )
+    wait_for(
+        lambda: app.host.docker("exec", app.container["Id"], "python3", "-c", script).strip() == "True",
+        "Postgres sees the app's cluster address",
+    )
 
 
 def test_an_old_service_keeps_its_image_although_the_tag_moved(cluster):

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import threading
+import time
 
 from tests.acceptance.cluster import wait_for
 
@@ -13,10 +14,11 @@ INTERVAL_AFTER_ERROR_S = 0.25
 class Writer:
     """Writes to the app at `domain`, whose rows end up in the service `database`, with one thread per ingress host."""
 
-    def __init__(self, cluster, domain, database, hosts):
+    def __init__(self, cluster, domain, database, hosts, port=80):
         self.database = database
         self.acknowledged = []
-        self._cluster, self._domain, self._hosts = cluster, domain, hosts
+        self._cluster, self._domain, self._hosts, self._port = cluster, domain, hosts, port
+        self._acknowledged_at = []
         self._errors = []
         self._numbers = itertools.count()
         self._last_acknowledged = {host.name: -1 for host in hosts}
@@ -37,9 +39,10 @@ class Writer:
         while not self._stopping.is_set():
             number = next(self._numbers)
             row = f"{host.name}-{number}"
-            response = self._cluster.request(host, self._domain, f"/guests/{row}", "PUT")
+            response = self._cluster.request(host, self._domain, f"/guests/{row}", "PUT", self._port)
             if response.status == 201:
                 self.acknowledged.append(row)
+                self._acknowledged_at.append(time.monotonic())
                 self._last_acknowledged[host.name] = number
             else:
                 self._errors.append(f"{row}: {response.status} {response.text[:200]}")
@@ -61,6 +64,10 @@ class Writer:
         self.wait_for_writes()
         assert_stored(replica, set(self.acknowledged))
         return replica
+
+    def longest_gap_s(self):
+        """Return the longest time between two acknowledgements so far."""
+        return max(later - earlier for earlier, later in itertools.pairwise(sorted(self._acknowledged_at)))
 
     def rewind(self, backup_rows):
         """Expect only the rows of a backup and future ones. Call this while the lost database is down."""

@@ -4,7 +4,8 @@ What breaks, and the tests that show what users see then:
 
 - A container or module dies: `integration/test_faults.py::test_container_that_is_hurt_by_hand_heals`
 - It exits 0: `integration/test_faults.py::test_service_that_ends_with_exit_code_0_is_started_again`
-- It hangs: `node/reconciler/test_machine.py::test_a_copy_that_fails_its_liveness_probe_is_stopped_and_started_again`
+- It hangs:
+  `node/workloads/reconciler/test_machine.py::test_a_copy_that_fails_its_liveness_probe_is_stopped_and_started_again`
 - A node loses power: `cluster/test_bed.py::test_the_leaders_computer_loses_its_power_and_users_hardly_notice`
 - All do: `cluster/test_bed.py::test_all_is_there_again_after_all_lost_their_power`
 - A node is cut off:

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 import msgspec
 
-from node.api.routes import ROUTES
 from tests.cluster.computers import Computer
+from tests.node.api.endpoints import ROUTES
 
 OWN: Final = {"/", "/healthz", "/metrics", "/v1/gossip", "/v1/logs", "/v1/node", "/v1/openapi.json", "/v1/watch"}
 """Routes that say something of the node which is asked, or nothing in JSON."""

@@ -15,8 +15,8 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from simulations.checkers.linearizable import judge_history
-from simulations.history import Ending, History, Record
+from simulations.checkers.linearizable import check_history
+from simulations.operation_history import Ending, History, Record
 from simulations.registers import Kind, Operation, Outcome
 from tests.cluster.cluster import CHANGED, Cluster, Peer
 from tests.integration.node import Reply, until
@@ -140,7 +140,7 @@ class Clients:
             last = Record("last", Operation(request=f"last{number}", key=key, kind=Kind.READ), time.monotonic_ns())
             last.end(Ending.DONE, time.monotonic_ns(), Outcome(value=" ".join(found)))
             history.add(last)
-        bad = [str(verdict) for verdict in judge_history(history) if not verdict.is_linearizable]
+        bad = [str(verdict) for verdict in check_history(history) if not verdict.is_linearizable]
         assert not bad, f"seed {self.seed}: " + "\n".join(bad)
         return self.describe(len(words))
 

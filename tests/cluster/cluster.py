@@ -18,9 +18,9 @@ from typing import Any
 
 import msgspec
 
+from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ServiceName
 from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
-from orca.model.view import DeployRequest
 from tests.integration.node import ROOT, Node, Reply, fetch, until
 from tests.ports import free_port
 

@@ -41,8 +41,9 @@ class Computer:
         return path.read_text(errors="replace") if path.exists() else ""
 
     def inside(self, *words: str) -> list[str]:
-        """`words` to be run on this computer."""
-        return self.host.command(*words)
+        """`words` to be run on this computer. The sockets of wireguard-go are named after the interface alone."""
+        script = 'mkdir -p "$0" /run/wireguard && mount --bind "$0" /run/wireguard && exec "$@"'
+        return self.host.command("unshare", "--mount", "sh", "-c", script, str(self.directory / "wireguard"), *words)
 
     def spawn(self, *words: str, token: str = "") -> None:
         """`orca WORDS` with this computer's settings, left running."""

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from node.store.log_store import FILE_NAME
+from node.store.raft_log_store import FILE_NAME
 
 
 def install(file: Path) -> None:

@@ -25,6 +25,8 @@ def install(file: Path) -> None:
 
 if __name__ == "__main__":
     install(Path(sys.argv.pop(1)))
+    from node.mesh import driver
     from orca.cli.main import main
 
+    driver.RECHECK_S = 1.0  # so that every jump meets a check of the peers' certificates
     main()

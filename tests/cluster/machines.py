@@ -63,6 +63,7 @@ class Machine(Computer):
 
     def boot(self) -> None:
         """Its power comes: init, then the engine. Does not wait for the engine."""
+        self.host.remove_container_links()
         self.host.plug()
         (self.directory / "resolv.conf").write_text(_NO_NAMES)
         init = _INIT.format(self.mount_script())

@@ -8,6 +8,7 @@ import contextlib
 import ctypes
 import os
 import random
+import re
 import shutil
 import socket
 import subprocess
@@ -76,6 +77,11 @@ class Host:
         _run("ip", "-n", self.name, "link", "set", "eth0", "up")
         _run("ip", "-n", self.name, "route", "replace", "default", "dev", "eth0", is_checked=False)
 
+    def remove_container_links(self) -> None:
+        """As a reboot does. A dead container's namespace, with its address, lasts while its sockets retransmit."""
+        for link in re.findall(r"^(veth\w+)@", self.run("ip", "-brief", "link"), re.MULTILINE):
+            _run("ip", "-n", self.name, "link", "delete", link, is_checked=False)
+
     def refuse(self, *match: str) -> None:
         """Drop what comes in and matches, as a firewall does: `refuse("-s", ADDRESS, "-p", "udp")`."""
         _run(*self.command("iptables", "-A", "INPUT", *match, "-j", "DROP"))
@@ -101,6 +107,8 @@ def hosts(count: int) -> Iterator[Sequence[Host]]:
         for number, host in enumerate(made, 1):
             _run("ip", "netns", "add", host.name)
             stack.callback(_run, "ip", "netns", "del", host.name, is_checked=False)
+            # wireguard-go outlives its node, and exits with its interface.
+            stack.callback(_run, "ip", "-n", host.name, "link", "del", "orca0", is_checked=False)
             port = f"p{number}"
             _run("ip", "-n", switch, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", host.name)
             _run("ip", "-n", switch, "link", "set", port, "master", bridge, "up")

@@ -58,11 +58,11 @@ def test_every_node_answers_for_the_copies_of_all_and_names_the_one_that_is_dead
         dead.process.wait(10)
         for node in cluster.living:
             problems = figures(node)
-            assert f"{dead.name} ({dead.id}) does not answer" in problems[lost]
+            assert f"{dead.name} ({dead.id}) is unreachable" in problems[lost]
             assert not any(problem for copy, problem in problems.items() if copy != lost)
             silent = [one for one in lines(node) if one["stream"] == "orca"]
             assert [one["allocation"] for one in silent] == [lost], "the only line there is: hello writes nothing"
-            assert "was last heard of" in silent[0]["text"]
+            assert "last seen" in silent[0]["text"]
             reply = node.cli("events", "-n", "5", "--json").good().json()
             assert [one["name"] for one in reply["silent"]] == [dead.name]
 

@@ -135,8 +135,8 @@ def test_a_command_runs_in_any_copy_from_any_computer(bed: Bed) -> None:
     finally:
         gone.spawn("up")
     assert refused.code != 0
-    assert f"{gone.name} ({copies[number]['node']}) does not answer" in refused.err
-    assert "it was last heard of" in refused.err
+    assert f"{gone.name} ({copies[number]['node']}) is unreachable" in refused.err
+    assert "last seen" in refused.err
 
 
 def refusal(one: Machine, name: str) -> str:

@@ -5,6 +5,7 @@ import os
 import re
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 import trio
@@ -13,7 +14,7 @@ from trio_websocket import ConnectionClosed, wrap_client_stream
 from tests.cluster.cluster import SETTLE_S, Cluster, Peer, show_logs
 from tests.images import ensure_image, remove_by_label
 from tests.integration.node import until
-from tests.integration.services import HELLO_WAT, container, module
+from tests.integration.services import HELLO_WAT, container, module, worker
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow]
 WEBSOCKET_SERVER = r"""cat > /tmp/serve <<'END'
@@ -63,15 +64,47 @@ async def test_a_daemon_reloads_and_stops_cleanly_with_a_websocket_open_from_ano
                 with pytest.raises(ConnectionClosed):
                     await websocket.get_message()
 
-    (token,) = re.findall(r"a node joined .* token=(\w+)", ingress.log)
+    (token,) = re.findall(r"node joined .* token=(\w+)", ingress.log)
     ingress.cli("token", "revoke", token).good()  # a reload must not need it again
     await signal_during_a_session(signal.SIGUSR2)
-    until(lambda: host.answers() and "was running already" in host.log, "the same process runs a new daemon", SETTLE_S)
+    until(lambda: host.answers() and "has been adopted" in host.log, "the same process runs a new daemon", SETTLE_S)
     upgrade = {"connection": "upgrade", "upgrade": "websocket"}
     until(lambda: ingress.through_proxy("/chat", headers=upgrade).status == 101, "the route is back", SETTLE_S)
     await signal_during_a_session(signal.SIGTERM)
     assert host.process.wait(SETTLE_S) == 0
     assert "Traceback" not in host.log
+
+
+def test_a_restart_replaces_no_container(tmp_path: Path) -> None:
+    ensure_image()
+    cluster = Cluster(tmp_path, 2)
+    leader, host = cluster.nodes = [DockerPeer(**vars(one)) for one in cluster.nodes]
+    with contextlib.ExitStack() as stack:
+        stack.callback(show_logs, cluster.nodes)
+        stack.callback(cluster.kill_all)
+        cluster.start()
+        leader.cluster = leader.get("/v1/status").json()["cluster"]
+        stack.callback(remove_by_label, f"orca.cluster={leader.cluster}")
+        stack.callback(cluster.kill_all)
+        host.file("hello.wat", HELLO_WAT)
+        host.cli("deploy", host.file("pinned.toml", module("pinned", more='[service.placement]\nnode = "n2"'))).good()
+        services = container(replicas=2, more='health = "/web/"\n[service.placement]\nspread = "zone"')
+        services += worker("agent", "exec sleep 600").replace("replicas = 1", 'mode = "global"')
+        leader.cli("deploy", leader.file("services.toml", services)).good()
+        assert {one["node"] for one in leader.copies("default/web")} == {leader.id, host.id}
+        before = leader.started_at()
+
+        host.kill()
+        # The module ended with its daemon, so it is the first to be lost.
+        until(lambda: "no eligible node" in str(leader.service("default/pinned")), "the module is lost", SETTLE_S)
+        host.start()
+        until(lambda: host.log.count("has been adopted") == 2, "both containers are adopted", SETTLE_S)
+        assert host.stop() == 0
+        host.start()
+        until(lambda: host.log.count("has been adopted") == 4, "both containers are adopted again", SETTLE_S)
+        for name in ("default/web", "default/agent"):
+            leader.wait_ready(name, 2)
+        assert leader.started_at() == before
 
 
 def test_a_deploy_succeeds_once_the_replica_of_a_node_that_never_returned_is_replaced(pair: Cluster) -> None:

@@ -101,7 +101,7 @@ def test_nodes_beside_agents_form_a_cluster_that_serves_and_survives_a_node_and_
 
         three.kill()  # its agent goes on
         wait_states([one, two], {"n1": "alive", "n2": "alive", "n3": "failed"})
-        wait_event(one, "member.failed", "although its Serf agent lives")
+        wait_event(one, "member.failed", "although its Serf agent")
         until(lambda: serves(one), "the others serve", SETTLE_S)
         three.start()
         wait_states(cluster.nodes, {"n1": "alive", "n2": "alive", "n3": "alive"})
@@ -120,7 +120,7 @@ def check_members(one: Peer, agents: list[RealAgent]) -> None:
     assert seen["heard_age_ms"] is not None
     assert f"id={members_of(one)['n3']['id']}" in agents[0].line_of("real3")
     said = one.cli("gossip").good().out
-    assert f"membership is kept by the Serf agent at {agents[0].rpc}" in said
+    assert f"delegated to the Serf agent at {agents[0].rpc}" in said
     assert one.get("/v1/gossip").json()["problem"] == ""
 
 
@@ -139,8 +139,8 @@ def check_agent_comes_back(cluster: Cluster, agent: RealAgent) -> None:
     one, two, three = cluster.nodes
     agent.kill()
     wait_states([one, three], {"n1": "alive", "n2": "failed", "n3": "alive"})
-    wait_event(two, "agent.lost", f"the Serf agent at {agent.rpc} cannot be asked")
-    assert "cannot be asked" in two.get("/v1/gossip").json()["problem"]
+    wait_event(two, "agent.lost", f"the Serf agent at {agent.rpc} is unreachable")
+    assert "is unreachable" in two.get("/v1/gossip").json()["problem"]
     refused = two.cli("gossip", "send", "hello")
     assert refused.code == 5, refused
     assert agent.rpc in refused.err
@@ -185,7 +185,7 @@ def test_keys_of_all_agents_are_rotated_through_the_agent() -> None:
         def rotate() -> bool:
             """Of a query between so few members one in 27 misses somebody; people do it again then."""
             done = node.cli("gossip", "keys", "rotate")
-            return done.code == 0 and "done: only the new key is left" in done.out
+            return done.code == 0 and "done: only the new key remains" in done.out
 
         until(rotate, "the key is rotated", SETTLE_S)
         for agent in agents:
@@ -208,7 +208,7 @@ def check_newcomer(cluster: Cluster, agents: list[RealAgent]) -> None:
     wait_states(cluster.nodes, {"n1": "alive", "late": "alive"})
     late.kill()
     wait_states([node], {"n1": "alive", "late": "failed"})
-    assert f"{late.id} failed" in node.cli("gossip", "keys", "rotate").err, "nobody is locked out"
+    assert f"locked out: {late.id}" in node.cli("gossip", "keys", "rotate").err, "nobody is locked out"
 
     def rotate() -> bool:
         return node.cli("gossip", "keys", "rotate", "--allow-absent").code == 0
@@ -223,7 +223,7 @@ def test_a_node_starts_without_its_agent_and_finds_it_when_it_comes(tmp_path: Pa
     node = Peer(tmp_path, config=delegating(agent))
     try:
         node.start()
-        wait_event(node, "agent.lost", f"the Serf agent at {agent.rpc} cannot be asked")
+        wait_event(node, "agent.lost", f"the Serf agent at {agent.rpc} is unreachable")
         assert node.write("kept", "alone").status in CHANGED, "it is a cluster of its own"
         agent.start()
         wait_event(node, "agent.found", agent.rpc)
@@ -240,7 +240,7 @@ def test_an_agent_that_refuses_the_key_is_named_and_ends_nothing_that_runs() -> 
         node = Peer(Path(made), config=delegating(agent, "wrong"))
         try:
             node.start()
-            wait_event(node, "agent.lost", "refuses gossip.agent.key")
-            assert "refuses gossip.agent.key" in node.get("/v1/gossip").json()["problem"]
+            wait_event(node, "agent.lost", "rejects gossip.agent.key")
+            assert "rejects gossip.agent.key" in node.get("/v1/gossip").json()["problem"]
         finally:
             node.kill()

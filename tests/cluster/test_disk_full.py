@@ -109,7 +109,7 @@ def bear(cluster: Cluster, harm: Callable[[Peer], Callable[[], None]], words: li
         words.append(f"{harm.__name__}{number}")
         cluster.write("kept", words[-1], through=others[number % 2], padding=PADDING)
     assert cluster.wait_leader(other_than=leader) in others
-    until(lambda: "takes no write" in refusal(leader), "the node says what is wrong with it", SETTLE_S)
+    until(lambda: "store rejects writes" in refusal(leader), "the node says what is wrong with it", SETTLE_S)
     assert leader.is_running, f"its disk ended the process:\n{leader.log[-2000:]}"
     until(lambda: has_alert(others[0], leader), "an alert tells of it while it lasts", SETTLE_S)
     for node in cluster.nodes:

@@ -62,8 +62,8 @@ def test_wrong_used_expired_and_foreign_tokens_are_refused_by_name_and_nothing_c
         peer = newcomer(tmp_path)
         wrong = token[:-8] + "aaaaaaaa"
         cases = (
-            ("orca-nonsense", 2, "this is no join token"),
-            (wrong, 7, "is not valid here"),
+            ("orca-nonsense", 2, "invalid join token"),
+            (wrong, 7, "is not valid: mistyped"),
             (foreign, 7, "Nothing was sent"),
         )
         for text, code, words in cases:
@@ -222,7 +222,7 @@ def test_a_removed_node_is_locked_out_everywhere_within_five_seconds_and_for_eve
         old_keys = gossip_keys(leader)
         began = time.monotonic()
         reply = leader.cli("nodes", "rm", removed.name).good()
-        assert "no node of this cluster any more" in reply.out
+        assert f"removed {removed.name} ({removed.id})" in reply.out
         locked_out(cluster, removed)
         print(f"locked out after {time.monotonic() - began:.2f} s")  # noqa: T201
         cluster.nodes.remove(removed)
@@ -234,10 +234,10 @@ def test_a_removed_node_is_locked_out_everywhere_within_five_seconds_and_for_eve
             assert f"{removed.name} ({removed.id}) was removed from this cluster" in status.out
             told = removed.cli("token", "create")
             assert told.code == 7, told
-            assert "takes no commands" in told.err
+            assert "no longer accepts commands" in told.err
             assert "orca token create" in told.err, "and the way out"
             assert removed.get("/v1/services").json()["services"] is not None
-            until(lambda: "secrets have a new data key" in leader.log, "the key that it knew is replaced", SETTLE_S)
+            until(lambda: "rotated the data key" in leader.log, "the key that it knew is replaced", SETTLE_S)
             os.kill(removed.pid, signal.SIGKILL)
             removed.process.wait(10)  # type: ignore[union-attr]
             refused = join(removed, leader.make_token(), leader)
@@ -287,7 +287,7 @@ def test_a_change_of_the_ca_gives_every_node_a_new_certificate_and_drops_the_old
         cluster.wait_words("kept", ["word"])
         with_old = join(newcomer(leader.directory), token, leader)
         assert with_old.returncode == 7
-        assert "older than a change of its CA" in with_old.stderr
+        assert "predates a CA rotation" in with_old.stderr
         leader.kill()
         cluster.wait_leader(other_than=leader)
         cluster.write("kept", "anew")

@@ -90,8 +90,8 @@ def test_a_node_whose_peers_all_moved_finds_them_by_a_seed_with_a_name() -> None
             node.gossip, node.mesh = free_port(), free_port()
         two.options = (*two.options, "--seed", "no-such-name.invalid", "--seed", f"localhost:{one.gossip}")
         two.spawn()  # before there is anybody
-        until(lambda: "no peer answers yet" in two.log, "it says whom it waits for", SETTLE_S)
-        assert "'no-such-name.invalid' is not known to the resolver" in two.log
+        until(lambda: "no seed responded" in two.log, "it says whom it waits for", SETTLE_S)
+        assert "cannot resolve 'no-such-name.invalid'" in two.log
         one.start()
         two.wait_up()
         wait_alive([one, two], "n1", "n2")

@@ -86,13 +86,13 @@ def all_known(cluster: Cluster) -> bool:
 def test_a_drained_node_is_emptied_start_first_and_any_node_says_how_far_that_is(cluster: Cluster) -> None:
     first, second, third = cluster.nodes
     done = first.cli("drain", third.name, "--reason", "new disk", "--timeout", "60s").good()
-    assert "nothing is left on it" in done.out
+    assert "no replicas left" in done.out
     assert care(second, third.name)["reason"] == "new disk"
     assert third.id not in ready_on(second)
     assert len(ready_on(second)) == 3
     why = second.cli("why", "hello").good()
     assert "no: is drained (new disk)" in why.out
-    assert "belongs here" in why.out
+    assert "is correctly placed" in why.out
     second.cli("undrain", third.name).good()
     second.cli("label", third.name, "disk=ssd").good()
     assert first.cli("label", third.name).good().out.splitlines() == ["disk=ssd", "zone=z2"]

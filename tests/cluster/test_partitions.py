@@ -84,7 +84,7 @@ def check_ages(node: Peer, half: list[Peer], lost: list[Peer], since_cut_s: floa
             assert one["name"] in names(half)
             assert one["heard_age_ms"] < SETTLE_S * 1000
     table = node.cli("nodes").good().out
-    assert f"3 of 6 alive, as {node.name} (*) sees it" in table
+    assert f"3 of 6 alive, as seen by {node.name} (*)" in table
     assert sum(" ago " in line and " failed " in line for line in table.splitlines()) == 3, table
 
 

@@ -67,7 +67,7 @@ def test_any_node_proves_a_domain_every_node_shows_its_certificate_and_a_lost_on
         relayed = free_port()
         service = first.file("shop.toml", SERVICE.format(relayed=relayed))
         early = first.cli("deploy", service)
-        assert "this cluster asks no public CA" in early.err
+        assert "no public CA is configured" in early.err
         for number, name in enumerate(("one.example", "two.example", "three.example", "lost.example")):
             ca.dns("add-a", host=f"{name}.", addresses=[f"127.0.0.{number + 1}"])
 
@@ -105,5 +105,5 @@ def test_any_node_proves_a_domain_every_node_shows_its_certificate_and_a_lost_on
         until(lambda: not before & everywhere("one.example"), "every node shows the next certificate", SETTLE_S)
         assert order_of(first, "lost.example")["failures"] == 0
         first.cli("certs", "off").good()
-        assert "no public CA is asked" in first.cli("certs").good().out
+        assert "no ACME CA is configured" in first.cli("certs").good().out
         assert "" not in everywhere("one.example"), "what there is is shown on"

@@ -50,7 +50,7 @@ def test_voter_that_is_killed_for_good_is_replaced_and_the_next_write_takes_an_e
         assert table[new_leader.name][:2] == ["leader", "alive"], shown
         assert table[leader.name][:2] == ["-", "failed"], shown
         assert "3 of 3 voters alive, 3 wanted" in shown
-        assert f"last change: {leader.name} votes no more: it has been dead for" in shown
+        assert f"last change: {leader.name} was removed from the Raft group: it has been dead for" in shown
         cluster.wait_words("kept", ["before", "after"])
         print(f"first write {took_s:.2f} s after the leader was killed")  # noqa: T201
         assert took_s < 20 * ELECTION_TIMEOUT_S, "an election, not a time-out of people's patience"
@@ -77,7 +77,7 @@ def test_group_that_lost_its_quorum_for_good_is_started_anew_from_a_survivor() -
 
         shown = orca(survivors[0], "quorum").stdout
         assert "0 of 3 voters alive, 3 wanted" in shown
-        assert "no quorum: what runs goes on running, and nothing new can be decided" in shown
+        assert "no quorum: workloads keep running, but no changes can be made" in shown
         epoch = re.search(r"epoch (\d+)", shown)
         until(
             lambda: "quorum-at-risk:cluster" in orca(survivors[0], "alerts").stdout, "that is an alert, too", SETTLE_S

@@ -75,11 +75,11 @@ def check_columns(one: Peer, real: RealAgent) -> None:
     assert (node["zone"], node["version"]) == ("z1", own["version"])
     table = one.cli("nodes").good().out
     head, *lines = table.splitlines()
-    assert head.split() == ["NAME", "ADDRESS", "STATE", "FOR", "HEARD", "RTT", "ZONE", "VERSION"]
+    assert head.split() == ["NAME", "ADDRESS", "STATE", "FOR", "SEEN", "RTT", "ZONE", "VERSION"]
     row = next(line for line in lines if line.startswith(real.name)).split()
     assert row[1:3] == [real.address, "alive"]
     assert row[-1] == "serf"
-    assert "4 of 4 alive, as n1 (*) sees it" in table
+    assert "4 of 4 alive, as seen by n1 (*)" in table
     status = one.get("/v1/gossip").json()
     assert status["is_encrypted"]
     assert status["counts"]["probes"] > 0
@@ -100,7 +100,7 @@ def check_rotation(two: Peer, real: RealAgent, key: str) -> None:
     def rotate() -> bool:
         done = two.cli("gossip", "keys", "rotate")
         assert done.code in {0, 1, 5}, done
-        return done.code == 0 and "done: only the new key is left" in done.out
+        return done.code == 0 and "done: only the new key remains" in done.out
 
     until(rotate, "the key is rotated", SETTLE_S)
     listed = serf(real.rpc, "keys", "-list").stdout
@@ -191,9 +191,9 @@ def check_keys(rpc: str) -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ('[gossip.rpc]\nhost = "0.0.0.0"\n', "set gossip.rpc.key"),
-        (f'[gossip]\nbackend = "serf"\nkey = "{KEY}"\n', "gossip.key is of no use"),
-        ("[gossip.agent]\nport = 7374\n", "nothing asks it"),
+        ('[gossip.rpc]\nhost = "0.0.0.0"\n', "requires gossip.rpc.key"),
+        (f'[gossip]\nbackend = "serf"\nkey = "{KEY}"\n', "gossip.key has no effect"),
+        ("[gossip.agent]\nport = 7374\n", "gossip.agent is set but unused"),
     ],
     ids=["an open port without a key", "a key that nobody uses", "an agent that nobody asks"],
 )

@@ -5,16 +5,18 @@ import ctypes
 import re
 import signal
 import socket
+import subprocess
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import dnslib
 import pytest
 
 from tests.cluster.computers import SETTLE_S, alive
 from tests.cluster.machines import Machine, machines, need_engines
 from tests.images import docker
-from tests.integration.node import pause, until
+from tests.integration.node import WaitTimeoutError, pause, until
 from tests.integration.services import worker
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow]
@@ -47,7 +49,7 @@ class Client:
         self.id = container_ids(host, service, project)[0]
         template = "{{.NetworkSettings.SandboxKey}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}"
         namespace, self.address, *_ = docker("inspect", "-f", template, self.id, host=host.engine).split()
-        self._namespace = Path(f"/proc/{host.init}/root{namespace}")
+        self.namespace = Path(f"/proc/{host.init}/root{namespace}")
 
     def resolve(self, name: str) -> str:
         output = docker("exec", self.id, "sh", "-c", f"busybox ping -c1 -W1 {name}; true", host=self.host.engine)
@@ -55,7 +57,7 @@ class Client:
 
     def open(self, kind: int = socket.SOCK_STREAM) -> socket.socket:
         def create() -> socket.socket:
-            with self._namespace.open() as namespace:
+            with self.namespace.open() as namespace:
                 assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
             return socket.socket(socket.AF_INET, kind)
 
@@ -85,10 +87,15 @@ def start(host: Machine) -> None:
     host.spawn("up")
     until(lambda: host.json("status"), "the node responds", SETTLE_S)
 
-    def are_ready() -> bool:
-        return all(one["is_ready"] for one in host.ask("/v1/allocations")["allocations"] if one["desired"] == "running")
+    def unready() -> list[dict]:
+        allocations = host.ask("/v1/allocations")["allocations"]
+        return [one for one in allocations if one["desired"] == "running" and not one["is_ready"]]
 
-    until(are_ready, "all replicas are adopted", SETTLE_S)
+    try:
+        until(lambda: not unready(), "all replicas are adopted", SETTLE_S)
+    except WaitTimeoutError as error:
+        error.add_note(f"not ready: {unready()}\n---- log\n{host.log[-6000:]}")
+        raise
 
 
 @pytest.fixture(scope="module")
@@ -229,7 +236,10 @@ def test_a_container_address_cached_before_an_upgrade_survives_redeploys(host: M
     host.host.run("iptables", "-t", "nat", "-D", "ORCA-TO-C6120000", "1")  # leaves the rule of the first release
     start(host)
     for version, node in (("two", "n1"), ("three", "n2")):
+        (replaced,) = container_ids(host, "old")
         deploy(host, echo("old", version, node=node))
+        # A deploy ends while the old replica drains, and until it has stopped, the address is still its own.
+        until(lambda replaced=replaced: replaced not in container_ids(host, "old"), "the old replica stops", SETTLE_S)
         assert client.version(cached) == version
 
 
@@ -243,4 +253,79 @@ def test_the_rules_return_after_a_firewall_reload(host: Machine, client: Client)
             return client.version(address) == "one"
         return False
 
-    until(is_reached, "the service is reachable again")
+    until(is_reached, "the service is reachable again", 2 * SETTLE_S)  # one attempt may take 30 s
+
+
+def test_every_name_crosses_hosts_and_an_internal_network_reaches_nothing_else(hosts: Sequence[Machine]) -> None:
+    host = hosts[0]
+    if host.has_ended:
+        start(host)
+    back, shared = "back = { internal = true }", 'edge = { name = "edge" }'
+    names = 'hostname = "box"\naliases = ["far.example.test"]'
+    deploy(
+        host,
+        echo("far", "far", node="n2", more=f"{names}\nnetworks = {{ {back} }}")
+        + echo("near", "near", more=f'links = {{ sql = "far" }}\nnetworks = {{ {back} }}')
+        + echo("both", "both", more=f'links = {{ sql = "far" }}\nnetworks = {{ {back}, {shared} }}'),
+        "--project",
+        "inner",
+    )
+    deploy(host, echo("other", "other", node="n2", more=f"networks = {{ {shared} }}"), "--project", "outer")
+    near, both = Client(host, "near", "inner"), Client(host, "both", "inner")
+    # Newer engines give an internal network no default route.
+    routes = ("nsenter", f"--net={near.namespace}", "ip", "route")
+    default = subprocess.run([*routes, "show", "default"], capture_output=True, text=True, check=True).stdout.split()
+    subprocess.run([*routes, "flush", "exact", "0/0"], check=True)
+    for client in (near, both):
+        for name in ("far", "box", "far.example.test", "sql", "inner-far-1"):
+            assert client.version(client.resolve(name)) == "far", name
+    assert both.version(both.resolve("near")) == "near"
+    assert both.version(both.resolve("other")) == "other"
+    if default:
+        subprocess.run([*routes, "add", *default], check=True)
+    for client, expected in ((both, "reached"), (near, "")):
+        script = f"busybox ping -c1 -W2 {hosts[1].host.address} > /dev/null && echo reached; true"
+        assert docker("exec", client.id, "sh", "-c", script, host=host.engine).strip() == expected
+
+
+def test_a_service_with_its_own_dns_server_still_resolves_services(host: Machine) -> None:
+    deploy(host, echo("picky", more='dns = "127.0.0.9"'))
+    picky = Client(host, "picky")
+    with picky.open(socket.SOCK_DGRAM) as server, ThreadPoolExecutor(1) as thread:
+        server.bind(("127.0.0.9", 53))
+        resolved = thread.submit(picky.resolve, "own.test.")
+        server.settimeout(0.1)
+        while not resolved.done():
+            with contextlib.suppress(TimeoutError):
+                packet, peer = server.recvfrom(512)
+                response = dnslib.DNSRecord.parse(packet).reply()
+                if response.q.qtype == dnslib.QTYPE.A:
+                    response.add_answer(*dnslib.RR.fromZone("own.test. 1 A 127.0.0.77"))
+                server.sendto(response.pack(), peer)
+    assert resolved.result() == "127.0.0.77"
+    assert picky.resolve("client").startswith("198.18.")
+
+
+def test_a_replica_whose_resolv_conf_was_deleted_starts_again(host: Machine) -> None:
+    deploy(host, echo("lost"))
+    (before,) = container_ids(host, "lost")
+    allocation = docker("inspect", "-f", '{{index .Config.Labels "orca.allocation"}}', before, host=host.engine).strip()
+    (host.data / "resolv-conf" / allocation).unlink()
+    docker("kill", before, host=host.engine)
+    until(lambda: set(container_ids(host, "lost")) - {before}, "it has a new container", SETTLE_S)
+    assert Client(host, "lost").resolve("client").startswith("198.18.")
+
+
+def test_containers_start_on_an_engine_that_cannot_see_the_data_directory(host: Machine) -> None:
+    host.kill()
+    hidden = host.data / "resolv-conf"
+    # The daemon gets a mount namespace of its own, in which it sees other files than the engine.
+    script = f'mount -t tmpfs hidden {hidden} && exec "$@"'
+    with pytest.MonkeyPatch.context() as patch:
+        inside = host.inside
+        patch.setattr(host, "inside", lambda *words: inside("unshare", "--mount", "sh", "-c", script, "sh", *words))
+        host.spawn("up")
+    until(lambda: host.json("status"), "the node responds", SETTLE_S)
+    deploy(host, echo("confined"))
+    assert "cannot mount from the data directory" in host.log
+    assert Client(host, "confined").resolve("client").startswith("198.18.")

@@ -185,7 +185,7 @@ def started(one: Machine) -> str:
 
 
 def adoptions(one: Machine) -> int:
-    return one.log.count("two.1 was running already and is kept")
+    return one.log.count("two.1 was already running and has been adopted")
 
 
 def test_a_new_version_and_a_drain_hand_the_lease_over(bed: Sequence[Machine], log: Path) -> None:

@@ -59,7 +59,7 @@ def test_a_worker_gets_the_secrets_of_its_copies_decides_nothing_and_lets_nobody
             assert cluster.voters(worker) == ["n1"]
             refused = join(newcomer(tmp_path), founder.make_token(), worker)
             assert refused.returncode == 7, refused.stderr
-            assert "w1 is a worker, which cannot sign certificates" in refused.stderr
+            assert "w1 is a worker and cannot sign certificates" in refused.stderr
             assert founder.address in refused.stderr, "who can is named"
             assert known_nodes(founder) == {"n1", "w1"}
         finally:

@@ -8,13 +8,13 @@ from typing import Any
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.log_store_interface import LoadedLog, LogWrite, MemoryLogStore
 from consensus.raft import Message
 from consensus.replica import AppliedCommand, Replica
-from consensus.scheduler.beliefs import Beliefs
+from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode
-from consensus.storage import LoadedLog, LogWrite, MemoryLogStore
-from node.bell import Bell
+from node.core.wakeup import Wakeup
 from orca.errors import OrcaError
 from orca.model.ids import NodeId
 from orca.model.units import Instant, WallMs
@@ -45,7 +45,7 @@ class Peer:
         self.fault: OrcaError | None = None
         """What the disk says from now on; the first write that hears it is on the disk all the same."""
         self.refusals: list[str] = []
-        self.regrouped, self.decided = Bell(), Bell()
+        self.regrouped, self.decided = Wakeup(), Wakeup()
         """Rung as a node's wiring does."""
         self.driver = self.make()
 
@@ -63,7 +63,7 @@ class Peer:
             Clock(),
             write=self.write,
             load=self.load,
-            beliefs=Beliefs,
+            beliefs=ObservedState,
             listener=self,
             transport=_Wire(self.group, self.node),
             offload=at_once,
@@ -81,16 +81,16 @@ class Peer:
         return self.store.load()
 
     def applied(self, commands: list[AppliedCommand]) -> None:
-        self.decided.ring()
+        self.decided.notify()
         self.applied_names += [one.command.name for one in commands if isinstance(one.command, AdmitNode)]
 
     def restored(self) -> None:
-        self.decided.ring()
+        self.decided.notify()
         self.restores += 1
 
     def group_changed(self) -> None:
-        self.regrouped.ring()
-        self.decided.ring()
+        self.regrouped.notify()
+        self.decided.notify()
 
     def outranked(self, epoch: int) -> None:
         self.outranked_by.append(epoch)

@@ -20,8 +20,8 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
-from orca.model.deploying import DeploySpec
 from orca.model.ids import LogIndex, ProjectName, RequestId, ServiceId, ServiceName, SpecRevision
+from orca.model.rollout_settings import DeploySpec
 from orca.model.spec import ContainerImage, ServiceSpec, template_of
 from orca.model.units import WallMs
 

@@ -11,13 +11,14 @@ import pytest
 import trio
 import trio.testing
 
-import consensus.asking
+import consensus.proposals_and_reads
 from consensus.driver import ReplicaDriver
+from consensus.log_store_interface import Entry, HardState, LogWrite, MemoryLogStore
 from consensus.replica import AppliedCommand, Replica
-from consensus.scheduler.beliefs import Beliefs
+from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AcquireLease, AdmitNode, PutServices, SpecEntry, StopService
-from consensus.storage import Entry, HardState, LogWrite, MemoryLogStore
+from orca.clock_rng_ids import IdSource
 from orca.errors import (
     NotAvailableError,
     PayloadTooLargeError,
@@ -25,10 +26,9 @@ from orca.errors import (
     ProposalLostError,
     StoreFullError,
 )
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import LeaseName, LogIndex, NodeId, RequestId, ServiceId, Term
 from orca.model.units import Instant, WallMs
-from orca.model.view import RolloutState
-from orca.sources import IdSource
 from tests.consensus.intent import CountingIds, make_spec, template
 from tests.consensus.scheduler.fake_world import make_node
 
@@ -55,7 +55,7 @@ class Rig:
 
     def __init__(self, store: MemoryLogStore | None = None, ids: IdSource | None = None, **limits: int) -> None:
         self.store = store or MemoryLogStore()
-        self.beliefs = Beliefs(nodes={NODE: make_node("a")})
+        self.beliefs = ObservedState(nodes={NODE: make_node("a")})
         self.commands: list[AppliedCommand] = []
         self.notes: list[str] = []
         self.refusals: list[str] = []
@@ -147,7 +147,7 @@ async def test_a_command_that_an_older_release_would_not_understand_is_not_propo
 async def test_several_changes_at_once_have_ends_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(Rig()) as rig:
         await rig.admit()
-        monkeypatch.setattr(consensus.asking, "PROPOSALS_MAX", 3)
+        monkeypatch.setattr(consensus.proposals_and_reads, "PROPOSALS_MAX", 3)
         names = [AdmitNode(node=NODE, name=name, at_ms=WallMs(0)) for name in ("b", "", "d", "e")]
         first, bad, last, late = await rig.driver.propose_all(names)
         assert isinstance(first, Outcome)
@@ -207,7 +207,7 @@ async def test_a_full_store_is_a_definite_no_and_costs_nothing_while_it_lasts(mo
         with pytest.raises(StoreFullError) as caught:
             await rig.put(image="web:2")
         assert caught.value.is_definite
-        rig.driver.beliefs_changed()
+        rig.driver.observed_state_changed()
         tries = rig.tries
         await trio.sleep(0.3)
         assert rig.tries - tries <= 10, "it spins on a full disk"
@@ -220,12 +220,12 @@ async def test_a_full_store_is_a_definite_no_and_costs_nothing_while_it_lasts(mo
 async def test_a_plan_that_found_no_room_on_disk_is_made_again_later(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consensus.driver, "RETRY_S", 0.05)
     async with running(Rig()) as rig:
-        rig.beliefs = Beliefs()
+        rig.beliefs = ObservedState()
         await rig.put()
         await trio.testing.wait_all_tasks_blocked(0.02)
         rig.store.bytes_max = 0
-        rig.beliefs = Beliefs(nodes={NODE: make_node("a")})
-        rig.driver.beliefs_changed()
+        rig.beliefs = ObservedState(nodes={NODE: make_node("a")})
+        rig.driver.observed_state_changed()
         await eventually(lambda: bool(rig.refusals))
         tries = rig.tries
         await trio.sleep(0.3)
@@ -284,7 +284,7 @@ async def test_a_change_whose_caller_left_happens_all_the_same_and_nobody_waits_
         rig.gate = threading.Event()
         with trio.move_on_after(0.05):
             await rig.admit("left")
-        assert not rig.driver._answers._promises
+        assert not rig.driver._pending._promises
         rig.gate.set()
         await eventually(lambda: rig.driver.state.nodes.get(NODE) is not None)
 
@@ -314,26 +314,26 @@ async def test_a_node_that_stops_says_so_to_those_who_wait_and_takes_nothing_mor
         async with trio.open_nursery() as nursery:
             nursery.cancel_scope.cancel()
             nursery.start_soon(rig.driver.run)
-    assert errors == ["this node stopped before the change was confirmed; it may still have happened"]
-    with pytest.raises(NotAvailableError, match="stopping"):
+    assert errors == ["this node stopped before the change was confirmed; it may have been applied"]
+    with pytest.raises(NotAvailableError, match="shutting down"):
         await rig.admit()
 
 
 async def test_more_changes_than_fit_into_the_queue_are_refused_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(consensus.asking, "PROPOSALS_MAX", 2)
+    monkeypatch.setattr(consensus.proposals_and_reads, "PROPOSALS_MAX", 2)
     rig = Rig()
     async with trio.open_nursery() as nursery:
         for number in range(2):
             nursery.start_soon(rig.admit, str(number))
         await trio.testing.wait_all_tasks_blocked()
-        with pytest.raises(NotAvailableError, match="2 changes are waiting"):
+        with pytest.raises(NotAvailableError, match="2 changes"):
             await rig.admit("third")
         nursery.cancel_scope.cancel()
 
 
 async def test_a_change_that_fits_into_no_entry_is_refused_by_name() -> None:
     async with running(Rig()) as rig:
-        with pytest.raises(PayloadTooLargeError, match="at most"):
+        with pytest.raises(PayloadTooLargeError, match="limit"):
             await rig.put(env={"A": "x" * (5 * 2**20)})
 
 
@@ -350,7 +350,7 @@ async def test_a_plan_that_is_refused_is_not_proposed_over_and_over(monkeypatch:
     monkeypatch.setattr(consensus.driver, "RETRY_S", 0.05)
     async with running(Rig(ids=SameIds())) as rig:
         await rig.put(replicas=2)
-        await eventually(lambda: any("refused" in note for note in rig.notes))
+        await eventually(lambda: any("plan rejected" in note for note in rig.notes))
         tries = rig.tries
         await trio.sleep(0.3)
         assert rig.tries - tries <= 10, "it fills the log with plans that nobody wants"

@@ -74,13 +74,13 @@ async def test_a_new_node_joins_as_a_learner_becomes_a_voter_and_the_old_one_goe
         leader = await made.leader()
         await leader.admit("early")
         newcomer = made.add("w", frozenset())
-        await leader.driver.change_group(AddLearner(node=newcomer.node))
+        await leader.driver.change_membership(AddLearner(node=newcomer.node))
         await until(lambda: newcomer.names == {"early"}, "the learner has the state")
         with pytest.raises(ConflictError):
-            await leader.driver.change_group(AddLearner(node=newcomer.node))
-        await leader.driver.change_group(Promote(node=newcomer.node))
+            await leader.driver.change_membership(AddLearner(node=newcomer.node))
+        await leader.driver.change_membership(Promote(node=newcomer.node))
         gone = next(peer for peer in made.peers.values() if peer not in (leader, newcomer))
-        await leader.driver.change_group(Remove(node=gone.node))
+        await leader.driver.change_membership(Remove(node=gone.node))
         assert set(leader.driver.raft.membership.voters) == {
             peer.node for peer in made.peers.values() if peer is not gone
         }
@@ -118,7 +118,7 @@ async def test_leadership_is_handed_over_when_asked(autojump_clock: object) -> N
     async with group() as (made, peers):
         leader = await made.leader()
         heir = next(peer for peer in peers if peer is not leader)
-        leader.driver.hand_over(heir.node)
+        leader.driver.transfer_leadership(heir.node)
         await until(lambda: heir.driver.is_leader, "the heir leads")
 
 
@@ -150,7 +150,7 @@ async def test_a_group_without_a_quorum_goes_on_from_one_survivor(autojump_clock
             peer.crash()
         made.heal()
 
-        await survivor.driver.start_anew(1)
+        await survivor.driver.force_new_quorum(1)
         await until(lambda: survivor.driver.is_leader, "it leads alone")
         assert survivor.driver.raft.epoch == 1
         await survivor.admit("of the new life")
@@ -163,9 +163,9 @@ async def test_a_group_without_a_quorum_goes_on_from_one_survivor(autojump_clock
             await until(lambda peer=peer: peer.outranked_by == [1], "it meets the new life")  # type: ignore[misc]
             assert peer.lost.last_index > 20, "nothing of the old log was lost"
         for peer in lost:
-            await survivor.driver.change_group(AddLearner(node=peer.node))
+            await survivor.driver.change_membership(AddLearner(node=peer.node))
             await until(lambda peer=peer: peer.names == survivor.names, "it has the new life")  # type: ignore[misc]
-            await survivor.driver.change_group(Promote(node=peer.node))
+            await survivor.driver.change_membership(Promote(node=peer.node))
         assert all("of the old life" not in peer.names for peer in peers)
         survivor.crash()
         await until(lambda: any(peer.driver.is_leader for peer in lost), "the others can lead again")
@@ -180,10 +180,10 @@ async def test_a_full_disk_lets_no_new_life_begin(autojump_clock: object) -> Non
         await trio.sleep(5.0)
         survivor.store.bytes_max = 0
         with pytest.raises(StoreFullError):
-            await survivor.driver.start_anew(1)
+            await survivor.driver.force_new_quorum(1)
         assert survivor.driver.raft.epoch == 0
         survivor.store.bytes_max = None
-        await survivor.driver.start_anew(1)
+        await survivor.driver.force_new_quorum(1)
         await until(lambda: survivor.driver.is_leader, "it leads alone")
 
 

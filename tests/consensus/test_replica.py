@@ -4,11 +4,11 @@ import random
 
 import pytest
 
+from consensus.log_store_interface import Entry, HardState, LoadedLog, LogWrite, MemoryLogStore
 from consensus.raft import Apply, LeaderChanged, Proposed, ProposedMany, collect_write
 from consensus.replica import Replica, Tick
-from consensus.scheduler.beliefs import Beliefs
+from consensus.scheduler.observed_state import ObservedState
 from consensus.state.commands import AdmitNode, PutServices, SpecEntry
-from consensus.storage import Entry, HardState, LoadedLog, LogWrite, MemoryLogStore
 from orca.errors import PeerProtocolError, StoreCorruptError
 from orca.model.ids import LogIndex, NodeId, RequestId, Term
 from orca.model.spec import ServiceSpec
@@ -17,7 +17,7 @@ from tests.consensus.intent import CountingIds, make_spec, template
 from tests.consensus.scheduler.fake_world import make_node
 
 NODE = NodeId("n-a")
-BELIEFS = Beliefs(nodes={NODE: make_node("a")})
+BELIEFS = ObservedState(nodes={NODE: make_node("a")})
 
 
 class Bench:
@@ -35,7 +35,7 @@ class Bench:
             self.store.write(write)
         for effect in rest:
             if isinstance(effect, Apply):
-                self.replica.take_applied(effect.entries)
+                self.replica.apply_entries(effect.entries)
             elif isinstance(effect, LeaderChanged):
                 self.replica.mark_dirty()
         self.replica.check_invariants()

@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 import pytest
 
-from consensus.storage import (
+from consensus.log_store_interface import (
     Entry,
     EntryKind,
     HardState,

@@ -12,23 +12,23 @@ from typing import Protocol, TypeAlias, TypeVar
 import pytest
 import trio
 
-from gossip.membership import (
+from gossip.membership_interface import (
     Acked,
-    Answered,
     EventReceived,
     Finished,
     KeyOperation,
     Member,
     MembersChanged,
     Membership,
-    MembershipNews,
+    MembershipEvent,
     MemberStatus,
-    QueryNews,
+    QueryParams,
     QueryReceived,
-    Question,
+    QueryResult,
+    Responded,
     StatusChange,
 )
-from gossip.messages import NodeFilter, TagFilter
+from gossip.swim_and_serf_messages import NodeFilter, TagFilter
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotFoundError
 
 PATIENCE_S = 45.0
@@ -71,12 +71,12 @@ class Recorder:
     """Takes a member's news and waits for those that a check needs."""
 
     def __init__(self, running: Running) -> None:
-        self.news: list[MembershipNews] = []
+        self.news: list[MembershipEvent] = []
         self.membership = running.membership
         self._changed = trio.Event()
         self.leave = self.membership.subscribe(self._take)
 
-    def _take(self, news: MembershipNews) -> None:
+    def _take(self, news: MembershipEvent) -> None:
         self.news.append(news)
         self._changed.set()
 
@@ -208,9 +208,9 @@ async def check_events_reach_everybody_once(cluster: Cluster) -> None:
 async def check_queries_are_answered(cluster: Cluster) -> None:
     one, other = await pair(cluster, role="db")
     recorder, elsewhere = Recorder(other), Recorder(one)
-    found: list[QueryNews] = []
+    found: list[QueryResult] = []
     filters = (NodeFilter(nodes=("b", "nobody")), TagFilter(tag="role", expression="^d"))
-    question = Question(name="load", payload=b"?", filters=filters, wants_ack=True, timeout_s=3.0)
+    question = QueryParams(name="load", payload=b"?", filters=filters, wants_ack=True, timeout_s=3.0)
     await one.membership.ask(question, found.append)
     await recorder.until(lambda: recorder.of(QueryReceived), "the query")
     (query,) = recorder.of(QueryReceived)
@@ -218,25 +218,25 @@ async def check_queries_are_answered(cluster: Cluster) -> None:
     await other.membership.respond(query.query_id, b"low\xfe")
     await recorder.until(lambda: Finished() in found, "the end of the query")
     assert found[-1] == Finished()
-    assert set(found[:-1]) == {Acked("b"), Answered("b", b"low\xfe")}
+    assert set(found[:-1]) == {Acked("b"), Responded("b", b"low\xfe")}
     assert not elsewhere.of(QueryReceived), "the filters left a out"
     with pytest.raises(NotFoundError):
         await other.membership.respond(query.query_id + 1, b"")
     with pytest.raises(InvalidRequestError):
-        await one.membership.ask(Question(name="_serf_list-keys"), found.append)
+        await one.membership.ask(QueryParams(name="_serf_list-keys"), found.append)
 
 
 async def check_nobody_listens_after_a_stop(cluster: Cluster) -> None:
     one, other = await pair(cluster)
     recorder = Recorder(other)
-    found: list[QueryNews] = []
-    stop = await one.membership.ask(Question(name="first", timeout_s=2.0), found.append)
+    found: list[QueryResult] = []
+    stop = await one.membership.ask(QueryParams(name="first", timeout_s=2.0), found.append)
     await recorder.until(lambda: recorder.of(QueryReceived), "the query")
     stop()
     recorder.leave()
     await other.membership.respond(recorder.of(QueryReceived)[0].query_id, b"late")
-    ended: list[QueryNews] = []
-    await one.membership.ask(Question(name="second", timeout_s=1.0), ended.append)
+    ended: list[QueryResult] = []
+    await one.membership.ask(QueryParams(name="second", timeout_s=1.0), ended.append)
     await recorder.until(lambda: ended, "the end of the second query")
     assert found == []
     assert len(recorder.of(QueryReceived)) == 1, "it no longer subscribes"

@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar
 import pytest
 import trio
 
-from node.runtime.base import (
+from node.runtime.interface import (
     ExecRequest,
     Instance,
     InstanceExited,

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from node.runtime.base import (
+from node.runtime.interface import (
     ExecRequest,
     Instance,
     InstanceExited,
@@ -282,7 +282,7 @@ class FakeExec:
 
 
 class FakeRuntime:
-    """`node.runtime.base.Runtime` over a `FakeEngine`; `calls` records what was asked, oldest first."""
+    """`node.runtime.interface.Runtime` over a `FakeEngine`; `calls` records what was asked, oldest first."""
 
     def __init__(
         self, kind: RuntimeKind = RuntimeKind.DOCKER, *, engine: FakeEngine | None = None, detect_s: float = 1.0

@@ -9,8 +9,8 @@ from gossip.codec.frames import encode_message
 from gossip.codec.streams import encode_stream
 from gossip.driver import GossipDriver, open_sockets
 from gossip.machine import Gossip, GossipConfig
-from gossip.messages import Ack, Ping, PushPull
-from node.sources import SystemClock
+from gossip.swim_and_serf_messages import Ack, Ping, PushPull
+from node.core.clock_and_ids import SystemClock
 from tests.serf_agent import HOST
 
 STATE_BYTES = 20_000

@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from gossip.driver import GossipDriver, StreamInput, open_sockets
-from gossip.events import DatagramReceived, StallNoticed, Tick
+from gossip.events import DatagramReceived, StallDetected, Tick
 from orca.model.units import Instant, WallMs
 
 
@@ -33,7 +33,7 @@ class Alarm:
             case Tick():
                 self.ticks.append(now)
                 self.due = Instant(math.inf)
-            case StallNoticed():
+            case StallDetected():
                 self.stalls += 1
             case float():
                 self.due = Instant(event)
@@ -56,12 +56,12 @@ async def test_the_timer_follows_the_deadline_to_both_sides(autojump_clock: trio
     driver = GossipDriver(alarm, VirtualClock(), publish=lambda _: None)
     async with trio.open_nursery() as nursery:
         await nursery.start(driver.run, await open_sockets("127.0.0.1", 0))
-        driver.tell(began_at + 2.0)
+        driver.submit(began_at + 2.0)
         await trio.sleep(3)
-        driver.tell(began_at + 5.0)
-        driver.tell(began_at + 7.0)
+        driver.submit(began_at + 5.0)
+        driver.submit(began_at + 7.0)
         await trio.sleep(97)
-        driver.tell(began_at - 1.0)
+        driver.submit(began_at - 1.0)
         await trio.sleep(1)
         nursery.cancel_scope.cancel()
     assert [at - began_at for at in alarm.ticks] == [2.0, 7.0, 100.0]

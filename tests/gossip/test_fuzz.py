@@ -22,10 +22,10 @@ from gossip.codec.serf_frames import (
     decode_tags,
 )
 from gossip.facts import FrameReceived
-from gossip.facts.frames import Delta, Digest, FrameError, Item, Reach, Summary, decode_frame, encode_frame
+from gossip.facts.frames import Delta, Digest, FrameError, Item, Summary, WriterVersion, decode_frame, encode_frame
 from gossip.facts.frames import encode_message as encoded
-from gossip.messages import Address, User
 from gossip.rpc.server import RpcServer
+from gossip.swim_and_serf_messages import Address, User
 from tests.gossip.fuzz import CASES, GROWN_BYTES_MAX, damaged, resident_bytes
 from tests.gossip.live.member import LiveMember, live_member
 from tests.gossip.recorded import COMMANDS, DATAGRAMS, STREAMS
@@ -34,7 +34,7 @@ from tests.gossip.rpc.memory_backend import AUTH_KEY, MemoryBackend, is_backend
 KEY = bytes(range(16))
 FRAMES = [
     encode_frame("n1", [encoded(Summary(bytes(16)))]),
-    encode_frame("n1", [encoded(Digest((Reach("n2", 3, 9, 0), Reach("n3", 1, 2, 1))))]),
+    encode_frame("n1", [encoded(Digest((WriterVersion("n2", 3, 9, 0), WriterVersion("n3", 1, 2, 1))))]),
     encode_frame("n1", [encoded(Delta("n2", 3, 0, 4, 0, (Item("a", 2, b"1"), Item("b", 4, None)), is_push=True))]),
 ]
 SOCKET_CASES = max(500, CASES // 20)

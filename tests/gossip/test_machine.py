@@ -7,10 +7,10 @@ from gossip.codec import PacketCodec
 from gossip.effects import OpenStream, ReplyStream, SendDatagram
 from gossip.events import DatagramReceived, StreamFailed, StreamReceived, StreamReplied, Tick
 from gossip.facts import FactLearned, FactWritten, SendBulk, SendFacts
-from gossip.machine import BESIDE_TAG, ORCA_TAG, Gossip, config_of
-from gossip.messages import Address
+from gossip.machine import ORCA_TAG, SIDECAR_TAG, Gossip, config_of
 from gossip.serf import PersistPeers, TagsChanged
 from gossip.swim import LOCAL, JoinRequested
+from gossip.swim_and_serf_messages import Address
 from orca.model.units import Instant
 
 STEP_S = 0.02
@@ -147,7 +147,7 @@ def test_each_new_incarnation_is_kept_at_once() -> None:
 def test_facts_for_a_node_beside_an_agent_are_left_to_the_node_and_none_go_to_the_agent() -> None:
     net = Net()
     net.start("n-a", tags={ORCA_TAG: "1"})
-    net.start("agent-z", tags={ORCA_TAG: "1", BESIDE_TAG: "n-z"})
+    net.start("agent-z", tags={ORCA_TAG: "1", SIDECAR_TAG: "n-z"})
     net.join("n-a", "agent-z")
     net.step("n-a", FactWritten(key="node", value=b"here"))
     net.run(3)

@@ -1,4 +1,4 @@
-"""The order in which broadcasts leave, and how often (memberlist's queue; WIRE §4.6)."""
+"""The order in which broadcasts leave, and how often (memberlist's queue)."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -60,7 +60,7 @@ def test_what_can_never_fit_is_refused_and_counted() -> None:
     done: list[bool] = []
     queue = TransmitQueue(payload_bytes_max=4)
     assert not queue.put("big", b"12345", lambda: done.append(True))
-    assert (len(queue), queue.refused_count, done) == (0, 1, [True])
+    assert (len(queue), queue.rejected_count, done) == (0, 1, [True])
 
 
 def test_a_full_queue_drops_what_was_sent_most_often() -> None:

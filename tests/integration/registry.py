@@ -51,7 +51,9 @@ class Registries:
                 f"FROM scratch\nLABEL {_LABEL}={self.open}\nADD root.tar /\nADD noise.tar /noise/\n"
                 f'ENV PATH=/bin\nCMD ["sh", "-c", "{script}"]\n'
             )
-            docker("build", "-q", "-t", target, str(context))
+            # BuildKit's cache would keep the layers on the engine, and leave nothing to pull.
+            build, env = ["docker", "build", "-q", "-t", target, str(context)], os.environ | {"DOCKER_BUILDKIT": "0"}
+            subprocess.run(build, env=env, capture_output=True, check=True, timeout=120)
         docker("push", "-q", target)
         self.forget(name)
 

@@ -95,7 +95,7 @@ def add_helper(folder: Path) -> dict[str, str]:
     """The environment in which git finds `git-remote-orca`, as an installation has it."""
     folder.mkdir()
     program = folder / "git-remote-orca"
-    start = "from orca.cli.git_remote import main; main()"
+    start = "from orca.cli.git_remote_helper import main; main()"
     program.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -c "{start}" "$@"\n')
     program.chmod(0o755)
     return {"PATH": f"{folder}{os.pathsep}{os.environ['PATH']}"}

@@ -40,12 +40,12 @@ def test_bash_completes_verbs_and_live_names(environ: dict[str, str]) -> None:
 
 def test_fish_completes_verbs_and_live_names_with_whole_descriptions(environ: dict[str, str]) -> None:
     need("fish")
-    script = "orca completion fish | source; complete -C 'orca logs hel'; complete -C 'orca deploy --und'"
+    script = "orca completion fish | source; complete -C 'orca logs hel'; complete -C 'orca deploy --lock-'"
     done = subprocess.run(["fish", "-c", script], env=environ, capture_output=True, text=True, check=True)
-    *names, under = done.stdout.splitlines()
+    *names, option = done.stdout.splitlines()
     assert [name.split("\t")[0] for name in names] == ["hello", "hello.1"]
-    assert under.startswith("--under\tThe lock")
-    assert under.endswith(".")
+    assert option.startswith("--lock-id\tDeploy under a lock")
+    assert option.endswith(".")
 
 
 def test_zsh_completes_verbs_and_live_names(environ: dict[str, str], tmp_path: Path) -> None:

@@ -89,7 +89,7 @@ def test_kept_node_with_a_container_answers_and_ends_as_it_says() -> None:
     with kept_in_a_home() as kept:
         said = kept.run("orca demo --keep")
         going_on = re.search(r"export (ORCA_NODE)=(\S+); orca status", said)
-        ending = re.search(r"to end it: (.*)", said)
+        ending = re.search(r"to clean up: (.*)", said)
         proxy = re.search(r"proxy http://127\.0\.0\.1:(\d+)", said)
         assert going_on is not None, said
         assert ending is not None, said

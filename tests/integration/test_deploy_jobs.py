@@ -73,7 +73,7 @@ def test_a_module_runs_once_for_each_event_that_it_names_and_has_it_on_stdin(was
     event = json.loads(out[out.index("{") :])
     assert (event["kind"], event["service"]) == ("service.scaled", "default/seen")
     assert "scheduled" in node.cli("status").good().out
-    assert "it runs after each event service.s*" in node.cli("why", "tell").good().out
+    assert "runs after each service.s* event" in node.cli("why", "tell").good().out
     node.cli("scale", "seen=1").good()
     until(lambda: len(runs()) == 2, "another for the next, and none for what the first run did")
     node.cli("rm", "tell", "seen", "--yes").good()

@@ -34,7 +34,7 @@ def test_of_two_deploys_with_a_lock_at_once_one_is_refused_and_changes_nothing(w
         first.result().good()
     for refused in (plain, second):
         assert refused.code == 4
-        assert "deploys to project default are locked by" in refused.err
+        assert "deploys to project default have been locked by" in refused.err
         assert "(the first)" in refused.err
         assert "orca lock release default" in refused.err
     assert wasm_node.service("default/locked")["revision"] == 1

@@ -86,7 +86,7 @@ def assert_refused_at_once(node: Node) -> None:
     assert refused.code == 5, str(refused)
     assert json.loads(refused.err)["error"]["code"] == "runtime_unavailable"
     logs = node.cli("logs", "steady").good().out
-    assert logs.count("its output cannot be read: Docker is not available") == 2
+    assert logs.count("cannot read the logs: Docker is not available") == 2
     (stats, _) = node.get("/v1/stats?service=default/steady").json()["stats"]
     assert "not available" in stats["problem"]
     node.cli("deploy", "-d", "-", stdin=worker("waits", "sleep 1000").encode()).good()

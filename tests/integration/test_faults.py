@@ -41,7 +41,7 @@ REASONS: dict[str, tuple[str, str, int | None]] = {
     "ported": ("backoff", r"Docker could not start \S+ \S+: host port 127\.0\.0\.1:PORT is in use on this node", None),
     "unhealthy": ("running", r"HTTP 404 from :8080/nothing-here", None),
     "unlistening": ("running", r"GET :8080/: Connection refused", None),
-    "hanging": ("running", r"GET :8080/cgi-bin/hang did not answer within 2 s", None),
+    "hanging": ("running", r"GET :8080/cgi-bin/hang did not respond within 2 s", None),
     "eater": ("backoff", r"out of memory \(exit code 137\)|exit code 137 \(SIGKILL\)", 137),
 }
 """Phase, reason and exit code of each service that cannot become healthy.
@@ -115,7 +115,8 @@ def test_service_that_fails_has_its_phase_reason_and_exit_code(node: Node, faile
     assert (copy["slot"], copy["exit_code"]) == (0, exit_code)
     assert copy["phase"] == phase or (phase == "backoff" and copy["phase"] in BETWEEN_TRIES)
     assert re.fullmatch(pattern, copy["reason"]), copy["reason"]
-    told = rf"{name}\.1 is \w+ \(({pattern})\)|does not stay up: ({pattern})"  # it may live long enough to be ready
+    # It may live long enough to be ready.
+    told = rf"{name}\.1 is \w+ \(({pattern})\)|(does not stay up|keeps crashing): ({pattern})"
     assert re.search(told, failure["message"]), failure["message"]
     assert failure["serving"] is None
     assert (copy["restarts"] > 0) == (phase == "backoff")
@@ -229,7 +230,7 @@ def test_liveness_restarts_a_copy_and_startup_holds_that_back_until_it_is_up(nod
 
     until(restarted, "liveness had it started again")
     told = [event["message"] for event in node.events(service="default/lively")]
-    assert any("is restarted: not alive: HTTP 404" in message for message in told), "\n".join(told)
+    assert any("is being restarted: liveness probe failed: HTTP 404" in message for message in told), "\n".join(told)
     node.cli("rm", "-y", "lively").good()
 
 

@@ -23,7 +23,7 @@ def test_a_forwarded_port_answers_as_the_service_does(wasm_node: Node) -> None:
     with subprocess.Popen(command, env=node.environ(), stdout=subprocess.PIPE, text=True) as forward:
         try:
             assert forward.stdout is not None
-            assert f"127.0.0.1:{port} leads to port 80 of hello" in forward.stdout.readline()
+            assert f"forwarding 127.0.0.1:{port} to port 80 of hello" in forward.stdout.readline()
             assert fetch(port, "GET", "/hello").status == 200
         finally:
             forward.terminate()

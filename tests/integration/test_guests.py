@@ -40,12 +40,16 @@ GUESTS = {
 }
 ANSWERS = {
     "traps": (500, "500 the guest trapped", UNREACHABLE),
-    "loops": (504, "504 the guest took too long", "it ran longer than its time limit"),
+    "loops": (504, "504 the guest took too long", "it exceeded its time limit"),
     "eats": (500, "500 the guest ran out of memory", "out of memory (limit 16777216 bytes)"),
     "large": (500, "500 the guest ran out of memory", "memory minimum size of 8192 pages exceeds memory limits"),
     "deep": (500, "500 the guest trapped", "wasm trap: call stack exhausted"),
-    "headless": (502, "502 the guest's output is no response: its head is longer than 65536 bytes", "is no response"),
-    "exits": (500, "500 the guest ended with exit code 9 and no answer", "exit code 9"),
+    "headless": (
+        502,
+        "502 the guest's output is not a valid response: its headers are longer than 65536 bytes",
+        "is not a valid response",
+    ),
+    "exits": (500, "500 the guest exited with code 9 without a response", "exit code 9"),
 }
 JOBS = {
     "jobtraps": (TRAP, "", 134, f"exit code 134 (SIGABRT): {UNREACHABLE}"),
@@ -54,9 +58,9 @@ JOBS = {
     "jobeats": (EATER, LITTLE, 134, f"out of memory (limit 16777216 bytes): {UNREACHABLE} (exit code 134)"),
 }
 REFUSALS = {
-    "cut.wasm": (b"\x00asm\x01\x00\x00\x00 and then no module", "wasmtime refuses the module: failed to parse"),
-    "text.wasm": (b"hello, I am a text", "neither a WebAssembly binary nor its text form: expected `(`"),
-    "empty.wasm": (b"", "neither a WebAssembly binary nor its text form"),
+    "cut.wasm": (b"\x00asm\x01\x00\x00\x00 and then no module", "wasmtime rejected the module: failed to parse"),
+    "text.wasm": (b"hello, I am a text", "not WebAssembly in binary or text format: expected `(`"),
+    "empty.wasm": (b"", "not WebAssembly in binary or text format"),
     "wrong.wat": (b"(module (func (oops", "unknown operator or unexpected token"),
     "flies.wat": (UNKNOWN_IMPORT.encode(), "unknown import: `wasi_snapshot_preview1::fly` has not been defined"),
     "noentry.wat": (NO_START.encode(), "the module exports no `_start`; build it as a WASI p1 command"),
@@ -132,7 +136,7 @@ def test_job_that_fails_says_how_it_ended(guests: Node, name: str) -> None:
     (copy,) = guests.copies(f"default/{name}")
     assert (copy["phase"], copy["exit_code"], copy["reason"], copy["restarts"]) == ("failed", exit_code, reason, 0)
     failed = [one for one in guests.events(service=f"default/{name}") if one["kind"] == "allocation.failed"]
-    assert [one["message"] for one in failed] == [f"{name}.1 failed for good: {reason}"]
+    assert [one["message"] for one in failed] == [f"{name}.1 failed permanently: {reason}"]
     assert failed[0]["severity"] == "error"
 
 

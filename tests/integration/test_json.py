@@ -8,15 +8,23 @@ from typing import Any, TypeVar
 import msgspec
 import pytest
 
-from orca.commands.changes import ChangeOutcome
+from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.exec import ExecRecord
-from orca.commands.ps import CopyList
+from orca.commands.ps import ReplicaList
 from orca.commands.version import Versions
+from orca.model.core_api_view import (
+    ChangeAction,
+    EventsReply,
+    HistoryReply,
+    LogRecord,
+    NodeView,
+    StatsReply,
+    StatusReply,
+)
 from orca.model.event import EventKind
 from orca.model.plan_view import PlanReply
 from orca.model.quota_view import QuotasReply
 from orca.model.route_view import RoutesReply
-from orca.model.view import ChangeAction, EventsReply, HistoryReply, LogRecord, NodeView, StatsReply, StatusReply
 from orca.version import VERSION
 from tests.integration.node import ROOT, Node, running_node, until
 from tests.integration.services import HELLO_WAT, module, worker
@@ -90,7 +98,7 @@ def test_looking_verbs_show_the_service(wasm_node: Node) -> None:
     status = shown(node, StatusReply, "status")
     assert [(one.id, one.ready) for one in status.services] == [("default/hello", 2)]
     assert [one.facts.accepts_work for one in status.nodes] == [True]
-    copies = shown(node, CopyList, "ps", "hello").allocations
+    copies = shown(node, ReplicaList, "ps", "hello").allocations
     assert [(one.slot, one.is_ready) for one in copies] == [(0, True), (1, True)]
     stats = shown(node, StatsReply, "stats", "hello").stats
     assert {one.allocation for one in stats} == {one.id for one in copies}
@@ -136,9 +144,9 @@ def test_changing_verbs_tell_what_they_did(wasm_node: Node) -> None:
     started = shown(node, ChangeOutcome, "start", "hello")
     assert started.wait is not None
     assert [(one.is_stopped, one.ready) for one in started.wait.services] == [(False, 3)]
-    before = {one.id for one in shown(node, CopyList, "ps", "hello").allocations}
+    before = {one.id for one in shown(node, ReplicaList, "ps", "hello").allocations}
     change_of(shown(node, ChangeOutcome, "restart", "hello"))
-    after = {one.id for one in shown(node, CopyList, "ps", "hello").allocations}
+    after = {one.id for one in shown(node, ReplicaList, "ps", "hello").allocations}
     assert len(after) == 3
     assert not before & after
     assert change_of(shown(node, ChangeOutcome, "rollback", "hello", "--to", "1"))[0] is ChangeAction.UPDATE

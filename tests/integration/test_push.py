@@ -113,7 +113,7 @@ def test_who_leaves_ends_his_push_and_makes_room_for_the_next(node: Node, reposi
     with repository.begin_push(node) as left:
         assert left.stderr is not None
         assert any(b"not ready" in line for line in left.stderr)
-        assert "somebody pushes to shop on this node already" in repository.push(node).refused()
+        assert "a push to shop is already in progress" in repository.push(node).refused()
         os.killpg(left.pid, signal.SIGINT)
     repository.commit({"hello.wat": HELLO_WAT})
     until(lambda: repository.push(node).code == 0, "the next push is taken")
@@ -133,10 +133,10 @@ def test_what_a_node_keeps_of_repositories_may_be_lost(node: Node, repository: R
 def test_who_may_not_deploy_there_is_refused_with_the_reason(node: Node, repository: Repository) -> None:
     viewer, other = token(node, "--role", "viewer"), token(node, "--role", "deployer", "--project", "blog")
     assert "could not read Username" in repository.push(node, token="orca-api-abcd-" + "a" * 52).refused()
-    assert "is a viewer, and this takes a deployer" in repository.push(node, token=viewer).refused()
-    assert "has no right to the project 'shop'" in repository.push(node, token=other).refused()
+    assert "is a viewer, but this requires a deployer" in repository.push(node, token=viewer).refused()
+    assert "has no access to project 'shop'" in repository.push(node, token=other).refused()
     repository.commit({"service.toml": 'project = "shop"\n' + SERVICE})
-    assert "is of the project shop" in repository.push(node, project="blog", token=other).refused()
+    assert "belongs to project shop" in repository.push(node, project="blog", token=other).refused()
     assert node.get("/v1/services").json()["services"] == []
     repository.commit({"service.toml": SERVICE})
     repository.push(node, project="blog", token=other).good()
@@ -150,12 +150,12 @@ def test_who_may_not_deploy_there_is_refused_with_the_reason(node: Node, reposit
 def test_only_main_and_master_are_deployed(node: Node, repository: Repository) -> None:
     repository.git("branch", "feature")
     said = repository.push(node, "feature").refused()
-    assert "feature is not deployed: only main or master is" in said
+    assert "cannot deploy branch feature: only main or master" in said
     assert "git push REMOTE feature:main" in said
-    assert "several branches came" in repository.push(node, "main", "feature").refused()
+    assert "received several branches" in repository.push(node, "main", "feature").refused()
     repository.git("tag", "--annotate", "v1", "--message", "one")
     repository.push(node, "main", "v1").good()
-    assert "no branch came" in repository.push(node, "v1").refused()
+    assert "received no branch" in repository.push(node, "v1").refused()
 
 
 def test_what_is_too_large_is_refused_as_such(node: Node, repository: Repository) -> None:
@@ -167,14 +167,14 @@ def test_what_is_too_large_is_refused_as_such(node: Node, repository: Repository
 def test_files_of_the_node_are_out_of_reach(node: Node, repository: Repository) -> None:
     secret = node.file("secret.wat", HELLO_WAT)
     repository.commit({"service.toml": SERVICE.replace("hello.wat", secret)})
-    assert "leads out of what was sent" in repository.push(node).refused()
+    assert "points outside the pushed files" in repository.push(node).refused()
     (repository.path / "link.wat").symlink_to(secret)
     repository.commit({"service.toml": SERVICE.replace("hello.wat", "link.wat")})
-    assert "leads out of what was sent" in repository.push(node).refused()
+    assert "points outside the pushed files" in repository.push(node).refused()
     (repository.path / "service.toml").unlink()
     (repository.path / "service.toml").symlink_to(node.file("outside.toml", SERVICE))
     repository.commit({})
-    assert "leads out of what was sent" in repository.push(node).refused()
+    assert "points outside the pushed files" in repository.push(node).refused()
 
 
 def test_a_push_may_prune_and_an_unknown_option_is_refused(node: Node, repository: Repository) -> None:
@@ -186,7 +186,21 @@ def test_a_push_may_prune_and_an_unknown_option_is_refused(node: Node, repositor
     assert node.service("shop/other")
     repository.push(node, "--push-option=prune").good()
     assert node.get("/v1/services/shop/other").status == 404
-    assert "'force' is unknown" in repository.push(node, "--push-option=force").refused()
+    assert "unknown push option 'force'" in repository.push(node, "--push-option=force").refused()
+
+
+@pytest.mark.parametrize("option", ["lock-id", "under"])
+def test_a_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Repository, option: str) -> None:
+    (lock,) = node.cli("--json", "lock", "acquire", "shop").good().json()["locks"]
+    try:
+        assert "orca lock release shop" in repository.push(node).refused()
+        repository.push(node, f"--push-option={option}=wrong").refused()
+        assert node.get("/v1/services").json()["services"] == []
+
+        repository.push(node, f"--push-option={option}={lock['id']}").good()
+        assert answer(node) == "module"
+    finally:
+        node.cli("lock", "release", "shop").good()
 
 
 def test_a_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_path: Path) -> None:
@@ -204,13 +218,16 @@ def test_the_helper_goes_where_orca_goes(node: Node, repository: Repository, tmp
     assert "remote: shop/hello is healthy" in said
     viewer = found | {"ORCA_TOKEN": token(node, "--role", "viewer")}
     repository.commit({"more": "1"})
-    assert "is a viewer, and this takes a deployer" in repository.run("push", "orca", "main", more=viewer).refused()
+    assert "is a viewer, but this requires a deployer" in repository.run("push", "orca", "main", more=viewer).refused()
     nobody = found | {"ORCA_NODE": "127.0.0.1:1"}
-    assert "no node answers at http://127.0.0.1:1" in repository.run("push", "orca", "main", more=nobody).refused()
+    assert (
+        "cannot connect to a node at http://127.0.0.1:1"
+        in repository.run("push", "orca", "main", more=nobody).refused()
+    )
 
 
 def test_nothing_can_be_fetched(node: Node, repository: Repository) -> None:
-    assert "nothing can be fetched from here" in repository.run("ls-remote", address_of(node)).refused()
+    assert "fetching is not supported" in repository.run("ls-remote", address_of(node)).refused()
 
 
 @pytest.mark.docker
@@ -234,6 +251,6 @@ services:
             assert "building orca-test-pushed:1 from web" in said
             assert node.through_proxy("/built/").text == "built\n"
             repository.commit({"compose.yaml": compose.replace("./web", "/etc")})
-            assert "leads out of what was sent" in repository.push(node).refused()
+            assert "points outside the pushed files" in repository.push(node).refused()
     finally:
         docker("rmi", "-f", "orca-test-pushed:1")

@@ -139,7 +139,7 @@ def test_what_cannot_be_pulled_is_named_with_the_cause(node: Node, registries: R
     assert done.code == 1, str(done)
     reasons = {one["service"]: one["unhealthy"][0]["reason"] for one in done.json()["wait"]["failures"]}
     for name, (image, cause) in images.items():
-        assert reasons[f"default/{name}"].startswith(f"image {image} could not be fetched: "), reasons
+        assert reasons[f"default/{name}"].startswith(f"cannot pull image {image}: "), reasons
         assert cause in reasons[f"default/{name}"]
     node.cli("rm", "-y", *images).good()
 
@@ -149,7 +149,7 @@ async def test_missing_tag_is_image_not_found_to_the_caller(registries: Registri
     workload = subject.workload(source={"image": f"{registries.open}/large:9"})
     runtime = subject.make()
     async with running(runtime):
-        with pytest.raises(ImageNotFoundError, match=r"large:9 could not be fetched: .*not found") as caught:
+        with pytest.raises(ImageNotFoundError, match=r"cannot pull image \S+/large:9: .*not found") as caught:
             await runtime.prepare(workload, ignore_progress)
     assert caught.value.code == "image_not_found"
     assert "tag" in caught.value.hint
@@ -179,7 +179,7 @@ def test_private_registry_is_entered_with_the_login_of_the_nodes_user(
     wrong = json.loads(right)
     wrong["auths"][registries.private]["auth"] = "b3JjYTp3cm9uZw=="  # orca:wrong
     config.write_text(json.dumps(wrong))
-    told(f"the credentials for {registries.private} in {config} were refused")
+    told(f"the credentials for {registries.private} in {config} were rejected")
     config.write_text('{"auths": {}, "credsStore": "nowhere"}')
     told("docker-credential-nowhere not installed")
     config.write_text("{no json")

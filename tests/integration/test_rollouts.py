@@ -48,7 +48,7 @@ def shares(node: Node, count: int = 100) -> Counter[str]:
 def test_a_canary_takes_exactly_its_share_until_it_is_promoted(node: Node) -> None:
     with constant_requests(node, "/web") as answers:
         done = deploy(node, "second", '[service.deploy]\nstrategy = "canary"\ncanary_percent = 20\n').good()
-        assert "`orca promote web` goes on" in done.out
+        assert "`orca promote web` to continue" in done.out
         assert node.service("default/web")["rollout"]["state"] == "awaiting"
         assert "awaiting" in node.cli("status").good().out
     assert not failures(answers)

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from node.api.routes import ROUTES
 from tests.images import WEB_IMAGE, docker, ensure_image
 from tests.integration.node import Node, running_node, until
+from tests.node.api.endpoints import ROUTES
 from tests.replicated import clear_text, kept_log
 
 pytestmark = pytest.mark.docker
@@ -98,12 +98,12 @@ def test_a_copy_has_its_secrets_in_the_environment_and_in_a_file_that_lies_in_me
 def test_a_changed_secret_gives_its_users_new_copies_and_no_request_fails(node: Node) -> None:
     before = node.containers(service="shop/web")
     told = set_secret(node, "shop/db", NEWER)
-    assert "new copies for shop/web" in told
+    assert "replacing the replicas of shop/web" in told
     until(lambda: node.through_proxy("/web/env").text == f"pg://u:{NEWER}@db\n", "the new value is served")
     node.wait_rollout("shop/web", "completed")
     assert node.service("shop/web")["revision"] == 2
     until(lambda: not set(before) & set(node.containers(service="shop/web")), "the old copy is gone")
-    assert "has that value already" in set_secret(node, "shop/db", NEWER)
+    assert "shop/db unchanged" in set_secret(node, "shop/db", NEWER)
     assert node.service("shop/web")["revision"] == 2
 
 

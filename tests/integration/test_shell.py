@@ -15,7 +15,7 @@ from tests.integration.services import HELLO_WAT, module
 from tests.integration.slow_link import slow_link
 from tests.integration.terminal import Terminal, terminal
 
-PROMPT = "1 of 1 decide"
+PROMPT = "1 of 1 voters"
 """What a person waits for before typing again: part of the line below the prompt."""
 TAB, CTRL_C, CTRL_D, CTRL_R = "\t", "\x03", "\x04", "\x12"
 
@@ -47,7 +47,7 @@ def test_commands_run_without_their_first_word_and_the_toolbar_tells_of_the_clus
 
 def test_commands_options_and_live_names_are_completed(shell: Terminal) -> None:
     shell.type("histo")
-    shell.wait_for("Revisions of a service")
+    shell.wait_for("List the revisions")
     shell.type(TAB + " hel")
     shell.wait_for("hello")
     shell.type(TAB + "\r")
@@ -74,7 +74,7 @@ def test_over_a_slow_link_commands_work_and_typing_waits_for_nothing(node: Node,
             shell.type("ps")
             shell.press("Enter")
             flowing.set()
-            assert "does not answer" not in shell.wait_for("ENDPOINT")
+            assert "is unreachable" not in shell.wait_for("ENDPOINT")
 
 
 def test_output_goes_through_filters(shell: Terminal) -> None:
@@ -120,7 +120,7 @@ def test_lines_that_belong_together_are_one_and_unicode_is_kept(shell: Terminal)
     shell.type("help \\\r")
     shell.wait_for("…")
     shell.type("watch\r")
-    shell.wait_for("again and again")
+    shell.wait_for("repeat a command")
     shell.wait_for(PROMPT)
     shell.type("logs größe\r")
     shell.wait_for("größe")
@@ -164,13 +164,14 @@ def test_the_dashboard_shows_the_cluster_and_changes_it_after_a_question(node: N
     with screen("top", environ=node.environ()) as top:
         assert "2/2  healthy" in top.wait_for("1 of 1 nodes")
         top.press("s", "3", "Enter")
-        assert "hello was scaled" in top.wait_for("3/3  healthy")
+        top.wait_for("3/3  healthy")
+        top.wait_for("hello was scaled")  # events arrive on their own stream
         top.press("r")
-        top.wait_for("Restart hello: replace 3 copies?")
+        top.wait_for("Restart hello (3 replicas)?")
         top.press("Enter")
         top.wait_for("nothing was changed")
         top.press("d")
-        assert "hello.3" in top.wait_for("belongs here")
+        assert "hello.3" in top.wait_for("is correctly placed")
         top.press("Escape", "5")
         top.wait_for("logs of hello")
         top.resize(40, 160)
@@ -198,13 +199,13 @@ def _outlive(cluster: Cluster, tmp_path: Path) -> None:
     victim = cluster.nodes[0]
     environ = {**victim.environ(), "XDG_STATE_HOME": str(tmp_path)}
     with terminal("shell", environ=environ) as shell, screen("top", environ=environ) as top:
-        shell.wait_for("3 of 3 decide")
+        shell.wait_for("3 of 3 voters")
         top.wait_for("3 of 3 nodes")
         shell.type("stat")
         os.kill(victim.pid, signal.SIGKILL)
         shell.wait_for("as of", wait_s=60)
         shell.type("us\r")
-        shell.wait_for("does not answer")
+        shell.wait_for("is unreachable")
         shell.wait_for("seen by n")
         shell.wait_for("2 of 3 alive", wait_s=60)
-        assert f"{victim.name} does not answer; looking at" in top.wait_for("2 of 3 nodes", wait_s=60)
+        assert f"{victim.name} is unreachable; switched to" in top.wait_for("2 of 3 nodes", wait_s=60)

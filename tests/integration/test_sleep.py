@@ -23,5 +23,7 @@ def test_a_request_wakes_a_service_that_sleeps_and_gets_its_answer(wasm_node: No
     assert len(node.wait_ready("default/hello")) == 1
     used = "/v1/series?of=services&figure=in_use&since_s=60"
     until(lambda: node.get(used).json()["series"], "it is noted that somebody uses it")
-    assert "somebody asks for it" in node.cli("why", "hello").good().out
-    assert "hello scales itself from 0 to 1: somebody asks for it" in node.cli("events").good().out
+    assert "a request arrived" in node.cli("why", "hello").good().out
+    (woken,) = [one for one in node.events() if one["message"].endswith("from 0 to 1: a request arrived")]
+    assert (woken["kind"], woken["service"]) == ("service.scaled", "default/hello")
+    assert woken["message"] in node.cli("events").good().out

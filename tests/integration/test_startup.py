@@ -9,10 +9,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from consensus.storage import Entry, LogWrite
+from consensus.log_store_interface import Entry, LogWrite
+from node.api.openapi import make_document
 from orca.model.ids import LogIndex
 from tests.integration.node import ROOT, Finished, Node, running_node, until
 from tests.integration.services import ENVIRONMENT_WAT, HELLO_WAT, container, module
+from tests.node.api.endpoints import ROUTES
 from tests.ports import free_port
 from tests.replicated import open_log, state_in
 
@@ -189,3 +191,8 @@ def test_a_node_takes_as_many_files_as_it_may() -> None:
             assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE) == (before[1], before[1])
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
+
+
+def test_a_node_serves_exactly_the_routes_that_the_api_tests_cover(wasm_node: Node) -> None:
+    served = wasm_node.get("/v1/openapi.json").json()
+    assert served == msgspec.json.decode(msgspec.json.encode(make_document(ROUTES)))

@@ -2,7 +2,7 @@
 
 from tests.integration.node import running_node, until
 from tests.integration.services import HELLO_WAT, module
-from tests.node.telemetry.collector import attributes, collecting
+from tests.node.monitoring.otlp.collector import attributes, collecting
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 

@@ -160,7 +160,7 @@ def test_a_certificate_that_could_not_be_shown_is_refused_before_anything_change
     text = BROUGHT.format(certificate="wrong.crt", key="wrong.key").replace('"brought', '"wrong')
     refused = secure.cli("deploy", secure.file("wrong.toml", text))
     assert refused.code != 0
-    assert "wrong: the certificate is for other.example and not for wrong.example" in refused.err
+    assert "wrong: the certificate is for other.example, not for wrong.example" in refused.err
     assert secure.get("/v1/services/default/wrong").status == 404
     assert "wrong-tls-key" not in secure.cli("secrets", "ls").good().out
 

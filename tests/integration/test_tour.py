@@ -1,4 +1,4 @@
-"""The tour of README.md, every command of it at the prompt of `orca shell`, on a screen that is captured."""
+"""The tour in getting-started.md: every command is run at the prompt of `orca shell`, on a captured screen."""
 
 import subprocess
 from collections.abc import Iterator

@@ -40,13 +40,13 @@ def test_a_volume_is_saved_by_a_running_copy_and_put_back_when_that_has_stopped(
     assert refused.code
     assert "ledger.1 may write" in refused.err
     failed = node.cli("backup", "volume", "books", file, "--before", "echo no room >&2; exit 3")
-    assert "exit code 3 in ledger.1: no room" in failed.err
+    assert "exited with code 3 in ledger.1: no room" in failed.err
     node.cli("backup", "volume", "books", file, "--before", "echo 12.50 > /data/dump").good()
     assert "volume default/books" in node.cli("backup", "inspect", file, "--recovery-key-file", key).good().out
 
     node.cli("exec", "ledger", "--", "sh", "-c", "rm /data/dump; echo wrong > /data/later").good()
     restore = ("backup", "restore", file, "--recovery-key-file", key)
-    assert "ledger.1 has volume books" in node.cli(*restore, "--overwrite").err
+    assert "volume books is in use by ledger.1" in node.cli(*restore, "--overwrite").err
     node.cli("stop", "ledger").good()
     assert "has files" in node.cli(*restore).err
     node.cli(*restore, "--overwrite").good()

@@ -110,7 +110,7 @@ def test_a_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Re
     repository.commit({"service.toml": SERVICE + "replica = 2\n"})
     assert hook.call().status == 202
     (failure,) = until(lambda: events(hook.node, "webhook.failed"), "the failure is told")
-    assert failure.startswith("shop: main of http://")
+    assert failure.startswith("shop: failed to deploy main of http://")
     assert "replica" in failure
     assert "webhook-failed" in hook.node.cli("alerts").good().out
     assert answer(hook.node) == "module"

@@ -1,4 +1,4 @@
-"""The tour of README.md: its commands, what each shows, and how one is given at the prompt of `orca shell`."""
+"""The tour in getting-started.md: its commands, their expected output, and how to run them in `orca shell`."""
 
 import re
 from pathlib import Path
@@ -8,14 +8,15 @@ from tests.images import WEB_IMAGE
 from tests.integration.node import ROOT, until
 from tests.integration.screen import Screen
 
-TOUR: Final = (ROOT / "README.md").read_text().partition("\n## A tour\n")[2].partition("\n## ")[0]
+PAGE: Final = ROOT / "orca" / "docs" / "getting-started.md"
+TOUR: Final = PAGE.read_text().partition("\n## A tour\n")[2].partition("\n## ")[0]
 IMAGE: Final = "orca-test-tour:1"
 DOCKERFILE: Final = f"""\
 FROM {WEB_IMAGE}
 RUN echo -e '#!/bin/sh\\necho did $1' > /manage && chmod +x /manage
 CMD mkdir -p /tmp/www && echo hello > /tmp/www/index.html && echo serving && exec httpd -f -p 80 -h /tmp/www
 """
-PROMPT: Final = " decide · "
+PROMPT: Final = " voters · "
 SHOWN: Final = {
     "deploy orca/examples/hello": "hello is healthy",
     'generate "redis with 2 GB and a volume"': 'image = "redis',
@@ -30,7 +31,7 @@ SHOWN: Final = {
     "exec web.1 -- sh": "~ #",
     "run web -- ./manage migrate": "did migrate",
     "stats": "MEMORY",
-    "stats --since 1h": "a bar is",
+    "stats --since 1h": "each bar is",
     "scale web=5": "web is healthy",
     "restart web": "web is healthy",
     "history web": "CAUSE",

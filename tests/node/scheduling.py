@@ -1,29 +1,29 @@
-"""A cluster in memory as `node.upkeep` sees a replica: commands are applied, and a scheduler may be let run."""
+"""An in-memory replica for node services: it applies commands, and can run the scheduler."""
 
 import itertools
 from contextlib import AbstractAsyncContextManager
 
-from consensus.scheduler.reconcile import Situation, look
+from consensus.scheduler.reconcile import SchedulingContext, build_context
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode, Command
-from node.alert_desk import AlertDesk
-from node.backup.desk import BackupDesk
-from node.backup.making import Moment, Prepared
-from node.backup.volumes import VolumeData, VolumeDesk
-from node.certificates.desk import CertificateDesk
-from node.channel_desk import ChannelDesk
-from node.locks import Locks
-from node.pushes.fetching import check_source
-from node.quotas import Quotas
-from node.runtime.base import ExecRequest, ExecSession
-from node.store.identity import Identity
-from node.upkeep import Upkeep
-from node.webhook_desk import WebhookDesk
+from node.alerts.notifications.channel_management import ChannelService
+from node.alerts.operator_actions import AlertService
+from node.cluster.backup.api_operations import BackupManager
+from node.cluster.backup.archive_contents import PreparedBackup, SnapshotInfo
+from node.cluster.backup.volumes import VolumeBackups, VolumeData
+from node.cluster.node_admin_and_placement import NodeAdmin
+from node.core.proposer import Proposer
+from node.ingress.certificates.acme_api_operations import CertificateService
+from node.runtime.interface import ExecRequest, ExecSession
+from node.services.deploy_locks import Locks
+from node.services.git.webhook_management import WebhookService
+from node.services.quotas import Quotas
+from node.store.node_identity import Identity
 from orca.errors import InstanceNotFoundError
+from orca.model.core_api_view import Observation
 from orca.model.ids import AllocationId, ClusterId, LogIndex, NodeId, StateRevision
 from orca.model.spec import RuntimeKind
 from orca.model.units import Instant, WallMs
-from orca.model.view import Observation
 from tests.consensus.scheduler.fake_world import World
 
 
@@ -36,14 +36,14 @@ class Admitted(World):
             self.apply(AdmitNode(node=node.id, name=node.name, at_ms=WallMs(self.at_ms)))
         self._fresh = itertools.count()
         self.volume_data: dict[RuntimeKind, VolumeData] = {}
-        self.upkeep = Upkeep(self, self, self, self)
-        self.locks = Locks(self, self, self, self)
-        self.quotas = Quotas(self, self, self, self)
-        self.webhooks = WebhookDesk(self, self, self, self)
-        self.webhooks.check_source, self.webhooks.look = check_source, lambda _: None
-        self.certificates = CertificateDesk(self, self, self, self)
-        self.backups = BackupDesk(self, self, self, self, self.backed_up)
-        self.volumes = VolumeDesk(
+        proposer = Proposer(self, self, self)
+        self.upkeep = NodeAdmin(self, proposer, self)
+        self.locks = Locks(proposer, self)
+        self.quotas = Quotas(proposer, self)
+        self.webhooks = WebhookService(proposer, self)
+        self.certificates = CertificateService(proposer, self)
+        self.backups = BackupManager(proposer, self, self.backed_up)
+        self.volumes = VolumeBackups(
             Identity(node=NodeId("n-a"), cluster=ClusterId("c-test"), name="a", incarnation=1),
             self,
             self,
@@ -51,8 +51,8 @@ class Admitted(World):
             self.no_exec,
             self.volume_data,
         )
-        self.alerts = AlertDesk(self, self, self, self)
-        self.channels = ChannelDesk(NodeId("n-a"), "c-test", self, self, self, self)
+        self.alerts = AlertService(proposer, self)
+        self.channels = ChannelService(NodeId("n-a"), "c-test", proposer, self, lambda _: b"")
 
     def now(self) -> Instant:
         return Instant(self.at_ms / 1000)
@@ -68,8 +68,8 @@ class Admitted(World):
             observer=NodeId("n-a"), at_ms=WallMs(self.at_ms), state_revision=StateRevision(self.state.revision)
         )
 
-    def situation(self) -> Situation:
-        return look(self.state, self.beliefs, WallMs(self.at_ms), WallMs(self.at_ms))
+    def situation(self) -> SchedulingContext:
+        return build_context(self.state, self.beliefs, WallMs(self.at_ms), WallMs(self.at_ms))
 
     async def propose(self, command: Command) -> Outcome:
         return self.apply(command)
@@ -78,9 +78,9 @@ class Admitted(World):
         """Nothing runs here."""
         raise InstanceNotFoundError(f"{allocation} cannot run {request.command}")
 
-    async def backed_up(self) -> Prepared:
+    async def backed_up(self) -> PreparedBackup:
         """The state as it is, with nothing in it that is sealed."""
-        moment = Moment(
+        moment = SnapshotInfo(
             cluster=ClusterId("c-test"),
             node="a",
             at_ms=WallMs(self.at_ms),
@@ -88,7 +88,7 @@ class Admitted(World):
             epoch=0,
             is_confirmed=True,
         )
-        return Prepared(state=self.state.freeze(), data_keys={}, moment=moment)
+        return PreparedBackup(state=self.state.freeze(), data_keys={}, moment=moment)
 
     def lose(self, name: str) -> None:
         """The node called `name` is not heard of any more."""

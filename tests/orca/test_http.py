@@ -114,7 +114,7 @@ async def test_a_body_that_breaks_off_is_told_to_its_reader() -> None:
         await wire.send(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nhal")
         assert isinstance(wire.stream, trio.StapledStream)
         await wire.stream.send_eof()
-        assert b"broke off after 3 bytes" in await wire.rest()
+        assert b"cut off after 3 bytes" in await wire.rest()
 
 
 async def test_a_reader_that_takes_nothing_is_dropped(autojump_clock: trio.testing.MockClock) -> None:
@@ -353,7 +353,7 @@ async def test_an_answer_that_is_too_long_or_too_slow_or_no_http_is_refused(
         return Response(body=b"x" * 1000)
 
     async with client_of(partial(serve_http, handler=big)) as (client, _):
-        with pytest.raises(PeerProtocolError, match="more than 999 bytes"):
+        with pytest.raises(PeerProtocolError, match="larger than 999 bytes"):
             await client.request("GET", "/", body_bytes_max=999)
 
     async def mute(stream: trio.abc.Stream) -> None:

@@ -8,11 +8,12 @@ import trio
 from trio.testing import memory_stream_pair
 
 from consensus.feed.messages import Committed, Current, Follow, SnapshotBegun, SnapshotPart, encode_feed
-from consensus.feed.messages import Place as FeedPlace
+from consensus.feed.messages import SnapshotPosition as FeedPlace
+from consensus.log_store_interface import Entry, SnapshotMeta
 from consensus.raft import Message as RaftMessage
 from consensus.raft import encode_message as encode_raft
 from consensus.raft import messages as raft
-from consensus.raft.requests import ProposalId, ReadId, RejectReason
+from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
 from consensus.state.commands import (
     AdmitNode,
     ChangeSettings,
@@ -26,24 +27,33 @@ from consensus.state.commands import (
     encode_command,
 )
 from consensus.state.snapshot import encode_snapshot
-from consensus.storage import Entry, SnapshotMeta
-from consensus.subgroup import Standing
+from consensus.subgroup import RecoveryStatus
 from gossip.facts import frames as facts
-from node.acme import Proof, ProofKind
 from node.api.caller import Caller
-from node.api.passport import issue
-from node.certificates.signing import LeafAnswer, LeafRequest
-from node.group.images import Found
-from node.membership.tags import own_tags
+from node.api.forwarded_identity import encode_identity
+from node.cluster.membership.tags import own_tags
+from node.cluster.pki import messages as trust
+from node.cluster.pki.join_protocol import request_join
+from node.cluster.replication.legacy_image_sharing import Found
+from node.cluster.secrets.peer_rpc import SecretRequest, SecretResponse
+from node.ingress.acme import ChallengeResponse, ChallengeType
+from node.ingress.certificates.signer import LeafRequest, LeafResponse
 from node.mesh.driver import MeshAddress
 from node.mesh.session import Abort, End, Leave, Ping, Priority, Send
-from node.proxy.letting_go import Farewell
-from node.secrets.sharing import SecretAnswer, SecretRequest
-from node.singletons import messages as leases
-from node.trust import messages as trust
-from node.trust.joining import ask_to_join
+from node.proxy.drain_messages import DrainRequest
+from node.workloads.singletons import messages as leases
 from orca.errors import ForbiddenError, to_body
 from orca.model.allocation import AllocationStatus, Endpoint, Phase
+from orca.model.core_api_view import (
+    ChangeAction,
+    ChangeReply,
+    EventsReply,
+    NodeView,
+    Observation,
+    ServiceChange,
+    ServicesReply,
+    StatusReply,
+)
 from orca.model.doctor import DiskView, LinkKind, LinkView, NodeReport
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import (
@@ -63,24 +73,14 @@ from orca.model.ids import (
 )
 from orca.model.member_view import MemberState, MemberView, NodesReply
 from orca.model.node import NodeAddresses, NodeFacts, RuntimeState
+from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import RuntimeKind
-from orca.model.trust import ApiRole
 from orca.model.units import Bytes, MilliCpu, WallMs
-from orca.model.view import (
-    ChangeAction,
-    ChangeReply,
-    EventsReply,
-    NodeView,
-    Observation,
-    ServiceChange,
-    ServicesReply,
-    StatusReply,
-)
 from orca.version import VERSION
 from tests.consensus.intent import Cluster, make_spec
+from tests.node.cluster.pki.cluster import Member, order
 from tests.node.mesh.session.pair import End as Side
 from tests.node.mesh.session.pair import Pair
-from tests.node.trust.cluster import Member, order
 from tests.orca.commands.views import copy, service
 from tests.recorded.pieces import PEERS, READERS, Piece, load, meaning, save
 
@@ -173,7 +173,7 @@ def of_intent() -> Iterator[Piece]:
 
 def of_gossip() -> Iterator[Piece]:
     item = facts.Item(key="status/a", version=2, value=b"value", ttl_s=30.0)
-    reach = facts.Reach(writer=str(NODE), incarnation=1, version=2, gc_version=0)
+    reach = facts.WriterVersion(writer=str(NODE), incarnation=1, version=2, gc_version=0)
     delta = facts.Delta(
         writer=str(NODE), incarnation=1, from_version=1, to_version=2, gc_version=0, items=(item,), is_push=True
     )
@@ -205,15 +205,15 @@ def of_errands() -> Iterator[Piece]:
         store_bytes_max=2,
         certificate_ends_at_ms=AT,
     )
-    standing = Standing(node=NODE, epoch=1, last_term=Term(3), last_index=LogIndex(10), leader=OTHER)
+    standing = RecoveryStatus(node=NODE, epoch=1, last_term=Term(3), last_index=LogIndex(10), leader=OTHER)
     said: tuple[tuple[str, msgspec.Struct], ...] = (
         ("secrets_asked", SecretRequest(allocation=copy, secrets=(secret,))),
         ("secrets_asked", SecretRequest(service=ServiceId("default/web"), secrets=(secret,))),
-        ("secrets_given", SecretAnswer(values={secret: b"value"})),
-        ("secrets_given", SecretAnswer(error=why)),
+        ("secrets_given", SecretResponse(values={secret: b"value"})),
+        ("secrets_given", SecretResponse(error=why)),
         ("leaves_asked", LeafRequest(csr=b"csr", leaves=(("example.com", "*.example.com"), ("localhost",)))),
-        ("leaves_given", LeafAnswer(certificates=(b"certificate", b""))),
-        ("leaves_given", LeafAnswer(error=why)),
+        ("leaves_given", LeafResponse(certificates=(b"certificate", b""))),
+        ("leaves_given", LeafResponse(error=why)),
         ("leases_asked", leases.LeaseWanted(allocation=copy)),
         ("leases_asked", leases.LeasesHeld(leases=(ref,))),
         ("leases_asked", leases.LeasesDone(leases=(ref,))),
@@ -222,9 +222,12 @@ def of_errands() -> Iterator[Piece]:
         ("leases_given", leases.LeaseRefused(error=why)),
         ("doctor", report),
         ("standing", standing),
-        ("farewell", Farewell(allocation=copy, timeout_s=30.0, after=LogIndex(10))),
+        ("farewell", DrainRequest(allocation=copy, timeout_s=30.0, after=LogIndex(10))),
         ("image", Found(platform="linux/amd64")),
-        ("proof", Proof(domain="example.com", kind=ProofKind.HTTP, token="token", authorization="token.key")),
+        (
+            "proof",
+            ChallengeResponse(domain="example.com", kind=ChallengeType.HTTP, token="token", authorization="token.key"),
+        ),
     )
     for number, (kind, message) in enumerate(said):
         yield piece(kind, f"{number} {type(message).__name__}", msgspec.msgpack.encode(message))
@@ -267,7 +270,7 @@ def of_api() -> Iterator[Piece]:
     for reply in replies:
         yield piece(type(reply).__name__, "reply", msgspec.json.encode(reply))
     caller = Caller(actor="unix:0", origin="local", role=ApiRole.ADMIN)
-    yield piece("passport", "admin", issue(caller, StateRevision(7)))
+    yield piece("passport", "admin", encode_identity(caller, StateRevision(7)))
 
 
 class Recording(Pair):
@@ -315,9 +318,9 @@ async def of_join() -> list[Piece]:
     joiner, desk = Tap(near), Tap(far)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.desk.serve, desk, "10.0.0.9")
-        await ask_to_join(joiner, member.certificate, what, NodeAddresses(mesh="a:1"), peer="it", clock=member.clock)
+        await request_join(joiner, member.certificate, what, NodeAddresses(mesh="a:1"), peer="it", clock=member.clock)
     later: tuple[trust.Message, ...] = (
-        trust.TrustRefused(code="forbidden", message="no", hint="ask"),
+        trust.ErrorResponse(code="forbidden", message="no", hint="ask"),
         trust.RenewRequest(csr=b"csr"),
         trust.Renewed(certificate=b"certificate"),
         trust.KeysRequest(),

@@ -12,21 +12,21 @@ from consensus.raft import decode_message as decode_raft
 from consensus.state.commands import decode_command
 from consensus.state.snapshot import decode_snapshot
 from gossip.facts.frames import decode_frame
-from node.api.passport import read_passport
-from node.certificates import signing
-from node.certificates.proving import read_proof
-from node.doctor.examine import read_report
-from node.group.images import read_found
-from node.group.recovery import read_standing
-from node.proxy.letting_go import read_farewell
-from node.secrets import sharing
-from node.singletons import messages as leases
-from node.trust.messages import decode_message as decode_trust
+from node.api.forwarded_identity import decode_identity
+from node.cluster.pki.messages import decode_message as decode_trust
+from node.cluster.replication.legacy_image_sharing import read_found
+from node.cluster.replication.quorum_recovery import read_log_status
+from node.cluster.secrets import peer_rpc
+from node.ingress.certificates import signer
+from node.ingress.certificates.challenge_broadcast import read_proof
+from node.monitoring.doctor.driver import read_report
+from node.proxy.drain_messages import read_drain_request
+from node.workloads.singletons import messages as leases
 from orca.model.allocation import AllocationStatus
+from orca.model.core_api_view import ChangeReply, EventsReply, ServicesReply, StatusReply
 from orca.model.ids import NodeId
 from orca.model.member_view import NodesReply
 from orca.model.node import NodeFacts
-from orca.model.view import ChangeReply, EventsReply, ServicesReply, StatusReply
 
 PEERS: Final = Path(__file__).parent / "peers"
 PEER: Final = NodeId("n-1")
@@ -64,19 +64,19 @@ READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
     "status_fact": lambda content: msgspec.msgpack.decode(content, type=AllocationStatus),
     "command": decode_command,
     "state": decode_snapshot,
-    "passport": read_passport,
+    "passport": decode_identity,
     **{
         kind: partial(_said, read)
         for kind, read in {
-            "secrets_asked": sharing.read_request,
-            "secrets_given": sharing.read_answer,
-            "leaves_asked": signing.read_request,
-            "leaves_given": signing.read_answer,
-            "leases_asked": leases.read_question,
-            "leases_given": leases.read_answer,
+            "secrets_asked": peer_rpc.read_request,
+            "secrets_given": peer_rpc.read_response,
+            "leaves_asked": signer.read_request,
+            "leaves_given": signer.read_response,
+            "leases_asked": leases.read_request,
+            "leases_given": leases.read_response,
             "doctor": read_report,
-            "standing": read_standing,
-            "farewell": read_farewell,
+            "standing": read_log_status,
+            "farewell": read_drain_request,
             "image": read_found,
             "proof": read_proof,
         }.items()

@@ -15,23 +15,23 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CreateJoinToken, decode_command
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from gossip.messages import Address
-from node.membership.tags import mesh_of, node_of
+from gossip.swim_and_serf_messages import Address
+from node.cluster.membership.tags import mesh_of, node_of
+from node.cluster.pki.join_protocol import JoinParameters, request_join
+from node.cluster.pki.local_key_store import NodeKeys
+from node.cluster.pki.messages import JoinResponse, decode_message
 from node.mesh.session import Accepted, Ended, Established, Limits, Priority, Received, Writable
-from node.mesh.session.words import Hello
-from node.trust.joining import JoinOrder, ask_to_join
-from node.trust.kept import NodeKeys
-from node.trust.messages import JoinAnswer, decode_message
+from node.mesh.session.control_messages import Hello
 from orca.errors import PeerProtocolError
+from orca.framing import PROTOCOL_VERSION, FrameReader
 from orca.model.ids import LogIndex, NodeId, RequestId
 from orca.model.join_token import parse_join_token
 from orca.model.node import NodeAddresses
 from orca.model.units import Instant, WallMs
 from orca.version import VERSION
-from orca.wire import PROTOCOL_VERSION, FrameReader
+from tests.node.cluster.pki.cluster import Member, SetClock
 from tests.node.mesh.session.pair import End as Side
 from tests.node.mesh.session.pair import Pair
-from tests.node.trust.cluster import Member, SetClock
 from tests.recorded.pieces import PEERS, READERS, Piece, load, meaning
 
 RELEASES = {path.stem: load(path) for path in sorted(PEERS.glob("*.json"))}
@@ -192,7 +192,7 @@ def test_a_release_that_has_nothing_in_common_with_this_one_is_refused_with_both
     pair.settle()
     for side, other in (pair.ends, pair.ends[::-1]):
         assert side.closed is not None
-        assert "update the older of them" in side.closed.message, other
+        assert "upgrade the older node" in side.closed.message, other
         assert f"{PROTOCOL_VERSION + 4} to {PROTOCOL_VERSION + 5}" in side.closed.message
 
 
@@ -217,7 +217,7 @@ async def test_who_joins_with_an_older_release_is_let_in(peer: dict[tuple[str, s
         nursery.start_soon(member.desk.serve, far, "10.0.0.9")
         await near.send_all(peer["join", "joiner"].content)
         frames = [one async for one in received(near, 2)]
-    assert isinstance(decode_message(frames[1]), JoinAnswer)
+    assert isinstance(decode_message(frames[1]), JoinResponse)
     assert member.state.nodes[NodeId("n-new")].name == "newcomer"
 
 
@@ -236,11 +236,13 @@ async def test_a_member_of_an_older_release_lets_this_one_in(peer: dict[tuple[st
         tls_key=bytes.fromhex(setting["tls_key"]),
         wrap_key=bytes.fromhex(setting["wrap_key"]),
     )
-    order = JoinOrder(token=parse_join_token(setting["token"]), keys=keys, name="newcomer", schema=1, release=VERSION)
+    order = JoinParameters(
+        token=parse_join_token(setting["token"]), keys=keys, name="newcomer", schema=1, release=VERSION
+    )
     near, far = memory_stream_pair()
     await far.send_all(peer["join", "member"].content)
     clock, leaf = SetClock(setting["wall_ms"]), bytes.fromhex(setting["leaf"])
-    answer = await ask_to_join(near, leaf, order, NodeAddresses(), peer="it", clock=clock)
+    answer = await request_join(near, leaf, order, NodeAddresses(), peer="it", clock=clock)
     assert answer.cluster == "c-test"
     assert answer.gossip_keys
 

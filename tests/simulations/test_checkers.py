@@ -4,14 +4,14 @@ from collections.abc import Callable
 
 import pytest
 
+from consensus.log_store_interface import Entry, HardState, LoadedLog
 from consensus.raft.messages import AppendReply, Message, VoteReply
-from consensus.storage import Entry, HardState, LoadedLog
 from orca.model.ids import LogIndex, NodeId, Term
+from simulations.checker_base import Checker, CheckerSet
 from simulations.checkers.durability import find_lost_writes
-from simulations.checkers.promises import Promises
+from simulations.checkers.persist_before_send import Persistence
 from simulations.checkers.raft import ElectionSafety, LeaderCompleteness, LogMatching, StateMachineSafety
-from simulations.history import Ending, History, Record
-from simulations.judge import Checker, Judge
+from simulations.operation_history import Ending, History, Record
 from simulations.registers import Kind, Operation, Registers, encode_operation
 from simulations.world import World
 from tests.contracts.log_store import entries_from
@@ -19,11 +19,11 @@ from tests.contracts.log_store import entries_from
 A, B = NodeId("a"), NodeId("b")
 
 
-def judge(checker: Checker) -> Judge:
-    return Judge(World(1), [checker])
+def judge(checker: Checker) -> CheckerSet:
+    return CheckerSet(World(1), [checker])
 
 
-def leads(court: Judge, node: NodeId, term: int, terms: dict[int, int] | None = None, snapshot: int = 0) -> None:
+def leads(court: CheckerSet, node: NodeId, term: int, terms: dict[int, int] | None = None, snapshot: int = 0) -> None:
     known = {LogIndex(index): Term(of) for index, of in (terms or {}).items()}
     court.leads(node, Term(term), LogIndex(snapshot), known.get)
 
@@ -77,7 +77,7 @@ def test_a_leader_without_a_committed_entry_is_found() -> None:
     assert "entry 2 of term 1, committed in term 1, is missing" in court.violations[0].detail
 
 
-def apply_all(court: Judge, node: NodeId, *entries: Entry, digest: int = 7) -> None:
+def apply_all(court: CheckerSet, node: NodeId, *entries: Entry, digest: int = 7) -> None:
     for entry in entries:
         court.applied(node, Term(1), entry, digest + entry.index)
 
@@ -105,7 +105,7 @@ def test_nodes_that_apply_the_same_are_left_alone() -> None:
         (lambda court: court.started(B, LogIndex(2), 1), "the state of b is"),
     ],
 )
-def test_a_node_that_applies_something_else_is_found(story: Callable[[Judge], None], finding: str) -> None:
+def test_a_node_that_applies_something_else_is_found(story: Callable[[CheckerSet], None], finding: str) -> None:
     court = judge(StateMachineSafety())
     apply_all(court, A, *entries_from(1, 1, 1))
     story(court)
@@ -129,14 +129,14 @@ def ack(index: int, term: int = 2) -> Message:
         ([(B, vote(2)), (B, ack(2)), (B, vote(2))], None),
         ([(B, ack(3, term=1))], None),  # of an earlier term: another leader may have replaced it since
         ([(B, ack(3))], "acknowledged entry 3, and its disk ends with 2"),
-        ([(B, ack(1, term=3))], "speaks in term 3, and term 2 is on its disk"),
+        ([(B, ack(1, term=3))], "sent a message in term 3, but its disk has term 2"),
         ([(NodeId("c"), vote(2))], "voted for c in term 2, and b is on disk"),
     ],
 )
 def test_a_promise_that_the_disk_does_not_keep_is_found(
     messages: list[tuple[NodeId, Message]], finding: str | None
 ) -> None:
-    court = judge(Promises(lambda _: DISK))
+    court = judge(Persistence(lambda _: DISK))
     for to, message in messages:
         court.sent(A, to, message)
     assert [finding in one.detail for one in court.violations[:1] if finding] == ([True] if finding else [])
@@ -145,7 +145,7 @@ def test_a_promise_that_the_disk_does_not_keep_is_found(
 
 def test_two_votes_of_one_term_are_found_over_two_lives() -> None:
     disks = [LoadedLog(hard_state=HardState(term=Term(2), voted_for=one)) for one in (B, NodeId("c"))]
-    court = judge(Promises(lambda _: disks[0]))
+    court = judge(Persistence(lambda _: disks[0]))
     court.sent(A, B, vote(2))
     disks.pop(0)
     court.sent(A, NodeId("c"), vote(2))

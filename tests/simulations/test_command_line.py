@@ -1,10 +1,10 @@
 import pytest
 
 from simulations import __main__ as command
-from simulations.faults import KNOBS, calm
-from simulations.mutations.shells import SkipsSync
+from simulations.fault_selection import FAULTS, only_faults
+from simulations.mutations.raft_driver_and_disk import SkipsSync
 from simulations.scenarios import SCENARIOS, raft
-from simulations.scenarios.plans import Plan
+from simulations.scenarios.raft_fault_plans import Plan
 
 
 @pytest.fixture
@@ -35,17 +35,17 @@ def test_the_replay_shows_each_event_up_to_the_violation(capsys: pytest.CaptureF
 
 
 def test_the_number_of_seeds_comes_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert command.budget(None) == command.SEEDS_DEFAULT >= 50
+    assert command.seed_count(None) == command.SEEDS_DEFAULT >= 50
     monkeypatch.setenv("ORCA_SIM_SEEDS", "1000")
-    assert command.budget(None) == 1000
-    assert command.budget(3) == 3
+    assert command.seed_count(None) == 1000
+    assert command.seed_count(3) == 3
 
 
 def test_a_fault_that_never_bites_fails_the_run(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    quiet = raft.run(1, Plan(voters=1, chaos_s=1, mood=calm()))
-    quiet.mood, quiet.effects = calm(loss=0.1), dict.fromkeys(KNOBS, 0)
+    quiet = raft.run(1, Plan(voters=1, chaos_s=1, mood=only_faults()))
+    quiet.mood, quiet.effects = only_faults(loss=0.1), dict.fromkeys(FAULTS, 0)
     monkeypatch.setitem(SCENARIOS, "raft", lambda _seed, _trace: quiet)
     assert command.main(["--seeds", "50"]) == 1
     assert "never had an effect: loss" in capsys.readouterr().out

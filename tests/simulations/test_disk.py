@@ -1,6 +1,6 @@
 import pytest
 
-from consensus.storage import HardState, LoadedLog, LogStore, LogWrite
+from consensus.log_store_interface import HardState, LoadedLog, LogStore, LogWrite
 from orca.errors import StoreFullError
 from orca.model.ids import LogIndex, NodeId, Term
 from simulations.disk import SimulatedDisk
@@ -9,7 +9,7 @@ from tests.contracts.log_store import OpenStore, check_log_store, entries_from, 
 
 
 def make(seed: int = 1, bytes_max: int | None = None) -> SimulatedDisk:
-    return SimulatedDisk(World(seed).chance("disk"), bytes_max=bytes_max)
+    return SimulatedDisk(World(seed).random_stream("disk"), bytes_max=bytes_max)
 
 
 def disk_place() -> OpenStore:

@@ -9,12 +9,12 @@ import pytest
 
 from gossip.swim import PROFILES
 from simulations.__main__ import SEEDS_DEFAULT, replay_command
-from simulations.checkers.completeness import detection_bound_s
-from simulations.faults import calm
-from simulations.members.knobs import KNOBS
+from simulations.checkers.failure_detection import detection_bound_s
+from simulations.fault_selection import only_faults
+from simulations.gossip_cluster.fault_settings import FAULTS
 from simulations.scenarios import gossip
 from simulations.scenarios.gossip import GossipPlan
-from simulations.seeds import run_batch
+from simulations.seed_runner import run_batch
 
 ROOT = Path(__file__).resolve().parents[2]
 _DIGESTS = "from simulations.scenarios import gossip\nprint([gossip.run(seed).digest for seed in (2, 8)])"
@@ -25,8 +25,8 @@ def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
     batch = run_batch(gossip.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
     assert not told, "\n".join(told)
-    assert batch.toothless == [], "faults that were drawn and never had an effect"
-    assert batch.figures["node-hours"] > 0.1 * seeds
+    assert batch.ineffective_faults == [], "faults that were drawn and never had an effect"
+    assert batch.metrics["node-hours"] > 0.1 * seeds
 
 
 def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
@@ -48,7 +48,7 @@ def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
 
 def test_a_trace_tells_what_happened_and_changes_nothing() -> None:
     lines: list[str] = []
-    plan = GossipPlan(members=3, profile="orca", chaos_s=10, mood=calm(KNOBS, crash=3.0))
+    plan = GossipPlan(members=3, profile="orca", chaos_s=10, mood=only_faults(FAULTS, crash=3.0))
     report = gossip.run(5, lines.append, plan)
     text = "\n".join(lines)
     for words in ("n1 starts, life 1", "crashes", "life 2", "heal", "n1 to 10.7.0.2", "connects to"):
@@ -59,14 +59,14 @@ def test_a_trace_tells_what_happened_and_changes_nothing() -> None:
 
 @pytest.mark.parametrize("profile", ["orca", "lan", "wan", "local"])
 def test_where_nothing_is_wrong_nobody_is_buried_and_a_crash_is_found_in_time(profile: str) -> None:
-    report = gossip.run(1, None, GossipPlan(members=6, profile=profile, chaos_s=60, mood=calm(KNOBS)))
+    report = gossip.run(1, None, GossipPlan(members=6, profile=profile, chaos_s=60, mood=only_faults(FAULTS)))
     assert report.violations == []
     assert report.figures["false positives"] == 0
     assert 0 < report.figures["seconds to the last detection"] < detection_bound_s(PROFILES[profile], 6)
 
 
 def test_lost_and_doubled_packets_alone_bury_nobody() -> None:
-    mood = calm(KNOBS, loss=0.1, duplication=0.2, reordering=0.2)
+    mood = only_faults(FAULTS, loss=0.1, duplication=0.2, reordering=0.2)
     report = gossip.run(3, None, GossipPlan(members=8, profile="orca", chaos_s=60, mood=mood))
     assert report.violations == []
     assert report.figures["false positives"] == 0
@@ -75,7 +75,9 @@ def test_lost_and_doubled_packets_alone_bury_nobody() -> None:
 @pytest.mark.parametrize("length_s", [40.0, 900.0])
 def test_a_partition_heals_within_a_minute_however_long_it_lasted(length_s: float) -> None:
     """Longer than the dead are remembered by SWIM (30 s), and than removed facts are (10 min)."""
-    report = gossip.run(4, None, GossipPlan(members=3, profile="orca", mood=calm(KNOBS, long_partition=length_s)))
+    report = gossip.run(
+        4, None, GossipPlan(members=3, profile="orca", mood=only_faults(FAULTS, long_partition=length_s))
+    )
     assert report.violations == []
     assert report.effects["long_partition"] > 0
-    assert report.figures["seconds to agree"] <= 60
+    assert report.figures["seconds to converge"] <= 60

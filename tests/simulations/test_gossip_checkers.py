@@ -3,14 +3,14 @@
 from gossip.machine import config_of
 from gossip.serf import EventRequested, UserEventReceived
 from gossip.swim import ORCA
-from simulations.checkers.accuracy import Accuracy
-from simulations.checkers.completeness import Completeness, detection_bound_s
-from simulations.checkers.convergence import Convergence
-from simulations.checkers.events import Events
-from simulations.checkers.group import GroupChecker, GroupJudge
-from simulations.checkers.memory import Memory
-from simulations.checkers.traffic import Traffic, quiet_packets_per_s
-from simulations.members.group import Group
+from simulations.checkers.failure_detection import Completeness, detection_bound_s
+from simulations.checkers.false_death_reports import Accuracy
+from simulations.checkers.gossip_base import GroupChecker, GroupCheckerSet
+from simulations.checkers.gossip_convergence import Convergence
+from simulations.checkers.gossip_memory_bounds import Memory
+from simulations.checkers.gossip_traffic import Traffic, quiet_packets_per_s
+from simulations.checkers.user_events import Events
+from simulations.gossip_cluster.group import Group
 from simulations.world import World
 
 
@@ -22,8 +22,8 @@ def formed(count: int = 4, seed: int = 1) -> Group:
     return group
 
 
-def judged(group: Group, *checkers: GroupChecker) -> GroupJudge:
-    return GroupJudge(group, checkers)
+def judged(group: Group, *checkers: GroupChecker) -> GroupCheckerSet:
+    return GroupCheckerSet(group, checkers)
 
 
 def test_a_crash_that_somebody_has_not_found_is_reported_and_one_that_all_found_is_not() -> None:
@@ -34,12 +34,12 @@ def test_a_crash_that_somebody_has_not_found_is_reported_and_one_that_all_found_
     victim.crash()
     completeness.watch(victim)
     group.run(0.2)
-    completeness.demand()
+    completeness.require()
     assert [violation.checker for violation in judge.violations] == ["completeness"]
     judge.violations.clear()
     completeness.watch(victim)
     group.run(detection_bound_s(ORCA, 4))
-    completeness.demand()
+    completeness.require()
     assert judge.violations == []
     assert completeness.found_s["n2"].keys() == {"n1", "n3", "n4"}
 
@@ -61,7 +61,7 @@ def test_a_healthy_member_that_is_cut_off_is_a_false_positive_of_healthy_members
     accuracy = Accuracy(group, is_strict=True)
     judge = judged(group, accuracy)
     group.run(20)
-    group.separate([group.members["n2"]])
+    group.partition([group.members["n2"]])
     group.run(10)
     assert accuracy.healthy >= 3
     assert judge.violations[0].checker == "accuracy"
@@ -71,13 +71,13 @@ def test_members_that_are_kept_apart_do_not_agree_in_time_and_do_when_the_networ
     group = formed()
     convergence = Convergence(group)
     judge = judged(group, convergence)
-    ways = group.separate([group.members["n1"], group.members["n2"]])
+    ways = group.partition([group.members["n1"], group.members["n2"]])
     group.run(10)
-    assert not convergence.demand("nothing", within_s=5)
-    assert "do not live" in judge.violations[0].detail
+    assert not convergence.require("nothing", within_s=5)
+    assert "] dead and" in judge.violations[0].detail
     judge.violations.clear()
-    group.mend(ways)
-    assert convergence.demand("the repair")
+    group.restore(ways)
+    assert convergence.require("the repair")
     assert judge.violations == []
 
 
@@ -85,7 +85,7 @@ def test_agreement_is_about_tags_and_facts_too() -> None:
     from gossip.facts import FactWritten
 
     group = formed()
-    group.members["n1"].tell(FactWritten(key="load", value=b"1"))
+    group.members["n1"].submit(FactWritten(key="load", value=b"1"))
     assert "other facts of n1" in group.disagreement()
     assert group.disagreement(with_facts=False) == ""
     group.run(3)
@@ -100,7 +100,7 @@ def test_quiet_members_are_quiet_and_a_storm_is_one() -> None:
     traffic = Traffic(group)
     judge = judged(group, traffic)
     group.run(20)
-    traffic.demand_quiet(20)
+    traffic.require_idle(20)
     assert judge.violations == []
     assert 0 < traffic.quiet_packets_per_s < quiet_packets_per_s(group.config)
     group.members["n1"].counts.packets += 5_000
@@ -122,17 +122,17 @@ def test_an_event_that_somebody_never_heard_is_reported_and_one_before_its_time_
     group = formed()
     events = Events(group)
     judge = judged(group, events)
-    group.members["n1"].tell(EventRequested(name="all"))
+    group.members["n1"].submit(EventRequested(name="all"))
     group.run(5)
     group.members["n2"].crash()
-    group.members["n1"].tell(EventRequested(name="while-n2-is-away"))
+    group.members["n1"].submit(EventRequested(name="while-n2-is-away"))
     group.run(5)
     group.members["n2"].start((group.members["n1"].address,))
     group.run(5)
-    events.demand()
+    events.require()
     assert judge.violations == []
     lone = UserEventReceived(ltime=9, name="lone", payload=b"", is_coalescable=False)
-    events.heard(group.members["n3"], lone)
-    assert events.missing() == f"n1 never heard lone of time 9, said at {group.world.now:.1f} s"
-    events.heard(group.members["n3"], lone)
-    assert [violation.detail for violation in judge.violations] == ["n3 heard lone of time 9 twice in its life 1"]
+    events.on_event(group.members["n3"], lone)
+    assert events.missing() == f"n1 never received lone of time 9, sent at {group.world.now:.1f} s"
+    events.on_event(group.members["n3"], lone)
+    assert [violation.detail for violation in judge.violations] == ["n3 received lone of time 9 twice in incarnation 1"]

@@ -3,10 +3,10 @@
 import math
 
 from gossip.swim import LAN, ORCA, PROFILES
-from simulations.members import lifeguard, profiles, scale
-from simulations.members.epidemic import Detection, Spread
-from simulations.members.experiment import Outcome, Setting, percentile, repeat
-from simulations.members.lifeguard import CONFIGURATIONS, LIFEGUARD, SWIM
+from simulations.gossip_cluster import large_cluster_experiment, lifeguard_experiment, profile_comparison
+from simulations.gossip_cluster.lifeguard_experiment import CONFIGURATIONS, LIFEGUARD, SWIM
+from simulations.gossip_cluster.sampled_spread_model import Detection, Spread
+from simulations.gossip_cluster.stall_experiment import Outcome, Setting, percentile, repeat
 from simulations.world import World
 
 
@@ -51,7 +51,8 @@ def test_the_parts_of_lifeguard_can_be_switched_off_one_by_one() -> None:
 
 def test_orca_finds_a_crash_in_half_the_time_of_lan_for_half_as_many_bytes_more_at_most() -> None:
     lan, orca = (
-        repeat(profiles.setting_of(PROFILES[name], members=10, trouble="none"), [1]) for name in ("lan", "orca")
+        repeat(profile_comparison.make_setting(PROFILES[name], members=10, trouble="none"), [1])
+        for name in ("lan", "orca")
     )
     assert percentile(orca.first_s, 0.5) * 2 <= percentile(lan.first_s, 0.5)
     assert percentile(orca.last_s, 0.5) * 2 <= percentile(lan.last_s, 0.5)
@@ -62,36 +63,41 @@ def test_orca_finds_a_crash_in_half_the_time_of_lan_for_half_as_many_bytes_more_
 def test_a_broken_promise_is_named() -> None:
     good = Outcome(first_s=[1.0], last_s=[1.0], bytes=100, member_s=1.0)
     slow = Outcome(first_s=[1.0], last_s=[1.5], bytes=100, member_s=1.0)
-    found = {("lan", trouble): slow for trouble in profiles.TROUBLES}
-    found |= {("orca", trouble): good for trouble in profiles.TROUBLES}
-    assert all("half of the time" in promise for promise in profiles.broken_promises(found))
-    assert len(profiles.broken_promises(found)) == len(profiles.TROUBLES)
+    found = {("lan", trouble): slow for trouble in profile_comparison.STALL_TYPES}
+    found |= {("orca", trouble): good for trouble in profile_comparison.STALL_TYPES}
+    assert all("last detection" in promise for promise in profile_comparison.missed_goals(found))
+    assert len(profile_comparison.missed_goals(found)) == len(profile_comparison.STALL_TYPES)
 
 
 def test_ten_thousand_members_have_a_change_within_twice_the_epidemic_limit() -> None:
-    spread = Spread(10_000, ORCA, World(1).chance("spread"))
-    assert 0 < spread.run() <= 2 * scale.limit_s(ORCA, 10_000)
+    spread = Spread(10_000, ORCA, World(1).random_stream("spread"))
+    assert 0 < spread.run() <= 2 * large_cluster_experiment.limit_s(ORCA, 10_000)
     assert len(spread.learned_s) == 10_000
 
 
 def test_the_sampled_model_agrees_with_whole_members() -> None:
-    whole = scale.Whole(ORCA, 24, 1).run(changes=5, crashes=3)
-    sampled = scale.sample(ORCA, 24, range(20))
-    assert scale.differences(ORCA, whole, sampled) == []
-    assert scale.differences(ORCA, whole, scale.Times(spread_s=[9.0], first_s=[9.0], last_s=[9.0])) != []
+    whole = large_cluster_experiment.FullSimulation(ORCA, 24, 1).run(changes=5, crashes=3)
+    sampled = large_cluster_experiment.sample(ORCA, 24, range(20))
+    assert large_cluster_experiment.differences(ORCA, whole, sampled) == []
+    assert (
+        large_cluster_experiment.differences(
+            ORCA, whole, large_cluster_experiment.Times(spread_s=[9.0], first_s=[9.0], last_s=[9.0])
+        )
+        != []
+    )
 
 
 def test_a_crash_takes_longer_to_be_found_in_a_larger_cluster_as_the_suspicion_does() -> None:
-    last_s = [Detection(members, ORCA, World(1).chance("detection")).run() for members in (50, 2000)]
+    last_s = [Detection(members, ORCA, World(1).random_stream("detection")).run() for members in (50, 2000)]
     assert last_s[0] < last_s[1] < 15
 
 
 def test_losing_packets_slows_a_change_and_does_not_stop_it() -> None:
-    clean, lossy = (Spread(500, LAN, World(2).chance("spread"), loss).run() for loss in (0.0, 0.5))
+    clean, lossy = (Spread(500, LAN, World(2).random_stream("spread"), loss).run() for loss in (0.0, 0.5))
     assert clean < lossy < 200
 
 
 def test_each_part_of_lifeguard_stands_beside_what_its_paper_says() -> None:
-    assert lifeguard.PUBLISHED.keys() == CONFIGURATIONS.keys()
-    assert lifeguard.percent(25, 100) == 25.0
-    assert math.isnan(lifeguard.percent(0, 0)), "of none there is no share"
+    assert lifeguard_experiment.PUBLISHED.keys() == CONFIGURATIONS.keys()
+    assert lifeguard_experiment.percent(25, 100) == 25.0
+    assert math.isnan(lifeguard_experiment.percent(0, 0)), "of none there is no share"

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simulations.checkers.linearizable import judge_history, judge_key
-from simulations.history import Ending, History, Record
-from simulations.registers import Kind, Operation, Outcome, carry_out
+from simulations.checkers.linearizable import check_history, check_key
+from simulations.operation_history import Ending, History, Record
+from simulations.registers import Kind, Operation, Outcome, apply_operation
 
 
 def op(
@@ -62,12 +62,12 @@ BAD: dict[str, list[Record]] = {
 
 @pytest.mark.parametrize("name", GOOD)
 def test_a_linearizable_history_is_accepted(name: str) -> None:
-    assert judge_key("k", GOOD[name]).is_linearizable
+    assert check_key("k", GOOD[name]).is_linearizable
 
 
 @pytest.mark.parametrize("name", BAD)
 def test_a_history_that_no_order_explains_is_refused(name: str) -> None:
-    verdict = judge_key("k", BAD[name])
+    verdict = check_key("k", BAD[name])
     assert not verdict.is_linearizable
     assert verdict.is_judged
     assert "no order explains it" in str(verdict)
@@ -76,7 +76,7 @@ def test_a_history_that_no_order_explains_is_refused(name: str) -> None:
 def test_what_certainly_failed_may_not_be_seen() -> None:
     failed = Record("c", Operation(request="1", key="k", kind=W, word="x"), 1)
     failed.end(Ending.FAILED, 2)
-    assert not judge_key("k", [failed, op(3, 4, R, told="x")]).is_linearizable
+    assert not check_key("k", [failed, op(3, 4, R, told="x")]).is_linearizable
 
 
 def test_keys_are_judged_alone() -> None:
@@ -88,12 +88,12 @@ def test_keys_are_judged_alone() -> None:
     write = Record("c", Operation(request="w", key="a", kind=W, word="x"), 0)
     write.end(Ending.DONE, 1, Outcome(value="x"))
     history.add(write)
-    assert [(one.key, one.is_linearizable) for one in judge_history(history)] == [("a", True), ("b", False)]
+    assert [(one.key, one.is_linearizable) for one in check_history(history)] == [("a", True), ("b", False)]
 
 
 def test_a_search_that_is_too_long_is_not_called_good() -> None:
     writes = [op(number, 20 + number, W, f"w{number}", f"w{number}") for number in range(1, 9)]
-    verdict = judge_key("k", [*writes, op(10, 40, R, told="never")], steps_max=10)
+    verdict = check_key("k", [*writes, op(10, 40, R, told="never")], steps_max=10)
     assert (verdict.is_linearizable, verdict.is_judged) == (False, False)
 
 
@@ -104,7 +104,7 @@ def explains(order: tuple[Record, ...]) -> bool:
         for later in order[place + 1 :]:
             if later.outcome is not None and later.returned is not None and later.returned < record.called:
                 return False
-        outcome = carry_out(value, record.operation)
+        outcome = apply_operation(value, record.operation)
         if record.outcome is not None and outcome != record.outcome:
             return False
         value = outcome.value
@@ -149,4 +149,4 @@ def histories(draw: st.DrawFn) -> list[Record]:
 @settings(max_examples=150, deadline=None)
 @given(histories())
 def test_it_agrees_with_trying_all_orders(records: list[Record]) -> None:
-    assert judge_key("k", records).is_linearizable == try_all_orders(records)
+    assert check_key("k", records).is_linearizable == try_all_orders(records)

@@ -5,9 +5,9 @@ from gossip.events import StreamFailed
 from gossip.machine import config_of
 from gossip.serf import MemberStatus
 from gossip.swim import LAN, ORCA
-from simulations.members.experiment import Setting, percentile, repeat
-from simulations.members.group import Group, address_of
-from simulations.members.streams import Streams
+from simulations.gossip_cluster.group import Group, address_of
+from simulations.gossip_cluster.stall_experiment import Setting, percentile, repeat
+from simulations.gossip_cluster.streams import Streams
 from simulations.network import Network
 from simulations.world import World
 
@@ -41,7 +41,7 @@ def test_a_member_that_leaves_has_left_for_the_others_and_keeps_nothing() -> Non
     group.members["n2"].leave()
     group.run(15)
     assert not group.members["n2"].is_up
-    assert group.members["n2"].has_forgotten
+    assert group.members["n2"].has_no_saved_peers
     assert status(group, "n1", "n2") is status(group, "n3", "n2") is MemberStatus.LEFT
 
 
@@ -96,7 +96,7 @@ class Listener:
     def __init__(self) -> None:
         self.heard: list[object] = []
 
-    def hear(self, event: object) -> None:
+    def receive(self, event: object) -> None:
         self.heard.append(event)
 
     def stream_input(self) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 import simulations.mutations as package
-from simulations.mutations.table import MUTATIONS, Catch, hunt
+from simulations.mutations.mutation_runner import MUTATIONS, Catch, hunt
 
 FAST = {
     "IgnoresLogs": 15,

@@ -59,7 +59,7 @@ def test_a_cut_way_lets_nothing_through_and_the_other_direction_everything() -> 
     world.run(1.0)
     assert arrived == [("b", 2)]
     assert network.counts.cut_one_way == network.counts.cut == 1
-    network.mend("a", "b")
+    network.restore("a", "b")
     network.send("a", "b", 3)
     world.run(2.0)
     assert arrived[-1] == ("a", 3)

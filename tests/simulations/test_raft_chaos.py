@@ -9,11 +9,11 @@ import pytest
 
 from consensus.raft import RaftConfig
 from simulations.__main__ import SEEDS_DEFAULT, replay_command
-from simulations.faults import calm
+from simulations.fault_selection import only_faults
 from simulations.scenarios import raft
-from simulations.scenarios.pinned import PINNED, Pin
-from simulations.scenarios.plans import Plan
-from simulations.seeds import run_batch
+from simulations.scenarios.raft_fault_plans import Plan
+from simulations.scenarios.regression_seeds import PINNED, Pin
+from simulations.seed_runner import run_batch
 
 ROOT = Path(__file__).resolve().parents[2]
 _DIGESTS = "from simulations.scenarios import raft\nprint([raft.run(seed).digest for seed in (3, 11)])"
@@ -24,7 +24,7 @@ def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
     batch = run_batch(raft.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
     assert not told, "\n".join(told)
-    assert batch.toothless == [], "faults that were drawn and never had an effect"
+    assert batch.ineffective_faults == [], "faults that were drawn and never had an effect"
     assert batch.done > 50 * seeds
 
 
@@ -57,7 +57,7 @@ def test_another_seed_gives_another_trace() -> None:
 
 @pytest.mark.parametrize("voters", [1, 2, 3, 5, 7])
 def test_a_group_without_faults_does_everything_that_it_is_asked(voters: int) -> None:
-    plan = Plan(voters=voters, learners=1, chaos_s=10, mood=calm(), config=RaftConfig())
+    plan = Plan(voters=voters, learners=1, chaos_s=10, mood=only_faults(), config=RaftConfig())
     report = raft.run(1, plan)
     assert report.violations == []
     assert (report.unknown, report.failed) == (0, 0)
@@ -66,7 +66,7 @@ def test_a_group_without_faults_does_everything_that_it_is_asked(voters: int) ->
 
 def test_a_trace_tells_what_happened() -> None:
     lines: list[str] = []
-    report = raft.run(3, Plan(voters=3, learners=0, chaos_s=5, mood=calm(crash=2)), trace=lines.append)
+    report = raft.run(3, Plan(voters=3, learners=0, chaos_s=5, mood=only_faults(crash=2)), trace=lines.append)
     text = "\n".join(lines)
     for words in ("n1 starts", "leads term", "AppendEntries(", "crashes", "heal", "c1.1"):
         assert words in text

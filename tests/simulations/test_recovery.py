@@ -2,31 +2,31 @@
 
 import os
 
-from simulations.process import Process
-from simulations.scenarios import recovery
-from simulations.seeds import run_batch
+from simulations.register_node import RegisterNode
+from simulations.scenarios import quorum_recovery
+from simulations.seed_runner import run_batch
 
 SEEDS_SHARE = 2
 """The chaos of `raft` gets the larger part of the budget."""
 
 
-class Careless(recovery.RecoveryChaos):
+class Careless(quorum_recovery.RecoveryChaos):
     """Whoever recovers takes the survivor that knows least."""
 
-    def _choose(self) -> Process:
+    def _choose(self) -> RegisterNode:
         known = super()._choose()
         least = min(self._survivors(), key=lambda one: one.machine.position)
         self.knew_less = least.machine.position < known.machine.position
         self._was_most = known
         return least
 
-    def _has_all(self, chosen: Process) -> bool:
+    def _has_all(self, chosen: RegisterNode) -> bool:
         return super()._has_all(self._was_most)
 
 
 def test_no_seed_finds_anything_after_a_recovery() -> None:
     seeds = int(os.environ.get("ORCA_SIM_SEEDS", "50")) // SEEDS_SHARE
-    batch = run_batch(recovery.run, range(1, seeds + 1))
+    batch = run_batch(quorum_recovery.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}" for report in batch.failures]
     assert not told, "\n".join(told)
     assert batch.done > 20 * seeds
@@ -35,7 +35,7 @@ def test_no_seed_finds_anything_after_a_recovery() -> None:
 def test_those_who_come_back_are_set_aside_and_follow() -> None:
     counts = []
     for seed in range(1, 11):
-        chaos = recovery.RecoveryChaos(seed)
+        chaos = quorum_recovery.RecoveryChaos(seed)
         assert chaos.run().is_good
         counts.append(chaos.set_aside)
     assert min(counts) >= 1, "in every run somebody had the old past"
@@ -47,4 +47,4 @@ def test_the_wrong_survivor_would_be_found() -> None:
 
 
 def test_the_same_seed_tells_the_same_story() -> None:
-    assert recovery.run(3).digest == recovery.run(3).digest != recovery.run(4).digest
+    assert quorum_recovery.run(3).digest == quorum_recovery.run(3).digest != quorum_recovery.run(4).digest

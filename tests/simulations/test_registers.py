@@ -1,6 +1,6 @@
 import pytest
 
-from simulations.registers import Kind, Operation, Registers, carry_out, encode_operation
+from simulations.registers import Kind, Operation, Registers, apply_operation, encode_operation
 
 
 def operation(kind: Kind, word: str = "x", expected: str = "", request: str = "r1") -> Operation:
@@ -19,7 +19,7 @@ def operation(kind: Kind, word: str = "x", expected: str = "", request: str = "r
     ],
 )
 def test_an_operation_does_what_it_says(before: str, wanted: Operation, after: str, is_done: bool) -> None:
-    outcome = carry_out(before, wanted)
+    outcome = apply_operation(before, wanted)
     assert (outcome.value, outcome.is_done) == (after, is_done)
 
 

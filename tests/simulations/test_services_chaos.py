@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from simulations.__main__ import replay_command
-from simulations.faults import calm
-from simulations.nodes.knobs import KNOBS
+from simulations.fault_selection import only_faults
+from simulations.nodes.fault_settings import FAULTS
 from simulations.scenarios import services
-from simulations.scenarios.pinned import PINNED_SERVICES, ServicesPin
+from simulations.scenarios.regression_seeds import PINNED_SERVICES, ServicesPin
 from simulations.scenarios.services import ServicesPlan
-from simulations.seeds import run_batch
+from simulations.seed_runner import run_batch
 
 ROOT = Path(__file__).resolve().parents[2]
 SEEDS_DEFAULT = 8
@@ -26,9 +26,9 @@ def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
     batch = run_batch(services.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
     assert not told, "\n".join(told)
-    assert batch.toothless == [], "faults that were drawn and never had an effect"
+    assert batch.ineffective_faults == [], "faults that were drawn and never had an effect"
     assert batch.done > 5 * seeds
-    assert batch.figures["of them answered"] > 500 * seeds
+    assert batch.metrics["responses"] > 500 * seeds
 
 
 def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
@@ -55,23 +55,23 @@ def test_an_old_failure_stays_away(pin: ServicesPin) -> None:
 
 
 def test_where_nothing_fails_no_request_does_whatever_is_deployed() -> None:
-    mood = calm(KNOBS, deploy=1.0, staged=3.0, restart=6.0)
+    mood = only_faults(FAULTS, deploy=1.0, staged=3.0, restart=6.0)
     report = services.run(1, None, ServicesPlan(nodes=4, services=6, chaos_s=30.0, mood=mood))
     assert report.violations == []
     assert report.done > 20
-    assert report.figures["of them answered"] == report.figures["requests"] > 500
+    assert report.figures["responses"] == report.figures["requests"] > 500
 
 
 @pytest.mark.parametrize("knob", ["crash", "power", "away", "death", "engine"])
 def test_one_kind_of_trouble_alone_leaves_nothing_behind(knob: str) -> None:
-    mood = calm(KNOBS, deploy=3.0, scale=5.0, **{knob: 5.0})
+    mood = only_faults(FAULTS, deploy=3.0, scale=5.0, **{knob: 5.0})
     report = services.run(4, None, ServicesPlan(nodes=5, services=5, chaos_s=30.0, mood=mood))
     assert report.violations == []
     assert report.effects[knob] > 0
 
 
 def test_who_scales_itself_follows_its_work_and_does_not_go_to_and_fro() -> None:
-    mood = calm(KNOBS, surge=250.0)
+    mood = only_faults(FAULTS, surge=250.0)
     report = services.run(2, None, ServicesPlan(nodes=3, services=1, chaos_s=900.0, requests_per_s=1.0, mood=mood))
     assert report.violations == []
     assert report.effects["surge"] > 5
@@ -79,7 +79,7 @@ def test_who_scales_itself_follows_its_work_and_does_not_go_to_and_fro() -> None
 
 def test_a_trace_tells_what_happened_and_changes_nothing() -> None:
     lines: list[str] = []
-    plan = ServicesPlan(nodes=3, services=2, chaos_s=10, mood=calm(KNOBS, deploy=3.0, crash=4.0))
+    plan = ServicesPlan(nodes=3, services=2, chaos_s=10, mood=only_faults(FAULTS, deploy=3.0, crash=4.0))
     report = services.run(5, lines.append, plan)
     text = "\n".join(lines)
     for words in ("n1 starts, life 1", "crashes", "the operator asks for PutServices", "s1.1 is ready", "heal"):

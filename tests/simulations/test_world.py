@@ -41,10 +41,10 @@ def test_a_run_stops_after_the_action_that_ends_it() -> None:
 
 def test_streams_of_chance_do_not_disturb_each_other() -> None:
     one, other = World(7), World(7)
-    one.chance("network").random()
-    assert one.chance("disk").random() == other.chance("disk").random()
-    assert one.chance("disk").random() != one.chance("network").random()
-    assert World(8).chance("disk").random() != other.chance("disk").random()
+    one.random_stream("network").random()
+    assert one.random_stream("disk").random() == other.random_stream("disk").random()
+    assert one.random_stream("disk").random() != one.random_stream("network").random()
+    assert World(8).random_stream("disk").random() != other.random_stream("disk").random()
 
 
 def test_the_digest_is_the_same_with_and_without_a_trace() -> None:

@@ -4,14 +4,14 @@ import pytest
 
 pytest.importorskip("pysyncobj")
 
-from simulations.scenarios import yardstick
+from simulations.scenarios import pysyncobj_negative_control
 
 SEEDS = range(1, 7)
 
 
 def test_pysyncobj_leads_twice_in_a_term_and_loses_acknowledged_writes() -> None:
     """EVIDENCE: defaults, one follower killed and restarted, plus a partition."""
-    found = [yardstick.run(seed).found_by for seed in SEEDS]
+    found = [pysyncobj_negative_control.run(seed).found_by for seed in SEEDS]
     assert all("durability" in names for names in found)
     assert all("linearizability" in names for names in found)
     assert all("state machine safety" in names for names in found)
@@ -20,10 +20,14 @@ def test_pysyncobj_leads_twice_in_a_term_and_loses_acknowledged_writes() -> None
 
 def test_nothing_is_found_when_nobody_is_harmed() -> None:
     for seed in SEEDS:
-        report = yardstick.run(seed, is_harmed=False)
+        report = pysyncobj_negative_control.run(seed, is_harmed=False)
         assert report.violations == []
         assert report.done > 100
 
 
 def test_it_runs_on_virtual_time_and_is_the_same_each_time() -> None:
-    assert yardstick.run(1).digest == yardstick.run(1).digest != yardstick.run(2).digest
+    assert (
+        pysyncobj_negative_control.run(1).digest
+        == pysyncobj_negative_control.run(1).digest
+        != pysyncobj_negative_control.run(2).digest
+    )

@@ -1,42 +1,75 @@
-"""What can be asked of the replicated state; the payloads of the log.
+"""Commands of the replicated state machine, which are the payloads of the log.
 
-Wire rules: every struct has a tag, new fields have defaults, none is ever renamed or
-retyped. A field at its default is not in the bytes; an unknown field or tag stops the
-release that meets it (`consensus.state.schema` says when a newer one may be used).
+Wire rules: every command has a tag, new fields have defaults, and nothing is ever renamed or retyped. Fields at their
+default are omitted. An unknown field or tag stops the node that reads it; `consensus.state.schema` defines when new
+ones may be used.
 
-Checklist for a new command:
-
-1. The struct, in the file of its noun here, from `Change` (somebody asked for it: carried out
-   once a `request_id`, audited) or `Duty` (the cluster's own; safe to repeat, not audited), with
-   a new tag, and `since` = the next schema when a release without it is in use. Raise `SCHEMA`.
-2. Its noun's union (`NodeCommand`, ...); a new noun also goes into `Command` below.
-3. Its case in `consensus.state.applying.<noun>`; every refusal has a code of `orca.errors` and
-   says what would be right. `at_ms` and ids come from the command; nothing is read from outside.
-4. What it is about, for the audit, in `consensus.state.applying.auditing`.
-5. Limits: every collection that it can fill has one, checked in `applying`.
-6. Tests: a table test of what it does and refuses, a strategy in
-   `tests/consensus/state/drawn_commands.py`, an invariant in `ClusterState.check_invariants`.
+To add a command:
+1. Define the struct in the module for its kind, with a new tag. Derive it from `Change` (requested by a client: applied
+   once per `request_id`, audited) or `SystemCommand` (internal: idempotent, not audited). If a release without it is in
+   use, set `since` to the next schema and raise `SCHEMA`.
+2. Add it to that module's union (`NodeCommand`, ...). A new union also goes into `Command` below.
+3. Handle it in `consensus.state.handlers.<kind>`. Every rejection has a code from `orca.errors` and says how to fix it.
+   Take `at_ms` and IDs from the command; read nothing external.
+4. Give it an audit subject in `consensus.state.handlers.audit`.
+5. Limit every collection that it can grow, in its handler.
+6. Test it: a table test of its effects and rejections, a strategy in `tests/consensus/state/drawn_commands.py`, and an
+   invariant in `ClusterState.check_invariants`.
 """
 
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
 from consensus.state.commands import base
+from consensus.state.commands.acme_orders import (
+    ClaimOrder,
+    DropOrders,
+    IssuedCertificate,
+    OrderCommand,
+    OrderNow,
+    PutIssuer,
+    SettleOrder,
+)
 from consensus.state.commands.alerts import (
     AcknowledgeAlerts,
     AlertCommand,
     EndSilence,
-    PutOwnRules,
-    RemoveOwnRules,
+    PutCustomRules,
+    RemoveCustomRules,
     ResolveAlerts,
     SilenceAlerts,
 )
+from consensus.state.commands.audit import AuditCommand, RecordAuditEvent
 from consensus.state.commands.backups import BackupCommand, ClaimBackup, PlanBackups, SettleBackup
-from consensus.state.commands.base import Change, CommandStruct, Duty
-from consensus.state.commands.deeds import AuditCommand, RecordDeed
-from consensus.state.commands.group import BeginEpoch, ChangeSettings, GroupCommand, RaiseSchema
-from consensus.state.commands.images import PinImage
+from consensus.state.commands.base import Change, CommandStruct, SystemCommand
+from consensus.state.commands.cluster_settings import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
+from consensus.state.commands.credentials import (
+    AuthorityCommand,
+    CreateApiToken,
+    CreateJoinToken,
+    CreateWebhook,
+    DeleteSecrets,
+    DropAuthority,
+    DropDataKey,
+    EncryptedEntry,
+    PutAuthority,
+    PutDataKey,
+    PutIngressAuthority,
+    PutSecrets,
+    ReencryptSecrets,
+    RemoveWebhook,
+    RevokeApiToken,
+    RevokeJoinToken,
+    SecretCommand,
+    SetSigningAuthority,
+    SettleWebhook,
+    TokenCommand,
+    WebhookCommand,
+    WrapDataKey,
+)
+from consensus.state.commands.deploy_locks import AcquireLock, LockCommand, ReleaseLock
+from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.leases import (
     AcquireLease,
     ExpireLeases,
@@ -45,7 +78,7 @@ from consensus.state.commands.leases import (
     ReleaseLeases,
     RenewLeases,
 )
-from consensus.state.commands.locks import AcquireLock, LockCommand, ReleaseLock
+from consensus.state.commands.network import ClaimSubnet, SetTunnel
 from consensus.state.commands.nodes import (
     AdmitNode,
     CordonNode,
@@ -58,26 +91,17 @@ from consensus.state.commands.nodes import (
     RemoveNode,
     UndrainNode,
 )
-from consensus.state.commands.notices import (
-    ClaimNotices,
-    NoticeCommand,
-    NoticeEntry,
+from consensus.state.commands.notifications import (
+    ClaimNotifications,
+    NotificationCommand,
+    NotificationEntry,
     PutChannel,
     RemoveChannel,
-    SettleNotices,
-)
-from consensus.state.commands.orders import (
-    ClaimOrder,
-    DropOrders,
-    IssuedCertificate,
-    OrderCommand,
-    OrderNow,
-    PutIssuer,
-    SettleOrder,
+    SettleNotifications,
 )
 from consensus.state.commands.quotas import QuotaCommand, RemoveQuota, SetQuota
-from consensus.state.commands.scaling import AdjustCopies
-from consensus.state.commands.services import (
+from consensus.state.commands.scaling import Autoscale
+from consensus.state.commands.services_and_plans import (
     BeginMaintenance,
     CommitPlan,
     EndMaintenance,
@@ -97,30 +121,6 @@ from consensus.state.commands.services import (
     StartService,
     StopService,
 )
-from consensus.state.commands.trust import (
-    AuthorityCommand,
-    CreateApiToken,
-    CreateJoinToken,
-    CreateWebhook,
-    DeleteSecrets,
-    DropAuthority,
-    DropDataKey,
-    PutAuthority,
-    PutDataKey,
-    PutIngressAuthority,
-    PutSecrets,
-    RemoveWebhook,
-    ResealSecrets,
-    RevokeApiToken,
-    RevokeJoinToken,
-    SealedEntry,
-    SecretCommand,
-    SettleWebhook,
-    SignBy,
-    TokenCommand,
-    WebhookCommand,
-    WrapDataKey,
-)
 from consensus.state.commands.volumes import (
     AcceptEmptyVolumes,
     ConfirmVolume,
@@ -129,13 +129,16 @@ from consensus.state.commands.volumes import (
     ReserveVolumes,
     VolumeCommand,
 )
+from orca import compat
 from orca.errors import UNREADABLE, InvalidRequestError, PeerProtocolError
 
 Command: TypeAlias = (
     ServiceCommand
     | CommitPlan
-    | AdjustCopies
+    | Autoscale
     | PinImage
+    | ClaimSubnet
+    | SetTunnel
     | NodeCommand
     | TokenCommand
     | AuthorityCommand
@@ -144,12 +147,12 @@ Command: TypeAlias = (
     | LockCommand
     | QuotaCommand
     | AlertCommand
-    | NoticeCommand
+    | NotificationCommand
     | OrderCommand
     | BackupCommand
     | VolumeCommand
     | LeaseCommand
-    | GroupCommand
+    | ClusterCommand
     | AuditCommand
 )
 
@@ -158,34 +161,34 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def encode_command(command: Command) -> bytes:
-    """The payload of the log entry that carries `command`.
+    """Encode `command` as the payload of a log entry.
 
-    Raises InvalidRequestError for one whose values are not of their types: the log would
-    take it, and then no replica could read on.
+    Raises InvalidRequestError if a value has the wrong type, because no node could read the log past such an entry.
     """
     try:
         payload = _encoder.encode(command)
         _decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeError, OverflowError, TypeError) as error:
-        raise InvalidRequestError(f"the change cannot be written into the log: {error}") from error
+        raise InvalidRequestError(f"cannot encode the change for the Raft log: {error}") from error
     return payload
 
 
 def decode_command(payload: bytes) -> Command:
-    """The command in `payload`.
+    """Decode the command in `payload`.
 
-    Raises PeerProtocolError for bytes that are none that this release knows: a replica
-    must then stop applying rather than skip what others will apply.
+    Raises PeerProtocolError if this release does not know it. The node must then stop applying rather than skip a
+    command that others apply.
     """
     try:
         command = _decoder.decode(payload)
     except UNREADABLE as error:
         raise PeerProtocolError(
-            f"a log entry holds a command that this release does not know ({error}); update this node"
+            f"the Raft log contains a command that this release does not know ({error}); update this node"
         ) from error
     if isinstance(command, RaiseSchema) and command.to > base.SCHEMA:
         raise PeerProtocolError(
-            f"the cluster goes on to schema {command.to} and this release knows {base.SCHEMA}; update this node"
+            f"the cluster is upgrading to schema {command.to}, but this release supports {base.SCHEMA}; update "
+            "this node"
         )
     return command
 
@@ -200,6 +203,7 @@ __all__ = [
     "AlertCommand",
     "AuditCommand",
     "AuthorityCommand",
+    "Autoscale",
     "BackupCommand",
     "BeginEpoch",
     "BeginMaintenance",
@@ -207,7 +211,10 @@ __all__ = [
     "ChangeSettings",
     "ClaimBackup",
     "ClaimNotices",
+    "ClaimNotifications",
     "ClaimOrder",
+    "ClaimSubnet",
+    "ClusterCommand",
     "Command",
     "CommandStruct",
     "CommitPlan",
@@ -222,6 +229,7 @@ __all__ = [
     "DropDataKey",
     "DropOrders",
     "Duty",
+    "EncryptedEntry",
     "EndMaintenance",
     "EndSilence",
     "Eviction",
@@ -237,6 +245,8 @@ __all__ = [
     "NodeCommand",
     "NoticeCommand",
     "NoticeEntry",
+    "NotificationCommand",
+    "NotificationEntry",
     "OrderCommand",
     "OrderNow",
     "PauseService",
@@ -245,6 +255,7 @@ __all__ = [
     "PromoteService",
     "PutAuthority",
     "PutChannel",
+    "PutCustomRules",
     "PutDataKey",
     "PutIngressAuthority",
     "PutIssuer",
@@ -253,12 +264,15 @@ __all__ = [
     "PutServices",
     "QuotaCommand",
     "RaiseSchema",
+    "RecordAuditEvent",
     "RecordCertificate",
     "RecordDeed",
     "RedeemJoinToken",
+    "ReencryptSecrets",
     "ReleaseLeases",
     "ReleaseLock",
     "RemoveChannel",
+    "RemoveCustomRules",
     "RemoveNode",
     "RemoveOwnRules",
     "RemoveQuota",
@@ -281,8 +295,11 @@ __all__ = [
     "SecretCommand",
     "ServiceCommand",
     "SetQuota",
+    "SetSigningAuthority",
+    "SetTunnel",
     "SettleBackup",
     "SettleNotices",
+    "SettleNotifications",
     "SettleOrder",
     "SettleWebhook",
     "SignBy",
@@ -290,6 +307,7 @@ __all__ = [
     "SpecEntry",
     "StartService",
     "StopService",
+    "SystemCommand",
     "TokenCommand",
     "UndrainNode",
     "VolumeCommand",
@@ -298,3 +316,7 @@ __all__ = [
     "decode_command",
     "encode_command",
 ]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

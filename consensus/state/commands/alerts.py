@@ -1,15 +1,16 @@
-"""Commands about alerts: what people say about them, and for how long that holds."""
+"""Commands that acknowledge, resolve and silence alerts, and manage custom rules."""
 
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from consensus.state.commands.base import Change
+from orca import compat
+from orca.model.custom_alert_rule import OwnRule
 from orca.model.ids import NodeId, ProjectName, ServiceId, SilenceId
-from orca.model.own_rule import OwnRule
 from orca.model.units import WallMs
 
 
 class AcknowledgeAlerts(Change, frozen=True, kw_only=True, tag="acknowledge_alerts"):
-    """Somebody sees to these: true of each until it is over, at most until `ends_at_ms`."""
+    """Acknowledge each alert until it resolves, or until `ends_at_ms` at the latest."""
 
     alerts: tuple[str, ...]
     reason: str = ""
@@ -17,14 +18,14 @@ class AcknowledgeAlerts(Change, frozen=True, kw_only=True, tag="acknowledge_aler
 
 
 class ResolveAlerts(Change, frozen=True, kw_only=True, tag="resolve_alerts"):
-    """These are over: what happened until now raises none of them again."""
+    """Resolve alerts, so that past events no longer trigger them."""
 
     alerts: tuple[str, ...]
     reason: str = ""
 
 
 class SilenceAlerts(Change, frozen=True, kw_only=True, tag="silence_alerts"):
-    """Until `ends_at_ms` nobody is to be told of alerts that all the given fields fit; an empty one fits any."""
+    """Until `ends_at_ms`, suppress notifications for alerts that match all non-empty fields."""
 
     silence: SilenceId
     ends_at_ms: WallMs
@@ -36,21 +37,27 @@ class SilenceAlerts(Change, frozen=True, kw_only=True, tag="silence_alerts"):
 
 
 class EndSilence(Change, frozen=True, kw_only=True, tag="end_silence"):
-    """The silence is over before its time."""
+    """End a silence early."""
 
     silence: SilenceId
 
 
-class PutOwnRules(Change, frozen=True, kw_only=True, tag="put_alert_rules"):
-    """These are the cluster's own alert rules from now on, all of them."""
+class PutCustomRules(Change, frozen=True, kw_only=True, tag="put_alert_rules"):
+    """Replace all custom alert rules."""
 
     rules: tuple[OwnRule, ...]
 
 
-class RemoveOwnRules(Change, frozen=True, kw_only=True, tag="remove_alert_rules"):
-    """The rules with these names are gone, all or none."""
+class RemoveCustomRules(Change, frozen=True, kw_only=True, tag="remove_alert_rules"):
+    """Remove the named custom rules atomically."""
 
     names: tuple[str, ...]
 
 
-AlertCommand: TypeAlias = AcknowledgeAlerts | ResolveAlerts | SilenceAlerts | EndSilence | PutOwnRules | RemoveOwnRules
+AlertCommand: TypeAlias = (
+    AcknowledgeAlerts | ResolveAlerts | SilenceAlerts | EndSilence | PutCustomRules | RemoveCustomRules
+)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

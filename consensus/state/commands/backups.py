@@ -1,23 +1,23 @@
-"""Commands about backups that are made by themselves: who is to, who makes one now, and what came of it."""
+"""Commands that schedule, claim and record automatic backups."""
 
 from typing import TypeAlias
 
-from consensus.state.commands.base import Duty
+from consensus.state.commands.base import SystemCommand
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 
 
-class PlanBackups(Duty, frozen=True, kw_only=True, tag="plan_backups"):
-    """`node` is told by its settings to see to a backup every `every_ms`; 0: to none any more."""
+class PlanBackups(SystemCommand, frozen=True, kw_only=True, tag="plan_backups"):
+    """Record that `node` is configured to back up every `every_ms`; 0 disables it."""
 
     node: NodeId
     every_ms: int
 
 
-class ClaimBackup(Duty, frozen=True, kw_only=True, tag="claim_backup"):
-    """`node` makes the backup that is due, since `began_ms`, and nobody else does at the same time.
+class ClaimBackup(SystemCommand, frozen=True, kw_only=True, tag="claim_backup"):
+    """Give `node` the exclusive right to the due backup, which it started at `began_ms`.
 
-    The same again says that it is still at it. `volume` is `<project>/<name>@<node>`; empty: that of the cluster.
+    Repeating the command renews the claim. `volume` is `<project>/<name>@<node>`, or empty for a cluster backup.
     """
 
     node: NodeId
@@ -25,8 +25,8 @@ class ClaimBackup(Duty, frozen=True, kw_only=True, tag="claim_backup"):
     volume: str = ""
 
 
-class SettleBackup(Duty, frozen=True, kw_only=True, tag="settle_backup"):
-    """What came of a claim of `node`: a backup at `place`, or a failure. What is at `removed` is there no more."""
+class SettleBackup(SystemCommand, frozen=True, kw_only=True, tag="settle_backup"):
+    """Record the result of a claim by `node`: a backup at `place` or a failure, and any `removed` backups."""
 
     node: NodeId
     place: str = ""

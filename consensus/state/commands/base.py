@@ -1,23 +1,23 @@
-"""What all commands have in common."""
+"""Base classes for commands."""
 
-from typing import ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar, Final
 
 import msgspec
 
+from orca import compat
 from orca.model.ids import RequestId
 from orca.model.units import WallMs
 
 SCHEMA: Final = 2
-"""The newest schema that this release knows; `consensus.state.schema` has the rules."""
+"""The latest schema that this release supports; see `consensus.state.schema`."""
 
 
 class CommandStruct(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A command; everything in it is stamped where it is proposed.
+    """A command. The proposer fills in every field.
 
-    `since` is the schema that brought the command, `fields_since` those that brought
-    fields later: `{"field": schema}`. A field that has its default is not in the bytes, so
-    an older release reads a command that does not use what is new; one that does use it
-    is an unknown field there, and stops it.
+    `since` is the schema that introduced the command, and `fields_since` maps later fields to theirs. Fields at their
+    default are omitted, so an older release can read a command that uses nothing new. Otherwise it sees an unknown
+    field and stops.
     """
 
     since: ClassVar[int] = 1
@@ -27,9 +27,9 @@ class CommandStruct(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 
 class Change(CommandStruct, frozen=True, kw_only=True):
-    """What a person or a program asked for: carried out once for each `request_id`, and audited.
+    """A command requested by a user or program: applied once per `request_id`, and audited.
 
-    `actor` is who, `origin` from where (an address, or `local` for the unix socket).
+    `actor` is the requester, and `origin` its address, or `local` for the Unix socket.
     """
 
     request_id: RequestId
@@ -37,9 +37,13 @@ class Change(CommandStruct, frozen=True, kw_only=True):
     origin: str = ""
 
 
-class Duty(CommandStruct, frozen=True, kw_only=True):
-    """What the cluster does by itself: safe to repeat, and too frequent to be audited."""
+class SystemCommand(CommandStruct, frozen=True, kw_only=True):
+    """A command that the cluster issues itself: idempotent, and too frequent to audit."""
 
 
-class Part(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A value inside a command; a field that a release does not know stops it, too."""
+class CommandPart(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A value nested in a command. Here too, an unknown field stops the node."""
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,23 +1,23 @@
-"""Commands about leases. `clock_ms` is lease time, which the leader stamps: see `consensus.state.applying.leases`."""
+"""Lease commands. The leader stamps `clock_ms`, the lease clock; see `consensus.state.handlers.leases`."""
 
 from typing import TypeAlias
 
-from consensus.state.commands.base import Duty, Part
+from consensus.state.commands.base import CommandPart, SystemCommand
 from orca.model.ids import LeaseEpoch, LeaseName, NodeId
 
 
-class LeaseRef(Part, frozen=True, kw_only=True):
-    """One holding of a lease: void as soon as somebody else holds it."""
+class LeaseRef(CommandPart, frozen=True, kw_only=True):
+    """One grant of a lease, which is invalid once the lease changes hands."""
 
     lease: LeaseName
     epoch: LeaseEpoch
 
 
-class AcquireLease(Duty, frozen=True, kw_only=True, tag="acquire_lease"):
-    """Give a free lease to `holder` on `node` for `ttl_ms`, with a new epoch.
+class AcquireLease(SystemCommand, frozen=True, kw_only=True, tag="acquire_lease"):
+    """Grant a free lease to `holder` on `node` for `ttl_ms`, with a new epoch.
 
-    `holder` names one incarnation of what wants it (an allocation and its start): the same
-    one asking again keeps its epoch, another one waits until the lease is released or expired.
+    `holder` identifies one incarnation (an allocation and its start). The same holder keeps its epoch when it asks
+    again; another must wait until the lease is released or expires.
     """
 
     lease: LeaseName
@@ -27,23 +27,23 @@ class AcquireLease(Duty, frozen=True, kw_only=True, tag="acquire_lease"):
     clock_ms: int
 
 
-class RenewLeases(Duty, frozen=True, kw_only=True, tag="renew_leases"):
-    """Prolong what `node` holds; the outcome lists those that it still holds, the others are lost."""
+class RenewLeases(SystemCommand, frozen=True, kw_only=True, tag="renew_leases"):
+    """Renew the leases of `node`. The outcome lists those that it still holds."""
 
     node: NodeId
     leases: tuple[LeaseRef, ...]
     clock_ms: int
 
 
-class ReleaseLeases(Duty, frozen=True, kw_only=True, tag="release_leases"):
-    """`node` has stopped using these; others may have them at once."""
+class ReleaseLeases(SystemCommand, frozen=True, kw_only=True, tag="release_leases"):
+    """Release leases that `node` no longer uses, making them available immediately."""
 
     node: NodeId
     leases: tuple[LeaseRef, ...]
 
 
-class ExpireLeases(Duty, frozen=True, kw_only=True, tag="expire_leases"):
-    """The leader has waited out these leases; those that were renewed meanwhile stay."""
+class ExpireLeases(SystemCommand, frozen=True, kw_only=True, tag="expire_leases"):
+    """Expire leases that have timed out on the leader, except those renewed since."""
 
     leases: tuple[LeaseRef, ...]
     clock_ms: int

@@ -12,12 +12,11 @@ from orca.model.units import WallMs
 
 
 class AdmitNode(CommandStruct, frozen=True, kw_only=True, tag="admit_node"):
-    """Make a node part of the cluster, or note what is new about it.
+    """Admit a node or update its record.
 
-    For the node that founds the cluster, and for each node about itself when it starts;
-    strangers come with `RedeemJoinToken`. None, 0 and empty mean: as it was. `key` is the SHA-256
-    of the node's public key in hex, `wrap_key` its X25519 key; each can be set once. `schema` is the newest
-    that its release knows, `release` that release's name.
+    Used by the founding node, and by each node for itself at startup; new nodes use `RedeemJoinToken`. None, 0 and
+    empty values leave a field unchanged. `key` is the hex SHA-256 of the node's public key and `wrap_key` its X25519
+    key; each can be set once. `schema` is the latest that its `release` supports.
     """
 
     node: NodeId
@@ -34,10 +33,10 @@ class AdmitNode(CommandStruct, frozen=True, kw_only=True, tag="admit_node"):
 
 
 class RedeemJoinToken(Change, frozen=True, kw_only=True, tag="redeem_join_token"):
-    """Admit a node that proved the secret of `token`; each node takes one of the token's uses.
+    """Admit a node that presented the secret of `token`, consuming one use.
 
-    `secret_hash` is the SHA-256 of what the node showed. The same node with the same key may
-    come again (it was cut off before it had the answer) and takes no second use.
+    `secret_hash` is the SHA-256 of the presented secret. The same node with the same key may retry, for example after a
+    lost response, without consuming another use.
     """
 
     token: TokenId
@@ -53,7 +52,7 @@ class RedeemJoinToken(Change, frozen=True, kw_only=True, tag="redeem_join_token"
 
 
 class RecordCertificate(Change, frozen=True, kw_only=True, tag="record_certificate"):
-    """A new certificate of an admitted node; with `retires_others` it is the only one from now on."""
+    """Record a node's new certificate. `retires_others` invalidates its other certificates."""
 
     node: NodeId
     certificate: CertificateRecord
@@ -69,14 +68,14 @@ class LabelNode(Change, frozen=True, kw_only=True, tag="label_node"):
 
 
 class CordonNode(Change, frozen=True, kw_only=True, tag="cordon_node"):
-    """No new work for the node; what it has stays."""
+    """Stop placing new work on the node; its existing allocations stay."""
 
     node: NodeId
     reason: str = ""
 
 
 class DrainNode(Change, frozen=True, kw_only=True, tag="drain_node"):
-    """No new work for the node, and what it has moves away, by `deadline_at_ms` if given."""
+    """Stop placing new work on the node and move its allocations away, by `deadline_at_ms` if set."""
 
     node: NodeId
     reason: str = ""
@@ -84,15 +83,15 @@ class DrainNode(Change, frozen=True, kw_only=True, tag="drain_node"):
 
 
 class UndrainNode(Change, frozen=True, kw_only=True, tag="undrain_node"):
-    """The node takes work again, whether it was cordoned or drained."""
+    """Make a cordoned or drained node eligible for work again."""
 
     node: NodeId
 
 
 class LeaveNode(Change, frozen=True, kw_only=True, tag="leave_node"):
-    """The node goes of its own will: its certificates are void, and a new token lets it come back.
+    """Remove a node at its own request. Its certificates become invalid, but it can rejoin with a new token.
 
-    Refused while copies are to run there, unless `is_forced`.
+    Rejected while it has running allocations, unless `is_forced`.
     """
 
     node: NodeId
@@ -100,9 +99,9 @@ class LeaveNode(Change, frozen=True, kw_only=True, tag="leave_node"):
 
 
 class RemoveNode(Change, frozen=True, kw_only=True, tag="remove_node"):
-    """The node is out for ever: its certificates and its identity are void.
+    """Remove a node permanently, revoking its certificates and identity.
 
-    Refused while copies are to run there, unless `is_forced`.
+    Rejected while it has running allocations, unless `is_forced`.
     """
 
     node: NodeId

@@ -1,4 +1,4 @@
-"""Commands about what a project may take."""
+"""Commands that manage project quotas."""
 
 from typing import TypeAlias
 
@@ -9,7 +9,7 @@ from orca.model.ids import ProjectName
 
 
 class SetQuota(Change, frozen=True, kw_only=True, tag="set_quota"):
-    """Limit what the copies of `project` take together; None lifts a limit, what is not given stays as it is."""
+    """Limit the total resources of `project`. None removes a limit; unset fields are unchanged."""
 
     project: ProjectName
     cpu_milli: int | UnsetType | None = UNSET
@@ -18,7 +18,7 @@ class SetQuota(Change, frozen=True, kw_only=True, tag="set_quota"):
 
 
 class RemoveQuota(Change, frozen=True, kw_only=True, tag="remove_quota"):
-    """The project may take what there is."""
+    """Remove the project's quota."""
 
     project: ProjectName
 

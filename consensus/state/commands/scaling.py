@@ -1,13 +1,17 @@
-"""What the cluster decides by itself about how many copies a service has."""
+"""The autoscaler's command."""
 
-from consensus.state.commands.base import Duty
+from typing import TYPE_CHECKING
+
+from consensus.state.commands.base import SystemCommand
+from orca import compat
 from orca.model.ids import ServiceId
 
 
-class AdjustCopies(Duty, frozen=True, kw_only=True, tag="adjust_copies"):
-    """Give a service `replicas` copies instead of `before`, and say why.
+class Autoscale(SystemCommand, frozen=True, kw_only=True, tag="adjust_copies"):
+    """Scale a service from `before` to `replicas`, for `reason`.
 
-    It would have `wanted`; `limit` says what is in the way of that, empty: nothing. `was_limited`: something was.
+    `wanted` is the unconstrained count and `limit` what prevents it, if anything. `was_limited` means that it was
+    limited before.
     """
 
     service: ServiceId
@@ -17,3 +21,7 @@ class AdjustCopies(Duty, frozen=True, kw_only=True, tag="adjust_copies"):
     reason: str
     limit: str = ""
     was_limited: bool = False
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -2,19 +2,24 @@
 
 from typing import ClassVar, TypeAlias
 
-from consensus.state.commands.base import Change, Duty, Part
+from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
 
-class Reservation(Part, frozen=True, kw_only=True):
-    """The nodes on which the bind mount of `path` may first be used; none lifts an earlier reservation."""
+class Reservation(CommandPart, frozen=True, kw_only=True):
+    """The nodes on which the bind mount of `path` may first be used; empty clears an earlier reservation.
+
+    With `engine_name`, the volume is from now on the Docker volume of that name on `nodes`, wherever it was before.
+    An empty name stands for Orca's own volume.
+    """
 
     volume: str
     path: str
     nodes: tuple[NodeId, ...]
+    engine_name: str | None = None
 
 
-class ReserveVolumes(Duty, frozen=True, kw_only=True, tag="reserve_volumes"):
+class ReserveVolumes(SystemCommand, frozen=True, kw_only=True, tag="reserve_volumes"):
     """Choose nodes for bind mounts. Volumes that a replica has written to keep their nodes."""
 
     since: ClassVar[int] = 2
@@ -22,7 +27,7 @@ class ReserveVolumes(Duty, frozen=True, kw_only=True, tag="reserve_volumes"):
     reservations: tuple[Reservation, ...]
 
 
-class ConfirmVolume(Duty, frozen=True, kw_only=True, tag="confirm_volume"):
+class ConfirmVolume(SystemCommand, frozen=True, kw_only=True, tag="confirm_volume"):
     """`node` has the volume. With `replaces`, it has the data that was lost on that node: restored or found again."""
 
     since: ClassVar[int] = 2
@@ -34,7 +39,7 @@ class ConfirmVolume(Duty, frozen=True, kw_only=True, tag="confirm_volume"):
     replaces: NodeId | None = None
 
 
-class ReportMissingVolume(Duty, frozen=True, kw_only=True, tag="report_missing_volume"):
+class ReportMissingVolume(SystemCommand, frozen=True, kw_only=True, tag="report_missing_volume"):
     """`allocation` cannot start because the volume is no longer on its node."""
 
     since: ClassVar[int] = 2

@@ -1,4 +1,4 @@
-"""The membership of a node whose gossip is its own, as the RPC server and others ask for it."""
+"""Membership through the node's embedded gossip."""
 
 from gossip.rpc.embedded.driver import GossipMembership
 

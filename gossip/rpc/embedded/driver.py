@@ -1,8 +1,7 @@
-"""Our own gossip as a `Membership`, and as what the RPC server serves from.
+"""Embedded gossip as a `Membership` and as the RPC server's backend.
 
-The node's gossip driver publishes its news to `take` as well, and `tell` gives the machine an
-event. Requests are told with handles of their own range, so that the news that answer them
-find whoever waits; the node's own requests are not touched.
+The gossip driver also publishes its notifications to `take`, and `tell` submits events to the machine. Requests use
+their own range of handles, so their results reach the right waiter without affecting the node's own requests.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -11,24 +10,23 @@ from typing import Any, Final
 import trio
 
 from gossip.driver import resolve_seed
-from gossip.effects import Noted
+from gossip.effects import LogMessage
 from gossip.machine import Gossip
-from gossip.membership import (
+from gossip.membership_interface import (
     Acked,
-    Answered,
     EventReceived,
     Finished,
     KeyOperation,
     KeyReport,
     Member,
-    MembershipNews,
-    QueryNews,
+    MembershipEvent,
+    QueryParams,
     QueryReceived,
-    Question,
+    QueryResult,
+    Responded,
 )
-from gossip.messages import Address, CoordinatePayload
-from gossip.rpc.backend import LogLine
-from gossip.rpc.embedded.views import change_of, line_of, member_of, stats_of
+from gossip.rpc.backend_interface import LogLine
+from gossip.rpc.embedded.membership_conversion import change_of, line_of, member_of, stats_of
 from gossip.serf import (
     EventRequested,
     ForceLeaveRequested,
@@ -37,12 +35,12 @@ from gossip.serf import (
     LeaveRequested,
     Left,
     QueryAcked,
-    QueryAnswer,
-    QueryAnswered,
     QueryClosed,
     QueryEnded,
     QueryKey,
     QueryRequested,
+    QueryResponseReceived,
+    RespondRequested,
     Stage,
     StatusChanged,
     TagsChanged,
@@ -51,22 +49,23 @@ from gossip.serf import (
 from gossip.serf import QueryReceived as SerfQueryReceived
 from gossip.serf.events import JoinStarted
 from gossip.swim import JoinEnded, JoinRequested
+from gossip.swim_and_serf_messages import Address, CoordinatePayload
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError, OrcaError
 
 GOSSIP_PORT: Final = 7946
 FIRST_HANDLE: Final = 1 << 40
-"""Handles of the node's own requests stay below."""
+"""The node's own requests use lower handles."""
 PENDING_QUERIES_MAX: Final = 1024
-"""Queries received that may still be answered; the oldest makes room."""
-ANSWER_S: Final = 60.0
-"""For a join, a leave or a key command to end; each has a shorter deadline of its own in the machine."""
+"""Incoming queries that can still get a response; the oldest is evicted first."""
+REQUEST_TIMEOUT_S: Final = 60.0
+"""Timeout for a join, leave or key command. The machine has a shorter deadline for each."""
 
-Tell = Callable[[object], None]
-"""Steps an event of the node; raises errors of `orca.errors` for what cannot be done."""
+SubmitEvent = Callable[[object], None]
+"""Steps a local event; raises an error from `orca.errors` if it is invalid."""
 
 
 class _Call:
-    """Somebody waits for the news that answer a request."""
+    """A request that is waiting for its result."""
 
     def __init__(self) -> None:
         self.is_over = trio.Event()
@@ -78,15 +77,15 @@ class _Call:
 
 
 class GossipMembership:
-    """The cluster as `machine` sees it. It is an `RpcBackend`.
+    """An `RpcBackend` over the gossip `machine`.
 
-    `reserved_tags` belong to the node: nobody changes them through this interface.
+    `reserved_tags` belong to the node and cannot be changed through this interface.
     """
 
     def __init__(
         self,
         machine: Gossip,
-        tell: Tell,
+        tell: SubmitEvent,
         *,
         version: str,
         is_encrypted: bool,
@@ -94,51 +93,51 @@ class GossipMembership:
         default_port: int = GOSSIP_PORT,
     ) -> None:
         self._machine = machine
-        self._tell = tell
+        self._submit = tell
         self._version = version
         self._is_encrypted = is_encrypted
         self._reserved_tags = frozenset(reserved_tags)
         self._default_port = default_port
         self._handle = FIRST_HANDLE
         self._calls: dict[int, _Call] = {}
-        self._questions: dict[int, Callable[[QueryNews], None]] = {}
+        self._questions: dict[int, Callable[[QueryResult], None]] = {}
         self._left = trio.Event()
         self._pending: dict[int, QueryKey] = {}
         self._next_query = 0
-        self._sinks: dict[int, Callable[[MembershipNews], None]] = {}
+        self._sinks: dict[int, Callable[[MembershipEvent], None]] = {}
         self._log_sinks: dict[int, Callable[[LogLine], None]] = {}
 
-    # ------------------------------------------------------------------------------- reads
+    # Read access.
 
     @property
     def node(self) -> str:
-        """Our name."""
+        """The local member's name."""
         return self._machine.swim.node
 
     def members(self) -> tuple[Member, ...]:
-        """Everybody known, by name."""
+        """Return all members, sorted by name."""
         return tuple(map(member_of, self._machine.serf.members()))
 
-    def subscribe(self, sink: Callable[[MembershipNews], None]) -> Callable[[], None]:
-        """Give all news from now on to `sink`; the function returned ends that."""
+    def subscribe(self, sink: Callable[[MembershipEvent], None]) -> Callable[[], None]:
+        """Send future events to `sink`, and return a function that unsubscribes."""
         return _put(self._sinks, self._next_handle(), sink)
 
     def subscribe_log(self, sink: Callable[[LogLine], None]) -> Callable[[], None]:
-        """Give what gossip has to note from now on to `sink`; the function returned ends that."""
+        """Send future gossip log lines to `sink`, and return a function that unsubscribes."""
         return _put(self._log_sinks, self._next_handle(), sink)
 
     async def stats(self) -> Mapping[str, Mapping[str, str]]:
-        """What `serf info` shows."""
+        """Return the sections of `serf info`."""
         return stats_of(self._machine, self._version, is_encrypted=self._is_encrypted)
 
     async def coordinate(self, node: str) -> CoordinatePayload | None:
-        """Where `node` is; None before its first ack."""
+        """Return the coordinate of `node`, or None before its first ack."""
         return self._machine.serf.coordinate(node)
 
-    # -------------------------------------------------------------------------------- news
+    # Notifications.
 
     def take(self, news: object) -> None:
-        """One piece of the driver's news; returns at once. What is not for us is let pass."""
+        """Handle one notification from the driver without blocking, ignoring irrelevant ones."""
         match news:
             case StatusChanged():
                 self._publish(change_of(news))
@@ -151,9 +150,9 @@ class GossipMembership:
             case SerfQueryReceived():
                 self._on_query(news)
             case QueryAcked(handle=handle, node=node):
-                self._on_answer(handle, Acked(node))
-            case QueryAnswer(handle=handle, node=node, payload=payload):
-                self._on_answer(handle, Answered(node, payload))
+                self._on_query_result(handle, Acked(node))
+            case QueryResponseReceived(handle=handle, node=node, payload=payload):
+                self._on_query_result(handle, Responded(node, payload))
             case QueryEnded(handle=handle):
                 sink = self._questions.pop(handle, None)
                 if sink is not None:
@@ -162,13 +161,13 @@ class GossipMembership:
                 self._calls[handle].end(news)
             case Left():
                 self._left.set()
-            case Noted():
+            case LogMessage():
                 for take in list(self._log_sinks.values()):
                     take(line_of(news))
             case _:
                 pass
 
-    def _publish(self, news: MembershipNews) -> None:
+    def _publish(self, news: MembershipEvent) -> None:
         for sink in list(self._sinks.values()):
             sink(news)
 
@@ -181,15 +180,15 @@ class GossipMembership:
             QueryReceived(query_id=self._next_query, ltime=news.key.ltime, name=news.name, payload=news.payload)
         )
 
-    def _on_answer(self, handle: int, news: QueryNews) -> None:
+    def _on_query_result(self, handle: int, news: QueryResult) -> None:
         sink = self._questions.get(handle)
         if sink is not None:
             sink(news)
 
-    # ------------------------------------------------------------------------------- calls
+    # Requests.
 
     async def join(self, addresses: Sequence[str], *, is_replaying: bool = False) -> int:
-        """Meet whoever answers at these addresses; how many did, at least one."""
+        """Join through these addresses and return how many responded, at least one."""
         found: list[Address] = []
         reasons: list[str] = []
         for address in addresses:
@@ -201,46 +200,46 @@ class GossipMembership:
             handle = self._next_handle()
             events: list[object] = [JoinRequested(handle=handle, addresses=tuple(found))]
             if not is_replaying:
-                events.append(JoinStarted(ignores_old=True))  # after the join's own start, before any answer
-            ended: JoinEnded = await self._ask(handle, *events)
+                events.append(JoinStarted(ignores_old=True))  # after the join starts, before any response
+            ended: JoinEnded = await self._request(handle, *events)
             if ended.joined:
                 return ended.joined
             reasons += [f"{address}: {why}" for address, why in ended.failures]
-        raise NodeUnreachableError(f"nobody could be joined: {'; '.join(reasons) or 'no address was given'}")
+        raise NodeUnreachableError(f"failed to join: {'; '.join(reasons) or 'no address was given'}")
 
     async def leave(self) -> None:
-        """Leave gracefully; returns when the others know."""
+        """Leave gracefully, and return once the other members have been notified."""
         if self._machine.serf.stage is not Stage.LEFT:
-            self._tell(LeaveRequested())
-            with trio.move_on_after(ANSWER_S):
+            self._submit(LeaveRequested())
+            with trio.move_on_after(REQUEST_TIMEOUT_S):
                 await self._left.wait()
                 return
-            raise NotAvailableError(f"the graceful leave was not over after {ANSWER_S:g} s")
+            raise NotAvailableError(f"the graceful leave did not finish within {REQUEST_TIMEOUT_S:g} s")
 
     async def force_leave(self, node: str, *, is_prune: bool = False) -> None:
-        """Declare that a failed member has left for good."""
-        self._tell(ForceLeaveRequested(node=node, is_prune=is_prune))
+        """Mark a failed member as left."""
+        self._submit(ForceLeaveRequested(node=node, is_prune=is_prune))
 
     async def change_tags(self, tags: Mapping[str, str], removed: Sequence[str] = ()) -> None:
-        """Take away tags of this node, then set others."""
+        """Delete the `removed` tags of this node, then set `tags`."""
         reserved = sorted(self._reserved_tags.intersection((*tags, *removed)))
         if reserved:
-            raise InvalidRequestError(f"the node sets these tags itself: {', '.join(reserved)}")
+            raise InvalidRequestError(f"these tags are reserved by the node: {', '.join(reserved)}")
         own = self._machine.serf.member(self.node)
-        assert own is not None, "a node is a member of its own cluster"
+        assert own is not None, "the local node is not in the member table"
         kept = {tag: value for tag, value in own.tags.items() if tag not in removed}
-        self._tell(TagsChanged(tags=kept | dict(tags)))
+        self._submit(TagsChanged(tags=kept | dict(tags)))
 
     async def send_event(self, name: str, payload: bytes = b"", *, is_coalescable: bool = False) -> None:
-        """Tell everybody."""
-        self._tell(EventRequested(name=name, payload=payload, is_coalescable=is_coalescable))
+        """Broadcast a user event."""
+        self._submit(EventRequested(name=name, payload=payload, is_coalescable=is_coalescable))
 
-    async def ask(self, question: Question, sink: Callable[[QueryNews], None]) -> Callable[[], None]:
-        """Ask; what comes goes to `sink`, a `Finished` last. The function returned stops listening."""
+    async def ask(self, question: QueryParams, sink: Callable[[QueryResult], None]) -> Callable[[], None]:
+        """Send a query, passing results to `sink` and `Finished` last. Return a function that cancels it."""
         handle = self._next_handle()
         self._questions[handle] = sink
         try:
-            self._tell(
+            self._submit(
                 QueryRequested(
                     handle=handle,
                     name=question.name,
@@ -257,26 +256,26 @@ class GossipMembership:
 
         def stop() -> None:
             if self._questions.pop(handle, None) is not None:
-                self._tell(QueryClosed(handle=handle))
+                self._submit(QueryClosed(handle=handle))
 
         return stop
 
     async def respond(self, query_id: int, payload: bytes) -> None:
-        """Answer a question that was received. Raises NotFoundError when it is over."""
+        """Respond to an incoming query; raise NotFoundError if it has ended."""
         key = self._pending.get(query_id)
         if key is None:
-            raise NotFoundError(f"no query {query_id} waits for an answer of this node")
+            raise NotFoundError(f"query {query_id} is not pending on this node")
         try:
-            self._tell(QueryAnswered(key=key, payload=payload))
+            self._submit(RespondRequested(key=key, payload=payload))
         except NotAvailableError as error:
             del self._pending[query_id]
             raise NotFoundError(error.message) from error
         del self._pending[query_id]
 
     async def change_keys(self, operation: KeyOperation, key: bytes = b"") -> KeyReport:
-        """Do one thing to the keyrings of all members."""
+        """Run a keyring operation on all members."""
         handle = self._next_handle()
-        ended: KeyCommandEnded = await self._ask(
+        ended: KeyCommandEnded = await self._request(
             handle, KeyCommandRequested(handle=handle, operation=operation, key=key)
         )
         return ended.report
@@ -285,18 +284,18 @@ class GossipMembership:
         self._handle += 1
         return self._handle
 
-    async def _ask(self, handle: int, *events: object) -> Any:
-        """Tell these events and wait for the news with that handle."""
+    async def _request(self, handle: int, *events: object) -> Any:
+        """Submit `events` and wait for the result with `handle`."""
         call = self._calls[handle] = _Call()
         try:
             for event in events:
-                self._tell(event)
-            with trio.move_on_after(ANSWER_S):
+                self._submit(event)
+            with trio.move_on_after(REQUEST_TIMEOUT_S):
                 await call.is_over.wait()
                 return call.news
         finally:
             del self._calls[handle]
-        raise NotAvailableError(f"the members did not answer within {ANSWER_S:g} s")
+        raise NotAvailableError(f"the members did not respond within {REQUEST_TIMEOUT_S:g} s")
 
 
 def _put(sinks: dict[int, Callable[[Any], None]], handle: int, sink: Callable[[Any], None]) -> Callable[[], None]:

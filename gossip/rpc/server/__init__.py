@@ -1,4 +1,4 @@
-"""Serf's RPC port on our node, so that the real `serf` command line works against it."""
+"""A Serf RPC server, so that the real `serf` CLI works against an Orca node."""
 
 from gossip.rpc.server.driver import RPC_PORT, RpcServer
 

@@ -1,12 +1,11 @@
-"""Serf's RPC port on trio: connections, their queues, and what the backend is asked.
+"""The Serf RPC server on trio: connections, their output queues, and calls to the backend.
 
-Off unless it is given a key, and on loopback unless told otherwise: whoever has the key can
-make this node leave, and the protocol carries it in the clear.
+It is disabled without a key and binds to loopback by default, because the key lets a client make this node leave and
+the protocol sends it in plaintext.
 
-A client's requests are performed one after the other, as Serf does. What goes to it waits in
-a queue of bounded size that one task empties. The backend publishes through plain functions,
-so a client that does not read its streams cannot be waited for: when its queue is full, the
-connection is ended and counted in `drops`.
+As in Serf, a client's requests run sequentially. Its output goes through a bounded queue that one task drains. The
+backend publishes synchronously and cannot wait for a slow client, so when the queue fills the connection is closed and
+counted in `drops`.
 """
 
 import errno
@@ -17,21 +16,19 @@ from typing import Final, NamedTuple, assert_never
 
 import trio
 
-from gossip.membership import Finished, KeyOperation, Member, MembershipNews, QueryNews
-from gossip.messages import Address
-from gossip.rpc.backend import LogLine, RpcBackend
+from gossip.membership_interface import Finished, KeyOperation, Member, MembershipEvent, QueryResult
+from gossip.rpc.backend_interface import LogLine, RpcBackend
 from gossip.rpc.protocol import INVALID_QUERY, encode_reply_header
-from gossip.rpc.records import (
+from gossip.rpc.reply_codec import (
     encode_coordinate,
     encode_joined,
     encode_key_report,
     encode_member,
     encode_members_head,
     encode_stats,
-    key_complaint,
+    key_report_error,
 )
 from gossip.rpc.requests import (
-    Ask,
     Auth,
     ChangeKeys,
     ChangeTags,
@@ -48,39 +45,41 @@ from gossip.rpc.requests import (
     Request,
     Respond,
     SendEvent,
+    SendQuery,
     StopStream,
     key_bytes,
 )
-from gossip.rpc.server.selection import member_selector
-from gossip.rpc.server.session import HangUp, Perform, Say, Session
+from gossip.rpc.server.filters import member_selector
+from gossip.rpc.server.session import Close, Perform, Send, Session
 from gossip.serf.effects import KeyReport
+from gossip.swim_and_serf_messages import Address
 from orca.errors import AddressInUseError, InvalidConfigError, InvalidRequestError, NotFoundError, OrcaError
 
 RPC_PORT: Final = 7373
 CONNECTIONS_MAX: Final = 32
-GREETING_S: Final = 10.0
-"""To show the key in."""
+AUTH_TIMEOUT_S: Final = 10.0
+"""Time allowed to authenticate."""
 WRITE_S: Final = 30.0
-"""For a client to take one piece of what waits for it."""
+"""Time allowed for a client to accept one chunk of output."""
 QUEUE_BYTES_MAX: Final = 1024 * 1024
-"""Records that may wait for a client; a reply may come on top."""
+"""Limit on queued records per client; a reply may exceed it."""
 QUERIES_MAX: Final = 32
-"""Queries of one connection that still gather answers."""
+"""The limit on concurrent queries per connection."""
 _RECEIVE_BYTES: Final = 64 * 1024
 _MEMBERS_PER_TURN: Final = 256
-"""Encoded without letting others run; some milliseconds."""
+"""Members encoded before yielding to other tasks; a few milliseconds."""
 
 
 class RpcServer:
-    """The RPC port of this node. Raises InvalidConfigError without a key.
+    """The node's Serf RPC server. Raises InvalidConfigError without a key.
 
-    `port` 0 takes a free one; `run` tells which.
+    If `port` is 0, a free one is chosen and reported by `run`.
     """
 
     def __init__(self, backend: RpcBackend, *, auth_key: str, host: str = "127.0.0.1", port: int = RPC_PORT) -> None:
         if not auth_key.strip():
             raise InvalidConfigError(
-                "the Serf RPC port needs an auth key: whoever reaches it can make this node leave the cluster"
+                "the Serf RPC port needs an auth key, or any client could make this node leave the cluster"
             )
         self.drops: Counter[str] = Counter()
         self._backend = backend
@@ -90,16 +89,16 @@ class RpcServer:
         self._connections = 0
 
     async def run(self, *, task_status: trio.TaskStatus[Address] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled; started with the address once connections are accepted.
+        """Serve until cancelled; call `started()` with the address once listening.
 
-        Raises AddressInUseError when the port is taken.
+        Raises AddressInUseError if the port is in use.
         """
         try:
             listeners = await trio.open_tcp_listeners(self._port, host=self._host)
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
-                raise AddressInUseError(f"port {self._port} of {self._host} for Serf's RPC is taken") from error
-            raise InvalidConfigError(f"Serf's RPC port cannot be opened on {self._host}: {error}") from error
+                raise AddressInUseError(f"Serf RPC port {self._port} on {self._host} is already in use") from error
+            raise InvalidConfigError(f"cannot open the Serf RPC port on {self._host}: {error}") from error
         host, port, *_ = listeners[0].socket.getsockname()
         task_status.started(Address(host, port))
         await trio.serve_listeners(self._serve, listeners)
@@ -121,22 +120,22 @@ class RpcServer:
             await trio.aclose_forcefully(stream)
 
 
-class _Waiting(NamedTuple):
-    """Bytes for the client; a record may be too much for it, a reply may not."""
+class _QueuedOutput(NamedTuple):
+    """Queued output. Records count towards the queue limit; replies do not."""
 
     data: bytes
     is_record: bool
 
 
 class _Connection:
-    """One client."""
+    """One client connection."""
 
     def __init__(self, backend: RpcBackend, stream: trio.SocketStream, session: Session) -> None:
         self.drop_cause = ""
         self._backend = backend
         self._stream = stream
         self._session = session
-        self._queue: deque[_Waiting] = deque()
+        self._queue: deque[_QueuedOutput] = deque()
         self._reply_bytes = 0
         self._record_bytes = 0
         self._has_more = trio.Event()
@@ -147,24 +146,24 @@ class _Connection:
         self._queries: dict[int, Callable[[], None]] = {}
 
     async def run(self) -> None:
-        """Serve the client until it goes or has to go."""
+        """Serve the client until it disconnects or is dropped."""
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._write)
                     await self._read()
-                    # What was said before the end, a refusal for instance, should still arrive.
-                    with trio.move_on_after(GREETING_S):
+                    # Flush pending replies, such as a final error.
+                    with trio.move_on_after(AUTH_TIMEOUT_S):
                         await self._drain()
                     nursery.cancel_scope.cancel()
         finally:
             self._unsubscribe()
 
-    # ------------------------------------------------------------------------------- bytes
+    # Reading and writing.
 
     async def _read(self) -> None:
-        """Returns at the end of the connection."""
-        with trio.move_on_after(GREETING_S) as greeting:
+        """Process requests until the connection ends."""
+        with trio.move_on_after(AUTH_TIMEOUT_S) as greeting:
             while True:
                 try:
                     data = await self._stream.receive_some(_RECEIVE_BYTES)
@@ -173,16 +172,16 @@ class _Connection:
                 if not data:
                     return
                 turns = self._session.receive(data)
-                if self._session.is_trusted:
+                if self._session.is_authenticated:
                     greeting.deadline = math.inf
                 for turn in turns:
                     match turn:
-                        case Say(data=reply):
+                        case Send(data=reply):
                             self._put(reply)
-                            self._follow()
+                            self._sync_subscriptions()
                         case Perform(seq=seq, request=request):
                             await self._perform(seq, request)
-                        case HangUp(cause=cause):
+                        case Close(cause=cause):
                             self.drop_cause = cause
                             return
                 await self._drain()
@@ -216,7 +215,7 @@ class _Connection:
         self._reply_bytes += len(reply)
         if self._has_replied.is_set():
             self._has_replied = trio.Event()
-        self._enqueue(_Waiting(reply, is_record=False))
+        self._enqueue(_QueuedOutput(reply, is_record=False))
 
     def _put_record(self, record: bytes) -> None:
         if not record or self._scope.cancel_called:
@@ -225,14 +224,14 @@ class _Connection:
         if self._record_bytes > QUEUE_BYTES_MAX:
             self._end("slow_reader")
             return
-        self._enqueue(_Waiting(record, is_record=True))
+        self._enqueue(_QueuedOutput(record, is_record=True))
 
-    def _enqueue(self, waiting: "_Waiting") -> None:
+    def _enqueue(self, waiting: "_QueuedOutput") -> None:
         self._queue.append(waiting)
         self._has_more.set()
 
     async def _drain(self) -> None:
-        """Returns when every reply is on its way: the next request is not read before."""
+        """Wait until all replies are written, before reading the next request."""
         while self._reply_bytes:
             await self._has_replied.wait()
 
@@ -241,17 +240,17 @@ class _Connection:
         self._unsubscribe()
         self._scope.cancel()
 
-    # ----------------------------------------------------------------------------- streams
+    # Streams.
 
-    def _follow(self) -> None:
-        """Listen to the backend as far as the client's streams want it."""
-        if self._session.wants_news and self._leave_news is None:
-            self._leave_news = self._backend.subscribe(self._take_news)
-        elif not self._session.wants_news and self._leave_news is not None:
+    def _sync_subscriptions(self) -> None:
+        """Subscribe to or unsubscribe from the backend to match the client's streams."""
+        if self._session.wants_events and self._leave_news is None:
+            self._leave_news = self._backend.subscribe(self._on_event)
+        elif not self._session.wants_events and self._leave_news is not None:
             self._leave_news()
             self._leave_news = None
         if self._session.wants_log and self._leave_log is None:
-            self._leave_log = self._backend.subscribe_log(self._take_log)
+            self._leave_log = self._backend.subscribe_log(self._on_log_line)
         elif not self._session.wants_log and self._leave_log is not None:
             self._leave_log()
             self._leave_log = None
@@ -263,19 +262,19 @@ class _Connection:
         self._leave_news = self._leave_log = None
         self._queries.clear()
 
-    def _take_news(self, news: MembershipNews) -> None:
+    def _on_event(self, news: MembershipEvent) -> None:
         for record in self._session.records(news):
             self._put_record(record)
 
-    def _take_log(self, line: LogLine) -> None:
+    def _on_log_line(self, line: LogLine) -> None:
         self._put_record(self._session.log_record(line))
 
-    # ---------------------------------------------------------------------------- requests
+    # Requests.
 
     async def _perform(self, seq: int, request: Request) -> None:
         try:
-            if isinstance(request, Ask):
-                await self._ask(seq, request)
+            if isinstance(request, SendQuery):
+                await self._run_query(seq, request)
                 return
             error, body = await self._outcome(request)
         except NotFoundError as failure:
@@ -285,7 +284,7 @@ class _Connection:
         self._put(encode_reply_header(seq, error) + body)
 
     async def _outcome(self, request: Request) -> tuple[str, bytes]:
-        """The error, and the body that follows it."""
+        """Execute `request` and return the reply's error and body."""
         error, body = "", b""
         match request:
             case ListMembers() | FilterMembers():
@@ -302,21 +301,21 @@ class _Connection:
                 await self._backend.change_tags(tags, removed)
             case ChangeKeys():
                 report = await self._change_keys(request)
-                error, body = key_complaint(report), encode_key_report(report)
+                error, body = key_report_error(report), encode_key_report(report)
             case Respond(query_id=query_id, payload=payload):
                 await self._backend.respond(query_id, payload)
             case ReadStats():
                 body = encode_stats(await self._backend.stats())
             case ReadCoordinate(node=node):
                 body = encode_coordinate(await self._backend.coordinate(node))
-            case Ask() | Handshake() | Auth() | FollowEvents() | FollowLog() | StopStream():
-                raise AssertionError("these are answered before")
+            case SendQuery() | Handshake() | Auth() | FollowEvents() | FollowLog() | StopStream():
+                raise AssertionError("handled before dispatch")
             case _:
                 assert_never(request)
         return error, body
 
     async def _members(self, request: ListMembers | FilterMembers) -> bytes:
-        is_wanted = member_selector(request) if isinstance(request, FilterMembers) else _everybody
+        is_wanted = member_selector(request) if isinstance(request, FilterMembers) else _match_all
         members = self._backend.members()
         parts: list[bytes] = []
         for start in range(0, len(members), _MEMBERS_PER_TURN):
@@ -332,16 +331,16 @@ class _Connection:
             raise InvalidRequestError(str(error)) from error
         return await self._backend.change_keys(request.operation, key)
 
-    async def _ask(self, seq: int, request: Ask) -> None:
+    async def _run_query(self, seq: int, request: SendQuery) -> None:
         if len(self._queries) >= QUERIES_MAX:
-            words = f"{QUERIES_MAX} queries of this connection gather answers, which is the most"
+            words = f"too many concurrent queries on this connection; the limit is {QUERIES_MAX}"
             self._put(encode_reply_header(seq, words))
             return
-        # Answers may come before the backend has returned; the reply goes first.
-        early: list[QueryNews] = []
+        # Results may arrive before the backend returns; buffer them so that the reply goes first.
+        early: list[QueryResult] = []
         is_answered = is_finished = False
 
-        def take(news: QueryNews) -> None:
+        def take(news: QueryResult) -> None:
             nonlocal is_finished
             if not is_answered:
                 early.append(news)
@@ -366,19 +365,19 @@ class _Connection:
             self._queries[seq] = stop
 
 
-def _everybody(_: Member) -> bool:
+def _match_all(_: Member) -> bool:
     return True
 
 
 def _empty_body(request: Request) -> bytes:
-    """What follows a header with an error, where a client waits for a body all the same."""
+    """Return the body to send with an error, for commands whose clients expect one anyway."""
     match request:
         case ListMembers() | FilterMembers():
             return encode_members_head(0)
         case Join():
             return encode_joined(0)
         case ChangeKeys(operation=operation):
-            return encode_key_report(_nobody(operation))
+            return encode_key_report(_empty_key_report(operation))
         case ReadStats():
             return encode_stats({})
         case ReadCoordinate():
@@ -387,5 +386,5 @@ def _empty_body(request: Request) -> bytes:
             return b""
 
 
-def _nobody(operation: KeyOperation) -> KeyReport:
+def _empty_key_report(operation: KeyOperation) -> KeyReport:
     return KeyReport(operation=operation, expected=0, answered=0, failures={}, silent=(), keys={}, primary_keys={})

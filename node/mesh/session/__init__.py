@@ -1,42 +1,37 @@
-"""One connection between two nodes as a pure machine: frames in, streams out, and the other way round.
+"""The stream multiplexer for one mesh connection, as a state machine without I/O.
 
-Both sides greet (HELLO: the versions that each speaks, which life of its process it is, and what
-the other may do here); before both have greeted nothing else is said. Then either opens streams
-(OPEN: a purpose, a subject that only the handler reads, a priority), the side that dialled odd
-ones and the other even ones. A stream is two directions of bytes (DATA), each ended by END; RESET
-ends both at once and says why. A stream is gone when both directions ended and all was read, or
-when it was reset. What still comes for it then is dropped and counted; what comes for a stream
-that never was ends the session.
+Each side first sends HELLO with its protocol versions, boot id and limits. Then either side can OPEN a stream with a
+purpose, a subject for the handler and a priority; the dialer uses odd ids and the listener even ones. Each direction
+carries DATA and is closed by END, while RESET aborts both with a reason. A stream is removed once it is reset, or
+closed in both directions and fully read. Late frames for it are dropped and counted; a frame for a stream that never
+existed closes the session.
 
-**Credit.** A side sends on a stream only what the other allowed: first as much as HELLO says, then
-as much as WINDOW adds. A reader adds what was *taken*, not what came, once it is half of the
-window, so a slow reader slows its own stream only. A second window spans all streams but the
-urgent ones: it is the memory that a peer can fill while nobody reads. Bytes that nobody will read
-(a stream that was reset) are given back to it at once, else it would close bit by bit.
-The windows of all streams together fit into that one, or a few readers that pause would stop all
-others: each begins small, and grows out of what is spare while it is read.
+**Flow control.** A sender starts with the credit from HELLO and gets more through WINDOW frames. The receiver returns
+credit for *consumed* bytes once they reach half the window, so a slow reader slows only its own stream. A connection
+window covers all non-urgent streams and bounds the memory that a peer can fill. Bytes of a reset stream are credited
+back immediately, or that window would gradually close. All stream windows together fit within it, so that a few stalled
+readers cannot block the rest: each starts small and grows from the spare capacity while it is being read.
 
-**Whose turn.** What is to be sent is asked for (`Writable`) when the wire takes something, and
-only then decided: control frames, then urgent streams (Raft), then interactive ones, then bulk,
-round about among equals, no frame longer than 256 KiB. So what is urgent waits for one piece and
-for what the kernel holds. After a run of one kind a piece of the next goes, so nobody starves.
+**Scheduling.** The next frames are chosen only when the transport is `Writable`: control frames, then urgent (Raft),
+interactive and bulk streams, round-robin within a priority, in frames of at most 256 KiB. Urgent data therefore waits
+for at most one batch plus the kernel's buffer. After a run of one priority, the next one gets a frame, so none starves.
 
-**Limits.** All that a peer can make this side keep is bounded: streams, new streams a second, bytes
-not read, bytes of answers not taken, half a control frame. Who breaks a rule is told (GOAWAY) and
-the session ends; nothing that a peer sends raises an exception. Too many streams are refused one
-by one, because an honest peer may be a little too quick; a thousand refusals in a row end it.
+**Limits.** All state that a peer can create is bounded: open streams, new streams per second, unread bytes, unsent
+replies and one partial control frame. A protocol violation closes the session with GOAWAY and never raises. Excess
+streams are rejected individually, because a legitimate peer may be slightly too fast; a thousand rejections in a row
+close the session.
 
-**Time.** A peer that was not heard for five seconds is pinged, and given up when it says nothing for
-ten more. `deadline` says when `Tick` is wanted.
+**Liveness.** A peer is pinged after five seconds of silence and disconnected after ten more. `deadline` returns when
+the next `Tick` is due.
 
-**The end.** GOAWAY with the flag FINAL: closed now. Without: no more streams begin; who hears it says
-the same, and when both have said it and no stream is left, the session closes with nothing lost.
-That is how the worse of two connections goes that both sides dialled at once.
+**Closing.** GOAWAY with the FINAL flag closes immediately. Without it, no new streams start and the receiver replies
+with its own GOAWAY; the session closes without loss after the last stream. This retires the duplicate connection after
+simultaneous dials.
 
-**Versions.** Both speak the newest version that both know; new fields have defaults; a frame whose kind
-is 128 or more may be left out by who does not know it. A priority that is not known is bulk.
+**Versioning.** Both sides use the highest common version, and new fields have defaults. Unknown frame kinds of 128 and
+above are skipped, and an unknown priority is treated as bulk.
 
-Left out: windows that shrink, priorities that change, padding. Nobody needs them here.
+Not supported: shrinking windows, changing priorities, padding.
 """
 
 from node.mesh.session.effects import (

@@ -1,7 +1,6 @@
-"""What a session wants done, in list order.
+"""Session effects, to be performed in list order.
 
-Some are made for each piece of a bulk stream. They hold no others, so the garbage collector need not follow them
-(`gc=False`): that alone was a tenth of what bulk costs.
+They cannot form reference cycles, so they use `gc=False`, which saves a tenth of the cost of a bulk transfer.
 """
 
 from collections.abc import Sequence
@@ -12,18 +11,18 @@ import msgspec
 from node.mesh.session.framing import Priority, StreamId
 
 JOINED_BYTES_MAX: Final = 16 * 1024
-"""Up to a record of TLS goes as one; to copy more into one piece costs more than a record for each."""
+"""Parts up to one TLS record are joined; for larger ones, copying costs more than an extra record."""
 
 
 class Write(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Put `parts` on the wire, one after the other, `size` bytes in all."""
+    """Write `parts` in order, `size` bytes in total."""
 
     parts: tuple[bytes | memoryview, ...]
     size: int
 
 
 def write_of(parts: Sequence[bytes | memoryview]) -> Write:
-    """The effect that puts `parts` on the wire: short ones joined, for each piece is a record, and long as they lie."""
+    """Build a `Write`, joining short parts to save TLS records and leaving long ones uncopied."""
     size = sum(map(len, parts))
     if size <= JOINED_BYTES_MAX:
         return Write(parts=(b"".join(parts),), size=size)
@@ -43,27 +42,27 @@ def write_of(parts: Sequence[bytes | memoryview]) -> Write:
 
 
 class Established(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Both have greeted; streams can be opened. `version` is what both speak."""
+    """HELLO was exchanged and streams can be opened. `version` is the negotiated version."""
 
     version: int
     boot: bytes
 
 
 class Opened(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The answer to `Open`."""
+    """`Open` succeeded."""
 
     stream: StreamId
 
 
 class OpenRefused(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The other answer to `Open`: a code of `orca.errors` and a sentence."""
+    """`Open` failed, with an `orca.errors` code and a message."""
 
     code: str
     message: str
 
 
 class Accepted(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The peer began a stream."""
+    """The peer opened a stream."""
 
     stream: StreamId
     purpose: str
@@ -72,20 +71,20 @@ class Accepted(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Arrived(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Bytes of a stream; answered with `Consumed` when somebody took them."""
+    """Data arrived on a stream; report it with `Consumed` once it has been read."""
 
     stream: StreamId
     data: bytes
 
 
 class Ended(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The peer sends nothing more on `stream`."""
+    """The peer closed its side of `stream`."""
 
     stream: StreamId
 
 
 class Broken(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """`stream` is over, what was not read of it is void, and nothing can be sent on it."""
+    """`stream` was aborted: unread data is invalid and nothing more can be sent."""
 
     stream: StreamId
     code: str
@@ -93,7 +92,7 @@ class Broken(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Stopped(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The peer reads no more of `stream`; what came of it up to its end is good."""
+    """The peer stopped reading `stream`; the data received from it is complete."""
 
     stream: StreamId
     code: str
@@ -101,27 +100,27 @@ class Stopped(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class RoomMade(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Little enough waits on `stream` for more to be sent."""
+    """The send queue of `stream` has space again."""
 
     stream: StreamId
 
 
 class RoundTrip(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A ping was answered."""
+    """A ping reply arrived."""
 
     seconds: float
 
 
 class Draining(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """No more streams can be opened here: ours or the peer's wish."""
+    """No new streams can be opened, at the request of either side."""
 
     message: str
 
 
 class Closed(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The session is over. Last of all effects but for `Write`, which may carry the reason to the peer.
+    """The session is closed. Only a `Write` carrying the reason to the peer can follow.
 
-    `is_ours`: this side ended it. `is_clean`: nothing was in flight.
+    `is_ours`: this side closed it. `is_clean`: nothing was in flight.
     """
 
     code: str

@@ -1,4 +1,4 @@
-"""What a session is told. Without the garbage collector, as its effects."""
+"""Inputs to a session. Like effects, they use `gc=False`."""
 
 from typing import TypeAlias
 
@@ -8,48 +8,48 @@ from node.mesh.session.framing import Priority, StreamId
 
 
 class Received(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Bytes came from the peer. `data` is read before `step` returns and may be used anew after it."""
+    """Bytes arrived from the peer. The `data` buffer may be reused once `step` returns."""
 
     data: bytes | bytearray | memoryview
 
 
 class Writable(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The wire takes about `bytes_max` bytes now."""
+    """The transport can take about `bytes_max` bytes."""
 
     bytes_max: int
 
 
 class Open(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Begin a stream."""
+    """Open a stream."""
 
     purpose: str
     subject: bytes = b""
     priority: Priority = Priority.INTERACTIVE
     gives_way: bool = False
-    """Strangers decide how many such streams are wanted, so the last that the peer takes are not for them."""
+    """Set for streams whose number external clients control; they cannot use the reserved capacity."""
 
 
 class Send(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Put `data` behind what waits on `stream`."""
+    """Queue `data` on `stream`."""
 
     stream: StreamId
     data: bytes
 
 
 class End(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Nothing more is sent on `stream` after what waits."""
+    """Half-close `stream` after its queued data."""
 
     stream: StreamId
 
 
 class Release(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The local user is done with `stream`: what waits is still sent, what still comes is dropped."""
+    """Close `stream` locally: queued data is still sent, incoming data is dropped."""
 
     stream: StreamId
 
 
 class Abort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """End `stream` at once; the peer is told why."""
+    """Reset `stream` immediately and send the reason to the peer."""
 
     stream: StreamId
     code: str
@@ -57,28 +57,28 @@ class Abort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Consumed(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The local user took `count` bytes of `stream`: the peer may send so many more."""
+    """The local user read `count` bytes from `stream`, which frees that much credit."""
 
     stream: StreamId
     count: int
 
 
 class Tick(msgspec.Struct, frozen=True):
-    """Time has passed."""
+    """Run the timers that are due."""
 
 
 class Ping(msgspec.Struct, frozen=True):
-    """Find out whether the peer is there still."""
+    """Check that the peer is alive."""
 
 
 class Drain(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Begin no more streams; close when those that there are have ended."""
+    """Stop opening streams, and close after the last one ends."""
 
     message: str
 
 
 class Leave(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Close now and say why: a code of `orca.errors` and a sentence."""
+    """Close immediately, with an `orca.errors` code and a message."""
 
     code: str
     message: str

@@ -1,9 +1,9 @@
-"""Frames as bytes: a head of ten, then so many bytes as it says.
+"""The frame format: a ten-byte header followed by the payload.
 
     kind 1 | flags 1 | stream 4 | length 4 | payload
 
-Numbers are big-endian. Kinds from 128 on are optional: who does not know one leaves it out.
-Whoever meets another unknown kind closes, because it cannot tell what it would miss.
+Numbers are big-endian. Kinds of 128 and above are optional and skipped if unknown. Any other unknown kind closes the
+session, because the receiver cannot know what it would miss.
 """
 
 import enum
@@ -14,20 +14,20 @@ from typing import Final, NewType
 from orca.errors import PeerProtocolError
 
 StreamId = NewType("StreamId", int)
-"""Odd for streams of the side that dialled, even for the other's, growing; 0 is the session itself."""
+"""Increasing; odd for the dialer's streams and even for the listener's. 0 is the session itself."""
 
 SESSION: Final = StreamId(0)
 HEAD: Final = struct.Struct(">BBII")
 OPTIONAL: Final = 0x80
 DATA_BYTES_MAX: Final = 256 * 1024
-"""As much as is read or written at a time: shorter ones cost both sides a turn each."""
+"""Matches the read and write size; shorter frames cost both sides extra loop iterations."""
 CONTROL_BYTES_MAX: Final = 8 * 1024
-"""Of the payload of any frame but DATA: such a frame is held until it is whole."""
+"""Payload limit for all frames except DATA, because they are buffered until complete."""
 STREAM_MAX: Final = 2**32 - 1
 
 
 class Kind(enum.IntEnum):
-    """What a frame is."""
+    """The type of a frame."""
 
     HELLO = 1
     OPEN = 2
@@ -41,10 +41,10 @@ class Kind(enum.IntEnum):
 
 
 class Priority(enum.IntEnum):
-    """Whose turn it is; the flags of OPEN and DATA."""
+    """A stream's scheduling class, sent in the flags of OPEN and DATA."""
 
     URGENT = 0
-    """Before all, and outside of the window that all streams share; few streams may be."""
+    """Sent first and exempt from the connection window; limited to a few streams."""
     INTERACTIVE = 1
     BULK = 2
 
@@ -52,35 +52,35 @@ class Priority(enum.IntEnum):
 _KINDS: Final = {int(kind): kind for kind in Kind}
 _DATA: Final = int(Kind.DATA)
 Part = tuple[Kind, int, StreamId, bytes | memoryview]
-"""Kind, flags, stream and payload; of DATA, so much as has come, as it lies in what was parsed."""
+"""Kind, flags, stream and payload. For DATA, the payload is a view of the part received so far."""
 
 
 def encode(kind: Kind, stream: StreamId, payload: bytes = b"", flags: int = 0) -> bytes:
-    """A whole frame."""
+    """Encode a complete frame."""
     return HEAD.pack(kind, flags, stream, len(payload)) + payload
 
 
 class FrameParser:
-    """Finds frames in what comes, however it was cut; holds one control frame at most."""
+    """An incremental frame parser that buffers at most one control frame."""
 
     def __init__(self) -> None:
         self._held = bytearray()
         self._left = 0
-        """Of the payload of a DATA frame that came in part, or of an optional one that is left out."""
+        """Remaining payload bytes of a partial DATA frame or a skipped optional frame."""
         self._flags = 0
         self._stream: StreamId | None = None
         self.unknown = 0
-        """Optional frames that were left out."""
+        """The number of optional frames skipped."""
 
     @property
     def held_bytes(self) -> int:
-        """What is kept of a frame that has not come whole."""
+        """The buffered bytes of an incomplete frame."""
         return len(self._held)
 
     def parse(self, data: bytes | bytearray | memoryview) -> Iterator[Part]:
-        """The frames, and parts of DATA, that are there now.
+        """Yield the complete control frames and any DATA fragments in `data`.
 
-        Raises PeerProtocolError for what is none; the parser is of no more use then.
+        Raises PeerProtocolError on invalid input, after which the parser is unusable.
         """
         view = memoryview(data)
         at, end = 0, len(view)
@@ -110,7 +110,7 @@ class FrameParser:
             whole = at + HEAD.size + length
             if whole > end:
                 self._held += view[at:]
-                self._leave_out(kind, length)
+                self._skip(kind, length)
                 return
             if kind in _KINDS:
                 yield _KINDS[kind], flags, StreamId(stream), bytes(view[at + HEAD.size : whole])
@@ -119,7 +119,7 @@ class FrameParser:
             at = whole
 
     def _fill(self, view: memoryview, at: int) -> int:
-        """Take from `view` what the held frame lacks; how much it was."""
+        """Extend the buffered frame from `view` and return the number of bytes taken."""
         held = self._held
         wanted = HEAD.size
         if len(held) >= HEAD.size:
@@ -129,7 +129,7 @@ class FrameParser:
         return len(taken)
 
     def _whole(self) -> Part | None:
-        """The held frame if it is whole now."""
+        """Return the buffered frame if it is complete."""
         held = self._held
         if len(held) < HEAD.size:
             return None
@@ -140,7 +140,7 @@ class FrameParser:
             return None
         self._check(kind, length)
         if kind not in _KINDS:
-            self._leave_out(kind, length)
+            self._skip(kind, length)
             return None
         if len(held) < HEAD.size + length:
             return None
@@ -148,8 +148,8 @@ class FrameParser:
         held.clear()
         return _KINDS[kind], flags, StreamId(stream), payload
 
-    def _leave_out(self, kind: int, length: int) -> None:
-        """Of an optional frame nothing is held."""
+    def _skip(self, kind: int, length: int) -> None:
+        """Skip an unknown optional frame without buffering it."""
         if kind not in _KINDS:
             self._left = length - (len(self._held) - HEAD.size)
             self._stream = None
@@ -161,8 +161,8 @@ class FrameParser:
             bytes_max = DATA_BYTES_MAX if kind == _DATA else CONTROL_BYTES_MAX
             if length > bytes_max:
                 name = Kind(kind).name
-                raise PeerProtocolError(f"a peer announces a {name} frame of {length} bytes; {bytes_max} is the most")
+                raise PeerProtocolError(f"peer sent a {name} frame of {length} bytes; the limit is {bytes_max}")
         elif not kind & OPTIONAL:
-            raise PeerProtocolError(f"a peer sends a frame of kind {kind}, which this node does not know")
+            raise PeerProtocolError(f"peer sent a frame of unknown kind {kind}")
         elif length > DATA_BYTES_MAX:
-            raise PeerProtocolError(f"a peer announces a frame of {length} bytes; {DATA_BYTES_MAX} is the most")
+            raise PeerProtocolError(f"peer sent a frame of {length} bytes; the limit is {DATA_BYTES_MAX}")

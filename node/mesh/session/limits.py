@@ -1,48 +1,48 @@
-"""What a peer may do in a session, and what was counted."""
+"""Session limits and counters."""
 
 import msgspec
 
-from node.mesh.session.words import Hello
+from node.mesh.session.control_messages import Hello
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a peer may make this side keep, and how long it may be silent."""
+    """Bounds on the state that a peer can create, and its timeouts."""
 
     streams_max: int = 1024
-    """At a time: a stream costs a task."""
+    """Concurrent streams; each costs a task."""
     urgent_max: int = 2
-    """One is used; another may be beginning while the first ends."""
+    """One in use, plus one starting while the first closes."""
     opens_per_s: int = 1000
-    """A request costs one stream; as many may come at once."""
+    """Each request takes one stream. Also the burst size."""
     stream_bytes: int = 32 * 1024
-    """Under way on a new stream: most say less in all their life."""
+    """Initial stream window; most streams never send more."""
     stream_bytes_max: int = 2**20
-    """Under way on one that is read quickly: at 20 ms it is 50 MB/s."""
+    """Maximum stream window: 50 MB/s at a 20 ms round trip."""
     connection_bytes: int = 80 * 2**20
-    """Under way on all streams: memory that a peer may fill, with every stream open and nobody reading."""
+    """Connection window: the memory that a peer can fill with all streams open and none being read."""
     answers_bytes_max: int = 64 * 1024
-    """Of pongs and refusals that a peer provokes and does not read."""
+    """Unsent pongs and rejections allowed for a peer that does not read them."""
     queue_bytes: int = 512 * 1024
-    """Waiting on one stream before its sender has to wait: it fills one half up while the other leaves."""
+    """Bytes queued per stream before the sender blocks; it refills one half while the other is sent."""
     hello_s: float = 5.0
     ping_interval_s: float = 5.0
     silence_s: float = 15.0
-    """A peer that says nothing for so long, not even to a ping, is gone."""
+    """A peer that sends nothing for this long, even when pinged, is disconnected."""
     linger_s: float = 15.0
-    """A released stream has so long to send what waits."""
+    """Time for a released stream to send its queued data."""
 
     @property
     def spare_bytes(self) -> int:
-        """What windows may grow by together, so that all streams of both sides still have their first one."""
+        """The total by which windows may grow while every stream of both sides keeps its initial window."""
         return max(0, self.connection_bytes - 2 * self.streams_max * self.stream_bytes)
 
     @property
     def soonest_s(self) -> float:
-        """No session wants a `Tick` sooner after what gave it a reason to."""
+        """The shortest delay between any event and the `Tick` it requires."""
         return min(self.hello_s, self.ping_interval_s, self.silence_s - self.ping_interval_s, self.linger_s)
 
     def hello(self, boot: bytes) -> Hello:
-        """The greeting that tells the peer."""
+        """Build the HELLO that announces these limits."""
         return Hello(
             boot=boot,
             stream_bytes=self.stream_bytes,
@@ -53,7 +53,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Counters(msgspec.Struct, kw_only=True):
-    """What a session has seen, for those who watch it."""
+    """Session statistics."""
 
     sent_bytes: int = 0
     received_bytes: int = 0
@@ -61,4 +61,4 @@ class Counters(msgspec.Struct, kw_only=True):
     accepted: int = 0
     refused: int = 0
     stale: int = 0
-    """Frames for streams that were over already, which happens when both sides end one at once."""
+    """Frames for closed streams, which occur when both sides close one simultaneously."""

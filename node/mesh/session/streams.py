@@ -1,4 +1,4 @@
-"""One stream as its session keeps it."""
+"""Per-stream state of a session."""
 
 from collections import deque
 
@@ -9,40 +9,40 @@ from orca.model.units import Instant
 
 
 class Stream(msgspec.Struct, kw_only=True, eq=False):
-    """Both directions. Who sends END has finished its own; with both finished and all read, the stream is gone."""
+    """Both directions of a stream. It is removed once both sides have sent END and all data is read."""
 
     id: StreamId
     priority: Priority
 
-    # To the peer.
+    # Sending.
     credit: int
-    """Bytes that the peer takes at present."""
+    """Bytes that the peer currently allows."""
     queue: deque[memoryview] = msgspec.field(default_factory=deque)
     queued: int = 0
     is_ready: bool = False
-    """It stands in the line of its priority."""
+    """Whether it is in the scheduler's queue."""
     wants_end: bool = False
-    """END follows what is queued."""
+    """Whether END follows the queued data."""
     has_ended: bool = False
-    """END was sent, or nothing more may be."""
+    """Whether END was sent or the peer stopped reading."""
 
-    # From the peer.
+    # Receiving.
     allowance: int
-    """Bytes that the peer may send at present."""
+    """Bytes that the peer may currently send."""
     unread: int = 0
-    """Bytes handed to the user, who has not taken them yet."""
+    """Bytes delivered to the user but not yet consumed."""
     owed: int = 0
-    """Bytes taken, of which the peer was not told yet."""
+    """Bytes consumed but not yet credited back to the peer."""
     grown: int = 0
-    """Bytes by which its window is wider than at first."""
+    """Bytes added to the initial window."""
     is_finished: bool = False
-    """The peer sent END."""
+    """Whether the peer sent END."""
 
     is_released: bool = False
-    """The user is done with it: what comes is dropped, and when all is sent it ends."""
+    """Whether the user closed it: incoming data is dropped, and it ends once its queue is sent."""
     linger_until: Instant = Instant(0.0)
 
     @property
     def is_open(self) -> bool:
-        """At least one direction goes on: it counts against the limit on streams."""
+        """Whether either direction is open, so that it counts towards the stream limit."""
         return not (self.has_ended and self.is_finished)

@@ -1,9 +1,10 @@
-"""A worker: a whole proxy, which gets its routes, certificates and listening sockets from the node.
+"""Entry point of a proxy worker, which gets its routes, certificates and listeners from the node.
 
-It ends when the node does, however that ends, since the other end of its channel is gone then.
+It exits when the channel closes, so it never outlives the node.
 """
 
 import itertools
+import math
 import os
 import random
 import signal
@@ -15,75 +16,75 @@ from typing import Final
 import structlog
 import trio
 
-from node.logging import configure_logging
-from node.proxy.certificates import Chain, build_certificate_table
-from node.proxy.faults import ClientGoneError, WireError
-from node.proxy.making import make_single_proxy
-from node.proxy.pairs import connection_pair
-from node.proxy.routes import RoutedService, Target, build_route_table
+from node.core.clock_and_ids import SystemClock
+from node.core.logging import configure_logging
+from node.core.trace_spans import Tracer
+from node.proxy.buffered_socket import BufferedSocket, Connected, bare_socket, is_secure
+from node.proxy.byte_relay import run_tunnel
+from node.proxy.errors import ClientGoneError, TransportError
+from node.proxy.route_table import RoutedService, Target, build_route_table
 from node.proxy.server import ProxyServer
-from node.proxy.tls import TlsSocket
-from node.proxy.tunnel import run_tunnel
-from node.proxy.wires import Connected, Wire, bare_socket, is_secure
-from node.proxy.workers.channel import Channel
-from node.proxy.workers.evenness import Evenness
+from node.proxy.setup import make_single_proxy
+from node.proxy.sni_table import Chain, build_certificate_table
+from node.proxy.socket_pairs import connection_pair
+from node.proxy.tls_server_socket import TlsSocket
+from node.proxy.workers.accept_balancing import AcceptBalancer
+from node.proxy.workers.ipc_channel import Channel
 from node.proxy.workers.messages import (
-    AcceptNoMore,
+    AddChallenge,
     Begin,
     Certificates,
+    ConnectionsFinished,
     Dial,
     Dialed,
     Drain,
     Drained,
-    GiveLastAnswers,
-    LastAnswersGiven,
-    Order,
+    FinishConnections,
+    NodeMessage,
     PassedOn,
     PassedSpan,
     Report,
+    RoutesApplied,
     Serve,
     Services,
-    Show,
-    Taken,
+    StopAccepting,
     for_worker,
 )
-from node.sources import SystemClock
-from node.telemetry.spans import Tracer
 from orca.model.ids import ServiceId
 
 _log = structlog.get_logger("orca.proxy")
 REPORT_S: Final = 1.0
 QUIET_REPORT_S: Final = 5.0
-"""While nothing happens: the node wants to know that its worker does not hang."""
+"""Report interval when idle, which serves as a heartbeat."""
 _SECURE_IDLE_S: Final = 3600.0
-_PARTING_S: Final = 2.0
-"""For the node to end what came in TLS and goes through here; it does so within a second."""
+_SHUTDOWN_S: Final = 2.0
+"""Time for the node to finish TLS connections tunnelled through this worker; it needs at most a second."""
 
 
-class Work:
-    """One worker: does what the node orders."""
+class WorkerProcess:
+    """A worker's state; executes the node's commands."""
 
-    def __init__(self, channel: Channel[Order], begin: Begin, counts: int, nursery: trio.Nursery) -> None:
+    def __init__(self, channel: Channel[NodeMessage], begin: Begin, counts: int, nursery: trio.Nursery) -> None:
         clock, rng = SystemClock(), random.Random()
         self._channel = channel
         self._nursery = nursery
         self._proxy: ProxyServer = make_single_proxy(begin.config, Path(begin.directory), clock, rng)
-        self._proxy.show_where_nothing_is(begin.not_found_page)
+        self._proxy.set_not_found_page(begin.not_found_page)
         self._tracer = None if begin.share is None else Tracer(clock, rng, begin.share)
         if self._tracer is not None:
-            self._proxy.follow(self._tracer)
-        self._proxy.reach_other_nodes(self._dial)
-        self._proxy.be_one_of_many(self._pass_on, Evenness(counts, begin.place, begin.workers).is_ahead)
+            self._proxy.set_tracer(self._tracer)
+        self._proxy.set_remote_dialer(self._dial)
+        self._proxy.run_as_worker(self._pass_on, AcceptBalancer(counts, begin.place, begin.workers).is_ahead)
         self._services: dict[ServiceId, RoutedService] = {}
         self._chains: dict[bytes, Chain] = {}
         self._numbers = itertools.count()
         self._dials: dict[int, tuple[trio.Event, list[socket.socket | str]]] = {}
         self._tunnels = 0
         self._tunnel_ended = trio.Event()
-        self._is_parting = False
+        self._is_shutting_down = False
 
-    async def obey(self, order: Order) -> None:
-        """Do it, or begin to."""
+    async def handle(self, order: NodeMessage) -> None:
+        """Execute `order`, or start a task for it."""
         match order:
             case Services():
                 self._route(order)
@@ -93,8 +94,8 @@ class Work:
                     del self._chains[pem]
                 if order.is_last:
                     self._proxy.set_certificates(build_certificate_table(self._chains.values(), order.anonymous))
-            case Show():
-                self._proxy.proofs.show(order.proof)
+            case AddChallenge():
+                self._proxy.acme_challenges.add(order.proof)
             case Serve():
                 found = self._channel.take_sockets(order.plain + order.secure)
                 listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in found]
@@ -104,12 +105,12 @@ class Work:
                 self._nursery.start_soon(self._drain, order)
             case Dialed():
                 self._connected(order)
-            case GiveLastAnswers():
-                self._nursery.start_soon(self._give_last_answers, order.patience_s)
-            case AcceptNoMore():
-                self._nursery.start_soon(self._part)
+            case FinishConnections():
+                self._nursery.start_soon(self._finish_connections, order.patience_s)
+            case StopAccepting():
+                self._nursery.start_soon(self._shut_down, math.inf if order.is_reload else _SHUTDOWN_S)
             case Begin():
-                raise AssertionError("a worker begins once")
+                raise AssertionError("Begin was received twice")
 
     def _route(self, order: Services) -> None:
         for name in order.gone:
@@ -117,26 +118,28 @@ class Work:
         self._services |= {one.service: for_worker(one) for one in order.changed}
         if order.number:
             self._proxy.set_table(build_route_table(self._services.values(), order.revision))
-            self._channel.send(Taken(number=order.number))
+            self._channel.send(RoutesApplied(number=order.number))
 
     async def _drain(self, order: Drain) -> None:
         cut_off = await self._proxy.drain(order.allocation, order.timeout_s)
         self._channel.send(Drained(number=order.number, cut_off=cut_off))
 
-    async def _give_last_answers(self, patience_s: float) -> None:
-        await self._proxy.give_last_answers(patience_s)
-        self._channel.send(LastAnswersGiven())
+    async def _finish_connections(self, patience_s: float) -> None:
+        await self._proxy.finish_connections(patience_s)
+        self._channel.send(ConnectionsFinished())
 
-    async def _part(self) -> None:
-        self._is_parting = True
-        with trio.move_on_after(_PARTING_S):
-            await self._proxy.accept_no_more(lambda _: None)
+    async def _shut_down(self, timeout_s: float) -> None:
+        self._is_shutting_down = True
+        with trio.move_on_after(timeout_s):
+            await self._proxy.stop_accepting(lambda _: None)
+            self._channel.send(ConnectionsFinished())
+            await self._proxy.wait_finished()
             while self._tunnels:
                 await self._tunnel_ended.wait()
         self._nursery.cancel_scope.cancel()
 
     async def _dial(self, target: Target) -> trio.SocketStream:
-        """A connection to a copy on another node, by the node. Raises OSError."""
+        """Ask the node for a connection to a remote replica. Raises OSError."""
         number = next(self._numbers)
         answer = self._dials[number] = (trio.Event(), [])
         self._channel.send(Dial(number=number, target=target))
@@ -156,23 +159,26 @@ class Work:
             answer.append(found)
             is_there.set()
         elif isinstance(found, socket.socket):
-            found.close()  # Nobody waits for it any more.
+            found.close()  # The request was cancelled.
 
     async def _pass_on(self, connected: Connected, peer: str, received: bytes) -> None:
-        """Let the node serve a client; what came in TLS has to go through here."""
+        """Pass a client to the node's process; TLS connections are tunnelled through this worker."""
         if not isinstance(connected, TlsSocket):
             self._channel.send(PassedOn(peer=peer, received=received, is_secure=is_secure(connected)), connected)
             return
         ours, theirs = (bare_socket(one) for one in connection_pair())
         self._channel.send(PassedOn(peer=peer, received=received, is_secure=True), theirs)
-        client, inner = Wire(connected, ClientGoneError, _SECURE_IDLE_S), Wire(ours, WireError, _SECURE_IDLE_S)
+        client, inner = (
+            BufferedSocket(connected, ClientGoneError, _SECURE_IDLE_S),
+            BufferedSocket(ours, TransportError, _SECURE_IDLE_S),
+        )
         is_clean = False
         self._tunnels += 1
         try:
             is_clean = await run_tunnel(client, inner, _SECURE_IDLE_S)
         finally:
             for wire in (client, inner):
-                if is_clean or self._is_parting:
+                if is_clean or self._is_shutting_down:
                     wire.close()
                 else:
                     wire.reset()
@@ -181,7 +187,7 @@ class Work:
             self._tunnel_ended = trio.Event()
 
     async def _report(self) -> None:
-        """Tell how it goes, until cancelled."""
+        """Send reports until cancelled."""
         last, told_at = None, -QUIET_REPORT_S
         while True:
             stats = self._proxy.stats()
@@ -192,7 +198,7 @@ class Work:
                         stats=stats,
                         services=dict(self._proxy.services()),
                         queues=dict(self._proxy.queues()),
-                        left_out=self._proxy.left_out(),
+                        left_out=self._proxy.ejected(),
                         spans=() if self._tracer is None else tuple(map(PassedSpan.of, self._tracer.take())),
                     )
                 )
@@ -200,19 +206,19 @@ class Work:
 
 
 async def work(bare: socket.socket, counts: int) -> None:
-    """Serve until the node is gone, or wants no more; `counts` are those of `evenness`."""
-    channel: Channel[Order] = Channel(bare, Order)
+    """Serve until the node exits or stops this worker; `counts` is the descriptor from `shared_counts`."""
+    channel: Channel[NodeMessage] = Channel(bare, NodeMessage)
     begin = await channel.receive()
     if begin is None:
         return
-    assert isinstance(begin, Begin), f"the first word was {begin}"
+    assert isinstance(begin, Begin), f"expected Begin, got {begin}"
     configure_logging(begin.log_format)
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(channel.write)
-            own = Work(channel, begin, counts, nursery)
+            own = WorkerProcess(channel, begin, counts, nursery)
             while (order := await channel.receive()) is not None:
-                await own.obey(order)
+                await own.handle(order)
             nursery.cancel_scope.cancel()
     finally:
         channel.close()
@@ -221,5 +227,5 @@ async def work(bare: socket.socket, counts: int) -> None:
 if __name__ == "__main__":
     os.setsid()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGUSR2):
-        signal.signal(number, signal.SIG_IGN)  # systemd sends it to all; the node parts with clients, and ends us
+        signal.signal(number, signal.SIG_IGN)  # systemd signals all; the node drains, then stops us
     trio.run(work, socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2]))

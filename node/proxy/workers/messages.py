@@ -1,26 +1,26 @@
-"""What the node and the workers of its proxy say to each other; sockets travel beside the messages."""
+"""Messages between the node and its proxy workers; sockets are passed alongside them."""
 
 from typing import TypeAlias
 
 import msgspec
 
-from node.acme.flow import Proof
-from node.proxy.certificates import Chain
-from node.proxy.latency import ServiceTraffic
-from node.proxy.routes import RoutedService, Target
-from node.proxy.rules import ELSEWHERE
-from node.proxy.traffic import ProxyStats
-from node.telemetry.spans import Span
+from node.core.acme_challenge import ChallengeResponse
+from node.core.trace_spans import Span
+from node.proxy.request_metrics import ServiceTraffic
+from node.proxy.route_policy import ELSEWHERE
+from node.proxy.route_table import RoutedService, Target
+from node.proxy.shared_state import ProxyStats
+from node.proxy.sni_table import Chain
 from orca.config import LogFormat, ProxySection
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.route_rules import NO_RULES, RouteRules
 
 
-class Begin(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """The first word of the node: how to serve.
+class Begin(msgspec.Struct, frozen=True, kw_only=True, tag="Begin"):
+    """The node's first message: the worker's configuration.
 
-    `directory` is that of its data, `not_found_page` what people see where nothing is; `share` of the requests are
-    traced. The worker is number `place` of so many `workers`.
+    `directory` is the node's data directory, `not_found_page` the custom 404 page and `share` the fraction of requests
+    to trace. The worker is number `place` of `workers`.
     """
 
     config: ProxySection
@@ -32,15 +32,15 @@ class Begin(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     log_format: LogFormat = LogFormat.HUMAN
 
 
-class Serve(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """The table is there: accept. So many listening sockets come along, the ones in the clear first."""
+class Serve(msgspec.Struct, frozen=True, kw_only=True, tag="Serve"):
+    """Start accepting. Carries `plain` plaintext listeners followed by `secure` TLS listeners."""
 
     plain: int
     secure: int
 
 
-class Services(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """What is different in the routes; they hold from the message on that has a `number`, and that is acknowledged."""
+class Services(msgspec.Struct, frozen=True, kw_only=True, tag="Services"):
+    """Route changes. They take effect, and are acknowledged, at the next message with a `number`."""
 
     changed: tuple[RoutedService, ...] = ()
     gone: tuple[ServiceId, ...] = ()
@@ -48,8 +48,8 @@ class Services(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     number: int = 0
 
 
-class Certificates(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Chains to show from now on, and the PEM of those that go; they hold from the message on that `is_last`."""
+class Certificates(msgspec.Struct, frozen=True, kw_only=True, tag="Certificates"):
+    """Chains to add, and the PEM of those to remove. They take effect at the message with `is_last`."""
 
     chains: tuple[Chain, ...] = ()
     gone: tuple[bytes, ...] = ()
@@ -57,63 +57,65 @@ class Certificates(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     is_last: bool = False
 
 
-class Show(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """A public CA comes to look for this."""
+class AddChallenge(msgspec.Struct, frozen=True, kw_only=True, tag="Show"):
+    """Serve an ACME challenge response."""
 
-    proof: Proof
+    proof: ChallengeResponse
 
 
-class Drain(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Say when no request is on its way to the copy any more; after `timeout_s` cut them off."""
+class Drain(msgspec.Struct, frozen=True, kw_only=True, tag="Drain"):
+    """Report when no requests to the replica are in flight, aborting them after `timeout_s`."""
 
     number: int
     allocation: AllocationId
     timeout_s: float
 
 
-class Dialed(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """The connection that was asked for comes along, or there is a `reason`."""
+class Dialed(msgspec.Struct, frozen=True, kw_only=True, tag="Dialed"):
+    """The reply to `Dial`: carries the connection, or a `reason` for the failure."""
 
     number: int
     reason: str = ""
 
 
-class GiveLastAnswers(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Each answer is the last on its connection; say when those who are there have theirs."""
+class FinishConnections(msgspec.Struct, frozen=True, kw_only=True, tag="GiveLastAnswers"):
+    """Close each connection after its next response, and report when the current clients are done."""
 
     patience_s: float
 
 
-class AcceptNoMore(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Part with all clients, and end."""
+class StopAccepting(msgspec.Struct, frozen=True, kw_only=True, tag="AcceptNoMore"):
+    """Stop accepting, finish the remaining clients and exit. In a reload they may take until the channel closes."""
+
+    is_reload: bool = False
 
 
-class Taken(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """The routes of that number hold here."""
+class RoutesApplied(msgspec.Struct, frozen=True, kw_only=True, tag="Taken"):
+    """The routes with this number are in effect."""
 
     number: int
 
 
-class Drained(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Nothing is on its way to that copy any more; so many requests were cut off."""
+class Drained(msgspec.Struct, frozen=True, kw_only=True, tag="Drained"):
+    """The replica is drained; `cut_off` requests were aborted."""
 
     number: int
     cut_off: int
 
 
-class LastAnswersGiven(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Nobody who was there has a request under way, or time is over."""
+class ConnectionsFinished(msgspec.Struct, frozen=True, kw_only=True, tag="LastAnswersGiven"):
+    """The current clients have finished their requests, or the timeout has passed."""
 
 
-class Dial(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Connect me to a copy on another node."""
+class Dial(msgspec.Struct, frozen=True, kw_only=True, tag="Dial"):
+    """Request a connection to a replica on another node."""
 
     number: int
     target: Target
 
 
-class PassedOn(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """A client whose requests the node has to serve itself comes along; `received` is what it has said."""
+class PassedOn(msgspec.Struct, frozen=True, kw_only=True, tag="PassedOn"):
+    """Carries a client that the node must serve itself; `received` is the data already read."""
 
     peer: str
     received: bytes
@@ -121,23 +123,23 @@ class PassedOn(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class PassedSpan(msgspec.Struct, frozen=True):
-    """What came of a request that was followed; msgpack has no number as large as that of a `trace`."""
+    """A span with its `trace` id as bytes, because msgpack integers are too small for it."""
 
     trace: bytes
     rest: Span
 
     @classmethod
     def of(cls, span: Span) -> "PassedSpan":
-        """`span`, to be sent."""
+        """Wrap `span` for sending."""
         return cls(span.trace.to_bytes(16), msgspec.structs.replace(span, trace=0))
 
     def span(self) -> Span:
-        """As it was."""
+        """Return the original span."""
         return msgspec.structs.replace(self.rest, trace=int.from_bytes(self.trace))
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """How it goes, once a second."""
+class Report(msgspec.Struct, frozen=True, kw_only=True, tag="Report"):
+    """A worker's statistics, sent up to once a second."""
 
     stats: ProxyStats
     services: dict[ServiceId, ServiceTraffic]
@@ -146,16 +148,18 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     spans: tuple[PassedSpan, ...] = ()
 
 
-Order: TypeAlias = Begin | Serve | Services | Certificates | Show | Drain | Dialed | GiveLastAnswers | AcceptNoMore
-"""From the node."""
-Word: TypeAlias = Taken | Drained | LastAnswersGiven | Dial | PassedOn | Report
-"""From a worker."""
+NodeMessage: TypeAlias = (
+    Begin | Serve | Services | Certificates | AddChallenge | Drain | Dialed | FinishConnections | StopAccepting
+)
+"""Messages from the node."""
+WorkerMessage: TypeAlias = RoutesApplied | Drained | ConnectionsFinished | Dial | PassedOn | Report
+"""Messages from a worker."""
 
 
 def for_worker(service: RoutedService) -> RoutedService:
-    """`service` as a worker has it.
+    """Return the worker's version of `service`.
 
-    Routes lead elsewhere where something holds for the whole node, so that one process has to see all requests.
+    Routes with node-wide state are marked `ELSEWHERE`, so that one process sees all their requests.
     """
     is_whole = bool(service.copy_max or service.has_breaker or service.may_sleep)
     if not is_whole and service.rules is NO_RULES and all(one.rules is None for one in service.routes):

@@ -1,32 +1,25 @@
-"""Containers, run by a Docker Engine on this computer.
+"""The container runtime, backed by a Docker Engine on this host.
 
-How it talks. Calls with one answer (create, start, stop, remove, inspect, networks)
-go through the `docker` SDK in worker threads; the SDK is imported by the first of
-them, so a node that runs no containers never pays for it. Whatever streams, waits or is
-hijacked (events, logs, stats, exec, pull, build) and the liveness question itself are spoken
-with h11 on trio sockets: such a stream ends the moment its scope is cancelled, a slow
-reader slows the engine instead of filling memory, and no thread can be left behind.
+Transport. Request-response calls (create, start, stop, remove, inspect, networks) use the `docker` SDK in worker
+threads (`sdk_threads`). It is imported on first use, so nodes without containers never load it. Streams, long waits and
+hijacked connections (events, logs, stats, exec, pull, build) and the ping use h11 on trio sockets
+(`engine_connection`). These cancel immediately, apply backpressure to the engine and leak no threads.
 
-What is ours. Containers, networks and volumes are recognised by their labels
-(`orca.cluster`, `orca.node`, `orca.allocation`, …), never by pieces of their names,
-which are for people. After a restart of the node the containers are simply found again.
+Ownership. Containers, networks and volumes are identified by labels (`orca.cluster`, `orca.node`, `orca.allocation`,
+…), never by their names, which are only for display. A restarted node finds its containers by these labels.
 
-The engine's health. One event stream is always open. When nothing has been heard from
-the engine for `PING_INTERVAL_S`, it is asked; no answer within `PING_TIMEOUT_S` means
-that it hangs: the runtime says so, every waiting call fails with
-`RuntimeUnavailableError`, and new calls fail at once until it answers again. Threads
-that hang with it end by their socket timeout; they hold slots of a limiter that nobody
-uses any more, so they cannot starve later calls.
+Health. One event stream is always open (`event_watch`). After `PING_INTERVAL_S` of silence the engine is pinged, and it
+is considered hung if it does not respond within `PING_TIMEOUT_S`. The runtime then reports itself unavailable, and
+pending and new calls fail with `RuntimeUnavailableError` until the engine recovers. Stuck threads end at their socket
+timeout; their limiters are replaced, so they cannot starve later calls.
 
-Cancelled calls. The engine has no "undo", and a thread cannot be interrupted: a
-cancelled change goes on in its thread, and the next change to the same allocation waits
-for it. So `list_instances` never tells of a copy that a forgotten thread is about to
-change behind the caller's back.
+Cancellation. The engine cannot undo a change and a thread cannot be interrupted, so a cancelled change runs to
+completion and the next change to the same allocation waits for it. `list_instances` therefore never reports a replica
+that an abandoned thread is about to change.
 
-Left out: restart policies of the engine (the reconciler restarts, with reasons), the
-engine's own health checks (an exec costs 40 ms of CPU; the node probes by itself), host
-networking, and engines on other computers (the proxy reaches containers by their bridge
-address).
+Not used: Docker restart policies (the reconciler restarts replicas and records why), Docker health checks (an exec
+costs 40 ms of CPU, so the node probes directly), host networking, and remote engines (the proxy connects to bridge
+addresses).
 """
 
 from node.runtime.docker.runtime import DockerLimits, DockerRuntime

@@ -1,4 +1,4 @@
-"""The output of a container, followed over its restarts."""
+"""Read a container's logs, following them across restarts."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -6,20 +6,20 @@ from typing import Final
 
 import trio
 
-from node.runtime.base import LogLine
-from node.runtime.docker.connection import Engine, deadline
-from node.runtime.docker.frames import LogReader
-from node.runtime.docker.records import Record
-from node.runtime.docker.refusals import EngineRefusedError, as_error
+from node.runtime.docker.container_state_record import Record
+from node.runtime.docker.engine_connection import Engine, deadline
+from node.runtime.docker.errors import DockerApiError, as_error
+from node.runtime.docker.stream_frames import EngineStreamError, LogReader
+from node.runtime.interface import LogLine
 from orca.errors import InstanceNotFoundError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.units import WallMs
 
 HEAD_TIMEOUT_S: Final = 15.0
 READ_TIMEOUT_S: Final = 30.0
-"""Of a log that is not followed, which the engine has on its disk."""
+"""Read timeout when not following; the engine only has to read the log from disk."""
 
 REOPEN_PAUSE_S: Final = 0.1
-"""The engine may end the stream of a dead container before it publishes the death."""
+"""The engine may close a dead container's stream before it publishes the exit."""
 
 RECHECK_S: Final = 30.0
 
@@ -27,12 +27,11 @@ RECHECK_S: Final = 30.0
 async def read_lines(
     engine: Engine, record: Record, *, now_ms: WallMs, follow: bool, tail: int | None, since_ms: WallMs | None
 ) -> AsyncGenerator[LogLine, None]:
-    """The lines of the container of `record`.
+    """Yield the log lines of the container in `record`.
 
-    The engine ends the stream of a followed log with the container's process; then the
-    next start is waited for, and the stream goes on after the last line that was seen.
+    The engine ends a followed log when the process exits, so this waits for a restart and resumes after the last line.
     """
-    # The engine's `since` includes its own moment, and our millisecond has a million of its nanoseconds.
+    # The engine's `since` is inclusive and in nanoseconds; skip the whole millisecond.
     after_ns = 0 if since_ms is None else (since_ms + 1) * 10**6 - 1
     is_first = True
     while not record.is_removed:
@@ -50,7 +49,7 @@ async def read_lines(
                 raise
         if not follow:
             return
-        # With `tail` the lines before were left out on purpose, and must not come after all.
+        # Lines that `tail` skipped must not reappear after reconnecting.
         after_ns = reader.last_ns if reader.has_lines or tail is None else max(after_ns, now_ms * 10**6)
         tail, is_first = None, False
         await _wait_for_more(record, changed)
@@ -76,15 +75,17 @@ async def _stream(
         async with engine.exchange("GET", target, head_timeout_s=HEAD_TIMEOUT_S) as exchange:
             while True:
                 if follow:
-                    chunk = await exchange.receive()  # for as long as the workload is silent; a lost engine closes it
+                    chunk = await exchange.receive()  # no deadline: the workload may be silent
                 else:
-                    with deadline(READ_TIMEOUT_S, f"Docker did not send the log of allocation {record.allocation}"):
+                    with deadline(READ_TIMEOUT_S, f"Docker did not send the log of replica {record.allocation}"):
                         chunk = await exchange.receive()
+                for line in () if chunk == b"" else reader.feed(chunk or b""):
+                    yield line
                 if chunk is None:
                     return
-                for line in reader.feed(chunk):
-                    yield line
-    except EngineRefusedError as refusal:
-        raise as_error(refusal, f"read the log of allocation {record.allocation}") from refusal
+    except DockerApiError as refusal:
+        raise as_error(refusal, f"read the log of replica {record.allocation}") from refusal
     except ValueError as error:
-        raise RuntimeFailedError(f"the log of allocation {record.allocation} cannot be read: {error}") from error
+        if follow and isinstance(error, EngineStreamError):
+            return  # the caller resumes after the last line
+        raise RuntimeFailedError(f"cannot read the log of replica {record.allocation}: {error}") from error

@@ -1,22 +1,26 @@
-"""The networks of projects: made when first needed, removed with their last container.
+"""Project networks, created on first use and removed with their last container.
 
-Before version 25, Docker lets simultaneous requests create several networks of one name, and then rejects every use of
-that name as ambiguous. So each node checks after creating one, and all nodes choose the same one to keep.
+Before version 25, Docker lets simultaneous requests create several networks with one name, and then rejects every use
+of that name as ambiguous. Each node therefore checks after creating one, and all nodes keep the same one.
 """
 
 from collections import Counter
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from node.runtime.docker.calls import Calls
-from node.runtime.docker.refusals import EngineRefusedError, as_error
-from node.runtime.docker.request import LABEL_CLUSTER, owner_labels
+from node.runtime.docker.errors import DockerApiError, as_error
+from node.runtime.docker.network_request import docker_networks, network_fields
+from node.runtime.docker.ownership import LABEL_CLUSTER, owner_labels
+from node.runtime.docker.sdk_threads import SdkPool
 from orca.errors import OrcaError, RuntimeFailedError
+from orca.model.connectivity import definition_of, network_id
 from orca.model.ids import ClusterId, ProjectName
+from orca.model.network_options import BRIDGE_NAME, PLAIN_NETWORK, NetworkDefinition
+from orca.model.spec import ServiceSpec
 
 if TYPE_CHECKING:
     import docker
@@ -25,26 +29,34 @@ ATTEMPTS_MAX: Final = 3
 DETACH_PAUSE_S: Final = 0.5
 
 
-class Networks:
-    """The networks that this node's containers are on.
+SubnetSource = Callable[[str, Collection[str]], Awaitable[str | None]]
+"""Given a new network's name and the engine's subnets, returns its subnet, or None to let the engine choose."""
 
-    `users` counts the known containers of each; a network with a creation under way
-    counts one more, so that it is not removed just before it is needed.
+
+class Networks:
+    """The networks used by this node's containers.
+
+    `users` counts each network's known containers plus creations in progress, so that it is not removed before use.
+    `bridges` has the host interface of each network that was ensured.
     """
 
-    def __init__(self, cluster: ClusterId, calls: Calls) -> None:
+    def __init__(self, cluster: ClusterId, calls: SdkPool) -> None:
         self._cluster = cluster
         self._calls = calls
         self._known: dict[str, str] = {}
+        self._unusual: set[str] = set()
+        self._creating = trio.Lock()
         self.users: Counter[str] = Counter()
+        self.bridges: dict[str, str] = {}
+        self.subnet_source: SubnetSource | None = None
 
     def forget(self) -> None:
-        """Somebody may have changed the networks: look again before the next use."""
+        """Clear the cache, because the networks may have been changed externally."""
         self._known.clear()
 
     @asynccontextmanager
     async def in_use(self, names: tuple[str, ...]) -> AsyncGenerator[None, None]:
-        """Inside the block none of `names` is removed by this node; after one that failed, what nobody uses is."""
+        """Protect `names` from removal by this node inside the block; if it fails, remove those left unused."""
         self.users.update(names)
         try:
             yield
@@ -58,49 +70,65 @@ class Networks:
             raise
         self.users.subtract(names)
 
-    async def ensure(self, project: ProjectName, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Have the bridges `names`, and what they are really called.
+    async def ensure(self, spec: ServiceSpec) -> tuple[str, ...]:
+        """Ensure that the spec's networks exist and return their actual names.
 
-        Any number of calls and of nodes may do so at once. A name that belongs to
-        another cluster on the same engine, or to somebody else, is left alone: the
-        network is then called after this cluster too.
+        Safe for concurrent calls and nodes. If the name of a project's network has another owner on this engine, the
+        cluster ID is appended. An existing network with an explicit name is used regardless of its owner.
         """
-        for name in names:
+        names = []
+        for name, network in docker_networks(spec).items():
             if name not in self._known:
-                self._known[name] = await self._ensure_one(project, name)
-        return tuple(self._known.get(name, name) for name in names)
+                async with self._creating:  # two new networks must not pick the same subnet
+                    if name not in self._known:
+                        self._known[name] = await self._ensure_one(spec, network, name)
+            elif definition_of(spec, network).name:  # others may change a shared network
+                self._known[name] = await self._ensure_one(spec, network, name)
+            names.append(self._known[name])
+        return tuple(names)
 
-    async def _ensure_one(self, project: ProjectName, name: str) -> str:
-        labels = owner_labels(self._cluster, project)
-        for candidate in (name, f"{name}-{self._cluster}"):
-            for _ in range(ATTEMPTS_MAX):
-                owner = await self._create(candidate, labels)
-                if owner == labels:
-                    return candidate
-                if owner is not None:
-                    break
-        raise RuntimeFailedError(
-            f"Docker could not make network {name}: the name is taken by something that is not of this cluster",
-            hint=f"Rename or remove it (`docker network rm {name}`).",
-        )
+    def allow_discovery(self, names: tuple[str, ...]) -> bool:
+        """Return whether all of these ensured networks are bridges that the rules of service discovery match."""
+        return self._unusual.isdisjoint(names)
 
-    async def _create(self, name: str, labels: dict[str, str]) -> dict[str, str] | None:
-        """The owner labels of the network `name`, made if it was not there; None if it went away meanwhile."""
-
-        def call(client: "docker.APIClient") -> dict[str, str] | None:
-            own, foreign = ensure_network(client, name, labels)
-            if foreign:
-                _remove_idle(client, own)
-                return _owner(foreign[0], labels)
-            return labels if own else None
-
+    async def _ensure_one(self, spec: ServiceSpec, network: str, name: str) -> str:
+        definition = definition_of(spec, network)
         try:
-            return await self._calls.change("create_network", f"network {name}", call)
-        except EngineRefusedError as refusal:
-            raise as_error(refusal, f"make network {name}") from refusal
+            subnet = await self._new_subnet(name, definition)
+            identity = network_id(spec, network)
+            call = partial(_find_or_create, name, identity, self._cluster, spec.project, definition, subnet=subnet)
+            found = await self._calls.change("create_network", f"network {name}", call)
+        except DockerApiError as refusal:
+            raise as_error(refusal, f"create network {name}") from refusal
+        if found is None:
+            raise RuntimeFailedError(
+                f"Docker could not create network {name}: the name is taken by a network outside this cluster",
+                hint=f"Rename or remove it (`docker network rm {name}`).",
+            )
+        actual = str(found["Name"])
+        if definition.internal and not found.get("Internal"):
+            raise RuntimeFailedError(
+                f"network {actual} must be internal, but it exists on this node with outside access",
+                hint=f"Choose another name, or remove it (`docker network rm {actual}`).",
+            )
+        is_usual = found.get("Driver") == "bridge" and BRIDGE_NAME not in (found.get("Options") or {})
+        (self._unusual.discard if is_usual else self._unusual.add)(actual)
+        self.bridges[actual] = bridge_name(found["Id"])
+        return actual
+
+    async def _new_subnet(self, name: str, definition: NetworkDefinition) -> str | None:
+        """Return the subnet to give a network if it has to be created; None to leave that to its definition."""
+        is_custom = definition.pools or definition.ipam_driver or (definition.driver or "bridge") != "bridge"
+        if self.subnet_source is None or is_custom:
+            return None
+        listed = await self._calls.query("list_networks", lambda client: client.networks())
+        if any(one.get("Name") == name for one in listed):
+            return None
+        pools = (pool for one in listed for pool in (one.get("IPAM") or {}).get("Config") or ())
+        return await self.subnet_source(name, [pool["Subnet"] for pool in pools if pool.get("Subnet")])
 
     async def remove_unused(self, names: tuple[str, ...]) -> None:
-        """Remove those of `names` that no container is on, as far as the engine lets us."""
+        """Remove the networks in `names` that have no containers, on a best-effort basis."""
         for name in names:
             for _ in range(ATTEMPTS_MAX):
                 if self.users[name] > 0 or await self._remove(name):
@@ -108,21 +136,61 @@ class Networks:
                 await trio.sleep(DETACH_PAUSE_S)
 
     async def _remove(self, name: str) -> bool:
-        """Remove it; False when a container that is about to be gone still has an end in it."""
+        """Remove a network; return False if a container that is being removed is still attached."""
         del self.users[name]
+        self.bridges.pop(name, None)
         self._known = {base: real for base, real in self._known.items() if real != name}
         try:
             await self._calls.end("remove_network", f"network {name}", partial(_remove, name, self._cluster))
-        except EngineRefusedError as refusal:
-            # Another node's containers are on it, or it is gone: both are as they should be.
+        except DockerApiError as refusal:
+            # Another node's containers use it, or it is already removed; both are fine.
             return not refusal.is_network_in_use()
         except OrcaError:
-            return True  # the engine went away; what is unused then is found by the next removal
+            return True  # engine unavailable; a later removal cleans up
         return True
 
 
+def bridge_name(network_id: str) -> str:
+    """Return the host interface of a bridge network."""
+    return f"br-{network_id[:12]}"
+
+
+def _find_or_create(
+    name: str,
+    compose_name: str,
+    cluster: ClusterId,
+    project: ProjectName,
+    definition: NetworkDefinition,
+    client: "docker.APIClient",
+    *,
+    subnet: str | None,
+) -> dict[str, Any] | None:
+    """Return the network to use for `name`, or None if others have taken every candidate name. Blocks."""
+    if definition.pools:
+        # A subnet can exist once per host, so a project that comes from Compose stays on the network that holds it.
+        subnets = {pool.subnet for pool in definition.pools}
+        for network in _named(client, compose_name):
+            if subnets <= {pool.get("Subnet") for pool in network["IPAM"].get("Config") or ()}:
+                return network
+    for candidate in (name, f"{name}-{cluster}"):
+        for _ in range(ATTEMPTS_MAX):
+            own, foreign = ensure_network(client, candidate, owner_labels(cluster, project), definition, subnet)
+            if foreign:
+                _remove_idle(client, own)
+                if definition.name:
+                    return foreign[0]
+                break
+            if own:
+                return own[0]
+    return None
+
+
 def ensure_network(
-    client: "docker.APIClient", name: str, labels: dict[str, str]
+    client: "docker.APIClient",
+    name: str,
+    labels: dict[str, str],
+    definition: NetworkDefinition = PLAIN_NETWORK,
+    subnet: str | None = None,
 ) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
     """Create the network `name` if there is none, and remove idle duplicates that have the owner `labels`.
 
@@ -132,9 +200,14 @@ def ensure_network(
 
     found = _named(client, name)
     if not found:
+        fields = network_fields(definition)
+        if subnet is not None:
+            fields["ipam"]["Config"] = [{"Subnet": subnet}]
         try:
-            client.create_network(name, driver="bridge", check_duplicate=True, labels=labels)
+            client.create_network(name, check_duplicate=True, labels=definition.labels | labels, **fields)
         except docker.errors.APIError as error:
+            if subnet is not None and "overlap" in str(error.explanation):  # something else has just taken it
+                return ensure_network(client, name, labels, definition)
             if "already exists" not in str(error.explanation):
                 raise
         found = _named(client, name)
@@ -144,7 +217,7 @@ def ensure_network(
 
 
 def _named(client: "docker.APIClient", name: str) -> list[dict[str, Any]]:
-    """The networks called `name`: those with running containers first, then the oldest."""
+    """Return the networks called `name`: those with running containers first, then the oldest."""
     import docker.errors
 
     found = []

@@ -1,15 +1,50 @@
-"""The Docker runtime: `node.runtime.base.Runtime` on a Docker Engine."""
+"""The Docker runtime: `node.runtime.interface.Runtime` on a Docker Engine."""
 
 import math
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeAlias
 
 import msgspec
+import structlog
 import trio
 
-from node.runtime.base import (
+from node.runtime.docker import container_operations, shared_namespaces
+from node.runtime.docker.compose_projects import ComposeProjects
+from node.runtime.docker.container_addresses import ClusterNetwork, ContainerAddresses, ContainerDns, read_addresses
+from node.runtime.docker.container_state_record import Record
+from node.runtime.docker.create_request import create_body, instance_filter, networks_of
+from node.runtime.docker.engine_connection import Engine, deadline, engine_address
+from node.runtime.docker.errors import DockerApiError, as_error
+from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, PING_TIMEOUT_S, EngineLostError, EngineWatch
+from node.runtime.docker.exec import DockerExec, open_exec
+from node.runtime.docker.external_stop_detection import ExitHistory
+from node.runtime.docker.hooks import POST_START_S, run_hooks
+from node.runtime.docker.image_inventory import ImageInventory
+from node.runtime.docker.image_transfer import ImageTransfer
+from node.runtime.docker.logs import read_lines
+from node.runtime.docker.network_request import resolver_body
+from node.runtime.docker.networks import Networks
+from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP
+from node.runtime.docker.pull_and_build import FetchFromPeer, Images
+from node.runtime.docker.resolv_conf import ResolvConfFiles
+from node.runtime.docker.response_parser import (
+    OUT_OF_MEMORY,
+    EngineEvent,
+    EngineVersion,
+    ListedContainer,
+    read_endpoints,
+    read_instance,
+    read_stats,
+    read_version,
+)
+from node.runtime.docker.sdk_threads import SdkPool
+from node.runtime.docker.stats import StatsSampler
+from node.runtime.docker.volume_backup import DockerVolumeData
+from node.runtime.docker.volumes import EngineName, Volumes
+from node.runtime.image_identity import LocalImage
+from node.runtime.interface import (
     ExecRequest,
     Instance,
     InstanceExited,
@@ -22,53 +57,27 @@ from node.runtime.base import (
     RuntimeStateChanged,
     Workload,
 )
-from node.runtime.docker import containers
-from node.runtime.docker.calls import Calls
-from node.runtime.docker.connection import Engine, deadline, engine_address
-from node.runtime.docker.execution import DockerExec, open_exec
-from node.runtime.docker.images import Borrow, Images
-from node.runtime.docker.inventory import ImageInventory
-from node.runtime.docker.logs import read_lines
-from node.runtime.docker.moving import MovableImages
-from node.runtime.docker.neighbours import DockerNeighbours, Names, read_addresses
-from node.runtime.docker.networks import Networks
-from node.runtime.docker.reading import (
-    OUT_OF_MEMORY,
-    EngineEvent,
-    EngineVersion,
-    Listed,
-    read_endpoints,
-    read_instance,
-    read_stats,
-    read_version,
-)
-from node.runtime.docker.records import Record
-from node.runtime.docker.refusals import EngineRefusedError, as_error
-from node.runtime.docker.request import create_body, instance_filter, networks_of, resolver_body
-from node.runtime.docker.samples import Samples
-from node.runtime.docker.volume_data import DockerVolumeData
-from node.runtime.docker.volumes import Volumes
-from node.runtime.docker.watch import CONNECT_TIMEOUT_S, PING_TIMEOUT_S, EngineLostError, EngineWatch
-from node.runtime.image_identity import LocalImage
+from orca.clock_rng_ids import Clock
 from orca.errors import (
     UNREADABLE,
     InstanceNotFoundError,
     InvalidRequestError,
     OrcaError,
+    RuntimeFailedError,
     RuntimeUnavailableError,
 )
 from orca.model.allocation import Endpoint
+from orca.model.core_api_view import ImageBuild
 from orca.model.ids import AllocationId, ClusterId, NodeId
 from orca.model.image_pin import image_of, pin_of
 from orca.model.node import RuntimeState
 from orca.model.spec import ContainerImage, RuntimeKind
 from orca.model.units import WallMs
-from orca.model.view import ImageBuild
-from orca.sources import Clock
 
+_log = structlog.get_logger("orca.docker")
 RECONNECT_MIN_S: Final = 0.1
 RECONNECT_MAX_S: Final = 2.0
-"""An absent engine costs one failed connect each time; a person who starts it waits no longer than this."""
+"""Kept short: a retry costs only one failed connect, and an engine that starts is detected this quickly."""
 
 INSPECT_TIMEOUT_S: Final = 2.0
 REMOVAL_TIMEOUT_S: Final = 30.0
@@ -78,17 +87,16 @@ Report: TypeAlias = Callable[[RuntimeState], None]
 
 
 class DockerLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """`starts_max`: creations and starts at once.
+    """Limits of the Docker runtime; `starts_max` is the number of concurrent creates and starts.
 
-    A start costs 0.25 CPU-seconds on the engine's side, a good part of it spent waiting; on
-    two cores eight at once were the fastest, and more were slower again.
+    A start costs the engine 0.25 CPU seconds and also involves waiting; eight at a time was fastest on two cores.
     """
 
     starts_max: int = 8
 
 
 class DockerRuntime:
-    """Runs container images; see the package docstring for how."""
+    """Runs containers. The package docstring describes the design."""
 
     kind = RuntimeKind.DOCKER
 
@@ -100,37 +108,47 @@ class DockerRuntime:
         *,
         base_url: str | None = None,
         limits: DockerLimits | None = None,
+        spool_dir: Path | None = None,
+        engine_name: EngineName = lambda _project, _volume: "",
     ) -> None:
         self._cluster, self._node, self._clock = cluster, node, clock
         address = engine_address(base_url)
         self._engine = Engine(address)
-        self.calls = Calls(address.url, (limits or DockerLimits()).starts_max)
+        self.calls = SdkPool(address.url, (limits or DockerLimits()).starts_max)
         self._networks = Networks(cluster, self.calls)
-        self._volumes = Volumes(cluster, self.calls)
+        self._volumes = Volumes(cluster, self.calls, engine_name)
+        self.compose = ComposeProjects(self.calls)
         self.inventory = ImageInventory(self._engine, self.calls, cluster, node)
         self.images = Images(self._engine, self.calls, self.inventory)
-        self.movable_images = MovableImages(self._engine, self.calls)
-        self.volume_data = DockerVolumeData(cluster, self._engine, self.calls)
-        self._samples = Samples(self._engine)
+        self.movable_images = ImageTransfer(self._engine, self.calls)
+        self.volume_data = DockerVolumeData(cluster, self._engine, self.calls, engine_name, spool_dir=spool_dir)
+        self._resolv_conf = ResolvConfFiles(None if spool_dir is None else spool_dir / "resolv-conf")
+        self.exits = ExitHistory(self._engine, instance_filter(cluster, node))
+        self._samples = StatsSampler(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
         self._records: dict[AllocationId, Record] = {}
-        self.neighbours = DockerNeighbours(cluster, self._records.values)
-        self._names: Names | None = None
+        self.neighbours = ContainerAddresses(cluster, self._records.values, self._networks.bridges)
+        self._cluster_network: ClusterNetwork | None = None
+        self._names: ContainerDns | None = None
         self._nursery: trio.Nursery | None = None
         self._version = EngineVersion(version="", api_version="", has_init=False)
         self._has_init = False
         self._state = RuntimeState(kind=self.kind, is_available=False, reason=self.calls.down_reason)
         self._is_reported = False
 
-    def name_by(self, names: Names) -> None:
-        """From now on ask `names` how a new container is to look up others."""
+    def name_by(self, names: ContainerDns) -> None:
+        """Use `names` for the DNS configuration of new containers."""
         self._names = names
 
-    def borrow_images(self, borrow: Borrow) -> None:
-        """From now on ask `borrow` for images that cannot be pulled."""
+    def join_network(self, network: ClusterNetwork) -> None:
+        """Make the Docker networks that are created from now on part of `network`."""
+        self._cluster_network, self._networks.subnet_source = network, network.subnet_for
+
+    def borrow_images(self, borrow: FetchFromPeer) -> None:
+        """Use `borrow` to fetch images that cannot be pulled from other nodes."""
         self.images.borrow = borrow
 
-    # ---- the engine's life
+    # ---- engine connection
 
     async def run(self, publish: Publish, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled; see `Runtime.run`."""
@@ -151,10 +169,10 @@ class DockerRuntime:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 nursery.start_soon(lead)
-                nursery.start_soon(self._say_slow, report)
+                nursery.start_soon(self._report_slow_start, report)
                 pause_s = RECONNECT_MIN_S
                 while True:
-                    was_up, lost = await self._attend(nursery, publish, report)
+                    was_up, lost = await self._follow_engine(nursery, publish, report)
                     self.calls.close(lost)
                     report(RuntimeState(kind=self.kind, is_available=False, reason=lost))
                     pause_s = RECONNECT_MIN_S if was_up else min(pause_s * 2, RECONNECT_MAX_S)
@@ -164,18 +182,18 @@ class DockerRuntime:
             self.calls.close("the runtime was stopped")
             self._state = RuntimeState(kind=self.kind, is_available=False, reason=self.calls.down_reason)
 
-    async def _say_slow(self, report: Report) -> None:
-        """The first word has to come in time also from an engine that answers, but slowly."""
+    async def _report_slow_start(self, report: Report) -> None:
+        """Report the runtime as unavailable in time if the engine responds but is slow."""
         await trio.sleep(CONNECT_TIMEOUT_S)
         if not self._is_reported:
-            reason = f"Docker at {self._engine.address.url} has not told its containers within {CONNECT_TIMEOUT_S:g} s"
+            reason = f"Docker at {self._engine.address.url} did not list its containers within {CONNECT_TIMEOUT_S:g} s"
             report(RuntimeState(kind=self.kind, is_available=False, reason=reason))
 
-    async def _attend(self, nursery: trio.Nursery, publish: Publish, report: Report) -> tuple[bool, str]:
-        """One connection to the engine: whether it ever stood, and why it ended."""
+    async def _follow_engine(self, nursery: trio.Nursery, publish: Publish, report: Report) -> tuple[bool, str]:
+        """Follow the engine until it is lost; return whether it was ever connected, and the reason for the loss."""
         was_up = False
 
-        def synced(listed: tuple[Listed, ...]) -> None:
+        def synced(listed: tuple[ListedContainer, ...]) -> None:
             nonlocal was_up
             was_up = True
             self._take_listing(listed)
@@ -187,24 +205,24 @@ class DockerRuntime:
 
         url = self._engine.address.url
         try:
-            with deadline(CONNECT_TIMEOUT_S, f"Docker at {url} did not say its version"):
-                await self._watch.ask(PING_TIMEOUT_S)
+            with deadline(CONNECT_TIMEOUT_S, f"Docker at {url} did not report its version"):
+                await self._watch.ping(PING_TIMEOUT_S)
                 self._version = read_version(await self._engine.get_json("/version", timeout_s=CONNECT_TIMEOUT_S))
             self._engine.api_version, self._has_init = self._version.api_version, self._version.has_init
             await self._watch.follow(synced, handle)
         except EngineLostError as error:
-            return was_up, f"Docker at {url} was lost: {error.reason}"
+            return was_up, f"lost the connection to Docker at {url}: {error.reason}"
         except RuntimeUnavailableError as error:
             return was_up, error.message
-        except EngineRefusedError as refusal:
-            return was_up, f"Docker at {url} refused to be watched: {refusal.message}"
+        except DockerApiError as refusal:
+            return was_up, f"Docker at {url} rejected a status request: {refusal.message}"
         except (ValueError, KeyError, TypeError, AttributeError) as error:
-            # Whatever listens there answered with JSON of another shape, or with none.
-            return was_up, f"what answers at {url} is no Docker engine: {error!r}"
-        raise AssertionError("the events of an engine end only with an error")
+            # The server at this address sent no JSON, or JSON of the wrong shape.
+            return was_up, f"the server at {url} is not a Docker engine: {error!r}"
+        raise AssertionError("the event stream ends only with an error")
 
-    def _take_listing(self, listed: tuple[Listed, ...]) -> None:
-        assert self._nursery is not None, "listings come only while the runtime runs"
+    def _take_listing(self, listed: tuple[ListedContainer, ...]) -> None:
+        assert self._nursery is not None, "listings arrive only while the runtime is running"
         self._networks.forget()
         found = {entry.allocation: entry for entry in sorted(listed, key=lambda entry: entry.is_running)}
         for record in tuple(self._records.values()):
@@ -213,58 +231,76 @@ class DockerRuntime:
                 self._drop(record)
                 self._nursery.start_soon(self._networks.remove_unused, record.networks)
         for entry in found.values():
-            record = self._records.get(entry.allocation) or self._add(entry.allocation, entry.container, entry.networks)
+            record = self._records.get(entry.allocation) or self._add(
+                entry.allocation, entry.container, entry.networks, entry.labels
+            )
             record.is_running = entry.is_running
             record.notify()
 
     async def _take_event(self, event: EngineEvent, publish: Publish) -> None:
         record = self._records.get(event.allocation)
         if event.action == "create" and (record is None or record.is_removed):
-            self._add(event.allocation, event.container, event.networks)
+            self._add(event.allocation, event.container, event.networks, event.labels)
             return
         if record is None or record.container != event.container:
             return
         match event.action:
             case "start":
-                record.is_running, record.is_oom_killed = True, False
+                record.is_running, record.is_oom_killed, record.is_displaced = True, False, False
+                self._displace_guests(record)
                 publish(InstanceStarted(allocation=record.allocation))
             case "oom":
                 record.is_oom_killed = True
-            case "die" if record.is_running:  # a start that failed also "dies"; its caller was told
+            case "die" if record.is_running:  # a failed start also emits "die"; its caller got the error
                 record.is_running = False
+                self._displace_guests(record)
                 is_oom_killed = await self._is_oom_killed(record, event.exit_code)
+                code, detail = event.exit_code, OUT_OF_MEMORY if is_oom_killed else ""
+                if record.is_displaced:
+                    code, detail = code or shared_namespaces.DISPLACED_EXIT_CODE, shared_namespaces.DISPLACED
                 publish(
                     InstanceExited(
-                        allocation=record.allocation,
-                        exit_code=event.exit_code,
-                        is_oom_killed=is_oom_killed,
-                        detail=OUT_OF_MEMORY if is_oom_killed else "",
+                        allocation=record.allocation, exit_code=code, is_oom_killed=is_oom_killed, detail=detail
                     )
                 )
             case "destroy":
                 self._drop(record)
                 publish(InstanceRemoved(allocation=record.allocation))
-                assert self._nursery is not None, "events come only while the runtime runs"
+                assert self._nursery is not None, "events arrive only while the runtime is running"
                 self._nursery.start_soon(self._networks.remove_unused, record.networks)
             case _:
                 return
         record.notify()
 
+    def _displace_guests(self, owner: Record) -> None:
+        """Stop the containers that `owner` left in a dead namespace, so that they start again in a live one."""
+
+        async def stop(guest: Record) -> None:
+            with suppress(OrcaError, DockerApiError):  # it is already removed, or the engine is down
+                await self.calls.end("stop", guest.allocation, lambda client: client.stop(guest.container))
+
+        assert self._nursery is not None, "events arrive only while the runtime is running"
+        for guest in shared_namespaces.displaced_by(owner, self._records.values()):
+            guest.is_ending = guest.is_displaced = True
+            self._nursery.start_soon(stop, guest)
+
     async def _is_oom_killed(self, record: Record, exit_code: int) -> bool:
-        """Whether the kernel killed it for its memory; a kill that nobody of us asked for is looked into."""
+        """Return whether the container was OOM-killed, inspecting it after an unexpected SIGKILL."""
         if record.is_oom_killed or exit_code != SIGKILL_EXIT_CODE or record.is_ending:
             return record.is_oom_killed and exit_code != 0
         target = self._engine.target(f"/containers/{record.container}/json")
         try:
             return read_instance(await self._engine.get_json(target, timeout_s=INSPECT_TIMEOUT_S)).is_oom_killed
-        except (OrcaError, EngineRefusedError):
+        except (OrcaError, DockerApiError):
             return False
 
-    def _add(self, allocation: AllocationId, container: str, networks: tuple[str, ...]) -> Record:
+    def _add(
+        self, allocation: AllocationId, container: str, networks: tuple[str, ...], labels: Mapping[str, str]
+    ) -> Record:
         old = self._records.get(allocation)
         if old is not None:
             self._drop(old)
-        record = self._records[allocation] = Record(allocation=allocation, container=container, networks=networks)
+        record = self._records[allocation] = Record(allocation, container, networks, labels)
         self._networks.users.update(networks)
         return record
 
@@ -276,39 +312,50 @@ class DockerRuntime:
         record.notify()
 
     def state(self) -> RuntimeState:
-        """Whether it can take work."""
+        """Return the runtime's availability."""
         return self._state
 
     # ---- changes
 
     async def data_root(self) -> str:
-        """The directory in which the engine keeps images and containers; empty when it does not say."""
+        """Return the engine's data directory, or empty if it is unknown."""
+        return str((await self._system_info()).get("DockerRootDir", ""))
+
+    async def firewall_backend(self) -> str:
+        """Return the engine's firewall backend, such as "iptables" or "nftables+firewalld"; empty if it is unknown."""
+        told = await self._system_info()
+        backend = told.get("FirewallBackend")
+        return str(backend.get("Driver", "")) if isinstance(backend, dict) else "iptables" if told else ""
+
+    async def _system_info(self) -> dict[str, object]:
         try:
             told = await self._engine.get_json("/info", timeout_s=INSPECT_TIMEOUT_S)
-        except (RuntimeUnavailableError, EngineRefusedError, *UNREADABLE):
-            return ""
-        return str(told.get("DockerRootDir", "")) if isinstance(told, dict) else ""
+        except (RuntimeUnavailableError, DockerApiError, *UNREADABLE):
+            return {}
+        return told if isinstance(told, dict) else {}
 
     async def prepare(self, workload: Workload, progress: Progress) -> None:
-        """Have the image on this node; raises ImageNotFoundError."""
+        """Ensure that the image is on this node. Raises ImageNotFoundError."""
         source = workload.spec.source
         if not isinstance(source, ContainerImage):
             raise InvalidRequestError(f"{workload.service} is a Wasm module; Docker runs container images")
         self.calls.require_open()
-        assert self._nursery is not None, "calls are open only while the runtime runs"
+        assert self._nursery is not None, "calls are allowed only while the runtime is running"
         spec = workload.spec
         await self.images.prepare(self._nursery, source.image, pin_of(spec), source.pull, spec.project, progress)
 
     async def create(self, workload: Workload) -> None:
-        """Make the container without starting it."""
+        """Create the container without starting it."""
         self.calls.require_open()
         known = self._records.get(workload.allocation)
         if known is not None and not known.is_removed:
-            return
+            if not shared_namespaces.has_lost_owner(known, self._records.values()):
+                return
+            await self.remove(workload.allocation)
         volumes = await self._volumes.ensure(workload.spec)
         wanted = networks_of(workload.spec)
         async with self._networks.in_use(wanted):
-            names = await self._networks.ensure(workload.spec.project, wanted)
+            names = await self._networks.ensure(workload.spec)
             await self._create(workload, names, volumes)
 
     async def _create(self, workload: Workload, names: tuple[str, ...], volumes: dict[str, str]) -> None:
@@ -316,39 +363,60 @@ class DockerRuntime:
             body = create_body(workload, names, volumes, has_init=self._has_init)
             if (pin := pin_of(workload.spec)).digest:
                 body["Image"] = await self.images.pinned_id(image_of(workload.spec), pin)
-            if self._names is not None:
+            shared_namespaces.join_owners(body, workload, self._records.values())
+            if self._names is not None and self._networks.allow_discovery(names):
                 spec = workload.spec
-                body["HostConfig"].update(resolver_body(await self._names.resolving(spec.project, spec.networks)))
+                body["HostConfig"].update(resolver_body(await self._names.resolving(spec.project, spec.networks), spec))
+                await trio.to_thread.run_sync(self._resolv_conf.mount, workload.allocation, body["HostConfig"])
+            if self._cluster_network is not None:
+                await self._cluster_network.prepare_start()
             try:
                 container = await self.calls.change(
-                    "create", workload.allocation, lambda client: containers.create(client, workload, body, names)
+                    "create",
+                    workload.allocation,
+                    lambda client: container_operations.create(client, workload, body, names),
                 )
-            except EngineRefusedError as refusal:
-                raise as_error(refusal, f"create allocation {workload.allocation} of {workload.service}") from refusal
+            except DockerApiError as refusal:
+                if self._resolv_conf.caused(workload.allocation, refusal):
+                    await self._create(workload, names, volumes)
+                    return
+                raise as_error(refusal, f"create replica {workload.allocation} of {workload.service}") from refusal
             record = self._records.get(workload.allocation)
             if record is None or record.container != container:
-                record = self._add(workload.allocation, container, names)
+                record = self._add(workload.allocation, container, names, body["Labels"])
             record.workload = workload
 
     async def start(self, allocation: AllocationId) -> None:
-        """Start it, again if it ended before."""
+        """Start the container, or restart it if it has exited."""
         record = self._require(allocation)
+        has_hooks = record.labels.get(LABEL_POST_START) and not record.is_running
         try:
             try:
                 await self._start(record)
-            except EngineRefusedError as refusal:
-                record = await self._mend(record, refusal)
+            except DockerApiError as refusal:
+                record = await self._repair(record, refusal)
                 await self._start(record)
-        except EngineRefusedError as refusal:
-            raise self._refused(record, "start", refusal) from refusal
+        except DockerApiError as refusal:
+            raise self._convert_error(record, "start", refusal) from refusal
         record.workload = None
+        if has_hooks:
+            await self.endpoints(allocation)  # service discovery must know the container before a hook uses it
+            if failure := await run_hooks(self.calls, record, LABEL_POST_START, POST_START_S):
+                await self.remove(allocation)
+                raise RuntimeFailedError(f"the post_start {failure}")
 
     async def _start(self, record: Record) -> None:
         record.is_ending = False
         await self.calls.change("start", record.allocation, lambda client: client.start(record.container))
 
-    async def _mend(self, record: Record, refusal: EngineRefusedError) -> Record:
-        """Repair what can be repaired before one more start; raises `refusal` if it is something else."""
+    async def _repair(self, record: Record, refusal: DockerApiError) -> Record:
+        """Fix a missing init, resolv.conf or network before retrying a start; re-raise `refusal` for other causes."""
+        if self._resolv_conf.caused(record.allocation, refusal):
+            await self.remove(record.allocation)
+            if record.workload is None:
+                raise refusal  # the next attempt creates it again
+            await self.create(record.workload)
+            return self._require(record.allocation)
         if refusal.is_missing_init(self._version.init_binary) and record.workload is not None:
             self._has_init = False
             workload = record.workload
@@ -360,20 +428,25 @@ class DockerRuntime:
             await self.calls.change(
                 "repair_networks",
                 record.allocation,
-                lambda client: containers.reconnect(client, record.container, record.networks, self._cluster),
+                lambda client: container_operations.reconnect(client, record.container, record.networks, self._cluster),
             )
             return record
         raise refusal
 
     async def stop(self, allocation: AllocationId, timeout_s: float) -> None:
-        """Ask it to end, kill it after `timeout_s` (in whole seconds, rounded up)."""
+        """Stop the container, killing it after `timeout_s`, rounded up to whole seconds."""
         record = self._require(allocation)
         record.is_ending = True
         patience_s = math.ceil(timeout_s)
+        if record.labels.get(LABEL_PRE_STOP) and record.is_running:
+            began = trio.current_time()
+            if failure := await run_hooks(self.calls, record, LABEL_PRE_STOP, timeout_s):
+                _log.warning("a pre_stop hook failed", allocation=allocation, reason=failure)
+            patience_s = max(0, math.ceil(timeout_s - (trio.current_time() - began)))
         try:
             await self.calls.end("stop", allocation, lambda client: client.stop(record.container, timeout=patience_s))
-        except EngineRefusedError as refusal:
-            raise self._refused(record, "stop", refusal) from refusal
+        except DockerApiError as refusal:
+            raise self._convert_error(record, "stop", refusal) from refusal
 
     async def remove(self, allocation: AllocationId) -> None:
         """Remove the container, killing it if it runs. Volumes that hold data are kept."""
@@ -384,43 +457,46 @@ class DockerRuntime:
         known = None if record is None else record.container
         labels = [*instance_filter(self._cluster, self._node), f"orca.allocation={allocation}"]
         try:
-            with deadline(REMOVAL_TIMEOUT_S, f"Docker did not remove allocation {allocation}"):
-                await self.calls.end("remove", allocation, lambda client: containers.remove(client, known, labels))
-        except EngineRefusedError as refusal:
-            raise as_error(refusal, f"remove allocation {allocation}") from refusal
+            with deadline(REMOVAL_TIMEOUT_S, f"Docker did not remove replica {allocation}"):
+                await self.calls.end(
+                    "remove", allocation, lambda client: container_operations.remove(client, known, labels)
+                )
+        except DockerApiError as refusal:
+            raise as_error(refusal, f"remove replica {allocation}") from refusal
+        await trio.to_thread.run_sync(self._resolv_conf.remove, allocation)
         record = self._records.get(allocation)
         if record is not None:
             record.is_removed = True
             record.notify()
 
-    # ---- questions
+    # ---- queries
 
     def _require(self, allocation: AllocationId) -> Record:
         self.calls.require_open()
         record = self._records.get(allocation)
         if record is None or record.is_removed:
-            raise InstanceNotFoundError(f"Docker has no container of allocation {allocation} on this node")
+            raise InstanceNotFoundError(f"Docker has no container for replica {allocation} on this node")
         return record
 
-    def _refused(self, record: Record, verb: str, refusal: EngineRefusedError) -> OrcaError:
+    def _convert_error(self, record: Record, verb: str, refusal: DockerApiError) -> OrcaError:
         if refusal.is_missing_container():
             record.is_removed = True
-        return as_error(refusal, f"{verb} allocation {record.allocation}")
+        return as_error(refusal, f"{verb} replica {record.allocation}")
 
     async def list_instances(self) -> tuple[Instance, ...]:
-        """All containers of this cluster and node."""
+        """Return all containers of this cluster and node."""
         async with self.calls.interruptible():
             try:
                 listed = await self._watch.list_containers()
-            except EngineRefusedError as refusal:
+            except DockerApiError as refusal:
                 raise as_error(refusal, "list the containers") from refusal
         found: dict[AllocationId, Instance] = {}
 
-        async def look(entry: Listed) -> None:
+        async def look(entry: ListedContainer) -> None:
             try:
                 reply = await self._inspect(entry.container)
-            except EngineRefusedError:
-                return  # It was removed between the two questions.
+            except DockerApiError:
+                return  # It was removed after it was listed.
             if entry.is_running or entry.allocation not in found:
                 found[entry.allocation] = read_instance(reply)
 
@@ -437,11 +513,11 @@ class DockerRuntime:
         record = self._require(allocation)
         try:
             return await self._inspect(record.container)
-        except EngineRefusedError as refusal:
-            raise self._refused(record, "inspect", refusal) from refusal
+        except DockerApiError as refusal:
+            raise self._convert_error(record, "inspect", refusal) from refusal
 
     async def status(self, allocation: AllocationId) -> Instance:
-        """One container."""
+        """Return the status of one container."""
         return read_instance(await self._inspect_record(allocation))
 
     async def running_image(self, allocation: AllocationId) -> LocalImage | None:
@@ -449,18 +525,23 @@ class DockerRuntime:
         return await self.inventory.inspect((await self._inspect_record(allocation))["Image"])
 
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
-        """Its ports at its bridge address; none unless it runs."""
+        """Return the container's ports at its bridge address; empty unless it is running."""
         reply = await self._inspect_record(allocation)
         self._require(allocation).addresses = read_addresses(reply)
         if self._names is not None:
             self._names.need()
-        return read_endpoints(reply)
+        if (owner := shared_namespaces.network_owner(self._require(allocation))) is None:
+            return read_endpoints(reply)
+        try:
+            return read_endpoints(reply, await self._inspect(owner))
+        except DockerApiError:
+            return ()  # the owner is being replaced
 
     @asynccontextmanager
     async def logs(
         self, allocation: AllocationId, *, follow: bool = False, tail: int | None = None, since_ms: WallMs | None = None
     ) -> AsyncIterator[AsyncIterator[LogLine]]:
-        """Its output; see `Runtime.logs`."""
+        """Stream the container's log; see `Runtime.logs`."""
         record = self._require(allocation)
         generator = read_lines(
             self._engine, record, now_ms=self._clock.wall(), follow=follow, tail=tail, since_ms=since_ms
@@ -470,19 +551,19 @@ class DockerRuntime:
 
     @asynccontextmanager
     async def exec(self, allocation: AllocationId, request: ExecRequest) -> AsyncIterator[DockerExec]:
-        """Run a command inside it."""
+        """Run a command in the container."""
         record = self._require(allocation)
         async with open_exec(self._engine, self.calls, allocation, record.container, request) as session:
             yield session
 
     async def stats(self, allocation: AllocationId) -> InstanceStats:
-        """One measurement."""
+        """Return a sample of the container's resource usage."""
         record = self._require(allocation)
         try:
             async with self.calls.interruptible():
                 reply = await self._samples.take(record.container)
-        except EngineRefusedError as refusal:
-            raise self._refused(record, "measure", refusal) from refusal
+        except DockerApiError as refusal:
+            raise self._convert_error(record, "measure", refusal) from refusal
         return read_stats(allocation, self._clock.wall(), reply)
 
     def build(self, tar: BinaryIO | Path, request: ImageBuild) -> AbstractAsyncContextManager[AsyncIterator[str]]:

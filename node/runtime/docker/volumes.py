@@ -1,56 +1,72 @@
-"""The named volumes of projects: kept for ever, and shared with no other project or cluster."""
+"""Named volumes, which are never deleted, and shared between projects or clusters only under an exact name."""
 
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeAlias
 
-from node.runtime.docker.calls import Calls
-from node.runtime.docker.image_volumes import LABEL_ALIAS
-from node.runtime.docker.refusals import EngineRefusedError, as_error
-from node.runtime.docker.request import is_own_volume, owner_labels, volume_name
+from node.runtime.docker.errors import DockerApiError, as_error
+from node.runtime.docker.legacy_anonymous_volumes import LABEL_ALIAS
+from node.runtime.docker.ownership import is_own_volume, owner_labels, volume_name
+from node.runtime.docker.sdk_threads import SdkPool
 from orca.errors import RuntimeFailedError
 from orca.model.ids import ClusterId, ProjectName
+from orca.model.mount_options import MountOptions
 from orca.model.spec import MountKind, ServiceSpec
 
 if TYPE_CHECKING:
     import docker
 
+EngineName: TypeAlias = Callable[[ProjectName, str], str]
+"""Returns the exact Docker name that the cluster has recorded for a project's volume, or an empty string."""
+
 
 class Volumes:
-    """Makes the volumes that containers are about to mount."""
+    """Creates the volumes that containers are about to mount."""
 
-    def __init__(self, cluster: ClusterId, calls: Calls) -> None:
+    def __init__(self, cluster: ClusterId, calls: SdkPool, engine_name: EngineName) -> None:
         self._cluster = cluster
         self._calls = calls
+        self._engine_name = engine_name
 
     async def ensure(self, spec: ServiceSpec) -> dict[str, str]:
-        """Have the named volumes of `spec`, and what each is really called.
+        """Ensure that the named volumes of `spec` exist and return their actual names.
 
-        A name that belongs to another cluster or project on the same engine is left alone: the volume is then
-        called after this cluster too. One without our labels was made by a person, for us.
-        Nothing is remembered between calls, because people remove volumes.
+        If a name belongs to another cluster or project on this engine, the cluster id is appended. A volume without
+        Orca's labels was created by a user and is used as is. Nothing is cached, because users remove volumes.
         """
-        sources = dict.fromkeys(mount.source for mount in spec.mounts if mount.kind is MountKind.VOLUME)
-        return {source: await self.ensure_one(spec.project, source) for source in sources}
+        sources = {mount.source: mount.options for mount in spec.mounts if mount.kind is MountKind.VOLUME}
+        return {source: await self.ensure_one(spec.project, source, options) for source, options in sources.items()}
 
-    async def ensure_one(self, project: ProjectName, source: str) -> str:
+    async def ensure_one(self, project: ProjectName, source: str, options: MountOptions | None = None) -> str:
         """Create one volume unless it exists, and return the engine's name for it."""
-        name = volume_name(project, source)
-        labels = owner_labels(self._cluster, project)
-        for candidate in (name, f"{name}-{self._cluster}"):
+        name, exact = volume_name(project, source), self._engine_name(project, source)
+        labels, options = owner_labels(self._cluster, project), options or MountOptions()
+        for candidate in (exact,) if exact else (name, f"{name}-{self._cluster}"):
             try:
                 found = await self._calls.change(
-                    "create_volume", f"volume {candidate}", partial(_create, candidate, labels)
+                    "create_volume", f"volume {candidate}", partial(_create, candidate, labels, options)
                 )
-            except EngineRefusedError as refusal:
-                raise as_error(refusal, f"make volume {candidate}") from refusal
-            if is_own_volume(found, self._cluster, project):
-                return found.get(LABEL_ALIAS, candidate)
+            except DockerApiError as refusal:
+                raise as_error(refusal, f"create volume {candidate}") from refusal
+            present = found.get("Labels") or {}
+            if exact or is_own_volume(present, self._cluster, project):
+                _check_driver(candidate, found, options)
+                return exact or str(present.get(LABEL_ALIAS, candidate))
         raise RuntimeFailedError(
-            f"Docker could not make volume {name}: the name is taken by another cluster or project",
-            hint=f"Look at it (`docker volume inspect {name}`), and give the volume another name.",
+            f"Docker could not create volume {name}: the name is taken by another cluster or project",
+            hint=f"Check it with `docker volume inspect {name}`, and choose another volume name.",
         )
 
 
-def _create(name: str, labels: dict[str, str], client: "docker.APIClient") -> dict[str, str]:
-    """Make the volume `name` unless it is there, and the labels that it has."""
-    return dict(client.create_volume(name, labels=labels).get("Labels") or {})
+def _create(name: str, labels: dict[str, str], options: MountOptions, client: "docker.APIClient") -> dict[str, Any]:
+    """Create volume `name` if needed and describe it."""
+    return dict(client.create_volume(name, options.driver or None, options.driver_options or None, labels))
+
+
+def _check_driver(name: str, found: dict[str, Any], options: MountOptions) -> None:
+    """Docker silently returns an existing volume, even if it was created with other options."""
+    if options.driver_options and (found.get("Options") or {}) != options.driver_options:
+        raise RuntimeFailedError(
+            f"volume {name} exists with other driver options, and Docker cannot change them; "
+            f"use another volume name, or move its data and run `docker volume rm {name}`"
+        )

@@ -1,38 +1,30 @@
-"""The Wasm runtime: modules and components run by wasmtime inside the node's process.
+"""The WebAssembly runtime: modules and components run by wasmtime in the node's process.
 
-What a file is decides how it is called (`WasmWorld`). A WASI p1 program without ports,
-or a component that exports `wasi:cli/run`, is a *command*: one thread runs it to its
-end. A WASI p1 program with ports is *WAGI*: every request runs it afresh, the request
-in the environment and on stdin, the response on stdout. A component that exports
-`wasi:http/incoming-handler` is *HTTP*: every request instantiates it afresh and calls
-its handler; the host side of that is ours (`http_component`), because the engine's own
-cannot make request resources. Outgoing HTTP requests of a guest are refused with an
-error result.
+The file determines how it is invoked (`WasmWorld`). A WASI p1 module without ports, or a component that exports
+`wasi:cli/run`, is a *command* and runs to completion in one thread. A WASI p1 module with ports is *WAGI*: it runs once
+per request, reading the request from its environment and stdin and writing the response to stdout. A component that
+exports `wasi:http/incoming-handler` is *HTTP* and is instantiated per request. Orca implements that host interface
+itself (`http_component`, `wasi_host_functions`), because the engine's cannot create request resources. Outgoing HTTP
+requests from guests are denied.
 
-Files are compiled once, in a process of low priority (`compiler`), and the machine code is cached on
-disk under content, engine version, configuration and CPU (`engine`). It is native code,
-so a cache file is believed only when its own checksum fits and the engine accepts it;
-anything else is compiled again.
+Each file is compiled once, in a low-priority process (`compiler`). `engine` caches the machine code on disk, keyed by
+content, engine version, configuration and CPU. Because it is native code, a cache file is used only if its checksum
+matches and the engine accepts it.
 
-A guest never runs on the event loop. It runs in a thread of ours (`calls`) under a
-`Call`: every 20 ms of running the engine asks, by its epoch counter, whether the call
-may go on. Deadlines, stops and clients that went away are all answered there, so a
-loop without end is cut within a tick. The ticker thread sleeps while nothing runs.
-Sleeping guests are cut too, because `poll_oneoff` is ours; a guest of a component that
-sleeps inside the engine's own WASI cannot be cut, and its thread is left behind until
-it wakes (the instance counts as killed meanwhile). A guest without directories writes
-through `stdio` of ours as well, because the engine's way of catching output costs more
-than the rest of a short run. Traps and stack overflows end the
-call and nothing else. Memory is limited per instance; output is handed to the client
-while it is produced, with at most 1 MiB waiting, and what goes to the log is rotated.
+Guests never run on the event loop. Each runs in a thread (`guest_threads`) under a `Call`, which the engine's epoch
+callback checks every 20 ms for deadlines, stops and client disconnects. An infinite loop is therefore interrupted
+within one tick; the ticker thread stops when idle. Orca's own `poll_oneoff` makes sleeps interruptible too. A component
+that sleeps inside the engine's WASI cannot be interrupted, so its thread is abandoned and the instance counts as
+killed. Guests without directories write through `guest_stdio_capture`, because the engine's output capture costs more
+than the rest of a short run. Traps and stack overflows end only the call. Memory is limited per instance, responses are
+streamed with at most 1 MiB buffered, and logs are rotated.
 
-The binding's high-level calls for components share module globals between threads, so
-`values` and `http_component` speak to the C interface themselves and never raise into it.
+The binding's high-level component calls share module globals between threads, so `wasi_command_runner` and
+`http_component` use the C API directly and never raise into it.
 
-The proxy of the same process asks an instance by a call (`inside`): a connection is only made for answers that are long
-or take their time, and for requests that have to wait. A small module then costs 490 us of processor time a request,
-all in all, and by a connection 610. Other nodes and the workers of the proxy come by a socket of loopback, as to a
-container.
+A proxy in the same process calls instances directly (`direct_proxy_requests`), and uses a connection only for large or
+slow responses and for queued requests. Other nodes and proxy workers connect over loopback (`http_server`), as they do
+for containers.
 
-An instance lives as long as the process. Logs live longer: a directory per allocation.
+Instances end with the process. Logs persist in one directory per allocation.
 """

@@ -1,10 +1,9 @@
-"""Compiles one module in a process of its own: `python compiler.py < module > machine code`.
+"""Compile one module in a separate process: `python compiler.py < module > machine code`.
 
-The compiler needs many times the module's size in memory, and its own pages stay with whoever used it once. In a
-process that ends all of that goes back, and a module that breaks the compiler, or needs more memory than there is,
-takes nothing down. That costs a tenth of a second, once for each content.
+Compiling takes many times the module's size in memory, which a long-lived process would keep. A separate process
+releases it all, and isolates the node from compiler crashes and memory exhaustion, for 0.1 s per module.
 
-The program imports nothing but wasmtime, and no module of this package: it is started by its path.
+This file is run by path and must import nothing except the standard library and wasmtime.
 """
 
 import mmap
@@ -19,58 +18,58 @@ if TYPE_CHECKING:
 WASM_MAGIC: Final = b"\0asm"
 MODULE_TAG: Final = b"m"
 COMPONENT_TAG: Final = b"c"
-"""What machine code of a module, or of a component, begins with."""
+"""The first byte of the output, which marks it as a module or a component."""
 
 _COMPONENT_LAYER: Final = b"\x01\x00"
 _SLOT_BYTES: Final = 4 * 2**30
 _POOL_MEMORIES: Final = 256
-"""Instances at once, more or less: guest threads, commands, and the several memories of components."""
+"""Roughly the number of concurrent instances: guest threads, commands and the extra memories of components."""
 _NICENESS: Final = 10
-_REFUSED: Final = 65
-"""Exit code (EX_DATAERR): what is wrong with the module stands on standard output."""
-_WORDS_MAX: Final = 500
+_EXIT_INVALID_MODULE: Final = 65
+"""Exit code (EX_DATAERR) for an invalid module; the reason is on standard output."""
+_MESSAGE_MAX: Final = 500
 
 
-class CompileRefusedError(Exception):
-    """The module is none that can be compiled; says why."""
+class CompileError(Exception):
+    """The module is invalid and cannot be compiled."""
 
 
-class CompilerLostError(Exception):
-    """The compiler came to no end of its own; says how it ended."""
+class CompilerCrashError(Exception):
+    """The compiler process could not start, crashed or was killed."""
 
 
-def compile_apart(content: bytes) -> bytes:
-    """The tagged machine code of `content`, a binary or its text form. Blocks while another process works.
+def compile_in_subprocess(content: bytes) -> bytes:
+    """Compile `content` (binary or text format) in a subprocess and return tagged machine code. Blocks.
 
-    Raises CompileRefusedError, CompilerLostError.
+    Raises CompileError or CompilerCrashError.
     """
-    command = [sys.executable, "-P", __file__]  # -P: the folder of this file is no place for imports
+    command = [sys.executable, "-P", __file__]  # -P keeps this directory off sys.path
     try:
         done = subprocess.run(command, input=content, capture_output=True, check=False)  # noqa: S603 - our own program
     except OSError as error:
-        raise CompilerLostError(f"it cannot be started: {error}") from error
-    if done.returncode == _REFUSED:
-        raise CompileRefusedError(done.stdout.decode(errors="replace"))
+        raise CompilerCrashError(f"it could not be started: {error}") from error
+    if done.returncode == _EXIT_INVALID_MODULE:
+        raise CompileError(done.stdout.decode(errors="replace"))
     if done.returncode < 0:
-        raise CompilerLostError(f"signal {-done.returncode} ended it; is there enough memory?")
+        raise CompilerCrashError(f"killed by signal {-done.returncode}; check that the host has enough memory")
     if done.returncode:
         last = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise CompilerLostError(f"exit code {done.returncode}: {last[:_WORDS_MAX]}")
+        raise CompilerCrashError(f"exit code {done.returncode}: {last[:_MESSAGE_MAX]}")
     return done.stdout
 
 
 def is_component(binary: bytes) -> bool:
-    """Whether `binary` says that it is a component and not a core module."""
+    """Return whether `binary` has a component header rather than a core module header."""
     return binary[:4] == WASM_MAGIC and binary[6:8] == _COMPONENT_LAYER
 
 
 def first_lines(error: Exception) -> str:
-    """The engine's words on one line, at most 500 characters."""
-    return " ".join(str(error).split())[:_WORDS_MAX]
+    """Return the engine's message on one line, truncated to 500 characters."""
+    return " ".join(str(error).split())[:_MESSAGE_MAX]
 
 
 def make_engine() -> "wasmtime.Engine":
-    """An engine as nodes use it: machine code fits only the configuration that it was made for."""
+    """Create an engine with the node's configuration, which machine code is specific to."""
     import wasmtime
 
     config = wasmtime.Config()
@@ -83,9 +82,9 @@ def make_engine() -> "wasmtime.Engine":
 
 
 def _may_reserve() -> bool:
-    """Whether the pool's address space can be had; asked first, because the engine aborts when it cannot.
+    """Return whether the pool's address space can be reserved; the engine would abort if it cannot.
 
-    The pool reserves some TiB and uses next to nothing of it.
+    The pool reserves several TiB and uses almost none of it.
     """
     flags = getattr(mmap, "MAP_PRIVATE", 0) | getattr(mmap, "MAP_ANONYMOUS", 0) | getattr(mmap, "MAP_NORESERVE", 0x4000)
     try:
@@ -96,8 +95,8 @@ def _may_reserve() -> bool:
 
 
 def _use_pool(config: "wasmtime.Config") -> None:
-    """Reuse memories, tables and instances: a fresh instance costs a fifth less than with mmap each time."""
-    from wasmtime import _ffi as ffi  # the binding has no class for it
+    """Enable the pooling allocator, which makes instantiation a fifth cheaper than mmap."""
+    from wasmtime import _ffi as ffi  # not exposed by the binding's classes
 
     pool = ffi.wasmtime_pooling_allocation_config_new()
     ffi.wasmtime_pooling_allocation_config_total_memories_set(pool, _POOL_MEMORIES)
@@ -115,10 +114,10 @@ def _use_pool(config: "wasmtime.Config") -> None:
     ffi.wasmtime_pooling_allocation_config_delete(pool)
 
 
-def compile_here(content: bytes, *, niceness: int = 0) -> bytes:
-    """The tagged machine code of `content`. Raises CompileRefusedError.
+def compile_in_process(content: bytes, *, niceness: int = 0) -> bytes:
+    """Compile `content` in this process and return tagged machine code. Raises CompileError.
 
-    `niceness` is added to that of this thread for what may take seconds: a courtesy to what runs already.
+    `niceness` lowers this thread's priority, so that a long compilation does not slow running workloads.
     """
     import wasmtime
     import wasmtime.component
@@ -126,9 +125,7 @@ def compile_here(content: bytes, *, niceness: int = 0) -> bytes:
     try:
         binary = content if content.startswith(WASM_MAGIC) else bytes(wasmtime.wat2wasm(content))
     except wasmtime.WasmtimeError as error:
-        raise CompileRefusedError(
-            f"the file is neither a WebAssembly binary nor its text form: {first_lines(error)}"
-        ) from error
+        raise CompileError(f"the file is not WebAssembly in binary or text format: {first_lines(error)}") from error
     engine = make_engine()
     os.nice(niceness)
     try:
@@ -136,15 +133,15 @@ def compile_here(content: bytes, *, niceness: int = 0) -> bytes:
             return COMPONENT_TAG + bytes(wasmtime.component.Component(engine, binary).serialize())
         return MODULE_TAG + bytes(wasmtime.Module(engine, binary).serialize())
     except wasmtime.WasmtimeError as error:
-        raise CompileRefusedError(f"wasmtime refuses the module: {first_lines(error)}") from error
+        raise CompileError(f"wasmtime rejected the module: {first_lines(error)}") from error
 
 
 def main() -> int:
-    """Compile what comes on standard input; the exit code."""
+    """Compile standard input to standard output and return the exit code."""
     try:
-        code, result = 0, compile_here(sys.stdin.buffer.read(), niceness=_NICENESS)
-    except CompileRefusedError as error:
-        code, result = _REFUSED, str(error).encode()
+        code, result = 0, compile_in_process(sys.stdin.buffer.read(), niceness=_NICENESS)
+    except CompileError as error:
+        code, result = _EXIT_INVALID_MODULE, str(error).encode()
     sys.stdout.buffer.write(result)
     sys.stdout.buffer.flush()
     return code

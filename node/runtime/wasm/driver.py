@@ -1,4 +1,4 @@
-"""`WasmRuntime`: the runtime interface over the engine, the guests and the listeners."""
+"""`WasmRuntime`: implements the runtime interface with the engine, guests and listeners."""
 
 import contextlib
 import shutil
@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from node.runtime.base import (
+from node.runtime.interface import (
     ExecRequest,
     ExecSession,
     Instance,
@@ -27,9 +27,14 @@ from node.runtime.base import (
     RuntimeStateChanged,
     Workload,
 )
-from node.runtime.wasm.calls import Call, Outcome, Pool, StopReason
 from node.runtime.wasm.engine import Program, WasmEngine, installed_version
-from node.runtime.wasm.guest import (
+from node.runtime.wasm.guest_output_channel import Handler
+from node.runtime.wasm.guest_threads import Call, Outcome, Pool, StopReason
+from node.runtime.wasm.http_server import Limits, Listener
+from node.runtime.wasm.logs import AllocationLog
+from node.runtime.wasm.mounts import prepare_mounts
+from node.runtime.wasm.request_handlers import WagiHandler, make_http_handler
+from node.runtime.wasm.wasi_command_runner import (
     EXIT_ABANDONED,
     EXIT_STOPPED,
     MEMORY_BYTES_DEFAULT,
@@ -38,11 +43,7 @@ from node.runtime.wasm.guest import (
     run_command_component,
     run_core,
 )
-from node.runtime.wasm.handlers import WagiHandler, make_http_handler
-from node.runtime.wasm.listener import Limits, Listener
-from node.runtime.wasm.logs import AllocationLog
-from node.runtime.wasm.mounts import prepare_mounts
-from node.runtime.wasm.sink import Handler
+from orca.clock_rng_ids import Clock
 from orca.errors import (
     InstanceNotFoundError,
     InvalidRequestError,
@@ -53,11 +54,10 @@ from orca.errors import (
 )
 from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId
-from orca.model.job import EVENT_VARIABLE
+from orca.model.job_derivation import EVENT_VARIABLE
 from orca.model.node import RuntimeState
 from orca.model.spec import Protocol, RuntimeKind, ServiceSpec, WasmModule, WasmWorld
 from orca.model.units import WallMs
-from orca.sources import Clock
 
 GUEST_THREADS_MAX: Final = 64
 _LOG_AGE_S_MAX: Final = 7 * 86400.0
@@ -68,7 +68,7 @@ _PAGE_BYTES: Final = 65536
 
 
 class _Record:
-    """One instance: what it was made of, and what became of it."""
+    """The configuration and state of one instance."""
 
     def __init__(self, workload: Workload, program: Program, world: WasmWorld, log: AllocationLog) -> None:
         self.workload = workload
@@ -90,7 +90,7 @@ class _Record:
         self.memory_bytes = 0
 
     def instance(self) -> Instance:
-        """As the interface shows it."""
+        """Return the public status of the instance."""
         return Instance(
             allocation=self.workload.allocation,
             service=self.workload.service,
@@ -108,9 +108,8 @@ class _Record:
 class WasmRuntime:
     """Runs WebAssembly in this process.
 
-    `cache_dir` keeps machine code, logs and scratch directories; `volumes_dir` (default
-    beside it) the named volumes. `read_blob` gives the file that holds a module; it is
-    called in a worker thread and may block.
+    `cache_dir` holds machine code, logs and scratch directories, and `volumes_dir` (by default next to it) the named
+    volumes. `read_blob` returns a module's path; it runs in a worker thread and may block.
     """
 
     kind = RuntimeKind.WASM
@@ -136,20 +135,20 @@ class WasmRuntime:
         self._engine = WasmEngine(cache_dir / "aot", define_host)
         self._pool = Pool("orca-wasm-guest", GUEST_THREADS_MAX)
         self._records: dict[AllocationId, _Record] = {}
-        self.doors: dict[AllocationId, Listener] = {}
-        """To those that may be asked without a connection, by whoever is in this process."""
+        self.in_process_replicas: dict[AllocationId, Listener] = {}
+        """Listeners that callers in this process can invoke without a connection."""
         self._nursery: trio.Nursery | None = None
         self._publish: Publish = lambda _event: None
 
     def state(self) -> RuntimeState:
-        """Available when the wasmtime package is installed; nothing is imported to find out."""
+        """Report the runtime as available if wasmtime is installed, without importing it."""
         if self._version is None:
             reason = "the Python package wasmtime is not installed"
             return RuntimeState(kind=RuntimeKind.WASM, is_available=False, reason=reason)
         return RuntimeState(kind=RuntimeKind.WASM, is_available=True, version=self._version)
 
     async def run(self, publish: Publish, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled; every instance ends with it."""
+        """Run until cancelled, then stop all instances."""
         self._publish = publish
         await trio.to_thread.run_sync(_tidy, self._logs_dir, self._scratch_dir)
         try:
@@ -166,13 +165,13 @@ class WasmRuntime:
             self._records.clear()
 
     async def prepare(self, workload: Workload, progress: Progress) -> None:
-        """Compile the module, or find it compiled; raises `ModuleInvalidError`."""
+        """Compile the module or load it from the cache. Raises `ModuleInvalidError`."""
         progress(PrepareProgress(step="compile"))
         await self._load(workload)
         progress(PrepareProgress(step="compile", current=1, total=1))
 
     async def create(self, workload: Workload) -> None:
-        """Make the instance; nothing runs yet."""
+        """Create the instance without starting it."""
         if workload.allocation in self._records:
             return
         program, world = await self._load(workload)
@@ -182,7 +181,7 @@ class WasmRuntime:
             self._records[workload.allocation] = _Record(workload, program, world, log)
 
     async def start(self, allocation: AllocationId) -> None:
-        """Open the listener, or run the command in a thread of its own."""
+        """Open the listener, or run the command in its own thread."""
         record = self._find(allocation)
         async with record.start_lock:
             if record.state is InstanceState.RUNNING and record.is_stopping:
@@ -200,21 +199,21 @@ class WasmRuntime:
                 if listener is not None:
                     listener.close_sockets()
                 raise
-            # From here on nothing waits, so a cancelled start has either done nothing or all.
+            # No checkpoints below, so a cancelled start is all or nothing.
             record.listener, record.is_stopping, record.ended = listener, False, trio.Event()
             record.exit_code, record.is_oom_killed, record.detail = None, False, ""
             record.state, record.started_at_ms = InstanceState.RUNNING, self._clock.wall()
             self._publish(InstanceStarted(allocation=allocation))
             if listener is not None:
-                self.doors[allocation] = listener
+                self.in_process_replicas[allocation] = listener
                 nursery.start_soon(listener.serve)
             else:
                 self._start_command(record, setup)
 
     async def stop(self, allocation: AllocationId, timeout_s: float) -> None:
-        """Requests in flight may end within `timeout_s`; a command is cut at once.
+        """Give in-flight requests `timeout_s` to finish.
 
-        WASI has no signals: a command cannot be asked, only ended.
+        A command is interrupted immediately, because WASI has no signals.
         """
         record = self._find(allocation)
         if record.state is not InstanceState.RUNNING:
@@ -226,36 +225,36 @@ class WasmRuntime:
         await record.ended.wait()
 
     async def remove(self, allocation: AllocationId) -> None:
-        """Forget the instance and its log, ending it first."""
+        """Stop the instance and delete it and its log."""
         record = self._records.get(allocation)
         if record is None:
             await trio.lowlevel.checkpoint()
             return
         if record.state is InstanceState.RUNNING:
             if record.listener is not None:
-                record.listener.hurry()
+                record.listener.abort_drain()
             await self.stop(allocation, 0.0)
         if self._records.get(allocation) is not record:
             return
         del self._records[allocation]
         self._publish(InstanceRemoved(allocation=allocation))
-        with trio.CancelScope(shield=True):  # a file or two; a log without an instance would stay for days
+        with trio.CancelScope(shield=True):  # quick; an orphaned log would stay for days
             await trio.to_thread.run_sync(record.log.remove)
 
     async def list_instances(self) -> tuple[Instance, ...]:
-        """Those that this process made."""
+        """Return the instances created by this process."""
         await trio.lowlevel.checkpoint()
         return tuple(record.instance() for record in self._records.values())
 
     async def status(self, allocation: AllocationId) -> Instance:
-        """One instance."""
+        """Return the status of one instance."""
         await trio.lowlevel.checkpoint()
         return self._find(allocation).instance()
 
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
-        """One for each TCP port of the spec, all on one listener; none for a command.
+        """Return one endpoint per TCP port of the spec, all on one listener; none for a command.
 
-        A service whose spec names no port is reached as port 80.
+        A spec without ports gets port 80.
         """
         await trio.lowlevel.checkpoint()
         record = self._find(allocation)
@@ -264,7 +263,7 @@ class WasmRuntime:
     def logs(
         self, allocation: AllocationId, *, follow: bool = False, tail: int | None = None, since_ms: WallMs | None = None
     ) -> AbstractAsyncContextManager[AsyncIterator[LogLine]]:
-        """See the interface."""
+        """Stream the instance's log; see `Runtime.logs`."""
         return self._open_logs(allocation, follow, tail, since_ms)
 
     @asynccontextmanager
@@ -276,15 +275,15 @@ class WasmRuntime:
             yield lines
 
     def exec(self, allocation: AllocationId, request: ExecRequest) -> AbstractAsyncContextManager[ExecSession]:
-        """Raises `InvalidRequestError`: there is no second program inside a Wasm instance."""
+        """Raise `InvalidRequestError`, because Wasm instances do not support exec."""
         self._find(allocation)
         raise InvalidRequestError(
             f"cannot run {' '.join(request.command)!r} in {allocation}: it is a Wasm module, which has no shell "
-            "or other programs inside; `orca logs` shows its output"
+            "or other programs; use `orca logs` to see its output"
         )
 
     async def stats(self, allocation: AllocationId) -> InstanceStats:
-        """CPU time of finished runs; memory of the last one; `processes` is the runs in flight."""
+        """Return the CPU time of finished runs, the memory of the last one, and active runs as `processes`."""
         await trio.lowlevel.checkpoint()
         record = self._find(allocation)
         listener = record.listener
@@ -304,12 +303,12 @@ class WasmRuntime:
     def _find(self, allocation: AllocationId) -> _Record:
         record = self._records.get(allocation)
         if record is None:
-            raise InstanceNotFoundError(f"the Wasm runtime of {self._node} has no instance of allocation {allocation}")
+            raise InstanceNotFoundError(f"the Wasm runtime on {self._node} has no instance of replica {allocation}")
         return record
 
     def _running_nursery(self) -> trio.Nursery:
         if self._nursery is None:
-            raise RuntimeUnavailableError("the Wasm runtime of this node is not running")
+            raise RuntimeUnavailableError("the Wasm runtime on this node is not running")
         return self._nursery
 
     async def _load(self, workload: Workload) -> tuple[Program, WasmWorld]:
@@ -336,8 +335,8 @@ class WasmRuntime:
         assert isinstance(source, WasmModule), "only modules are created"
         if record.world is WasmWorld.HTTP and (workload.spec.mounts or workload.spec.files):
             raise RuntimeFailedError(
-                f"{workload.service} asks for mounts or files, which a wasi:http component does not have; "
-                "give its configuration by environment variables"
+                f"{workload.service} has mounts or files, which wasi:http components do not support; configure "
+                "it with environment variables"
             )
         scratch = self._scratch_dir / workload.allocation
         mounts = await trio.to_thread.run_sync(prepare_mounts, workload, self._volumes_dir, scratch)
@@ -384,7 +383,7 @@ class WasmRuntime:
         threading.Thread(target=work, name=f"orca-wasm-{record.workload.allocation}", daemon=True).start()
 
     async def _end(self, record: _Record, ended: trio.Event, timeout_s: float) -> None:
-        """End a running instance, in a task of the runtime's own so that a cancelled stop goes on."""
+        """Stop a running instance. Runs in the runtime's nursery, so that it survives a cancelled `stop`."""
         if record.listener is not None:
             await record.listener.drain(timeout_s)
             await trio.to_thread.run_sync(record.log.flush)
@@ -395,14 +394,14 @@ class WasmRuntime:
         with trio.move_on_after(max(timeout_s, _END_GRACE_S)):
             await ended.wait()
         if not ended.is_set():
-            words = "it hangs in a call of the engine that cannot be cut; its thread was left behind"
+            words = "it is stuck in an engine call that cannot be interrupted; its thread was abandoned"
             self._on_ended(record, ended, Outcome(exit_code=EXIT_ABANDONED, detail=words))
 
     def _on_ended(self, record: _Record, ended: trio.Event, result: Outcome) -> None:
-        """On the loop: the run that `ended` stands for is over."""
+        """Record the end of the run that `ended` belongs to. Runs on the event loop."""
         if record.ended is not ended or ended.is_set():
-            return  # a thread that was left behind came back
-        self.doors.pop(record.workload.allocation, None)
+            return  # an abandoned thread finished late
+        self.in_process_replicas.pop(record.workload.allocation, None)
         record.state, record.exit_code = InstanceState.EXITED, result.exit_code
         record.is_oom_killed, record.detail = result.is_oom_killed, result.detail
         record.cpu_ns += result.cpu_ns
@@ -424,7 +423,7 @@ class WasmRuntime:
 
 
 def resolve_world(program: Program, spec: ServiceSpec) -> WasmWorld:
-    """How to call `program` for `spec`; raises `ModuleInvalidError` when it cannot be called so."""
+    """Return how to invoke `program` for `spec`. Raises `ModuleInvalidError` if the requested world is wrong."""
     source = spec.source
     asked = source.world if isinstance(source, WasmModule) else WasmWorld.AUTO
     is_core = program.pre is not None
@@ -456,7 +455,7 @@ def _writer(log: AllocationLog, stream: LogStream) -> Callable[[bytes], None]:
 
 
 def _tidy(logs_dir: Path, scratch_dir: Path) -> None:
-    """Drop what earlier processes left: scratch directories, and logs that nobody wrote for days."""
+    """Remove leftovers of earlier processes: scratch directories and logs not written for days."""
     shutil.rmtree(scratch_dir, ignore_errors=True)
     oldest = time.time() - _LOG_AGE_S_MAX
     for directory in logs_dir.glob("*"):

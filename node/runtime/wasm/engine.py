@@ -1,7 +1,7 @@
-"""The engine: its linkers, and the cache of machine code on disk.
+"""The wasmtime engine, its linkers and the on-disk cache of machine code.
 
-wasmtime is imported when the first module is loaded, in a thread: a node without Wasm work
-does not pay for it. What compiles is another process (`compiler`).
+wasmtime is imported in a thread when the first module is loaded, so nodes without Wasm workloads never load it.
+Compilation runs in another process (`compiler`).
 """
 
 import atexit
@@ -22,15 +22,15 @@ import msgspec
 import outcome
 import trio
 
-from node.runtime.wasm.calls import Ticker
 from node.runtime.wasm.compiler import (
     COMPONENT_TAG,
-    CompileRefusedError,
-    CompilerLostError,
-    compile_apart,
+    CompileError,
+    CompilerCrashError,
+    compile_in_subprocess,
     first_lines,
     make_engine,
 )
+from node.runtime.wasm.guest_threads import Ticker
 from orca.errors import ModuleInvalidError, RuntimeFailedError
 from orca.model.spec import WasmWorld
 
@@ -39,35 +39,34 @@ if TYPE_CHECKING:
     import wasmtime.component
 
 _CONFIG_TAG: Final = "epoch,pool-or-mmap,cow,stack=512KiB,v2"
-"""Names the configuration in cache keys: change it with `compiler.make_engine`."""
+"""Identifies the engine configuration in cache keys; update it whenever `compiler.make_engine` changes."""
 
 _MAGIC: Final = b"orca-aot 1\n"
 _DIGEST_BYTES: Final = 32
 _PROGRAMS_MAX: Final = 16
-"""Programs kept loaded though no instance uses them."""
+"""Programs kept loaded even if no instance uses them."""
 
 _HTTP_EXPORT: Final = "wasi:http/incoming-handler@"
 _RUN_EXPORT: Final = "wasi:cli/run@"
 
 _NOT_PLAIN: Final = frozenset(("fd_renumber",))
-"""With these a module can move its standard streams about, which only the engine can follow."""
+"""Imports that can move the standard streams, which only the engine's own WASI can track."""
 
 
 class DefineHost(Protocol):
-    """Puts our host functions in the place of the engine's."""
+    """Replaces some of the engine's host functions with Orca's."""
 
     def __call__(self, linker: "wasmtime.Linker", *, has_files: bool) -> None:
-        """`has_files` is False for guests that have nothing but their standard streams."""
+        """Define them in `linker`; `has_files` is False for guests with only standard streams."""
         ...
 
 
 class Program(msgspec.Struct, frozen=True, kw_only=True):
-    """Compiled code, ready to instantiate in any thread.
+    """Compiled code that any thread can instantiate.
 
-    `world` is what the file itself says; a core module that says `COMMAND` serves WAGI
-    as well. `pre` is the linked core module, None for a component; `plain_pre` is the
-    same with our `stdio` for runs without directories, None where the module does not
-    allow it. `export` is the full name of the interface that a component is called by.
+    `world` is what the file declares; a core module is `COMMAND` but can also serve WAGI. `pre` is the linked core
+    module, or None for a component. `plain_pre` is the same linked with `guest_stdio_capture` for runs without
+    directories, or None if the module is incompatible. `export` is the full name of a component's entry interface.
     """
 
     digest: str
@@ -81,16 +80,16 @@ class Program(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def installed_version() -> str | None:
-    """The version of the installed wasmtime, or None; imports nothing of it."""
+    """Return the installed wasmtime version, or None, without importing it."""
     found = importlib.util.find_spec("wasmtime")
     places = (found.submodule_search_locations or []) if found is not None else []
-    # Its name says it; `importlib.metadata` would read it from within, and load the parsers of mail and of archives.
+    # Use the directory name: `importlib.metadata` would load the email and archive parsers.
     names = [record.name for place in places for record in Path(place).parent.glob("wasmtime-*.dist-info")]
     return names[0].removeprefix("wasmtime-").removesuffix(".dist-info") if len(names) == 1 else None
 
 
 def cpu_features() -> str:
-    """What machine code may depend on: the architecture and the CPU's features."""
+    """Return the architecture and CPU features, which machine code depends on."""
     try:
         lines = Path("/proc/cpuinfo").read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
@@ -100,7 +99,7 @@ def cpu_features() -> str:
 
 
 def parse_cache_file(content: bytes, key: bytes) -> bytes | None:
-    """The machine code in a cache file, or None when it is damaged or made for another key."""
+    """Return the machine code in a cache file, or None if it is corrupt or has another key."""
     head = len(_MAGIC) + 2 * _DIGEST_BYTES
     payload = content[head:]
     expected = _MAGIC + key + hashlib.sha256(payload).digest()
@@ -108,14 +107,14 @@ def parse_cache_file(content: bytes, key: bytes) -> bytes | None:
 
 
 def make_cache_file(payload: bytes, key: bytes) -> bytes:
-    """A cache file for `key` with machine code `payload`."""
+    """Encode the cache file for `key` and the machine code `payload`."""
     return _MAGIC + key + hashlib.sha256(payload).digest() + payload
 
 
 class WasmEngine:
-    """One engine, its linkers, and one thread that loads, and waits for the compiler.
+    """The engine, its linkers and a loader thread that waits for the compiler.
 
-    `load` may be called by many tasks; everything else belongs to the threads.
+    Any task may call `load`; everything else is used only from threads.
     """
 
     def __init__(self, cache_dir: Path, define_host: "DefineHost") -> None:
@@ -131,11 +130,10 @@ class WasmEngine:
         self.compilations = 0
 
     async def load(self, digest: str, path: Path) -> Program:
-        """The program in the file at `path`, whose content has `digest`.
+        """Load the module at `path` with content `digest`, from memory, the cache or the compiler.
 
-        From memory, from the cache, or compiled. A cancelled caller leaves the
-        compilation running: the next one finds it in the cache. Raises
-        `ModuleInvalidError`, and `RuntimeFailedError` when the compiler was ended.
+        Compilation continues if the caller is cancelled, so the next call finds it cached. Raises `ModuleInvalidError`,
+        or `RuntimeFailedError` if the compiler crashes.
         """
         program = self._programs.get(digest)
         if program is not None:
@@ -185,7 +183,7 @@ class WasmEngine:
         try:
             content = path.read_bytes()
         except OSError as error:
-            raise ModuleInvalidError(f"module {digest} cannot be read on this node: {error}") from error
+            raise ModuleInvalidError(f"cannot read module {digest} on this node: {error}") from error
         engine = self._prepare_engine()
         key = hashlib.sha256(
             b"\n".join(
@@ -205,9 +203,9 @@ class WasmEngine:
             self._save(key, machine_code)
             compiled = _deserialize(engine, machine_code)
         if compiled is None:
-            raise RuntimeFailedError(f"the machine code of module {digest} does not fit the engine that compiled it")
-        assert self._linker is not None, "the linkers are made with the engine"
-        assert self._plain_linker is not None, "the linkers are made with the engine"
+            raise RuntimeFailedError(f"the engine cannot load the machine code it compiled for module {digest}")
+        assert self._linker is not None, "the linkers are created with the engine"
+        assert self._plain_linker is not None, "the linkers are created with the engine"
         return _describe(digest, engine, (self._linker, self._plain_linker), compiled)
 
     def _cache_path(self, key: bytes) -> Path:
@@ -221,7 +219,7 @@ class WasmEngine:
         return parse_cache_file(content, key)
 
     def _save(self, key: bytes, machine_code: bytes) -> None:
-        """Write the cache file; a full disk costs a compilation next time, nothing else."""
+        """Write the cache file, ignoring errors, which only cost a recompilation."""
         content = make_cache_file(machine_code, key)
         with contextlib.suppress(OSError):
             self._cache_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -243,7 +241,7 @@ _shared_lock: Final = threading.Lock()
 
 
 def shared_engine() -> "wasmtime.Engine":
-    """The engine of this process: its pool reserves address space, of which there is not enough for many."""
+    """Return the process-wide engine; there is not enough address space for many engine pools."""
     with _shared_lock:
         if not _shared:
             _shared.append(make_engine())
@@ -261,17 +259,17 @@ def _make_linker(engine: "wasmtime.Engine") -> "wasmtime.Linker":
 
 
 def _compile(content: bytes) -> bytes:
-    """Tagged machine code of `content`; raises `ModuleInvalidError`, `RuntimeFailedError`."""
+    """Compile `content` to tagged machine code. Raises `ModuleInvalidError` or `RuntimeFailedError`."""
     try:
-        return compile_apart(content)
-    except CompileRefusedError as error:
+        return compile_in_subprocess(content)
+    except CompileError as error:
         raise ModuleInvalidError(str(error)) from error
-    except CompilerLostError as error:
-        raise RuntimeFailedError(f"the compiler of WebAssembly came to no end: {error}") from error
+    except CompilerCrashError as error:
+        raise RuntimeFailedError(f"the WebAssembly compiler failed: {error}") from error
 
 
 def _deserialize(engine: "wasmtime.Engine", machine_code: bytes) -> Any:
-    """The `Module` or `Component` of tagged machine code, None when it was made for another engine."""
+    """Load tagged machine code as a `Module` or `Component`; None if it was built for another engine."""
     import wasmtime
     import wasmtime.component
 
@@ -286,7 +284,7 @@ def _deserialize(engine: "wasmtime.Engine", machine_code: bytes) -> Any:
 def _describe(
     digest: str, engine: "wasmtime.Engine", linkers: "tuple[wasmtime.Linker, wasmtime.Linker]", compiled: Any
 ) -> Program:
-    """`linkers` are the one for guests with directories and the one for guests without."""
+    """Link `compiled` into a `Program`; `linkers` are for guests with and without directories."""
     import wasmtime
 
     if not isinstance(compiled, wasmtime.Module):
@@ -299,7 +297,7 @@ def _describe(
         plain_pre = linkers[1].instantiate_pre(compiled) if can_be_plain else None
     except wasmtime.WasmtimeError as error:
         raise ModuleInvalidError(
-            f"the module imports something that WASI p1 does not have: {first_lines(error)}"
+            f"the module has imports that WASI p1 does not provide: {first_lines(error)}"
         ) from error
     return Program(digest=digest, world=WasmWorld.COMMAND, engine=engine, module=compiled, pre=pre, plain_pre=plain_pre)
 

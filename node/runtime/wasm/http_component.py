@@ -1,15 +1,13 @@
-"""Serving `wasi:http/incoming-handler`: a linker for a component, and one call of it.
+"""Link and call components that export `wasi:http/incoming-handler`.
 
-wasmtime's binding is used as it is but for two corrections, made once, at import:
+Two fixes are applied to wasmtime's binding at import:
 
-- lowering a variant used one set, global to the module, in all threads, so that calls in
-  two threads at once failed; ours is local (and takes a `Variant` by its tag wherever
-  that is unambiguous);
-- `list<u8>` was converted one element at a time: 100 KB took 70 to 100 ms. Ours copies
-  the array and slices it.
+- Lowering a variant used a module-global set, so concurrent calls failed. The replacement is thread-safe and selects a
+  `Variant` by its tag where that is unambiguous.
+- `list<u8>` was converted element by element, taking 70 to 100 ms per 100 KB. The replacement copies it in bulk.
 
-Host functions raise nothing but `WasmtimeError`, which becomes a trap: any other
-exception would land in a module global of the binding that all threads share.
+Host functions raise only `WasmtimeError`, which becomes a trap. The binding would store any other exception in a global
+that all threads share.
 """
 
 import ctypes
@@ -22,22 +20,22 @@ import wasmtime
 from wasmtime import component
 from wasmtime.component import _types as binding
 
-from node.runtime.base import LogStream
-from node.runtime.wasm import guest
-from node.runtime.wasm.calls import Call, Outcome, current
+from node.runtime.interface import LogStream
+from node.runtime.wasm import wasi_command_runner
 from node.runtime.wasm.engine import Program
-from node.runtime.wasm.guest import EXIT_TRAP, Setup
-from node.runtime.wasm.http_host import INTERFACES, RESOURCES, Host
+from node.runtime.wasm.guest_output_channel import Sink
+from node.runtime.wasm.guest_threads import Call, Outcome, current
 from node.runtime.wasm.logs import AllocationLog
-from node.runtime.wasm.sink import Sink
 from node.runtime.wasm.wagi import MalformedOutputError, Request, Response
+from node.runtime.wasm.wasi_command_runner import EXIT_TRAP, Setup
+from node.runtime.wasm.wasi_host_functions import INTERFACES, RESOURCES, Host
 
 _HEADLESS_BYTES_MAX: Final = 8 * 2**20
-"""How much body may come before the head."""
+"""The maximum body size written before the response head is set."""
 
 
 class HttpHandler:
-    """A component, instantiated afresh for each request."""
+    """Instantiates a component for each request."""
 
     def __init__(self, program: Program, setup: Setup, log: AllocationLog) -> None:
         self._program = program
@@ -46,17 +44,17 @@ class HttpHandler:
         self._linker = make_linker(program)
 
     def run(self, request: Request, call: Call, sink: Sink) -> Outcome:
-        """One instance, one call of its handler."""
+        """Instantiate the component and call its handler."""
         started = time.thread_time_ns()
         host = Host(request, call, sink, self._setup, self._write_log)
         store = wasmtime.Store(self._program.engine)
-        number = guest.watch(store, call)
+        number = wasi_command_runner.watch(store, call)
         error: Exception | None = None
         _active.host, current.call = host, call
         try:
-            guest.limit_store(store, self._setup.memory_bytes_max)
+            wasi_command_runner.limit_store(store, self._setup.memory_bytes_max)
             instance = self._linker.instantiate(store, self._program.component)
-            handle = guest.find_function(instance, store, self._program.export, "handle")
+            handle = wasi_command_runner.find_function(instance, store, self._program.export, "handle")
             incoming = component.ResourceHost.own(host.add_request(), RESOURCES["incoming-request"])
             answer = component.ResourceHost.own(host.add_outparam(), RESOURCES["response-outparam"])
             handle(store, incoming, answer)
@@ -65,21 +63,21 @@ class HttpHandler:
         finally:
             store.close()
             _active.host, current.call = None, None
-            guest.forget(number)
+            wasi_command_runner.forget(number)
         if host.has_logged:
             self._log.flush()
         exit_code = EXIT_TRAP if error is not None else host.exit_code or 0
         cpu_ns = time.thread_time_ns() - started
-        return guest.judge(exit_code, error, call, 0, self._setup.memory_bytes_max, cpu_ns)
+        return wasi_command_runner.classify_exit(exit_code, error, call, 0, self._setup.memory_bytes_max, cpu_ns)
 
     def read_head(self, sink: Sink, output: bytes, *, is_whole: bool) -> tuple[Response, bytes] | None:
-        """The head that the guest gave to its `response-outparam`."""
+        """Return the head that the guest set on its `response-outparam`, with the body so far."""
         if sink.head is not None:
             return sink.head, output
         if is_whole:
             raise MalformedOutputError("the handler returned without setting a response")
         if len(output) > _HEADLESS_BYTES_MAX:
-            raise MalformedOutputError(f"more than {_HEADLESS_BYTES_MAX} bytes of body came before the head")
+            raise MalformedOutputError(f"more than {_HEADLESS_BYTES_MAX} body bytes were written before the headers")
         return None
 
     def _write_log(self, stream: LogStream, piece: bytes) -> None:
@@ -87,7 +85,7 @@ class HttpHandler:
 
 
 class _Active(threading.local):
-    """The host of the call that runs in this thread."""
+    """The host of the call running in this thread."""
 
     host: Host | None = None
 
@@ -97,13 +95,12 @@ _link_lock: Final = threading.Lock()
 
 
 def make_linker(program: Program) -> component.Linker:
-    """A linker with our host for all that `program` imports; calling what we lack is a trap.
+    """Create a linker for all imports of `program`; calling an unimplemented function traps.
 
-    Made from the component's own imports, because an interface that only uses a resource
-    of another one must name the same type: the engine's stand-ins for unknown imports
-    make new types, which then do not match.
+    It is built from the component's imports because interfaces that share a resource must use the same type, whereas
+    the engine's stubs for unknown imports would create mismatched ones.
     """
-    with _link_lock:  # the binding's tables of callbacks are not made for two threads
+    with _link_lock:  # the binding's callback tables are not thread-safe
         linker = component.Linker(program.engine)
         others: dict[str, int] = {}
         with linker.root() as root:
@@ -116,7 +113,7 @@ def make_linker(program: Program) -> component.Linker:
 
 
 def _define(instance: Any, interface: str, exports: dict[str, Any], others: dict[str, int]) -> None:
-    """Define every resource and function of one interface; `others` numbers resources that we lack."""
+    """Define all resources and functions of one interface; `others` numbers the unimplemented resources."""
     functions = INTERFACES.get(interface.partition("@")[0], {})
     for name, exported in exports.items():
         kind = exported.ty
@@ -124,12 +121,12 @@ def _define(instance: Any, interface: str, exports: dict[str, Any], others: dict
             number = RESOURCES.get(name) or others.setdefault(name, 1000 + len(others))
             instance.add_resource(name, component.ResourceType.host(number), _drop)
         elif isinstance(kind, component.FuncType):
-            instance.add_func(name, _guard(name, functions.get(name) or _lacking(interface, name)))
+            instance.add_func(name, _guard(name, functions.get(name) or _unimplemented(interface, name)))
 
 
-def _lacking(interface: str, name: str) -> Callable[..., Any]:
+def _unimplemented(interface: str, name: str) -> Callable[..., Any]:
     def call(_host: Host, *_args: Any) -> Any:
-        raise wasmtime.WasmtimeError(f"{interface} {name} is not available to a wasi:http component here")
+        raise wasmtime.WasmtimeError(f"{interface} {name} is not available to wasi:http components")
 
     return call
 
@@ -140,15 +137,15 @@ def _drop(_store: Any, rep: int) -> None:
 
 
 def _guard(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
-    """`function` as a host function: resources in and out as objects, no exception but a trap."""
+    """Wrap `function` as a host function that converts resource handles and turns exceptions into traps."""
 
     def call(store: Any, *args: Any) -> Any:
         host = _active.host
         if host is None:
             raise wasmtime.WasmtimeError(f"{name} was called outside of a request")
         try:
-            taken = [_take(store, host, argument) for argument in args]
-            return _give(host, function(host, *taken))
+            taken = [_from_guest(store, host, argument) for argument in args]
+            return _to_guest(host, function(host, *taken))
         except wasmtime.WasmtimeError:
             raise
         except Exception as error:
@@ -157,8 +154,8 @@ def _guard(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     return call
 
 
-def _take(store: Any, host: Host, argument: Any) -> Any:
-    """Host objects for handles; each handle is consumed exactly once."""
+def _from_guest(store: Any, host: Host, argument: Any) -> Any:
+    """Convert handles to host objects, consuming each handle exactly once."""
     if isinstance(argument, component.ResourceAny):
         with argument.to_host(store) as handle:
             value = host.table[handle.rep]
@@ -166,21 +163,21 @@ def _take(store: Any, host: Host, argument: Any) -> Any:
                 del host.table[handle.rep]
             return value
     if isinstance(argument, list):
-        return [_take(store, host, item) for item in argument]
+        return [_from_guest(store, host, item) for item in argument]
     return argument
 
 
-def _give(host: Host, result: Any) -> Any:
-    """Handles for host objects, also inside variants, lists and tuples."""
+def _to_guest(host: Host, result: Any) -> Any:
+    """Convert host objects to handles, including inside variants."""
     kind = getattr(result, "resource", None)
     if kind is not None:
         return component.ResourceHost.own(host.add(result), RESOURCES[kind])
     if isinstance(result, component.Variant):
-        return component.Variant(result.tag, _give(host, result.payload))
+        return component.Variant(result.tag, _to_guest(host, result.payload))
     return result
 
 
-# The two corrections of the binding.
+# The two fixes to the binding.
 
 
 def _lower(self: Any, store: Any, value: Any) -> Any:
@@ -198,7 +195,7 @@ def _lower(self: Any, store: Any, value: Any) -> Any:
     name, kind = chosen
     if kind is None:
         return name, None
-    ffi = guest.native().ffi
+    ffi = wasi_command_runner.native().ffi
     raw = ffi.wasmtime_component_val_t()
     kind.convert_to_c(store, payload, ctypes.pointer(raw))
     return name, ffi.wasmtime_component_val_new(ctypes.byref(raw))
@@ -220,7 +217,7 @@ def _bytes_to_c(self: Any, store: Any, value: Any, pointer: Any) -> None:
     if not isinstance(value, bytes) or not self._is_bytes():
         _list_to_c(self, store, value, pointer)
         return
-    ffi = guest.native().ffi
+    ffi = wasi_command_runner.native().ffi
     raw = ffi.wasmtime_component_vallist_t()
     ffi.wasmtime_component_vallist_new_uninit(raw, len(value))
     if value:
@@ -236,7 +233,7 @@ def _bytes_to_c(self: Any, store: Any, value: Any, pointer: Any) -> None:
 def _bytes_from_c(self: Any, value: Any) -> Any:
     if not self._is_bytes():
         return _list_from_c(self, value)
-    ffi = guest.native().ffi
+    ffi = wasi_command_runner.native().ffi
     stride, offset = _layout()
     size = value.of.list.size
     image = ctypes.string_at(value.of.list.data, size * stride) if size else b""
@@ -245,7 +242,7 @@ def _bytes_from_c(self: Any, value: Any) -> Any:
 
 
 def _layout() -> tuple[int, int]:
-    kind = guest.native().ffi.wasmtime_component_val_t
+    kind = wasi_command_runner.native().ffi.wasmtime_component_val_t
     return ctypes.sizeof(kind), kind.of.offset
 
 

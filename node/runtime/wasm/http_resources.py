@@ -1,4 +1,4 @@
-"""The things behind a guest's handles: streams, headers, requests and responses of `wasi:http`."""
+"""The objects behind `wasi:http` resource handles: streams, headers, requests and responses."""
 
 import re
 import time
@@ -20,7 +20,7 @@ _FRAMING: Final = frozenset(
 
 
 class Fields:
-    """HTTP headers; the incoming ones and those of a sent head cannot be changed."""
+    """HTTP headers; incoming and already sent headers are immutable."""
 
     resource: ClassVar[str] = "fields"
 
@@ -29,7 +29,7 @@ class Fields:
         self.is_immutable = is_immutable
 
     def append(self, name: str, value: bytes) -> str | None:
-        """Why it was refused, as a `header-error` case, or None."""
+        """Append a header; return the `header-error` case if it is rejected, else None."""
         if self.is_immutable:
             return "immutable"
         if _NAME.fullmatch(name) is None or _BAD_VALUE.search(value) is not None or len(value) > _VALUE_BYTES_MAX:
@@ -42,19 +42,19 @@ class Fields:
         return None
 
     def delete(self, name: str) -> str | None:
-        """Why it was refused, or None."""
+        """Delete a header; return the `header-error` case if that is rejected, else None."""
         if self.is_immutable:
             return "immutable"
         self.entries = [entry for entry in self.entries if entry[0].lower() != name.lower()]
         return None
 
     def get(self, name: str) -> list[bytes]:
-        """All values of `name`."""
+        """Return all values of `name`."""
         return [value for key, value in self.entries if key.lower() == name.lower()]
 
 
 class InputStream:
-    """Bytes that are all there already."""
+    """A stream over fully buffered bytes."""
 
     resource: ClassVar[str] = "input-stream"
 
@@ -63,7 +63,7 @@ class InputStream:
         self.at = 0
 
     def read(self, size: int) -> bytes | None:
-        """Up to `size` bytes, None at the end."""
+        """Read up to `size` bytes; return None at the end."""
         if self.at >= len(self.content):
             return None
         piece = self.content[self.at : self.at + min(size, _READ_BYTES_MAX)]
@@ -72,7 +72,7 @@ class InputStream:
 
 
 class OutputStream:
-    """Where a guest writes to: the response or the log."""
+    """A stream that writes to the response or the log."""
 
     resource: ClassVar[str] = "output-stream"
 
@@ -81,7 +81,7 @@ class OutputStream:
 
 
 class Pollable:
-    """Ready at `at_ns` of the monotonic clock; 0 is always."""
+    """Becomes ready at monotonic time `at_ns`; 0 is always ready."""
 
     resource: ClassVar[str] = "pollable"
 
@@ -89,7 +89,7 @@ class Pollable:
         self.at_ns = at_ns
 
     def is_ready(self) -> bool:
-        """Whether it is time."""
+        """Return whether its time has been reached."""
         return self.at_ns <= time.monotonic_ns()
 
 
@@ -105,13 +105,13 @@ class IncomingRequest:
         self.is_consumed = False
 
     def authority(self) -> str | None:
-        """The Host header."""
+        """Return the Host header."""
         found = self.fields.get("host")
         return found[0].decode("utf-8", "replace") if found else None
 
 
 class IncomingBody:
-    """The request's body, read once."""
+    """The request body, which can be taken once."""
 
     resource: ClassVar[str] = "incoming-body"
 
@@ -121,7 +121,7 @@ class IncomingBody:
 
 
 class FutureTrailers:
-    """There are none, and that is known at once."""
+    """Request trailers, which are always ready and empty."""
 
     resource: ClassVar[str] = "future-trailers"
 
@@ -130,13 +130,13 @@ class FutureTrailers:
 
 
 class ResponseOutparam:
-    """Takes the one response."""
+    """The slot that receives the response."""
 
     resource: ClassVar[str] = "response-outparam"
 
 
 class OutgoingResponse:
-    """A response head in the making."""
+    """A response head under construction."""
 
     resource: ClassVar[str] = "outgoing-response"
 
@@ -147,7 +147,7 @@ class OutgoingResponse:
 
 
 class OutgoingBody:
-    """Where the body of a response goes."""
+    """The body of an outgoing response or request."""
 
     resource: ClassVar[str] = "outgoing-body"
 
@@ -157,7 +157,7 @@ class OutgoingBody:
 
 
 class OutgoingRequest:
-    """A request that the guest would like to send; it is built and then refused."""
+    """An outgoing request, which the guest can build but not send."""
 
     resource: ClassVar[str] = "outgoing-request"
 

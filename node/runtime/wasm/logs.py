@@ -1,7 +1,7 @@
-"""The output of one allocation on disk: JSON lines in numbered files, the oldest dropped.
+"""On-disk logs of one allocation: JSON lines in numbered, rotated files.
 
-Written by guest threads, read in worker threads, both off the event loop. The files
-stay when the instance ends or the node restarts, and go when it is removed.
+Guest threads write them and worker threads read them, never the event loop. The files survive instance and node
+restarts and are deleted with the instance.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 import trio
 
-from node.runtime.base import LogLine, LogStream
+from node.runtime.interface import LogLine, LogStream
 from orca.errors import UNREADABLE
 from orca.model.spec import LogSpec
 from orca.model.units import WallMs
@@ -26,7 +26,7 @@ _TAIL_DEFAULT_MAX: Final = 1_000_000
 
 
 class _Entry(msgspec.Struct):
-    """One line as it is stored."""
+    """A stored log line."""
 
     ts: int
     stream: LogStream
@@ -38,9 +38,9 @@ _decoder: Final = msgspec.json.Decoder(_Entry)
 
 
 def split_lines(pending: bytes, piece: bytes) -> tuple[list[bytes], bytes]:
-    """The whole lines in `pending + piece`, without their ends, and what is left over.
+    """Split `pending + piece` into complete lines, without line endings, and the remainder.
 
-    A line longer than `LINE_BYTES_MAX` comes in pieces, cut between characters.
+    Lines longer than `LINE_BYTES_MAX` are split at character boundaries.
     """
     *whole, rest = (pending + piece).split(b"\n")
     lines: list[bytes] = []
@@ -64,10 +64,9 @@ def _cut(line: bytes) -> list[bytes]:
 
 
 class AllocationLog:
-    """Appends and reads the lines of one allocation; thread-safe.
+    """The thread-safe log of one allocation.
 
-    `notify` is called, from whatever thread writes, after lines were added and when the
-    log is removed.
+    Followers are notified from the writing thread when lines are added or the log is removed.
     """
 
     def __init__(self, directory: Path, spec: LogSpec, wall: Callable[[], WallMs]) -> None:
@@ -83,13 +82,13 @@ class AllocationLog:
         self.is_removed = False
 
     def write(self, stream: LogStream, piece: bytes) -> None:
-        """Append output as it comes; an unfinished last line waits for its end or `flush`."""
+        """Append output; an incomplete last line is buffered until its newline or `flush`."""
         with self._lock:
             lines, self._pending[stream] = split_lines(self._pending[stream], piece)
             self._append(stream, lines)
 
     def flush(self) -> None:
-        """The workload ended: unfinished lines are lines too."""
+        """Write out incomplete lines after the workload has exited."""
         with self._lock:
             for stream in LogStream:
                 rest, self._pending[stream] = self._pending[stream], b""
@@ -97,12 +96,12 @@ class AllocationLog:
                     self._append(stream, [rest])
 
     def note(self, text: str) -> None:
-        """A line of the node's own, on stderr."""
+        """Append a message from the node to stderr."""
         with self._lock:
             self._append(LogStream.STDERR, [f"[orca] {text}".encode()])
 
     def remove(self) -> None:
-        """Delete the files; readers come to their end."""
+        """Delete the files and end all readers."""
         with self._lock:
             self.is_removed = True
             shutil.rmtree(self._directory, ignore_errors=True)
@@ -114,7 +113,7 @@ class AllocationLog:
             return
         ts = self._wall()
         encoded = [_encoder.encode(_Entry(ts, stream, line.decode("utf-8", "replace"))) + b"\n" for line in lines]
-        with contextlib.suppress(OSError):  # a full disk loses output, it does not stop the workload
+        with contextlib.suppress(OSError):  # a full disk loses output but must not stop the workload
             batch: list[bytes] = []
             for entry in encoded:
                 if self._size and self._size + len(entry) > self._spec.file_bytes_max:
@@ -158,7 +157,7 @@ class AllocationLog:
             follower()
 
     def read_from(self, number: int, offset: int) -> tuple[list[LogLine], int, int, bool]:
-        """Lines from a place on, the next place, and whether the end was reached."""
+        """Return the lines from a position, the next position, and whether the end was reached."""
         with self._lock:
             numbers = tuple(self._numbers)
         if not numbers:
@@ -178,7 +177,7 @@ class AllocationLog:
         return _parse(whole), number, offset + len(whole), False
 
     async def lines(self, *, follow: bool, tail: int | None, since_ms: WallMs | None) -> AsyncGenerator[LogLine, None]:
-        """What `Runtime.logs` gives."""
+        """Yield log lines as specified by `Runtime.logs`."""
         number, offset = 0, 0
         last: deque[LogLine] = deque(maxlen=_TAIL_DEFAULT_MAX if tail is None else tail)
         changed = _Changed(self._followers)
@@ -208,7 +207,7 @@ class AllocationLog:
 
 
 class _Changed:
-    """Wakes a task when some thread has added lines."""
+    """Wakes a task when any thread adds lines."""
 
     def __init__(self, followers: dict[int, Callable[[], None]]) -> None:
         self._followers = followers
@@ -224,15 +223,15 @@ class _Changed:
         self._event.set()
 
     def clear(self) -> None:
-        """What comes from now on counts."""
+        """Forget earlier notifications."""
         self._event = trio.Event()
 
     async def wait(self) -> None:
-        """Until something came."""
+        """Wait for a notification."""
         await self._event.wait()
 
     def close(self) -> None:
-        """No more."""
+        """Stop receiving notifications."""
         self._followers.pop(id(self), None)
 
 
@@ -241,7 +240,7 @@ def _parse(content: bytes) -> list[LogLine]:
     for raw in content.splitlines():
         try:
             entry = _decoder.decode(raw)
-        except UNREADABLE:  # a write cut by a full disk or a power loss
+        except UNREADABLE:  # truncated by a full disk or a power loss
             continue
         found.append(LogLine(at_ms=WallMs(entry.ts), stream=entry.stream, text=entry.text))
     return found

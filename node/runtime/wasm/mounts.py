@@ -1,7 +1,6 @@
-"""The directories that a command or a WAGI guest sees, as WASI preopens.
+"""Prepare the directories that a command or WAGI guest sees as WASI preopens.
 
-WASI opens directories, not files: the spec's small files are copied into directories
-of their own, one for each directory that they are mounted in.
+WASI can only preopen directories, so the spec's files are copied into one temporary directory per target directory.
 """
 
 import re
@@ -10,8 +9,8 @@ import tempfile
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from node.runtime.base import Workload
-from node.runtime.wasm.guest import Mount
+from node.runtime.interface import Workload
+from node.runtime.wasm.wasi_command_runner import Mount
 from orca.errors import RuntimeFailedError
 from orca.model.ids import split_service_id
 from orca.model.spec import MountKind, MountSpec
@@ -20,25 +19,22 @@ VOLUME_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 
 
 def prepare_mounts(workload: Workload, volumes_dir: Path, scratch: Path) -> tuple[Mount, ...]:
-    """Make the directories for one start and say what goes where; blocks.
+    """Create the directories for one start and return their mounts. Blocks.
 
-    `scratch` is the instance's own directory: tmpfs mounts and copies of files, deleted
-    when it ends. Raises `RuntimeFailedError`.
+    `scratch` holds the instance's tmpfs mounts and files and is deleted when it exits. Raises `RuntimeFailedError`.
     """
     try:
         mounts = [_prepare(workload, mount, volumes_dir, scratch) for mount in workload.spec.mounts]
         return (*mounts, *_prepare_files(workload, scratch))
     except OSError as error:
-        raise RuntimeFailedError(f"the mounts of {workload.service} cannot be prepared: {error}") from error
+        raise RuntimeFailedError(f"cannot prepare the mounts of {workload.service}: {error}") from error
 
 
 def _prepare(workload: Workload, mount: MountSpec, volumes_dir: Path, scratch: Path) -> Mount:
     match mount.kind:
         case MountKind.VOLUME:
             if VOLUME_NAME.fullmatch(mount.source) is None:
-                raise RuntimeFailedError(
-                    f"{mount.source!r} is not a volume name; use letters, digits, '_', '.' and '-'"
-                )
+                raise RuntimeFailedError(f"invalid volume name {mount.source!r}: use letters, digits, '_', '.' and '-'")
             project, _ = split_service_id(workload.service)
             directory = volumes_dir / project / mount.source
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -46,7 +42,7 @@ def _prepare(workload: Workload, mount: MountSpec, volumes_dir: Path, scratch: P
             directory = Path(mount.source)
             if not directory.is_dir():
                 raise RuntimeFailedError(
-                    f"{mount.source} is not a directory of this node; a Wasm module can mount only directories"
+                    f"{mount.source} is not a directory on this node; a Wasm module can mount only directories"
                 )
         case MountKind.TMPFS:
             scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -62,7 +58,7 @@ def _prepare_files(workload: Workload, scratch: Path) -> list[Mount]:
         parent = str(target.parent)
         if parent.rstrip("/") in taken:
             raise RuntimeFailedError(
-                f"{file.target} lies in a mount; a Wasm module needs its files in a directory of their own"
+                f"{file.target} is inside a mount; a Wasm module's files must be in a separate directory"
             )
         if parent not in directories:
             scratch.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -1,9 +1,8 @@
-"""WAGI, pure: an HTTP request as an environment, and a program's output as a response.
+"""WAGI: convert an HTTP request to an environment, and a program's output to a response. No I/O.
 
-WAGI is CGI (RFC 3875) for WebAssembly. The one deliberate gap: a `Proxy` request header
-never becomes `HTTP_PROXY`, which many programs take for their own proxy setting
-(httpoxy, CVE-2016-5385), and names with an underscore are dropped because they look
-like others once `-` has become `_`.
+WAGI is CGI (RFC 3875) for WebAssembly. Two kinds of request header are dropped deliberately: `Proxy`, which would
+become `HTTP_PROXY` (httpoxy, CVE-2016-5385), and names with underscores, which collide with others once `-` becomes
+`_`.
 """
 
 import re
@@ -30,7 +29,7 @@ Headers = list[tuple[bytes, bytes]]
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """A request as the listener read it; header names are in lower case."""
+    """A request received by the listener; header names are lower case."""
 
     method: str
     target: bytes
@@ -42,18 +41,18 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Response(msgspec.Struct, frozen=True, kw_only=True):
-    """A response head; framing headers are the listener's business."""
+    """A response head; the listener adds the framing headers."""
 
     status: int
     headers: Headers
 
 
 class MalformedOutputError(Exception):
-    """The guest's output is no response."""
+    """The guest's output is not a valid response."""
 
 
 def split_target(target: bytes) -> tuple[bytes, bytes]:
-    """Path and query of a request target in origin or absolute form."""
+    """Split an origin-form or absolute-form request target into path and query."""
     if not target.startswith(b"/"):
         _, found, rest = target.partition(b"://")
         target = b"/" + rest.partition(b"/")[2] if found else target
@@ -62,9 +61,9 @@ def split_target(target: bytes) -> tuple[bytes, bytes]:
 
 
 def make_environment(request: Request, base: Mapping[str, str]) -> dict[str, str]:
-    """`base` and the request's own variables, which win.
+    """Return `base` overlaid with the request's CGI variables.
 
-    Raises ValueError for a path that no environment can hold (a NUL).
+    Raises ValueError if the path or query contains a NUL.
     """
     raw_path, query = split_target(request.target)
     path = unquote_to_bytes(raw_path)
@@ -110,17 +109,16 @@ def make_environment(request: Request, base: Mapping[str, str]) -> dict[str, str
 
 
 def parse_response(output: bytes, *, is_whole: bool) -> tuple[Response, bytes] | None:
-    """The head at the start of `output` and the bytes of the body after it.
+    """Split `output` into the response head and the start of the body.
 
-    None when more output is needed, which cannot be when `is_whole`. Raises
-    `MalformedOutputError`.
+    Returns None if more output is needed, which cannot happen with `is_whole`. Raises `MalformedOutputError`.
     """
     end = _END.search(output, 0, HEAD_BYTES_MAX)
     if output[:1] == b"\n" or output[:2] == b"\r\n":
         raise MalformedOutputError("it begins with an empty line instead of a header")
     if end is None:
         if len(output) > HEAD_BYTES_MAX:
-            raise MalformedOutputError(f"its head is longer than {HEAD_BYTES_MAX} bytes")
+            raise MalformedOutputError(f"its headers are longer than {HEAD_BYTES_MAX} bytes")
         if is_whole:
             raise MalformedOutputError("it has no empty line between headers and body" if output else "it is empty")
         return None
@@ -141,10 +139,10 @@ def _parse_head(head: bytes) -> Response:
         if name == b"status":
             match = _STATUS.fullmatch(value)
             if match is None or int(match[1]) < 200 or int(match[1]) > 599:
-                raise MalformedOutputError(f"{value[:40]!r} is not a status of 200 to 599")
+                raise MalformedOutputError(f"{value[:40]!r} is not a status between 200 and 599")
             status = int(match[1])
         elif name not in _FRAMING:
             headers.append((name, value))
     if not names & {b"content-type", b"location", b"status"}:
-        raise MalformedOutputError("none of Content-Type, Location and Status is there")
+        raise MalformedOutputError("it has no Content-Type, Location or Status header")
     return Response(status=status or (302 if b"location" in names else 200), headers=headers)

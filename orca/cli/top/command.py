@@ -1,42 +1,44 @@
-"""The verb `top`."""
+"""The `orca top` command."""
 
 import sys
 
 import asyncclick as click
 
-from orca.cli.program import Session, argument, verb
+from orca.cli.parser_and_dispatch import Session, argument, subcommand
 
-_HOW = """\
-Services, nodes, alerts, events and output, with what each uses; `routes` begins with what services are asked: requests,
-errors and how long answers take. `?` lists the keys. What changes something asks first and needs the right to it.
-"""
+_HOW = (
+    "Shows services, nodes, alerts, events, logs and resource usage. `routes` starts in the traffic view: requests, "
+    "errors and latency. Press `?` for the keys. Changes ask for confirmation and require the usual permissions."
+)
 
 
-@verb("top", argument("view", required=False, type=click.Choice(["routes"]), metavar="[routes]"), more=_HOW)
+@subcommand("top", argument("view", required=False, type=click.Choice(["routes"]), metavar="[routes]"), more=_HOW)
 def top_command(session: Session, view: str | None) -> int:
-    """Dashboard."""
+    """Run the dashboard."""
     from orca.errors import InvalidRequestError
 
     console = session.console
     if console.as_json:
-        raise InvalidRequestError("orca top draws a screen, and has no JSON", hint="orca status --json")
+        raise InvalidRequestError("orca top does not support --json", hint="orca status --json")
     if not (sys.stdin.isatty() and console.is_terminal):
-        raise InvalidRequestError("orca top needs a terminal", hint="orca status")
+        raise InvalidRequestError("orca top requires a terminal", hint="orca status")
     if console.environ.get("TERM", "") in {"", "dumb"}:
         term = console.environ.get("TERM", "")
-        raise InvalidRequestError(f"this terminal cannot place text (TERM is {term!r})", hint="orca status")
+        raise InvalidRequestError(
+            f"this terminal does not support cursor movement (TERM is {term!r})", hint="orca status"
+        )
 
-    from orca.cli.shell import ask_node, keep_credentials
+    from orca.cli.shell import export_credentials, fetch_cluster_state
     from orca.cli.top.driver import Dashboard
     from orca.client import discover_node, open_client, parse_address
 
-    keep_credentials(session)
+    export_credentials(session)
     address = str(discover_node(session.node, console.environ))
-    ask_node(session, address)  # who does not answer at all is told as by any other command
+    fetch_cluster_state(session, address)  # report an unreachable node like any other command
     dashboard = Dashboard(
         address,
         open_client=lambda where: open_client(parse_address(where), timeout_s=5, credentials=session.credentials()),
-        ask=lambda where: ask_node(session, where),
+        ask=lambda where: fetch_cluster_state(session, where),
         shows_traffic=view == "routes",
         is_coloured=not console.environ.get("NO_COLOR"),
     )

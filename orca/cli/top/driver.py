@@ -1,4 +1,4 @@
-"""The terminal: keys in, lines out, and commands in processes of their own."""
+"""Terminal driver for `orca top`: reads keys, draws the screen and runs commands as subprocesses."""
 
 import os
 import subprocess
@@ -16,15 +16,15 @@ from prompt_toolkit.layout import Layout, Window
 from prompt_toolkit.layout.controls import FormattedTextControl
 from prompt_toolkit.output import ColorDepth
 
-from orca.cli.top.board import Board, Open, Order, Quit, Run, Words
-from orca.cli.top.feed import Feed
-from orca.cli.top.screen import draw
+from orca.cli.top.key_handling import Action, Open, Quit, Run, ScreenState, Words
+from orca.cli.top.poller import Poller
+from orca.cli.top.screen_renderer import draw
 from orca.client import NodeClient
-from orca.repl.known import Known
+from orca.repl.cluster_cache import ClusterCache
 
 REFRESH_S: Final = 1.0
 ESCAPE_S: Final = 0.05
-"""How long an Esc may be the begin of another key; over a slow link those come in one piece as well."""
+"""Time to wait for the rest of an escape sequence. Sequences arrive in one piece even over slow links."""
 COMMAND_S: Final = 60.0
 _NAMED: Final = {
     Keys.Up: "up",
@@ -45,18 +45,18 @@ _NAMED: Final = {
 
 
 class Dashboard:
-    """`run` shows the cluster until the person leaves."""
+    """The full-screen dashboard application."""
 
     def __init__(
         self,
         address: str,
         *,
         open_client: Callable[[str], AbstractAsyncContextManager[NodeClient]],
-        ask: Callable[[str], Known],
+        ask: Callable[[str], ClusterCache],
         shows_traffic: bool,
         is_coloured: bool,
     ) -> None:
-        self._board = Board(shows_traffic=shows_traffic)
+        self._board = ScreenState(shows_traffic=shows_traffic)
         self._window = Window(FormattedTextControl(self._text, show_cursor=False), always_hide_cursor=True)
         self._application: Application[int] = Application(
             layout=Layout(self._window),
@@ -66,10 +66,10 @@ class Dashboard:
             color_depth=None if is_coloured else ColorDepth.DEPTH_1_BIT,
         )
         self._application.ttimeoutlen = ESCAPE_S
-        self._feed = Feed(address, open_client, ask, self._application.invalidate)
+        self._feed = Poller(address, open_client, ask, self._application.invalidate)
 
     def run(self) -> int:
-        """The exit code."""
+        """Run until the user quits and return the exit code."""
         self._feed.start()
         try:
             return self._application.run()
@@ -80,7 +80,7 @@ class Dashboard:
         size = self._application.output.get_size()
         self._board.rows, self._board.columns = size.rows, size.columns
         news = self._feed.news
-        self._board.learn(news)
+        self._board.select_default_pane(news)
         self._feed.follow_logs(self._board.wants_logs_of(news))
         lines = draw(self._board, news, time.monotonic())
         return to_formatted_text(merge_formatted_text([ANSI("\n".join(lines))]))
@@ -102,28 +102,28 @@ class Dashboard:
         if isinstance(order, Quit):
             self._application.exit(result=0)
         elif order is not None:
-            self._application.create_background_task(self._carry_out(order))
+            self._application.create_background_task(self._execute(order))
 
-    async def _carry_out(self, order: Order) -> None:
-        """Run what was ordered, and say what came of it."""
+    async def _execute(self, order: Action) -> None:
+        """Execute an action and show its result."""
         loop = self._application.loop
-        assert loop is not None, "keys are pressed while it runs"
+        assert loop is not None, "keys only arrive while the application runs"
         if isinstance(order, Run):
-            self._board.told(f"orca {' '.join(order.words)} …", "dim")
+            self._board.set_status(f"orca {' '.join(order.words)} …", "dim")
             code, lines = await loop.run_in_executor(None, self._command, (*order.words, "--quiet"))
-            self._feed.look_again()
+            self._feed.refresh_nodes()
             said = " ".join(lines) or f"orca {' '.join(order.words)}: done"
-            self._board.told(said, "red" if code else "green")
+            self._board.set_status(said, "red" if code else "green")
         elif isinstance(order, Open):
             found: list[str] = []
             for words in order.commands:
                 found += [f"$ orca {' '.join(words)}", *(await loop.run_in_executor(None, self._command, words))[1], ""]
-                self._board.opened(found)
+                self._board.fill_pager(found)
                 self._application.invalidate()
         self._application.invalidate()
 
     def _command(self, words: Words) -> tuple[int, Sequence[str]]:
-        """Exit code and lines of an `orca` command, asked of the node that is looked at."""
+        """Run an `orca` command against the watched node and return its exit code and output lines."""
         environ = {**os.environ, "ORCA_NODE": self._feed.news.address, "COLUMNS": str(self._board.columns - 4)}
         try:
             done = subprocess.run(  # noqa: S603 - our own command line, with names that the node gave
@@ -136,5 +136,5 @@ class Dashboard:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            return 1, [f"orca {' '.join(words)} has not ended within {COMMAND_S:g} s"]
+            return 1, [f"orca {' '.join(words)} timed out after {COMMAND_S:g} s"]
         return done.returncode, done.stdout.decode(errors="replace").splitlines()

@@ -1,4 +1,4 @@
-"""Which pane has which part of the screen. Pure."""
+"""Pane layout for `orca top`. No I/O."""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -9,14 +9,14 @@ ROWS_MIN: Final = 12
 COLUMNS_MIN: Final = 40
 WIDE_COLUMNS: Final = 150
 WIDE_ROWS: Final = 30
-"""From this size on nodes and alerts are shown beside the services all the time."""
+"""From this size, nodes and alerts are always shown beside the services."""
 _AROUND: Final = 3
-"""The line at the top, the notice and the keys."""
+"""Rows used by the header, the status line and the key hints."""
 _GAP: Final = 2
 
 
 class Box(NamedTuple):
-    """A part of the screen: its title line and what is below; `tabs` are the panes that may be in its place."""
+    """Screen region of a pane, including its title. `tabs` are the panes that share the region."""
 
     pane: Pane
     top: int
@@ -29,10 +29,10 @@ class Box(NamedTuple):
 def arrange(
     rows: int, columns: int, below: Pane, stream: Pane, services: int, panes: Sequence[Pane]
 ) -> tuple[Box, ...]:
-    """Boxes that fill `rows` by `columns`; `services` is how many there are to show.
+    """Divide `rows` by `columns` among the available `panes`.
 
-    They have the room that they need, at most half of it, and `below` has the rest; on a large screen everything has
-    a place, and `stream` is events, logs or GPUs. `panes` are those that there are.
+    The `services` rows get the space they need, up to half of the screen, and `below` gets the rest. A large screen
+    shows services, nodes, alerts and `stream` (events, logs or GPUs) together.
     """
     room = rows - _AROUND
     upper = min(max(services + 2, 5), room // 2)
@@ -56,6 +56,6 @@ def arrange(
 
 
 def window(total: int, at: int, height: int) -> range:
-    """Which of `total` rows are shown in `height` lines, so that the one `at` is among them."""
+    """Return the range of `total` rows to show in `height` lines so that row `at` is visible."""
     first = min(max(at - height // 2, 0), max(total - height, 0))
     return range(first, min(first + height, total))

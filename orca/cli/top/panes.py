@@ -1,27 +1,27 @@
-"""What each pane shows of the news: rows under columns. Pure."""
+"""Build each pane's table from a snapshot. No I/O."""
 
 import enum
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from orca.cli import render
-from orca.cli.members import STATE_STYLES, span
-from orca.cli.series import bars
-from orca.cli.text import Cell, Column, clean
-from orca.cli.top.news import POINTS, News, newest
-from orca.commands.names import current_copies
+from orca.cli import response_tables
+from orca.cli.nodes_and_gossip import STATE_STYLES, format_span
+from orca.cli.sparklines import bars
+from orca.cli.text_layout import Cell, Column, clean
+from orca.cli.top.snapshot import POINTS, Snapshot, newest
+from orca.commands.name_resolution import current_replicas
 from orca.model.alert import AlertState, AlertView
+from orca.model.core_api_view import NodeView, ServiceView
 from orca.model.event import Severity
 from orca.model.ids import NodeId, display_name
 from orca.model.member_view import MemberState, MemberView
 from orca.model.node import NodeAvailability
 from orca.model.units import format_bytes
-from orca.model.view import NodeView, ServiceView
 
 
 class Pane(enum.Enum):
-    """A kind of thing; its number is its key."""
+    """Dashboard pane. Its position is its number key."""
 
     SERVICES = "services"
     NODES = "nodes"
@@ -32,24 +32,24 @@ class Pane(enum.Enum):
 
     @property
     def key(self) -> str:
-        """What is pressed to go there."""
+        """Key that selects this pane."""
         return str(list(Pane).index(self) + 1)
 
     @property
     def is_stream(self) -> bool:
-        """Whether the newest stands at the end, and is looked at by itself."""
+        """Whether new rows are appended and followed automatically."""
         return self in {Pane.EVENTS, Pane.LOGS}
 
 
 class Row(NamedTuple):
-    """A line; `key` says what it is about, also after others have come."""
+    """Table row. `key` identifies it across updates."""
 
     key: str
     cells: list[Cell | str]
 
 
-class Sheet(NamedTuple):
-    """The rows of a pane, and what is said where there are none."""
+class PaneTable(NamedTuple):
+    """A pane's table and the text to show when it is empty."""
 
     columns: tuple[Column, ...]
     rows: list[Row]
@@ -57,20 +57,20 @@ class Sheet(NamedTuple):
 
 
 WIDE: Final = 100
-"""Columns from which on use and traffic of services fit beside each other."""
+"""Width at which services show both resource usage and traffic."""
 NODES_FULL: Final = 70
 NODES_WIDE: Final = 78
 _SEVERITIES: Final = {Severity.INFO: "", Severity.WARNING: "yellow", Severity.ERROR: "red"}
 _URGENCY: Final = {"red": 0, "yellow": 1, "cyan": 2}
 
 
-def panes_of(news: News) -> tuple[Pane, ...]:
-    """Those that there is something to show in: no cluster without GPUs has a pane of them."""
+def panes_of(news: Snapshot) -> tuple[Pane, ...]:
+    """Return the available panes. The GPU pane exists only if a node has GPUs."""
     return tuple(pane for pane in Pane if pane is not Pane.GPUS or any(node.facts.gpus for node in news.nodes))
 
 
-def make_sheet(pane: Pane, news: News, width: int, *, shows_traffic: bool = False) -> Sheet:
-    """What `pane` shows in `width` columns. `shows_traffic`: of services what they were asked, not what they use."""
+def make_table(pane: Pane, news: Snapshot, width: int, *, shows_traffic: bool = False) -> PaneTable:
+    """Build the table of `pane` for `width` columns. `shows_traffic` prefers traffic to resource usage."""
     if pane is Pane.SERVICES:
         return _services(news, width, shows_traffic=shows_traffic)
     if pane is Pane.NODES:
@@ -78,30 +78,29 @@ def make_sheet(pane: Pane, news: News, width: int, *, shows_traffic: bool = Fals
     return {Pane.ALERTS: _alerts, Pane.EVENTS: _events, Pane.LOGS: _logs, Pane.GPUS: _gpus}[pane](news)
 
 
-def matching(pane: Pane, sheet: Sheet, text: str) -> Sheet:
-    """Only rows with `text` in them, in whatever case; of services and nodes in their names."""
+def matching(pane: Pane, sheet: PaneTable, text: str) -> PaneTable:
+    """Keep rows that contain `text`, ignoring case. Services and nodes match by name only."""
     wanted = text.casefold()
     if not wanted:
         return sheet
     by_name = pane in {Pane.SERVICES, Pane.NODES}
     texts = (row.key if by_name else " ".join(map(_text, row.cells)) for row in sheet.rows)
     rows = [row for row, found in zip(sheet.rows, texts, strict=True) if wanted in found.casefold()]
-    return Sheet(sheet.columns, rows, f"nothing has “{text}” in it; Esc shows all")
+    return PaneTable(sheet.columns, rows, f"no matches for “{text}”; Esc clears the filter")
 
 
 def _text(cell: Cell | str) -> str:
     return cell if isinstance(cell, str) else cell.text
 
 
-# ---------------------------------------------------------------------- services
-
-
 def by_urgency(services: Sequence[ServiceView]) -> list[ServiceView]:
-    """What is not well stands first."""
-    return sorted(services, key=lambda one: (_URGENCY.get(render.service_state(one).style, 3), display_name(one.id)))
+    """Sort unhealthy services first."""
+    return sorted(
+        services, key=lambda one: (_URGENCY.get(response_tables.service_state(one).style, 3), display_name(one.id))
+    )
 
 
-def _services(news: News, width: int, *, shows_traffic: bool) -> Sheet:
+def _services(news: Snapshot, width: int, *, shows_traffic: bool) -> PaneTable:
     columns = [Column("SERVICE", shrinks_to=12), Column("READY", is_number=True), Column("STATE")]
     has_use, has_traffic = width >= WIDE or not shows_traffic, width >= WIDE or shows_traffic
     if has_use:
@@ -114,30 +113,30 @@ def _services(news: News, width: int, *, shows_traffic: bool) -> Sheet:
         cells: list[Cell | str] = [
             display_name(one.id),
             f"{one.ready}/{one.replicas}",
-            Cell(f"{render.service_state(one).text:<9}", render.service_state(one).style),
+            Cell(f"{response_tables.service_state(one).text:<9}", response_tables.service_state(one).style),
         ]
         if has_use:
-            cells += [_figure(news, one.id, "cpu_milli", lambda value: f"{value / 1000:.2f}", 5)]
-            cells += [_picture(news, one.id, "cpu_milli", 100), _figure(news, one.id, "memory_bytes", _bytes, 7)]
-        cells += [_figure(news, one.id, "answers_per_s", lambda value: f"{value:.0f}", 5)]
-        cells += [_picture(news, one.id, "answers_per_s", 10)]
+            cells += [_metric(news, one.id, "cpu_milli", lambda value: f"{value / 1000:.2f}", 5)]
+            cells += [_sparkline(news, one.id, "cpu_milli", 100), _metric(news, one.id, "memory_bytes", _bytes, 7)]
+        cells += [_metric(news, one.id, "answers_per_s", lambda value: f"{value:.0f}", 5)]
+        cells += [_sparkline(news, one.id, "answers_per_s", 10)]
         if has_traffic:
             errors = newest(news.trends.get((one.id, "error_share"), ()))
             cells += [Cell("" if errors is None else _share(errors), "red" if errors and errors >= 0.01 else "")]
-            cells += [_figure(news, one.id, "latency_p95_s", lambda value: f"{value * 1000:.0f}ms", 6)]
-            cells += [", ".join(render.route_text(route) for route in one.routes)]
+            cells += [_metric(news, one.id, "latency_p95_s", lambda value: f"{value * 1000:.0f}ms", 6)]
+            cells += [", ".join(response_tables.route_text(route) for route in one.routes)]
         rows.append(Row(str(one.id), cells))
-    said = "asking …" if news.services is None else "no services yet; try: orca deploy service.toml"
-    return Sheet(tuple(columns), rows, said)
+    said = "loading …" if news.services is None else "no services yet; try: orca deploy service.toml"
+    return PaneTable(tuple(columns), rows, said)
 
 
-def _figure(news: News, subject: str, figure: str, text: Callable[[float], str], width: int) -> str:
+def _metric(news: Snapshot, subject: str, figure: str, text: Callable[[float], str], width: int) -> str:
     value = newest(news.trends.get((subject, figure), ()))
     return " " * width if value is None else f"{text(value):>{width}}"
 
 
-def _picture(news: News, subject: str, figure: str, top_min: float) -> Cell:
-    """The last `POINTS` values in half as many columns: a bar is the higher of two."""
+def _sparkline(news: Snapshot, subject: str, figure: str, top_min: float) -> Cell:
+    """Render the last `POINTS` values as a sparkline, using the higher of each pair."""
     trend = news.trends.get((subject, figure), (None,) * POINTS)
     pairs = [[value for value in trend[at : at + 2] if value is not None] for at in range(0, POINTS, 2)]
     return Cell(bars([max(pair, default=None) for pair in pairs], top_min), "cyan")
@@ -151,22 +150,19 @@ def _share(value: float) -> str:
     return f"{value * 100:.0f}%"
 
 
-# ---------------------------------------------------------------------- nodes
-
-
-def _nodes(news: News, width: int) -> Sheet:
+def _nodes(news: Snapshot, width: int) -> PaneTable:
     columns = (
         Column("NODE", shrinks_to=8),
         Column("STATE"),
         Column("FOR" if width >= NODES_WIDE else "", is_number=True),
-        Column("COPIES", is_number=True),
+        Column("REPLICAS", is_number=True),
         Column("CPU", is_number=True),
         Column(""),
         Column("MEMORY", is_number=True),
         Column(""),
         Column("FREE", is_number=True),
     )
-    placed = copies_by_node(news)
+    placed = replicas_by_node(news)
     known = {node.facts.id: node for node in news.nodes}
     rows = []
     for one in sorted(news.members, key=lambda one: (_rank(one.state), one.name)):
@@ -176,25 +172,25 @@ def _nodes(news: News, width: int) -> Sheet:
         cells: list[Cell | str] = [
             clean(one.name) + (" ★" if one.id is not None and one.id == news.leader else ""),
             _node_state(one, node),
-            span(one.state_age_ms // 1000 * 1000) if width >= NODES_WIDE else "",
+            format_span(one.state_age_ms // 1000 * 1000) if width >= NODES_WIDE else "",
             "" if node is None else str(placed[node.facts.id]),
-            _figure(news, subject, "node_cpu_share", _share, 4),
-            _picture(news, subject, "node_cpu_share", 1.0),
-            _figure(news, subject, "node_memory_share", _share, 4),
-            _picture(news, subject, "node_memory_share", 1.0) if width >= NODES_FULL else "",
+            _metric(news, subject, "node_cpu_share", _share, 4),
+            _sparkline(news, subject, "node_cpu_share", 1.0),
+            _metric(news, subject, "node_memory_share", _share, 4),
+            _sparkline(news, subject, "node_memory_share", 1.0) if width >= NODES_FULL else "",
             "" if free is None else _share(free),
         ]
         rows.append(Row(one.name, cells))
-    return Sheet(columns, rows, news.refusals.get(Pane.NODES.value, "asking …"))
+    return PaneTable(columns, rows, news.refusals.get(Pane.NODES.value, "loading …"))
 
 
-def copies_by_node(news: News) -> Counter[NodeId]:
-    """How many copies are to run on each node."""
-    return Counter(copy.node for service in news.services or () for copy in current_copies(service))
+def replicas_by_node(news: Snapshot) -> Counter[NodeId]:
+    """Count the replicas assigned to each node."""
+    return Counter(copy.node for service in news.services or () for copy in current_replicas(service))
 
 
 def _rank(state: MemberState) -> int:
-    """Who is missed stands first, who went for good last."""
+    """Return the sort key: failing members first, permanently departed members last."""
     return 2 if state.is_for_good else 1 if state is MemberState.ALIVE else 0
 
 
@@ -210,7 +206,7 @@ def _node_state(member: MemberView, node: NodeView | None) -> Cell:
     )
 
 
-def _gpus(news: News) -> Sheet:
+def _gpus(news: Snapshot) -> PaneTable:
     columns = (
         Column("NODE", shrinks_to=8),
         Column("GPUS", shrinks_to=8),
@@ -218,41 +214,38 @@ def _gpus(news: News) -> Sheet:
         Column(""),
         Column("MEMORY", is_number=True),
         Column(""),
-        Column("HEAT", is_number=True),
+        Column("TEMP", is_number=True),
         Column("POWER", is_number=True),
     )
     rows = []
     for one in (node.facts for node in news.nodes if node.facts.gpus):
         cells: list[Cell | str] = [
             clean(one.name),
-            render.gpus_text(one.gpus),
-            _figure(news, one.id, "gpu_busy_share", _share, 4),
-            _picture(news, one.id, "gpu_busy_share", 1.0),
-            _figure(news, one.id, "gpu_memory_share", _share, 4),
-            _picture(news, one.id, "gpu_memory_share", 1.0),
-            _figure(news, one.id, "gpu_celsius", lambda value: f"{value:.0f}°C", 5),
-            _figure(news, one.id, "gpu_watts", lambda value: f"{value:.0f}W", 5),
+            response_tables.gpus_text(one.gpus),
+            _metric(news, one.id, "gpu_busy_share", _share, 4),
+            _sparkline(news, one.id, "gpu_busy_share", 1.0),
+            _metric(news, one.id, "gpu_memory_share", _share, 4),
+            _sparkline(news, one.id, "gpu_memory_share", 1.0),
+            _metric(news, one.id, "gpu_celsius", lambda value: f"{value:.0f}°C", 5),
+            _metric(news, one.id, "gpu_watts", lambda value: f"{value:.0f}W", 5),
         ]
         rows.append(Row(one.name, cells))
-    return Sheet(columns, rows, "no node has a GPU")
+    return PaneTable(columns, rows, "no node has a GPU")
 
 
-# ---------------------------------------------------------------------- alerts, events, logs
-
-
-def firing(news: News) -> list[AlertView]:
-    """What is wrong now, the worst first."""
+def firing(news: Snapshot) -> list[AlertView]:
+    """Return the firing alerts, most severe first."""
     found = [one for one in news.alerts if one.state is AlertState.FIRING]
     order = [Severity.ERROR, Severity.WARNING, Severity.INFO]
     return sorted(found, key=lambda one: (one.acknowledged is not None, order.index(one.severity), -one.since_ms))
 
 
-def _alerts(news: News) -> Sheet:
+def _alerts(news: Snapshot) -> PaneTable:
     columns = (
         Column("ALERT"),
-        Column("ABOUT", shrinks_to=10),
+        Column("SUBJECT", shrinks_to=10),
         Column("FOR", is_number=True),
-        Column("WHAT IS KNOWN", shrinks_to=12),
+        Column("SUMMARY", shrinks_to=12),
     )
     rows = [
         Row(
@@ -260,39 +253,39 @@ def _alerts(news: News) -> Sheet:
             [
                 Cell(one.rule.value, "dim" if one.acknowledged else _SEVERITIES[one.severity]),
                 clean(one.subject),
-                span(max(news.at_ms - one.since_ms, 0) // 1000 * 1000),
+                format_span(max(news.at_ms - one.since_ms, 0) // 1000 * 1000),
                 clean(one.facts[0] if one.facts else ""),
             ],
         )
         for one in firing(news)
     ]
-    return Sheet(columns, rows, news.refusals.get(Pane.ALERTS.value, "nothing is wrong"))
+    return PaneTable(columns, rows, news.refusals.get(Pane.ALERTS.value, "no alerts"))
 
 
-def _events(news: News) -> Sheet:
-    columns = (Column("AT"), Column("ABOUT", shrinks_to=8), Column("EVENT"))
+def _events(news: Snapshot) -> PaneTable:
+    columns = (Column("TIME"), Column("SUBJECT", shrinks_to=8), Column("EVENT"))
     rows = [
         Row(
             f"{one.node} {one.sequence}",
             [
-                Cell(render.clock_text(one.at_ms)[6:], "dim"),
+                Cell(response_tables.clock_text(one.at_ms)[6:], "dim"),
                 display_name(one.service) if one.service else _node_name(news, one.node),
                 Cell(clean(one.message), _SEVERITIES[one.severity]),
             ],
         )
         for one in news.events
     ]
-    return Sheet(columns, rows, news.refusals.get(Pane.EVENTS.value, "nothing has happened yet"))
+    return PaneTable(columns, rows, news.refusals.get(Pane.EVENTS.value, "no events yet"))
 
 
-def _node_name(news: News, node: str) -> str:
+def _node_name(news: Snapshot, node: str) -> str:
     return next((clean(one.name) for one in news.members if one.id == node), node)
 
 
-def _logs(news: News) -> Sheet:
+def _logs(news: Snapshot) -> PaneTable:
     rows = [
         Row(str(number), [Cell(f"{display_name(one.service)}.{one.slot + 1}", "cyan"), clean(one.text)])
         for number, one in enumerate(news.lines, news.lines_before)
     ]
-    said = "choose a service" if news.logs_of is None else f"{display_name(news.logs_of)} has said nothing"
-    return Sheet((Column("COPY"), Column("LINE")), rows, news.refusals.get(Pane.LOGS.value, said))
+    said = "select a service" if news.logs_of is None else f"no logs from {display_name(news.logs_of)}"
+    return PaneTable((Column("REPLICA"), Column("LINE")), rows, news.refusals.get(Pane.LOGS.value, said))

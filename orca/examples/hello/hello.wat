@@ -1,12 +1,12 @@
-;; A whole HTTP service in one screen: WAGI, that is CGI for WebAssembly.
+;; A complete HTTP service using WAGI, which is CGI for WebAssembly.
 ;;
-;; For every request the node starts this module afresh. The request is in the
-;; environment (REQUEST_METHOD, PATH_INFO, …); what is written to standard output,
-;; header lines, an empty line and a body, is the response.
+;; The node starts a new instance for every request. The request is in the
+;; environment (REQUEST_METHOD, PATH_INFO, …). The module writes the response to
+;; standard output: header lines, an empty line and the body.
 ;;
 ;; Memory:      16  scratch words and the one iovec of the final write
 ;;             256  constant text
-;;            4096  the response being put together
+;;            4096  the response buffer
 ;;          131072  the environment: pointers first, then the `NAME=value` strings
 (module
   (import "wasi_snapshot_preview1" "environ_sizes_get" (func $environ_sizes_get (param i32 i32) (result i32)))
@@ -24,7 +24,7 @@
   (global $end (mut i32) (i32.const 4096)) ;; where the next byte of the response goes
   (global $variables (mut i32) (i32.const 0)) ;; how many environment variables there are
 
-  ;; Append `length` bytes at `from` to the response, as far as there is room.
+  ;; Append `length` bytes at `from` to the response, if they fit.
   (func $append (param $from i32) (param $length i32)
     (if (i32.gt_u (i32.add (global.get $end) (local.get $length)) (i32.const 131072)) (then (return)))
     (memory.copy (global.get $end) (local.get $from) (local.get $length))
@@ -41,7 +41,7 @@
       (br $next))
     (unreachable))
 
-  ;; One line of the answer: the 12 bytes of the label, then the value of the variable
+  ;; Append one line: the 12 bytes of the label, then the value of the variable
   ;; whose `NAME=`, `length` bytes long, follows the label.
   (func $show (param $label i32) (param $length i32) (local $i i32) (local $text i32) (local $stop i32)
     (call $append (local.get $label) (i32.const 12))
@@ -54,7 +54,7 @@
           (i32.eqz (call $starts_with (local.get $text) (i32.add (local.get $label) (i32.const 12)) (local.get $length))))
         (local.set $text (i32.add (local.get $text) (local.get $length)))
         (local.set $stop (local.get $text))
-        (block $ended ;; the value goes on to its NUL
+        (block $ended ;; find the terminating NUL
           (loop $more
             (br_if $ended (i32.eqz (i32.load8_u (local.get $stop))))
             (local.set $stop (i32.add (local.get $stop) (i32.const 1)))
@@ -77,7 +77,7 @@
     (call $show (i32.const 352) (i32.const 15))
     (call $show (i32.const 384) (i32.const 10))
 
-    ;; Write it all: an iovec of (address, length), to file descriptor 1.
+    ;; Write the response: an iovec of (address, length), to file descriptor 1.
     (i32.store (i32.const 24) (i32.const 4096))
     (i32.store (i32.const 28) (i32.sub (global.get $end) (i32.const 4096)))
     (drop (call $fd_write (i32.const 1) (i32.const 24) (i32.const 1) (i32.const 16)))))

@@ -1,4 +1,4 @@
-# An ordinary Compose file: `docker compose up` reads it as well as `orca deploy`.
+# An ordinary Compose file: it works with both `docker compose up` and `orca deploy`.
 name: shop
 
 x-service: &service

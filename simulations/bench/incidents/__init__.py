@@ -1,9 +1,11 @@
-"""Incidents with the cause that each had, to measure how often it is found: events, what the program printed, a label.
+"""A corpus of model-labelled incidents for measuring cause ranking. Each has events, program output and a cause.
 
-`recorded*.toml`: redis, nginx, PostgreSQL, MariaDB, HAProxy, Mosquitto, Node.js, Ruby, PHP, Python and Docker, really
-made to fail; their output is as they printed it. `own_words*.toml`: programs that say in their own words what no list
-of messages has; written down, not recorded. The halves called `held_out` were not looked at while the ranking was made.
-`recorded_nodes.toml`: real nodes that were made to fail, with the events that the cluster then had.
+- `recorded*.toml`: verbatim output from induced failures of redis, nginx, PostgreSQL, MariaDB, HAProxy, Mosquitto,
+  Node.js, Ruby, PHP, Python and Docker.
+- `own_words*.toml`: failures in unusual wording that no list of known messages covers. Model-written, not recorded.
+- `recorded_nodes.toml`: the cluster's events after induced failures of real nodes.
+
+The `held_out` halves were not consulted while the ranking was developed.
 """
 
 from pathlib import Path
@@ -11,8 +13,8 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.catalogue import CATALOGUE
-from node.alerts.rules import evaluate
+from node.alerts.cause_catalog import CATALOGUE
+from node.alerts.rule_engine import evaluate
 from orca.model.alert import AlertView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -25,9 +27,9 @@ _TIMES: Final = 3
 
 
 class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One incident. `cause`: a key of the catalogue, or a cause of the rules; `telling`: the line that says it.
+    """One incident. `cause` is a catalog key or a cause given by the rules; `telling` is the line that reveals it.
 
-    One of nodes has its `events` as they were recorded, and the names of its `nodes`.
+    A node incident has its recorded `events` and the names of its `nodes`.
     """
 
     name: str
@@ -42,7 +44,7 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     @property
     def expected(self) -> str:
-        """The cause as alerts word it."""
+        """The cause as it is worded in alerts."""
         return next((one.cause for one in CATALOGUE if one.key == self.cause), self.cause)
 
 
@@ -51,18 +53,18 @@ class _File(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 def read_incidents(name: str) -> tuple[Incident, ...]:
-    """Those of one of `SETS`."""
+    """Read the incidents of one of `SETS`."""
     return msgspec.toml.decode((HERE / f"{name}.toml").read_bytes(), type=_File).incident
 
 
 def alert_of(incident: Incident) -> AlertView:
-    """The alert that the rules make of its events."""
-    events, names = incident.events or _events_of_copy(incident), incident.nodes or {_NODE: "one"}
+    """Return the alert that the rules raise for the incident's events."""
+    events, names = incident.events or _replica_events(incident), incident.nodes or {_NODE: "one"}
     found = evaluate(events, events[-1].at_ms, names, frozenset(names.values()))
     return next(one for one in found if one.rule.value == incident.rule)
 
 
-def _events_of_copy(incident: Incident) -> tuple[NodeEvent, ...]:
+def _replica_events(incident: Incident) -> tuple[NodeEvent, ...]:
     events: list[NodeEvent] = []
 
     def tell(kind: EventKind, message: str, code: int | None = None) -> None:

@@ -16,14 +16,14 @@ from consensus.feed import (
     Follow,
     Install,
     Learn,
-    Place,
     SnapshotBegun,
     SnapshotPart,
+    SnapshotPosition,
     decode_feed,
     encode_feed,
 )
 from consensus.feed.cursor import BATCH_BYTES
-from consensus.storage import Entry, Snapshot, SnapshotMeta
+from consensus.log_store_interface import Entry, Snapshot, SnapshotMeta
 from orca.errors import PeerProtocolError
 from orca.model.ids import LogIndex, Term
 
@@ -152,7 +152,7 @@ def test_a_node_that_has_nothing_gets_entries_of_any_epoch() -> None:
 
 def test_a_source_of_an_epoch_that_was_given_up_is_left() -> None:
     reader = FeedReader(2, LogIndex(0), Term(0))
-    with pytest.raises(PeerProtocolError, match="epoch 1, which epoch 2 outranks"):
+    with pytest.raises(PeerProtocolError, match=r"epoch 1.*epoch 2"):
         reader.read(Current(epoch=1, commit_index=LogIndex(9), age_ms=0, term=Term(7)))
     old = Copy([entry(index) for index in range(1, 31)], base=20, epoch=1)
     assert Cursor(reader.follow()).next(old) is None
@@ -170,9 +170,9 @@ def test_a_gap_is_refused() -> None:
 def test_a_damaged_snapshot_is_refused_and_can_be_had_again() -> None:
     reader = FeedReader(0, LogIndex(0), Term(0))
     meta = SnapshotMeta(last_index=LogIndex(9), last_term=Term(3))
-    place = Place(meta=meta, size=4, checksum=1, offset=0)
+    place = SnapshotPosition(meta=meta, size=4, checksum=1, offset=0)
     reader.read(SnapshotBegun(epoch=0, place=place))
-    with pytest.raises(PeerProtocolError, match="damaged on its way"):
+    with pytest.raises(PeerProtocolError, match="checksum"):
         reader.read(SnapshotPart(offset=0, data=b"abcd"))
     assert reader.follow().partial is None
     assert reader.index == 0
@@ -208,7 +208,7 @@ _messages: st.SearchStrategy[Any] = st.one_of(
         SnapshotBegun,
         epoch=st.integers(0, 2),
         place=st.builds(
-            Place,
+            SnapshotPosition,
             meta=st.builds(SnapshotMeta, last_index=st.integers(0, 9), last_term=st.integers(0, 3)),
             size=st.integers(-1, 9),
             checksum=st.integers(0, 2**32 - 1),

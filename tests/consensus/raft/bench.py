@@ -2,6 +2,7 @@
 
 import random
 
+from consensus.log_store_interface import HardState, LoadedLog
 from consensus.raft import (
     Effect,
     Message,
@@ -20,7 +21,6 @@ from consensus.raft.messages import (
     RequestVote,
     VoteReply,
 )
-from consensus.storage import HardState, LoadedLog
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 from tests.contracts.log_store import entries_from

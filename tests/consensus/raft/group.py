@@ -8,17 +8,18 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
+from consensus.log_store_interface import Entry, EntryKind, LoadedLog, MemoryLogStore
 from consensus.raft import (
     Accepted,
     Apply,
     Effect,
     Event,
     LeaderChanged,
+    LogMessage,
     MembershipChanged,
     MembershipProposed,
     Message,
     MessageReceived,
-    Noted,
     Outranked,
     ProposalId,
     ProposalLost,
@@ -39,7 +40,6 @@ from consensus.raft import (
     decode_message,
     encode_message,
 )
-from consensus.storage import Entry, EntryKind, LoadedLog, MemoryLogStore
 from orca.errors import StoreFullError
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
@@ -213,7 +213,7 @@ class Group:
                 member.applied_index = snapshot.meta.last_index
             case Outranked(epoch=epoch):
                 member.outranked_by = epoch
-            case Noted(message=message):
+            case LogMessage(message=message):
                 self.notes.append(f"{node}: {message}")
             case _:
                 self._take_answer(node, effect)

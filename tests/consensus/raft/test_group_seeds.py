@@ -89,7 +89,7 @@ def test_lives_are_eventful() -> None:
     assert sum(len(group.safety.leaders) for group in groups) > 100
     assert sum(len(group.lost) for group in groups) > 10
     assert sum(len(group.changes()) for group in groups) > 50
-    for words in ("come from a snapshot", "no quorum answered", "nothing of the last step was saved"):
+    for words in ("restored snapshot", "no response from a quorum", "step rolled back"):
         assert words in notes
 
 

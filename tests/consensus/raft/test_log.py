@@ -1,7 +1,7 @@
 import pytest
 
+from consensus.log_store_interface import Membership, SnapshotMeta
 from consensus.raft.log import RaftLog
-from consensus.storage import Membership, SnapshotMeta
 from orca.model.ids import LogIndex, Term
 from tests.contracts.log_store import entries_from
 
@@ -19,9 +19,9 @@ def test_slice_takes_both_ends_and_refuses_what_is_not_there() -> None:
     log = make_log()
     assert [entry.index for entry in log.slice(LogIndex(4), LogIndex(5))] == [4, 5]
     assert log.slice(LogIndex(7), LogIndex(6)) == ()
-    with pytest.raises(AssertionError, match="compacted away"):
+    with pytest.raises(AssertionError, match="compacted"):
         log.slice(LogIndex(3), LogIndex(5))
-    with pytest.raises(AssertionError, match="after the newest"):
+    with pytest.raises(AssertionError, match="after the last"):
         log.slice(LogIndex(4), LogIndex(7))
 
 

@@ -2,6 +2,17 @@ import random
 
 import pytest
 
+from consensus.log_store_interface import (
+    Entry,
+    EntryKind,
+    HardState,
+    LoadedLog,
+    LogWrite,
+    Membership,
+    Snapshot,
+    SnapshotMeta,
+    encode_membership,
+)
 from consensus.raft import (
     Accepted,
     Apply,
@@ -27,17 +38,6 @@ from consensus.raft import (
     collect_write,
 )
 from consensus.raft.messages import HeartbeatReply
-from consensus.storage import (
-    Entry,
-    EntryKind,
-    HardState,
-    LoadedLog,
-    LogWrite,
-    Membership,
-    Snapshot,
-    SnapshotMeta,
-    encode_membership,
-)
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 from tests.consensus.raft.bench import B, Bench, C
@@ -158,7 +158,7 @@ def test_too_large_proposal_is_rejected_and_its_neighbours_are_not() -> None:
     rejected = effects[1]
     assert isinstance(rejected, ProposalRejected)
     assert (rejected.proposal_id, rejected.reason) == (1, RejectReason.TOO_LARGE)
-    assert "5 bytes, at most 4" in rejected.detail
+    assert "limit of 4" in rejected.detail
     assert [type(e) for e in machine.step(proposal(3, b"12345"), NOW)] == [ProposalRejected]
 
 
@@ -248,7 +248,7 @@ def test_failed_save_of_a_snapshot_keeps_the_whole_log() -> None:
 def test_failed_save_without_a_save_is_a_bug() -> None:
     machine = make_leader()
     machine.step(ReadRequested(read_id=ReadId(1)), NOW)
-    with pytest.raises(AssertionError, match="saved nothing"):
+    with pytest.raises(AssertionError, match="no saves"):
         machine.step(SaveFailed(detail="no room"), NOW)
 
 

@@ -4,6 +4,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
+from consensus.log_store_interface import Entry, MemoryLogStore
 from consensus.raft import (
     Accepted,
     Apply,
@@ -23,7 +24,6 @@ from consensus.raft import (
     Tick,
     collect_write,
 )
-from consensus.storage import Entry, MemoryLogStore
 from orca.errors import StoreFullError
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant

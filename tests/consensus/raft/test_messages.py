@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from consensus.log_store_interface import Entry, EntryKind, Membership, SnapshotMeta, encode_membership
 from consensus.raft.messages import (
     MESSAGE_BYTES_MAX,
     AppendEntries,
@@ -29,8 +30,7 @@ from consensus.raft.messages import (
     decode_message,
     encode_message,
 )
-from consensus.raft.requests import ProposalId, ReadId, RejectReason
-from consensus.storage import Entry, EntryKind, Membership, SnapshotMeta, encode_membership
+from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
 from orca.errors import PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
 from tests.contracts.log_store import entries_from
@@ -123,12 +123,12 @@ def test_what_no_correct_peer_sends_never_reaches_the_machine(what: str) -> None
 
 
 def test_an_unknown_kind_of_message_is_refused_by_name() -> None:
-    with pytest.raises(PeerProtocolError, match="makes no sense"):
+    with pytest.raises(PeerProtocolError, match="Surrender"):
         decode_message(msgspec.msgpack.encode({"type": "Surrender", "term": 1, "epoch": 0}))
 
 
 def test_a_message_that_is_too_long_is_refused_unread() -> None:
-    with pytest.raises(PeerProtocolError, match="at most"):
+    with pytest.raises(PeerProtocolError, match=str(MESSAGE_BYTES_MAX)):
         decode_message(bytes(MESSAGE_BYTES_MAX + 1))
 
 

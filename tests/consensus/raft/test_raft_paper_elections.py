@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from consensus.log_store_interface import HardState, LoadedLog
 from consensus.raft import (
     LeaderChanged,
     Message,
@@ -23,7 +24,6 @@ from consensus.raft.messages import (
     PreVoteReply,
     VoteReply,
 )
-from consensus.storage import HardState, LoadedLog
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 from tests.consensus.raft.bench import START, A, B, Bench, C, D, E, T, append, heartbeat, sent, vote_request

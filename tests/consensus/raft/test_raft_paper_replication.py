@@ -2,6 +2,7 @@
 
 import pytest
 
+from consensus.log_store_interface import Entry
 from consensus.raft import (
     Apply,
     MessageReceived,
@@ -18,7 +19,6 @@ from consensus.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from consensus.storage import Entry
 from orca.model.ids import LogIndex, NodeId, Term
 from tests.consensus.raft.bench import A, B, Bench, C, D, E, append, heartbeat, sent
 
@@ -119,7 +119,7 @@ def test_a_committed_entry_is_never_removed() -> None:
     bench.hear(B, append(1, (0, 0), 1, 1, commit=2))
     reply = sent(bench.hear(B, append(1, (0, 0), 1)))
     assert reply == [AppendReply(term=Term(1), epoch=0, is_accepted=True, index=LogIndex(2))]
-    with pytest.raises(AssertionError, match="is committed up to 2, and conflicts"):
+    with pytest.raises(AssertionError, match=r"conflict.*committed up to 2"):
         bench.machine._remove_conflict(LogIndex(2))
 
 

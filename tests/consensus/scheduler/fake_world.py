@@ -5,20 +5,20 @@ from typing import Any
 
 import msgspec
 
-from consensus.scheduler.beliefs import Beliefs
+from consensus.scheduler.capacity import NodeTable, build_node_table
 from consensus.scheduler.feasible import misplacement
-from consensus.scheduler.fleet import Fleet, fleet_of
-from consensus.scheduler.plan import Plan, Planner, make_plan
+from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.planner import Plan, Planner, make_plan
 from consensus.scheduler.reconcile import effective_order, healthy_after_ms, is_healthy
-from consensus.scheduler.stages import copies_wanted
+from consensus.scheduler.staged_rollout import desired_new_replicas
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.deploying import UpdateOrder
+from orca.model.core_api_view import RolloutState
 from orca.model.gpu import GpuFacts
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts, RuntimeState
+from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
-from orca.model.view import RolloutState
 from tests.consensus.intent import Cluster, CountingIds
 
 
@@ -55,6 +55,7 @@ class World(Cluster):
     bad_images: set[str] = field(default_factory=set)
     plan: Plan | None = None
     departed: dict[NodeId, WallMs] = field(default_factory=dict)
+    host_responses: dict[NodeId, WallMs] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         super().__init__()
@@ -64,7 +65,7 @@ class World(Cluster):
         self._known: dict[AllocationId, AllocationStatus] = {}
 
     @property
-    def beliefs(self) -> Beliefs:
+    def beliefs(self) -> ObservedState:
         """As a node has them: with a number for each service that grows when a status of it changes."""
         for name in {*self._known, *self.statuses}:
             before, after = self._known.get(name), self.statuses.get(name)
@@ -72,16 +73,17 @@ class World(Cluster):
             if before is not after and one is not None:
                 self.versions[one.service] = self.versions.get(one.service, 0) + 1
         self._known = dict(self.statuses)
-        return Beliefs(
+        return ObservedState(
             nodes={node.id: node for node in self.nodes},
             statuses=self.statuses,
             departed=self.departed,
+            host_responses=self.host_responses,
             status_versions=self.versions,
         )
 
-    def fleet(self) -> Fleet:
+    def fleet(self) -> NodeTable:
         """What is reserved where."""
-        return fleet_of(self.state, self.beliefs)
+        return build_node_table(self.state, self.beliefs)
 
     # -------------------------------------------------------------------- planning
 
@@ -123,7 +125,7 @@ class World(Cluster):
             assert len(existing) <= wanted, f"{len(existing)} copies exist of {wanted}, and old ones stop first"
         if new and record.is_staged:
             leaving = sum(self._leaves(one) for one in running)
-            most = wanted + max(1, surge) + copies_wanted(record) + leaving
+            most = wanted + max(1, surge) + desired_new_replicas(record) + leaving
             assert len(running) <= most, f"{len(running)} copies of {wanted}"
         elif new:
             assert len(running) <= wanted + (0 if stop_first else surge), f"{len(running)} copies of {wanted}"

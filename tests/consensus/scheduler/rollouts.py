@@ -3,6 +3,7 @@
 from typing import Any
 
 from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceName
 from orca.model.spec import (
     DependencyCondition,
@@ -12,7 +13,6 @@ from orca.model.spec import (
     RestartPolicy,
     RestartSpec,
 )
-from orca.model.view import RolloutState
 from tests.consensus.intent import make_spec
 from tests.consensus.scheduler.fake_world import World
 

@@ -4,16 +4,16 @@ from typing import Any
 
 import pytest
 
-from consensus.scheduler.reasons import copy_reason
-from consensus.scheduler.reconcile import look
+from consensus.scheduler.placement_explanation import explain_allocation
+from consensus.scheduler.reconcile import build_context
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.allocation import DesiredStatus, Phase
-from orca.model.deploying import DeployStrategy, JobSpec
+from orca.model.core_api_view import ChangeAction, RolloutState
 from orca.model.ids import ServiceId, ServiceName
-from orca.model.job import DEPLOY_JOB
+from orca.model.job_derivation import DEPLOY_JOB
+from orca.model.rollout_settings import DeployStrategy, JobSpec
 from orca.model.spec import RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode
 from orca.model.units import WallMs
-from orca.model.view import ChangeAction, RolloutState
 from tests.consensus.intent import make_spec
 from tests.consensus.scheduler.fake_world import World
 from tests.consensus.scheduler.rollouts import rolled_out, wanted
@@ -33,8 +33,8 @@ def end(world: World, job: str, phase: Phase = Phase.COMPLETED, **fields: Any) -
 
 def why(world: World) -> str:
     """Why the first copy is where it is."""
-    situation = look(world.state, world.beliefs, WallMs(world.at_ms))
-    return copy_reason(situation, world.fleet(), world.copies()[0])
+    situation = build_context(world.state, world.beliefs, WallMs(world.at_ms))
+    return explain_allocation(situation, world.fleet(), world.copies()[0])
 
 
 def images(world: World) -> set[str]:
@@ -55,13 +55,13 @@ def test_no_new_copy_starts_before_the_job_has_ended_well_and_the_old_revision_i
     job = world.record(BEFORE).spec
     assert (job.source.command, job.labels) == (("migrate",), {DEPLOY_JOB: "web"})  # type: ignore[union-attr]
     assert world.plan is not None
-    assert world.plan.blocked[ServiceId("default/web")] == "waits for web-before to be completed"
+    assert world.plan.blocked[ServiceId("default/web")] == "waiting for web-before to be completed"
     lost = world.copies()[0]
     world.report(lost.id, Phase.FAILED)
     world.think_all()
     assert images(world) == {"web:1"}, "what is lost is made again as it was"
     assert len(wanted(world)) == 2
-    assert "serves until web-before is complete" in why(world)
+    assert "serves until web-before completes" in why(world)
     end(world, BEFORE)
     world.settle()
     assert images(world) == {"web:2"}
@@ -76,9 +76,9 @@ def test_a_job_that_fails_fails_the_rollout_and_nothing_that_works_has_changed()
     world.settle()
     rollout = world.record().rollout
     assert rollout.state is RolloutState.FAILED
-    assert rollout.message == "web-before, the job before it, failed: web-before.1 failed: exit code 3"
+    assert rollout.message == "pre-deploy job web-before failed: web-before.1 failed: exit code 3"
     assert [one.id for one in world.copies()] == before
-    assert why(world) == "is of an older revision, and serves on, as revision 2 failed"
+    assert why(world) == "runs an older revision and keeps serving because revision 2 failed"
     assert world.record(AFTER).is_stopped
     assert not world.copies(AFTER)
     world.put(make_spec(image="web:2", replicas=2, deploy=MIGRATE))
@@ -141,7 +141,7 @@ def test_while_the_job_runs_no_other_revision_comes_but_the_way_back_is_open_and
     world.think_all()
     refused = world.put(make_spec(image="web:3", deploy=MIGRATE))
     assert refused.error == "conflict"
-    assert "end it with `orca stop web-before`" in refused.message
+    assert "`orca stop web-before`" in refused.message
     assert not world.put(make_spec(image="web:2", deploy=MIGRATE, replicas=2)).error
     assert world.record().rollout.waits_for == BEFORE
     assert not world.roll_back("default/web", 1).error
@@ -175,7 +175,7 @@ def test_a_job_that_hangs_fails_the_rollout_in_time_and_is_left_alone() -> None:
     assert world.plan is not None
     world.at_ms += 600_000
     world.think_all()
-    assert "did not end within 10m; it still runs" in world.record().rollout.message
+    assert "did not finish within 10m" in world.record().rollout.message
     assert world.record().rollout.is_way_back
     assert world.copies(BEFORE)[0].desired is DesiredStatus.RUNNING
     world.report(copy.id, Phase.COMPLETED)
@@ -216,4 +216,4 @@ def test_a_service_takes_its_jobs_with_it_and_a_prune_leaves_them() -> None:
     world.remove("default/web")
     assert not world.state.services
     world.put(make_spec("web-before"))
-    assert "another service of that name" in world.put(make_spec(deploy=MIGRATE)).message
+    assert "another service" in world.put(make_spec(deploy=MIGRATE)).message

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from consensus.state.records import NodeRecord
+from orca.model.core_api_view import RolloutState
 from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId, ServiceId
 from orca.model.node import RuntimeState
@@ -16,7 +17,6 @@ from orca.model.spec import (
     ServiceSpec,
 )
 from orca.model.units import Bytes, MilliCpu, WallMs
-from orca.model.view import RolloutState
 from tests.consensus.intent import make_spec
 from tests.consensus.scheduler.fake_world import World, gpus, make_node
 from tests.consensus.scheduler.rollouts import rolled_out, wanted
@@ -26,7 +26,7 @@ def test_a_copy_that_no_node_can_take_is_blocked_with_every_reason() -> None:
     world = World(nodes=(make_node("a", cpu=100), make_node("b", accepts_work=False, refusal="is drained")))
     world.put(make_spec(resources=Resources(cpu_milli=MilliCpu(200)), deploy={"deadline_s": 10}))
     world.think_all()
-    reason = "no node can take it: a has 0.1 cpu, a copy wants 0.2; b is drained"
+    reason = "no eligible node: a has 0.1 cpu, a replica needs 0.2; b is drained"
     assert world.plan is not None
     assert world.plan.blocked == {"default/web": reason}
     world.settle()
@@ -39,12 +39,12 @@ def test_a_copy_that_no_node_can_take_is_blocked_with_every_reason() -> None:
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
-        ({"placement": PlacementSpec(node="b")}, "is not the node b that placement.node names"),
-        ({"placement": PlacementSpec(labels={"disk": "ssd"})}, "label disk is hdd, placement.labels wants ssd"),
+        ({"placement": PlacementSpec(node="b")}, "does not match placement.node b"),
+        ({"placement": PlacementSpec(labels={"disk": "ssd"})}, "label disk is hdd, but placement.labels requires ssd"),
         ({"placement": PlacementSpec(spread="zone")}, "has no label zone to spread over"),
         (
             {"resources": Resources(memory_bytes=Bytes(2**34))},
-            "has 8.0 GiB memory, a copy wants 16 GiB",
+            "has 8.0 GiB memory, a replica needs 16 GiB",
         ),
     ],
 )
@@ -53,7 +53,7 @@ def test_every_refusal_has_its_reason(fields: dict[str, Any], reason: str) -> No
     world.put(make_spec(**fields))
     world.think_all()
     assert world.plan is not None
-    assert world.plan.blocked[ServiceId("default/web")] == f"no node can take it: a {reason}"
+    assert world.plan.blocked[ServiceId("default/web")] == f"no eligible node: a {reason}"
 
 
 def waited_ms(world: World, spec: ServiceSpec) -> int:
@@ -62,7 +62,7 @@ def waited_ms(world: World, spec: ServiceSpec) -> int:
     world.settle()
     rollout = world.record().rollout
     assert rollout.state is RolloutState.FAILED
-    assert rollout.message.startswith("no node can take it: a ")
+    assert rollout.message.startswith("no eligible node: a ")
     assert rollout.ended_at_ms is not None
     return rollout.ended_at_ms - rollout.started_at_ms
 
@@ -119,7 +119,7 @@ def test_a_node_whose_engine_is_away_takes_nothing_and_keeps_what_it_has() -> No
     world.think_all()
     assert len(wanted(world)) == 1
     assert world.plan is not None
-    assert "docker is not available there: it hangs" in world.plan.blocked[ServiceId("default/web")]
+    assert "no working docker runtime: it hangs" in world.plan.blocked[ServiceId("default/web")]
 
 
 def test_no_host_port_is_given_twice_and_it_is_free_when_its_holder_has_ended() -> None:
@@ -153,13 +153,13 @@ def test_a_copy_has_gpus_for_itself_and_who_finds_none_waits_until_they_are_free
     world.settle()
     assert world.plan is not None
     assert world.plan.blocked[ServiceId("default/big")] == (
-        "no node can take it: a has 0 of 1 GPUs left that fit, a copy wants 1 GPU (a100, 40 GiB); "
-        "b has no GPU, a copy wants 1 GPU (a100, 40 GiB)"
+        "no eligible node: a has 0 of 1 matching GPUs left, a replica needs 1 GPU (a100, 40 GiB); "
+        "b has no GPU, a replica needs 1 GPU (a100, 40 GiB)"
     )
     world.put(make_spec("any", replicas=0, resources=Resources(gpu=GpuRequest())))
     world.put(make_spec("huge", resources=Resources(gpu=GpuRequest(count=2))))
     world.settle()
-    assert "a has 1 of 2 GPUs left that fit, a copy wants 2 GPUs" in world.plan.blocked[ServiceId("default/huge")]
+    assert "a has 1 of 2 matching GPUs left, a replica needs 2 GPUs" in world.plan.blocked[ServiceId("default/huge")]
 
 
 def test_zones_are_filled_evenly() -> None:

@@ -8,8 +8,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus, Phase
-from orca.model.deploying import DeployStrategy, JobSpec, UpdateOrder
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId
+from orca.model.rollout_settings import DeployStrategy, JobSpec, UpdateOrder
 from orca.model.spec import (
     HttpCheck,
     MountSpec,
@@ -21,7 +22,6 @@ from orca.model.spec import (
     ServiceSpec,
 )
 from orca.model.units import MilliCpu
-from orca.model.view import RolloutState
 from tests.consensus.intent import make_spec
 from tests.consensus.scheduler.fake_world import World
 

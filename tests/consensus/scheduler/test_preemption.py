@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.scheduler.plan import preview
-from consensus.scheduler.preemption import find_way
+from consensus.scheduler.planner import preview
+from consensus.scheduler.preemption import find_preemption
 from consensus.state.commands import Eviction
 from orca.model.allocation import Allocation, DesiredStatus
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, display_name
 from orca.model.spec import PREEMPTION_DISTANCE, Resources, RestartPolicy, RestartSpec, ServiceMode, ServiceSpec
 from orca.model.units import MilliCpu
-from orca.model.view import RolloutState
 from tests.consensus.intent import make_spec
 from tests.consensus.scheduler.fake_world import World, make_node
 
@@ -54,7 +54,7 @@ def test_the_fewest_and_lowest_make_room_and_wait_with_a_reason() -> None:
     world.put(sized("high", 60, 2000, preempts=True))
     world.think()
     assert world.plan is not None
-    assert world.plan.blocked[ServiceId("default/high")] == "waits for room on a, which low.2, lower.1 makes"
+    assert world.plan.blocked[ServiceId("default/high")] == "waiting for low.2, lower.1 to free capacity on a"
     world.settle()
     assert world.names() == ["low.2", "lower.1"]
     assert world.serving("default/high") == 1
@@ -116,8 +116,8 @@ def test_a_plan_says_who_would_have_to_go() -> None:
     world = crowded(sized("low", 10, copies=4))
     spec = sized("high", 90, 2000, 3, preempts=True)
     first, second, rest = preview(world.state, world.fleet(), spec, 3, world.statuses)
-    assert (first.node_name, first.reason) == ("a", "in the place of low.3, low.4")
-    assert second.reason.startswith("in the place of low.1, low.2")
+    assert (first.node_name, first.reason) == ("a", "preempting low.3, low.4")
+    assert second.reason.startswith("preempting low.1, low.2")
     assert (rest.node, rest.copies) == (None, 1)
     assert not world.evicted
 
@@ -154,7 +154,7 @@ def test_it_comes_to_rest_and_leaves_nobody_outside_who_may_come_in(
     for record in world.state.services.values():
         running = [one for one in world.copies(record.id) if one.desired is DesiredStatus.RUNNING]
         if record.spec.preempts and len(running) < record.replicas and record.rollout.state is not RolloutState.FAILED:
-            assert find_way(world.state, world.statuses, world.fleet(), record.spec) is None
+            assert find_preemption(world.state, world.statuses, world.fleet(), record.spec) is None
     world.at_ms += 1_000_000
     world.settle()
     assert len(world.evicted) == evictions, "it goes on for ever"

@@ -7,13 +7,13 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.scheduler.beliefs import Beliefs
-from consensus.scheduler.feasible import Bounds, lasting_refusal, refusal
-from consensus.scheduler.fleet import Fleet
-from consensus.scheduler.plan import make_plan
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.feasible import AllowedNodes, check_node, check_static_fit
+from consensus.scheduler.node_snapshot import snapshot_nodes
+from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.planner import make_plan
 from consensus.scheduler.rank import choose_nodes
-from consensus.scheduler.site import sites_of
-from consensus.state.allocations import AllocationTable
+from consensus.state.allocation_table import AllocationTable
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan
 from consensus.state.records import DrainRecord, NodeRecord
@@ -88,18 +88,20 @@ def test_columns_and_scalars_choose_the_same_nodes(
 ) -> None:
     cluster, rng = Cluster(), random.Random(seed)
     admit(cluster.state, facts, rng)
-    beliefs = Beliefs(nodes={one.id: one for one in facts})
-    one_by_one, in_columns = Fleet(columns_from=10**9), Fleet(columns_from=0)
+    beliefs = ObservedState(nodes={one.id: one for one in facts})
+    one_by_one, in_columns = NodeTable(columns_from=10**9), NodeTable(columns_from=0)
     for fleet in (one_by_one, in_columns):
         fleet.refresh(cluster.state, beliefs)
     for name in ("db", "web", "api", "web"):
         spec = data.draw(specs(name))
-        bounds = data.draw(st.sampled_from([None, Bounds(frozenset({NodeId("n-n0"), NodeId("n-n1")}), "has no data")]))
+        bounds = data.draw(
+            st.sampled_from([None, AllowedNodes(frozenset({NodeId("n-n0"), NodeId("n-n1")}), "has no data")])
+        )
         number = data.draw(st.integers(0, 9))
         chosen = choose_nodes(spec, one_by_one, number, bounds)
         assert choose_nodes(spec, in_columns, number, bounds) == chosen
         if len(chosen) < number:
-            refused = [refusal(spec, site, one_by_one.usage(site.id), bounds) for site in one_by_one.sites]
+            refused = [check_node(spec, site, one_by_one.usage(site.id), bounds) for site in one_by_one.sites]
             assert all(refused), "a node could have taken one more"
 
 
@@ -116,10 +118,10 @@ def test_a_plan_never_fills_over_and_every_copy_is_where_its_service_may_be(
     for _ in range(3):
         world.think()
         world.obey()
-    for site in sites_of({one.id: one for one in facts}, world.state.nodes):
-        for one in world.state.copies.of_node(site.id).values():
+    for site in snapshot_nodes({one.id: one for one in facts}, world.state.nodes):
+        for one in world.state.allocation_table.of_node(site.id).values():
             spec = world.state.spec_of(one)
-            assert lasting_refusal(spec, site) is None
+            assert check_static_fit(spec, site) is None
             most = spec.placement.copies_per_node_max
             own = world.fleet().usage(site.id).copies[spec.id]
             assert most is None or own <= most
@@ -149,7 +151,7 @@ def test_the_same_facts_in_another_order_make_the_same_plan(
         nodes=shuffled(world.state.nodes),
         allocations=AllocationTable(shuffled(world.state.allocations)),
     )
-    beliefs = Beliefs(nodes=shuffled(world.beliefs.nodes), statuses=shuffled(world.statuses))
+    beliefs = ObservedState(nodes=shuffled(world.beliefs.nodes), statuses=shuffled(world.statuses))
     now = WallMs(world.at_ms)
     assert make_plan(state, beliefs, now, CountingIds()) == make_plan(world.state, world.beliefs, now, CountingIds())
 
@@ -182,7 +184,7 @@ def missing(world: World, service: ServiceId) -> int:
     record, fleet = world.state.services[service], world.fleet()
     count = record.replicas - sum(of == service for of, _ in running(world).values())
     assert count >= 0
-    assert not count or all(refusal(record.spec, site, fleet.usage(site.id), None) for site in fleet.sites)
+    assert not count or all(check_node(record.spec, site, fleet.usage(site.id), None) for site in fleet.sites)
     return count
 
 
@@ -237,16 +239,16 @@ def test_a_stale_plan_is_refused_as_a_whole() -> None:
     world.scale("default/web", 1)
     outcome = world.apply(plan)
     assert outcome.error == "conflict"
-    assert "what it was made from changed" in outcome.message
+    assert "stale plan" in outcome.message
     assert not world.state.allocations_of(ServiceId("default/web"))
 
 
 def test_copies_share_out_over_zones_then_nodes_and_packing_fills_one_node_first() -> None:
     zones = {"a": "x", "b": "x", "c": "y", "d": "y"}
     facts = tuple(make_node(name, labels={"zone": zone}) for name, zone in zones.items())
-    state, beliefs = ClusterState(), Beliefs(nodes={one.id: one for one in facts})
+    state, beliefs = ClusterState(), ObservedState(nodes={one.id: one for one in facts})
     for columns_from in (0, 100):
-        fleet = Fleet(columns_from)
+        fleet = NodeTable(columns_from)
         fleet.refresh(state, beliefs)
         spread = make_spec(placement=PlacementSpec(spread="zone"), resources=Resources(cpu_milli=MilliCpu(1000)))
         assert choose_nodes(spread, fleet, 5) == ["n-a", "n-c", "n-b", "n-d", "n-a"]

@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, DrainNode, ReportMissingVolume
-from consensus.state.volumes import describe_volumes_on
-from orca.model.job import SCHEDULED, job_of
+from consensus.state.volume_queries import describe_volumes_on
+from orca.model.job_derivation import SCHEDULED, job_of
 from orca.model.spec import DependencySpec, MountSpec, ServiceMode
 from orca.model.storage import volumes_of
 from tests.consensus.intent import make_spec
-from tests.node.storage.cluster import KINDS, Cluster, bind, stateful
+from tests.node.workloads.storage.cluster import KINDS, Cluster, bind, stateful
 
 each_kind = pytest.mark.parametrize("kind", KINDS)
 

@@ -12,14 +12,15 @@ from consensus.state.commands import (
     AcknowledgeAlerts,
     AcquireLease,
     AcquireLock,
-    AdjustCopies,
     AdmitNode,
+    Autoscale,
     BeginEpoch,
     BeginMaintenance,
     ChangeSettings,
     ClaimBackup,
-    ClaimNotices,
+    ClaimNotifications,
     ClaimOrder,
+    ClaimSubnet,
     Command,
     CommitPlan,
     ConfirmVolume,
@@ -32,6 +33,7 @@ from consensus.state.commands import (
     DropAuthority,
     DropDataKey,
     DropOrders,
+    EncryptedEntry,
     EndMaintenance,
     EndSilence,
     Eviction,
@@ -41,7 +43,7 @@ from consensus.state.commands import (
     LeaseRef,
     LeaveNode,
     Move,
-    NoticeEntry,
+    NotificationEntry,
     OrderNow,
     PauseService,
     PinImage,
@@ -49,27 +51,27 @@ from consensus.state.commands import (
     PromoteService,
     PutAuthority,
     PutChannel,
+    PutCustomRules,
     PutDataKey,
     PutIngressAuthority,
     PutIssuer,
-    PutOwnRules,
     PutSecrets,
     PutServices,
     RaiseSchema,
+    RecordAuditEvent,
     RecordCertificate,
-    RecordDeed,
     RedeemJoinToken,
+    ReencryptSecrets,
     ReleaseLeases,
     ReleaseLock,
     RemoveChannel,
+    RemoveCustomRules,
     RemoveNode,
-    RemoveOwnRules,
     RemoveQuota,
     RemoveService,
     RemoveWebhook,
     RenewLeases,
     ReportMissingVolume,
-    ResealSecrets,
     Reservation,
     ReserveVolumes,
     ResolveAlerts,
@@ -80,13 +82,13 @@ from consensus.state.commands import (
     RollbackService,
     RolloutUpdate,
     ScaleService,
-    SealedEntry,
     SetQuota,
+    SetSigningAuthority,
     SettleBackup,
-    SettleNotices,
+    SettleNotifications,
     SettleOrder,
     SettleWebhook,
-    SignBy,
+    SetTunnel,
     SilenceAlerts,
     SpecEntry,
     StartService,
@@ -94,7 +96,10 @@ from consensus.state.commands import (
     UndrainNode,
     WrapDataKey,
 )
+from consensus.state.records import TunnelEndpoint
 from orca.model.allocation import Allocation
+from orca.model.core_api_view import RolloutState
+from orca.model.custom_alert_rule import OwnRule
 from orca.model.event import Severity
 from orca.model.ids import (
     ChannelName,
@@ -111,13 +116,11 @@ from orca.model.ids import (
 )
 from orca.model.image_pin import ImagePin
 from orca.model.node import NodeAddresses
-from orca.model.own_rule import OwnRule
 from orca.model.rebalance_view import Rebalancing
+from orca.model.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.secrets import certificate_secret
 from orca.model.spec import MountSpec
-from orca.model.trust import ApiRole, NodeRole
 from orca.model.units import WallMs
-from orca.model.view import RolloutState
 from tests.consensus.intent import make_spec
 from tests.consensus.state.drawn_specs import ENTRIES
 from tests.consensus.state.drawn_values import (
@@ -169,7 +172,7 @@ ROLLOUTS = st.builds(
     deadline_at_ms=TIMES,
 )
 SEALED = st.builds(
-    SealedEntry,
+    EncryptedEntry,
     secret=SECRETS,
     key_version=KEYS,
     ciphertext=mostly(st.sampled_from([bytes(40), bytes(41)]), b"clear"),
@@ -196,6 +199,24 @@ OF_SERVICES: list[Drawn] = [
     st.builds(RollbackService, service=SERVICES, to=REVISIONS, **STAMP),
     st.builds(RemoveService, service=SERVICES, **STAMP),
     st.builds(
+        ClaimSubnet,
+        node=NODES,
+        subnet=st.sampled_from(["10.48.0.0/20", "10.48.0.0/16", "10.49.0.0/20", "x"]),
+        at_ms=TIMES,
+    ),
+    st.builds(
+        SetTunnel,
+        node=NODES,
+        tunnel=st.none()
+        | st.builds(
+            TunnelEndpoint,
+            host=st.sampled_from(["192.0.2.1", "x"]),
+            port=st.sampled_from([0, 6882]),
+            public_key=st.sampled_from(["", "A" * 43 + "="]),
+        ),
+        at_ms=TIMES,
+    ),
+    st.builds(
         PinImage,
         service=SERVICES,
         template=st.sampled_from(["t", "u"]),
@@ -203,7 +224,7 @@ OF_SERVICES: list[Drawn] = [
         at_ms=TIMES,
     ),
     st.builds(
-        AdjustCopies,
+        Autoscale,
         service=SERVICES,
         before=st.integers(0, 3),
         replicas=mostly(st.integers(0, 4), -1, 2**62),
@@ -282,7 +303,7 @@ OF_TRUST: list[Drawn] = [
     ),
     st.builds(RevokeApiToken, token=TOKENS, **STAMP),
     st.builds(
-        RecordDeed,
+        RecordAuditEvent,
         action=st.sampled_from(("exec", "")),
         result=st.sampled_from(("ok", "forbidden")),
         count=st.integers(0, 2),
@@ -308,13 +329,13 @@ OF_TRUST: list[Drawn] = [
             **STAMP,
         )
     ),
-    st.builds(SignBy, authority=st.sampled_from(sorted(AUTHORITIES)), **STAMP),
+    st.builds(SetSigningAuthority, authority=st.sampled_from(sorted(AUTHORITIES)), **STAMP),
     st.builds(DropAuthority, authority=st.sampled_from(sorted(AUTHORITIES)), is_forced=st.booleans(), **STAMP),
     st.builds(PutDataKey, version=KEYS, wrapped=WRAPPED, **STAMP),
     st.builds(WrapDataKey, version=KEYS, wrapped=WRAPPED, unwrap=few(NODES), **STAMP),
     st.builds(DropDataKey, version=KEYS, **STAMP),
     st.builds(PutSecrets, entries=few(SEALED), **STAMP),
-    st.builds(ResealSecrets, entries=few(SEALED), **STAMP),
+    st.builds(ReencryptSecrets, entries=few(SEALED), **STAMP),
     st.builds(DeleteSecrets, secrets=few(SECRETS), **STAMP),
     st.builds(
         CreateWebhook,
@@ -355,17 +376,17 @@ OF_ALERTS: list[Drawn] = [
         **STAMP,
     ),
     st.builds(EndSilence, silence=SILENCES, **STAMP),
-    st.builds(PutOwnRules, rules=few(OWN_RULES), **STAMP),
-    st.builds(RemoveOwnRules, names=few(st.sampled_from(["busy", "cold"])), **STAMP),
+    st.builds(PutCustomRules, rules=few(OWN_RULES), **STAMP),
+    st.builds(RemoveCustomRules, names=few(st.sampled_from(["busy", "cold"])), **STAMP),
     st.builds(PutChannel, channel=CHANNELS, secret=SECRETS, **STAMP),
     st.builds(RemoveChannel, channel=CHANNELS, **STAMP),
     st.builds(
-        ClaimNotices,
+        ClaimNotifications,
         channel=CHANNELS,
         node=NODES,
         entries=few(
             st.builds(
-                NoticeEntry,
+                NotificationEntry,
                 alert=st.sampled_from(["a", "b", ""]),
                 is_firing=st.booleans(),
                 severity=st.sampled_from(Severity),
@@ -374,7 +395,7 @@ OF_ALERTS: list[Drawn] = [
         ),
         at_ms=TIMES,
     ),
-    st.builds(SettleNotices, channel=CHANNELS, node=NODES, alerts=few(st.sampled_from(["a", "b"])), at_ms=TIMES),
+    st.builds(SettleNotifications, channel=CHANNELS, node=NODES, alerts=few(st.sampled_from(["a", "b"])), at_ms=TIMES),
 ]
 PROJECTS = st.sampled_from(["other", "shop", "default"]).map(ProjectName)
 DOMAINS = mostly(st.sampled_from(["shop.example", "www.example"]), "")
@@ -406,7 +427,7 @@ OF_ORDERS: list[Drawn] = [
         issued=st.builds(
             IssuedCertificate,
             sealed=st.builds(
-                SealedEntry,
+                EncryptedEntry,
                 secret=mostly(st.just(certificate_secret("shop.example")), SecretId("shop/db")),
                 key_version=KEYS,
                 ciphertext=st.just(bytes(40)),
@@ -468,7 +489,7 @@ OF_GROUP: list[Drawn] = [
 ]
 
 VOLUMES = mostly(st.just("default/data"), "default/other")
-RESERVATIONS = few(st.builds(Reservation, volume=VOLUMES, path=TEXTS, nodes=few(NODES)))
+RESERVATIONS = few(st.builds(Reservation, volume=VOLUMES, path=TEXTS, nodes=few(NODES), engine_name=st.none() | TEXTS))
 OF_VOLUMES: list[Drawn] = [
     st.builds(ReserveVolumes, reservations=RESERVATIONS, at_ms=TIMES),
     st.builds(ConfirmVolume, volume=VOLUMES, node=NODES, fingerprint=TEXTS, replaces=st.none() | NODES, at_ms=TIMES),
@@ -507,7 +528,10 @@ UPGRADED: tuple[Command, ...] = (
     RaiseSchema(request_id=RequestId("s"), at_ms=WallMs(1), actor="leader", to=2),
     PutDataKey(request_id="k2", at_ms=1, actor="ann", version=2, wrapped={"n-1": b"w"}),
     PutSecrets(
-        request_id="u", at_ms=1, actor="ann", entries=(SealedEntry(secret="/url", key_version=2, ciphertext=bytes(40)),)
+        request_id="u",
+        at_ms=1,
+        actor="ann",
+        entries=(EncryptedEntry(secret="/url", key_version=2, ciphertext=bytes(40)),),
     ),
     SilenceAlerts(request_id="q", at_ms=1, actor="ann", silence="q1", ends_at_ms=60_000, reason="r", rule="crash-loop"),
     PutServices(

@@ -5,7 +5,7 @@ from typing import Any
 from hypothesis import strategies as st
 
 from consensus.state.commands import SpecEntry
-from orca.model.deploying import DeployStrategy, JobSpec
+from orca.model.rollout_settings import DeployStrategy, JobSpec
 from orca.model.scaling import ScaleSpec
 from tests.consensus.intent import make_spec, template
 from tests.consensus.state.drawn_values import NAMES, ROUTES, mostly

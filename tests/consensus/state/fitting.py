@@ -12,9 +12,9 @@ from consensus.state.commands import (
     PutDataKey,
     PutIngressAuthority,
     PutSecrets,
+    ReencryptSecrets,
     ReleaseLeases,
     RenewLeases,
-    ResealSecrets,
 )
 
 
@@ -31,7 +31,7 @@ def on_present_state(command: Command, state: ClusterState, index: int) -> Comma
         case RenewLeases() | ReleaseLeases() | ExpireLeases():
             held = tuple(LeaseRef(lease=one.name, epoch=one.epoch) for one in state.leases.values())
             return msgspec.structs.replace(command, leases=held or command.leases)
-        case ResealSecrets():
+        case ReencryptSecrets():
             entries = (
                 msgspec.structs.replace(
                     one, expected=state.secrets[one.secret].version, key_version=max(state.data_keys)

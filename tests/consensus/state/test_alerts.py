@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from consensus.state.applying.alerts import SILENCES_MAX
 from consensus.state.cluster import MARKS_KEPT, Outcome
 from consensus.state.commands import AcknowledgeAlerts, EndSilence, ResolveAlerts, SilenceAlerts
+from consensus.state.handlers.alerts import SILENCES_MAX
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import ServiceId, SilenceId
 from orca.model.units import WallMs
@@ -83,7 +83,7 @@ def test_a_silence_is_ended_by_hand_or_by_time() -> None:
 @pytest.mark.parametrize(
     ("fields", "words"),
     [
-        ({"service": None}, "a silence of everything"),
+        ({"service": None}, "all alerts"),
         ({"reason": ""}, "the reason is empty"),
         ({"ends_at_ms": WallMs(0)}, "end before it begins"),
     ],

@@ -6,13 +6,13 @@ import msgspec
 import pytest
 
 from consensus.state.apply import REVISIONS_KEPT, apply
-from consensus.state.cluster import REQUESTS_KEPT, TRIMMED_AT_ONCE
+from consensus.state.cluster import REQUESTS_KEPT, TRIM_BATCH
 from consensus.state.commands import AdmitNode, CommitPlan, RolloutUpdate, StopService
 from orca.model.allocation import Allocation, DesiredStatus
+from orca.model.core_api_view import ChangeAction, RolloutState
 from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, ServiceId, SpecRevision, StateRevision
 from orca.model.spec import RouteSpec
 from orca.model.units import WallMs
-from orca.model.view import ChangeAction, RolloutState
 from tests.consensus.intent import Cluster, make_spec
 
 WEB = ServiceId("default/web")
@@ -92,11 +92,11 @@ def test_a_refusal_is_remembered_under_its_request_too() -> None:
 
 def test_the_window_of_requests_is_bounded() -> None:
     cluster = Cluster()
-    for number in range(REQUESTS_KEPT + TRIMMED_AT_ONCE):
+    for number in range(REQUESTS_KEPT + TRIM_BATCH):
         stop = StopService(request_id=RequestId(f"x{number}"), at_ms=WallMs(0), actor="ann", service=WEB)
         apply(cluster.state, LogIndex(number), stop)
     assert len(cluster.state.requests) == REQUESTS_KEPT
-    assert RequestId(f"x{TRIMMED_AT_ONCE - 1}") not in cluster.state.requests
+    assert RequestId(f"x{TRIM_BATCH - 1}") not in cluster.state.requests
 
 
 def test_a_deploy_that_takes_a_route_of_another_service_changes_nothing_at_all() -> None:

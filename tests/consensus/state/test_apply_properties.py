@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 
 import consensus.state.commands as all_commands
 from consensus.state.apply import apply
-from consensus.state.applying.quotas import Claim, claim_of
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import (
     AdmitNode,
@@ -29,6 +28,7 @@ from consensus.state.commands import (
     decode_command,
     encode_command,
 )
+from consensus.state.handlers.quotas import ResourceUsage, project_usage
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.errors import error_classes
 from orca.model.ids import LogIndex, ProjectName
@@ -46,7 +46,7 @@ def run(commands: list[Command], state: ClusterState) -> tuple[list[Command], li
     for index, drawn in enumerate(commands, start=1):
         command = on_present_state(drawn, state, index)
         before, fences = image(state), highest_fence(state)
-        claims = {project: claim_of(state, project) for project in state.quotas}
+        claims = {project: project_usage(state, project) for project in state.quotas}
         is_repeated = getattr(command, "request_id", None) in state.requests
         outcome = apply(state, LogIndex(index), command)
         state.check_invariants()
@@ -67,10 +67,10 @@ def run(commands: list[Command], state: ClusterState) -> tuple[list[Command], li
     return sent, outcomes
 
 
-def check_quotas(state: ClusterState, before: dict[ProjectName, Claim]) -> None:
+def check_quotas(state: ClusterState, before: dict[ProjectName, ResourceUsage]) -> None:
     """Who takes more than his quota did not get there by a change that somebody asked for."""
     for project, quota in state.quotas.items():
-        claim = claim_of(state, project)
+        claim = project_usage(state, project)
         assert quota.copies is None or claim.copies <= max(quota.copies, before[project].copies)
         assert quota.cpu_milli is None or claim.cpu_milli <= max(quota.cpu_milli, before[project].cpu_milli)
         assert quota.cpu_milli is None or claim.cpu_unbound <= before[project].cpu_unbound

@@ -8,11 +8,11 @@ from consensus.state.commands import (
     CommitPlan,
     CordonNode,
     CreateJoinToken,
+    EncryptedEntry,
     PutDataKey,
     PutSecrets,
-    RecordDeed,
+    RecordAuditEvent,
     RedeemJoinToken,
-    SealedEntry,
     StopService,
 )
 from orca.model.ids import NodeId, RequestId, SecretId, ServiceId, TokenId
@@ -51,7 +51,7 @@ def test_the_audit_names_tokens_and_secrets_and_shows_none() -> None:
     assert last(cluster)[2:] == ("redeem_join_token", "n-2", "forbidden")
     ask(cluster, PutDataKey, version=1, wrapped={NodeId("n-1"): b"wrapped"})
     assert last(cluster)[3] == "data key 1"
-    sealed = SealedEntry(secret=SecretId("shop/db"), key_version=1, ciphertext=b"c" * 40)
+    sealed = EncryptedEntry(secret=SecretId("shop/db"), key_version=1, ciphertext=b"c" * 40)
     ask(cluster, PutSecrets, entries=(sealed,))
     assert last(cluster)[3] == "shop/db"
     assert "cccc" not in repr(cluster.state.audit)
@@ -66,8 +66,8 @@ def test_what_the_cluster_does_by_itself_and_what_comes_twice_leaves_nothing() -
 
 
 def test_the_audit_has_an_end_and_long_words_are_cut(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.state.applying.auditing.AUDIT_KEPT", 5)
-    monkeypatch.setattr("consensus.state.cluster.TRIMMED_AT_ONCE", 4)
+    monkeypatch.setattr("consensus.state.handlers.audit.AUDIT_KEPT", 5)
+    monkeypatch.setattr("consensus.state.cluster.TRIM_BATCH", 4)
     cluster = Cluster()
     for _ in range(13):
         ask(cluster, StopService, service=ServiceId("x" * 5_000), actor="a" * 5_000)
@@ -98,14 +98,14 @@ def test_stamps_that_cannot_be_are_refused() -> None:
 
 
 def test_what_nodes_refuse_is_kept_apart_and_a_flood_of_it_pushes_nothing_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.state.applying.auditing.REFUSALS_KEPT", 5)
-    monkeypatch.setattr("consensus.state.cluster.TRIMMED_AT_ONCE", 4)
+    monkeypatch.setattr("consensus.state.handlers.audit.REFUSALS_KEPT", 5)
+    monkeypatch.setattr("consensus.state.cluster.TRIM_BATCH", 4)
     cluster = Cluster()
     ask(cluster, StopService, service=ServiceId("shop/web"))
-    ask(cluster, RecordDeed, action="exec", subject="shop/web.1", actor="token:ci", origin="10.0.0.9")
+    ask(cluster, RecordAuditEvent, action="exec", subject="shop/web.1", actor="token:ci", origin="10.0.0.9")
     assert last(cluster) == ("token:ci", "10.0.0.9", "exec", "shop/web.1", "ok")
     for count in range(1, 14):
-        ask(cluster, RecordDeed, action="put_services", result="forbidden", count=count)
+        ask(cluster, RecordAuditEvent, action="put_services", result="forbidden", count=count)
     assert len(cluster.state.audit) == 2
     assert [one.count for one in cluster.state.refusals.values()] == [9, 10, 11, 12, 13]
-    assert "1 or more" in ask(cluster, RecordDeed, action="exec", count=0).message
+    assert "count 0" in ask(cluster, RecordAuditEvent, action="exec", count=0).message

@@ -13,11 +13,11 @@ from consensus.state.commands import (
     PutDataKey,
     PutIngressAuthority,
     RecordCertificate,
-    SignBy,
+    SetSigningAuthority,
 )
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import NodeId
-from orca.model.trust import AuthorityState
+from orca.model.roles_and_ca_states import AuthorityState
 from orca.model.units import WallMs
 from tests.consensus.intent import Cluster
 from tests.consensus.state.asking import admit, certificate, done, refused
@@ -53,7 +53,7 @@ def test_the_first_authority_signs_and_the_next_is_believed_until_it_is_told_to_
     cluster = cluster_with_authority()
     done(cluster, PutAuthority, **put(b"new", cross=b"signed by old"))
     assert states(cluster) == {OLD: AuthorityState.SIGNING, NEW: AuthorityState.TRUSTED}
-    done(cluster, SignBy, authority=NEW)
+    done(cluster, SetSigningAuthority, authority=NEW)
     assert states(cluster) == {OLD: AuthorityState.TRUSTED, NEW: AuthorityState.SIGNING}
     assert decode_snapshot(encode_snapshot(cluster.state)).authorities == cluster.state.authorities
 
@@ -61,8 +61,10 @@ def test_the_first_authority_signs_and_the_next_is_believed_until_it_is_told_to_
 def test_the_authority_of_the_ingress_stays_once_it_is_there_and_believes_in_no_node() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutIngressAuthority, **put(b"web"))
-    assert "signs for served names already" in refused(cluster, "conflict", PutIngressAuthority, **put(b"other"))
-    assert "sealed key" in refused(cluster, "invalid_request", PutIngressAuthority, **put(b"web", sealed_key=b"clear"))
+    assert "ingress CA" in refused(cluster, "conflict", PutIngressAuthority, **put(b"other"))
+    assert "encrypted key" in refused(
+        cluster, "invalid_request", PutIngressAuthority, **put(b"web", sealed_key=b"clear")
+    )
     assert list(cluster.state.authorities) == [OLD]
     assert decode_snapshot(encode_snapshot(cluster.state)).ingress_authority == cluster.state.ingress_authority
     done(cluster, PutDataKey, version=2, wrapped={ONE: b"w"})
@@ -81,10 +83,10 @@ def test_the_authority_of_the_ingress_stays_once_it_is_there_and_believes_in_no_
 def test_an_authority_is_dropped_when_every_node_has_a_certificate_of_another_one() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutAuthority, **put(b"new"))
-    assert "signs" in refused(cluster, "conflict", DropAuthority, authority=OLD)
-    done(cluster, SignBy, authority=NEW)
+    assert "signing" in refused(cluster, "conflict", DropAuthority, authority=OLD)
+    done(cluster, SetSigningAuthority, authority=NEW)
     done(cluster, RecordCertificate, node=ONE, certificate=signed("3", NEW))
-    assert "n-2 would be shut out" in refused(cluster, "conflict", DropAuthority, authority=OLD)
+    assert "n-2 would be locked out" in refused(cluster, "conflict", DropAuthority, authority=OLD)
     done(cluster, RecordCertificate, node=TWO, certificate=signed("4", NEW))
     done(cluster, DropAuthority, authority=OLD)
     assert list(cluster.state.authorities) == [NEW]
@@ -95,7 +97,7 @@ def test_an_authority_is_dropped_when_every_node_has_a_certificate_of_another_on
 def test_a_forced_drop_shuts_out_who_has_no_other_certificate() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutAuthority, **put(b"new"))
-    done(cluster, SignBy, authority=NEW)
+    done(cluster, SetSigningAuthority, authority=NEW)
     done(cluster, DropAuthority, authority=OLD, is_forced=True)
     assert not cluster.state.nodes[TWO].certificates
 
@@ -103,11 +105,11 @@ def test_a_forced_drop_shuts_out_who_has_no_other_certificate() -> None:
 def test_what_is_no_authority_is_refused() -> None:
     cluster = cluster_with_authority()
     assert "SHA-256" in refused(cluster, "invalid_request", PutAuthority, **put(b"new", authority="ab"))
-    assert "sealed key" in refused(cluster, "invalid_request", PutAuthority, **put(b"new", sealed_key=b"clear"))
+    assert "encrypted key" in refused(cluster, "invalid_request", PutAuthority, **put(b"new", sealed_key=b"clear"))
     assert "no data key 2" in refused(cluster, "not_found", PutAuthority, **put(b"new", key_version=2))
     assert "certificate has" in refused(cluster, "invalid_request", PutAuthority, **put(b"x" * 5000))
-    assert "no authority" in refused(cluster, "not_found", SignBy, authority=NEW)
-    assert "no authority" in refused(cluster, "not_found", DropAuthority, authority=NEW)
+    assert NEW[:12] in refused(cluster, "not_found", SetSigningAuthority, authority=NEW)
+    assert NEW[:12] in refused(cluster, "not_found", DropAuthority, authority=NEW)
 
 
 def test_the_key_of_an_authority_is_sealed_anew_and_only_then_its_data_key_may_go() -> None:

@@ -1,8 +1,8 @@
 """Backups that are made by themselves: one node at a time, when one is due."""
 
-from consensus.state.applying.backups import CLAIM_MS, MADE_KEPT
-from consensus.state.backups import BackupsRecord
 from consensus.state.commands import AdmitNode, ClaimBackup, PlanBackups, RemoveNode, SettleBackup
+from consensus.state.handlers.backups import CLAIM_MS, MADE_KEPT
+from consensus.state.records import BackupsRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import NodeId, RequestId
 from orca.model.units import WallMs

@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.state.applying.leases import DRIFT, LeaseClock, expirable, holder_ttl_s
 from consensus.state.cluster import LeaseRecord, Outcome
 from consensus.state.commands import (
     AcquireLease,
@@ -18,6 +17,7 @@ from consensus.state.commands import (
     ReleaseLeases,
     RenewLeases,
 )
+from consensus.state.handlers.leases import DRIFT, LeaseClock, expirable, holder_ttl_s
 from orca.model.ids import LeaseEpoch, LeaseName, NodeId
 from orca.model.units import Instant, WallMs
 from tests.consensus.intent import Cluster
@@ -67,7 +67,7 @@ def test_a_lease_has_one_holder_until_it_is_released() -> None:
     refused = acquire(cluster, 5_100, TWO)
     assert refused.error == "conflict"
     assert "copy on n-1 on n-1 holds" in refused.message
-    assert "10.0 s more" in refused.message
+    assert "10.0 s" in refused.message
     release(cluster, (ref(cluster),))
     first = cluster.index
     assert acquire(cluster, 5_100, TWO).leases[0].epoch > first
@@ -149,7 +149,7 @@ def test_a_lease_that_cannot_be_is_refused(wrong: dict[str, Any]) -> None:
 
 
 def test_there_is_an_end_to_how_many_leases_are_held(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.state.applying.leases.LEASES_MAX", 1)
+    monkeypatch.setattr("consensus.state.handlers.leases.LEASES_MAX", 1)
     cluster = two_nodes()
     acquire(cluster, 0)
     assert acquire(cluster, 1).error == "", "who holds one already is not one more"

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from consensus.state.commands.locks import AcquireLock, ReleaseLock
+from consensus.state.commands.deploy_locks import AcquireLock, ReleaseLock
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import ProjectName
 from orca.model.units import WallMs
@@ -33,8 +33,8 @@ def test_of_two_who_lock_at_once_one_gets_it_and_the_other_is_told_who_since_whe
     cluster.at_ms += 90_000
     _, refused = cluster.acquire(actor="bob")
     assert refused == (
-        "deploys to project default are locked by ann for 1m30s (moving the database); wait, or release it with "
-        "`orca lock release default`"
+        "deploys to project default have been locked by ann for 1m30s (moving the database); wait, or release the "
+        "lock with `orca lock release default`"
     )
     assert cluster.put(make_spec(), actor="bob").message == refused
     assert cluster.put(make_spec(), lock="another").error == "conflict"
@@ -95,12 +95,12 @@ def test_who_lost_the_lock_does_not_deploy_as_if_he_had_it() -> None:
     lock, _ = cluster.acquire()
     cluster.release()
     outcome = cluster.put(make_spec(), lock=lock)
-    assert (outcome.error, "is not held any more" in outcome.message) == ("conflict", True)
+    assert (outcome.error, "no longer held" in outcome.message) == ("conflict", True)
 
 
 def test_a_lock_that_makes_no_sense_is_refused() -> None:
     cluster = Locked()
-    assert "end before it begins" in cluster.acquire(expires_at_ms=WallMs(cluster.at_ms))[1]
+    assert "expired" in cluster.acquire(expires_at_ms=WallMs(cluster.at_ms))[1]
     assert "project is empty" in cluster.acquire(ProjectName(""))[1]
     assert not cluster.state.locks
     nothing = cluster.apply(AcquireLock(projects=(), **cluster._stamp()))

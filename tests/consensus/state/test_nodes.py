@@ -21,7 +21,7 @@ from consensus.state.commands import (
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId, RequestId, ServiceId, StateRevision, TokenId
 from orca.model.node import NodeAddresses, NodeAvailability
-from orca.model.trust import NodeRole
+from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import WallMs
 from tests.consensus.intent import Cluster, make_spec
 from tests.consensus.state.asking import (
@@ -74,7 +74,7 @@ def test_two_nodes_of_one_name_are_refused_with_the_way_out() -> None:
     admit(cluster, name="web1")
     outcome = cluster.apply(AdmitNode(node=NodeId("n-9"), name="web1", at_ms=WallMs(1)))
     assert outcome.error == "conflict"
-    assert "another name" in outcome.message
+    assert "different name" in outcome.message
 
 
 def test_a_node_never_changes_its_key() -> None:
@@ -108,7 +108,7 @@ def test_a_used_token_does_not_let_a_thief_in_under_the_name_of_the_node_that_us
     cluster = Cluster()
     make_join_token(cluster, uses=5)
     redeem(cluster)
-    assert "another key" in refused(cluster, "forbidden", RedeemJoinToken, **redemption(key="thief"))
+    assert "different key" in refused(cluster, "forbidden", RedeemJoinToken, **redemption(key="thief"))
 
 
 def test_a_token_does_not_take_over_a_node_whose_key_nobody_knows() -> None:
@@ -121,11 +121,11 @@ def test_a_token_does_not_take_over_a_node_whose_key_nobody_knows() -> None:
 @pytest.mark.parametrize(
     ("wrong", "code", "words"),
     [
-        ({"token": TokenId("t9")}, "forbidden", "not valid here"),
-        ({"secret_hash": digest("guess")}, "forbidden", "not valid here"),
-        ({"secret_hash": b""}, "forbidden", "not valid here"),
+        ({"token": TokenId("t9")}, "forbidden", "not valid"),
+        ({"secret_hash": digest("guess")}, "forbidden", "not valid"),
+        ({"secret_hash": b""}, "forbidden", "not valid"),
         ({"at_ms": WallMs(1_000_000 + HOUR_MS)}, "forbidden", "expired 0 s ago"),
-        ({"name": "n-1"}, "conflict", "another name"),
+        ({"name": "n-1"}, "conflict", "different name"),
         ({"name": ""}, "invalid_request", "empty"),
         ({"key": ""}, "invalid_request", "empty"),
         ({"schema": 0}, "conflict", "newer release"),
@@ -167,7 +167,7 @@ def test_labels_are_set_and_removed_together() -> None:
     done(cluster, LabelNode, node=NODE, labels={"zone": "b", "disk": "ssd"})
     done(cluster, LabelNode, node=NODE, labels={"zone": "c"}, remove=("disk",))
     assert node(cluster).labels == {"zone": "c"}
-    assert "there are: zone" in refused(cluster, "not_found", LabelNode, node=NODE, remove=("disk",))
+    assert "available: zone" in refused(cluster, "not_found", LabelNode, node=NODE, remove=("disk",))
     assert refused(cluster, "conflict", LabelNode, node=NODE, labels={str(one): "" for one in range(65)})
     assert refused(cluster, "invalid_request", LabelNode, node=NODE, labels={"": "x"})
     assert refused(cluster, "not_found", LabelNode, node=NodeId("n-9"), labels={"a": "b"})
@@ -208,7 +208,7 @@ def test_a_removed_node_never_comes_back_by_any_way() -> None:
     revoked = cluster.state.revoked[NODE]
     assert (revoked.reason, revoked.key, revoked.certificates) == ("stolen", "k", (certificate("c"),))
     make_join_token(cluster)
-    assert "for ever" in refused(cluster, "forbidden", RedeemJoinToken, **redemption("n-1", key="k"))
+    assert "permanently removed" in refused(cluster, "forbidden", RedeemJoinToken, **redemption("n-1", key="k"))
     assert cluster.apply(AdmitNode(node=NODE, name="new", at_ms=WallMs(1))).error == "forbidden"
     for kind, fields in ((RecordCertificate, {"certificate": certificate("d")}), (UndrainNode, {}), (RemoveNode, {})):
         refused(cluster, "forbidden", kind, node=NODE, **fields)

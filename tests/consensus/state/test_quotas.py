@@ -8,10 +8,10 @@ from consensus.state.cluster import Outcome
 from consensus.state.commands import CommitPlan, RolloutUpdate
 from consensus.state.commands.quotas import RemoveQuota, SetQuota
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import ProjectName
 from orca.model.spec import Resources, RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
-from orca.model.view import RolloutState
 from tests.consensus.intent import Cluster, make_spec
 from tests.consensus.state.asking import admit, ask, done, refused
 
@@ -35,8 +35,8 @@ def test_a_deploy_above_the_quota_is_refused_with_what_is_taken_and_what_would_f
     outcome = cluster.put(sized("web", 4, cpu=1500))
     assert outcome.error == "quota_exceeded"
     assert outcome.message == (
-        "project shop has a quota of 8 cpu and takes 3; with this it would take 9. shop/web fits with 3 copies, not "
-        "with 4; an admin gives more with `orca quota set shop --cpu ...`"
+        "project shop has a quota of 8 cpu and uses 3; this change would use 9. shop/web fits with 3 replicas, not 4; "
+        "an admin can raise it with `orca quota set shop --cpu ...`"
     )
     assert list(cluster.state.services) == ["shop/api"]
     assert not cluster.put(sized("web", 3, cpu=1500)).error
@@ -63,7 +63,7 @@ def test_each_limit_holds_and_where_there_is_one_each_copy_says_its_own(
 
 def test_several_services_are_let_in_or_refused_together_and_a_prune_makes_room() -> None:
     cluster = limited(copies=3)
-    assert cluster.put(sized("a", 2), sized("b", 2)).message.partition(". ")[2].startswith("That is 1 too much")
+    assert cluster.put(sized("a", 2), sized("b", 2)).message.partition(". ")[2].startswith("That is 1 over")
     assert not cluster.put(sized("a", 3)).error
     assert cluster.put(sized("b", 2)).error == "quota_exceeded"
     assert not cluster.put(sized("b", 2), prune=("shop",)).error

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from consensus.scheduler.scaling import Wish, next_step
+from consensus.scheduler.autoscaling import Recommendation, scaling_command
 from consensus.state.cluster import Outcome
-from consensus.state.commands import AdjustCopies
+from consensus.state.commands import Autoscale
 from consensus.state.commands.quotas import SetQuota
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.scaling import ScaleSpec
@@ -22,14 +22,14 @@ def scaled(image: str = "web:1", **fields: Any) -> Any:
 
 def adjust(cluster: Cluster, before: int, replicas: int) -> Outcome:
     return cluster.apply(
-        AdjustCopies(
+        Autoscale(
             at_ms=WallMs(cluster.at_ms), service=WEB, before=before, replicas=replicas, wanted=replicas, reason="cpu"
         )
     )
 
 
-def wish(replicas: int, wanted: int | None = None, peak: int = 0) -> Wish:
-    return Wish(replicas=replicas, wanted=replicas if wanted is None else wanted, peak=peak, reason="cpu")
+def wish(replicas: int, wanted: int | None = None, peak: int = 0) -> Recommendation:
+    return Recommendation(replicas=replicas, wanted=replicas if wanted is None else wanted, peak=peak, reason="cpu")
 
 
 def test_no_deploy_rollback_or_restart_takes_the_number_back_and_it_makes_no_revision() -> None:
@@ -51,7 +51,7 @@ def test_no_deploy_rollback_or_restart_takes_the_number_back_and_it_makes_no_rev
 def test_people_set_a_number_within_the_limits_and_the_figures_go_on_from_there() -> None:
     cluster = Cluster()
     cluster.put(scaled())
-    assert "has 2 to 8 copies" in cluster.scale(WEB, 9).message
+    assert "2 to 8" in cluster.scale(WEB, 9).message
     assert not cluster.scale(WEB, 4).error
     record = cluster.record()
     assert (record.replicas, record.current.revision) == (4, 1)
@@ -69,7 +69,7 @@ def test_a_quota_a_limit_and_full_nodes_are_told_once_and_taken_back_after_a_cal
     done(cluster, SetQuota, project=ProjectName("default"), copies=5)
 
     def step(*args: Any, blocked: str = "") -> tuple[int, str] | None:
-        command = next_step(cluster.state, cluster.record(), wish(*args), blocked, WallMs(cluster.at_ms))
+        command = scaling_command(cluster.state, cluster.record(), wish(*args), blocked, WallMs(cluster.at_ms))
         if command is None:
             return None
         assert not cluster.apply(command).error
@@ -78,7 +78,7 @@ def test_a_quota_a_limit_and_full_nodes_are_told_once_and_taken_back_after_a_cal
     found = step(8)
     assert found is not None
     assert found[0] == 5
-    assert "has a quota of 5 copies" in found[1]
+    assert "has a quota of 5 replicas" in found[1]
     assert step(8) is None, "nothing is new"
     assert step(5, 5, 8) is None, "it wanted more a moment ago"
     assert step(5, 5, 5) == (5, "")

@@ -55,7 +55,7 @@ def test_what_is_newer_than_the_schema_in_force_is_not_proposed_and_names_who_la
     cluster = Cluster()
     admit(cluster, "n-1", name="old")
     admit(cluster, "n-2", name="new", schema=3)
-    with pytest.raises(NotAvailableError, match=r"schema 2.*update old \(knows 1\)"):
+    with pytest.raises(NotAvailableError, match=r"schema 2.*update old \(supports 1\)"):
         check_proposable(cluster.state, paint())
     cluster.state.schema = 1
     check_proposable(cluster.state, ChangeSettings(request_id=RequestId("r"), at_ms=WallMs(1), actor="ann"))
@@ -67,7 +67,7 @@ def test_what_is_newer_than_the_schema_in_force_is_refused_if_it_comes_neverthel
     before = cluster.image()
     outcome = apply(cluster.state, LogIndex(9), paint())
     assert outcome.error == "not_available"
-    assert "update n-1 (knows 1)" in outcome.message
+    assert "update n-1 (supports 1)" in outcome.message
     assert cluster.image() == before
 
 
@@ -80,13 +80,13 @@ def test_the_schema_is_raised_when_every_node_knows_it_and_not_before() -> None:
     admit(cluster, "n-2", schema=1)
     assert raisable_schema(cluster.state) is None
     assert lagging_nodes(cluster.state, 2) == ["n-2"]
-    assert "update n-2 (knows 1)" in refused(cluster, "conflict", RaiseSchema, to=2)
+    assert "update n-2 (supports 1)" in refused(cluster, "conflict", RaiseSchema, to=2)
     admit(cluster, "n-2", schema=2)
     assert raisable_schema(cluster.state) == 2, "the newest that all know, not the newest of all"
     done(cluster, RaiseSchema, to=2)
     assert cluster.state.schema == 2
     assert raisable_schema(cluster.state) is None
-    assert "in force already" in refused(cluster, "conflict", RaiseSchema, to=2)
+    assert "already" in refused(cluster, "conflict", RaiseSchema, to=2)
     check_proposable(cluster.state, paint())
 
 
@@ -104,7 +104,7 @@ def test_a_release_that_goes_back_behind_the_schema_in_force_is_told_so() -> Non
 def test_an_older_release_stops_at_the_raise_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consensus.state.commands.base.SCHEMA", 1)
     payload = encode_command(RaiseSchema(request_id=RequestId("r"), at_ms=WallMs(1), actor="orca", to=2))
-    with pytest.raises(PeerProtocolError, match=r"schema 2.*knows 1.*update this node"):
+    with pytest.raises(PeerProtocolError, match=r"schema 2.*supports 1.*update this node"):
         decode_command(payload)
 
 

@@ -1,6 +1,6 @@
 """Services that name secrets: none without its secrets, and all get new copies when a value changes."""
 
-from consensus.state.commands import DeleteSecrets, PutDataKey, PutSecrets, SealedEntry
+from consensus.state.commands import DeleteSecrets, EncryptedEntry, PutDataKey, PutSecrets
 from orca.model.ids import NodeId, ProjectName, SecretId
 from orca.model.ingress import IngressSpec, TlsSpec
 from orca.model.spec import FileSpec
@@ -23,7 +23,7 @@ def cluster_with(*secrets: SecretId) -> Cluster:
 
 def set_secrets(cluster: Cluster, *secrets: SecretId) -> list[str]:
     """Which services get new copies."""
-    entries = tuple(SealedEntry(secret=one, key_version=1, ciphertext=bytes(40)) for one in secrets)
+    entries = tuple(EncryptedEntry(secret=one, key_version=1, ciphertext=bytes(40)) for one in secrets)
     return [change.service for change in done(cluster, PutSecrets, entries=entries).changes]
 
 

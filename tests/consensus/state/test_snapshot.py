@@ -83,7 +83,7 @@ def test_a_frozen_state_does_not_show_what_is_applied_later() -> None:
 
 def test_nothing_is_applied_to_a_frozen_state() -> None:
     command = AdmitNode(node=NodeId("n-1"), name="one", at_ms=WallMs(1))
-    with pytest.raises(AssertionError, match="for reading"):
+    with pytest.raises(AssertionError, match="read-only"):
         apply(ClusterState().freeze(), LogIndex(1), command)
     with pytest.raises(AttributeError):
         ClusterState().freeze().schema = 2  # type: ignore[misc]
@@ -111,7 +111,7 @@ def test_a_snapshot_of_a_newer_format_or_schema_says_so_and_keeps_the_data() -> 
     snapshot[len(MAGIC)] = 9
     with pytest.raises(StoreCorruptError, match=r"format 9.*update this node"):
         decode_snapshot(bytes(snapshot))
-    with pytest.raises(StoreCorruptError, match=r"schema 7.*update this node.*whole"):
+    with pytest.raises(StoreCorruptError, match=r"schema 7.*update this node.*intact"):
         decode_snapshot(framed(packed(values(schema=7)), schema=7))
 
 
@@ -153,21 +153,21 @@ def test_content_that_is_no_state_is_refused_also_with_a_good_checksum(body: byt
 def test_a_small_file_that_unpacks_to_more_than_any_state_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "_SIZE_MAX", 1 << 20)
     empty = msgspec.msgpack.encode(("requests", {}))
-    with pytest.raises(StoreCorruptError, match="more than"):
+    with pytest.raises(StoreCorruptError, match="exceeds"):
         decode_snapshot(framed(packed(values(), *[empty] * 100_000)))
 
 
 def test_a_state_that_no_release_would_read_back_is_not_written(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "_SIZE_MAX", 100)
-    with pytest.raises(StoreFullError, match="larger than 100"):
+    with pytest.raises(StoreFullError, match="100 bytes"):
         sample()
 
 
 def test_a_command_whose_values_are_of_wrong_types_never_gets_into_the_log() -> None:
     wrong = AdmitNode(node=NodeId("n-1"), name=3, at_ms=WallMs(1))  # type: ignore[arg-type]
-    with pytest.raises(InvalidRequestError, match="cannot be written"):
+    with pytest.raises(InvalidRequestError, match="cannot encode"):
         encode_command(wrong)
-    with pytest.raises(InvalidRequestError, match="cannot be written"):
+    with pytest.raises(InvalidRequestError, match="cannot encode"):
         encode_command(AdmitNode(node=NodeId("n-1"), name="\ud800", at_ms=WallMs(1)))
 
 

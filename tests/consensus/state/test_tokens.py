@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from consensus.state.applying.tokens import EXPIRED_KEPT_MS, TOKENS_MAX, api_token_problem, join_token_problem
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     CreateApiToken,
@@ -13,8 +12,9 @@ from consensus.state.commands import (
     RevokeApiToken,
     RevokeJoinToken,
 )
+from consensus.state.handlers.tokens import EXPIRED_KEPT_MS, TOKENS_MAX, api_token_problem, join_token_problem
 from orca.model.ids import ProjectName, TokenId
-from orca.model.trust import ApiRole
+from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import WallMs
 from tests.consensus.intent import Cluster
 from tests.consensus.state.asking import HOUR_MS, digest, done, make_join_token, redemption, refused

@@ -5,10 +5,10 @@ from typing import Any
 from consensus.state.commands import (
     CreateWebhook,
     DeleteSecrets,
+    EncryptedEntry,
     PutDataKey,
     PutSecrets,
     RemoveWebhook,
-    SealedEntry,
     SettleWebhook,
 )
 from orca.model.ids import NodeId, ProjectName, SecretId, WebhookId
@@ -31,7 +31,7 @@ def with_secrets() -> Cluster:
     cluster = Cluster()
     admit(cluster)
     done(cluster, PutDataKey, version=1, wrapped={NodeId("n-1"): b"w"})
-    sealed = tuple(SealedEntry(secret=one, key_version=1, ciphertext=bytes(40)) for one in (SECRET, CREDENTIALS))
+    sealed = tuple(EncryptedEntry(secret=one, key_version=1, ciphertext=bytes(40)) for one in (SECRET, CREDENTIALS))
     done(cluster, PutSecrets, entries=sealed)
     return cluster
 

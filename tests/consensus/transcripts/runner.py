@@ -29,15 +29,16 @@ from pathlib import Path
 
 import msgspec
 
+from consensus.log_store_interface import Entry, EntryKind, Membership, decode_membership
 from consensus.raft import (
     Accepted,
     AddLearner,
     Apply,
     Effect,
     LeaderChanged,
+    LogMessage,
     MembershipChanged,
     Message,
-    Noted,
     Outranked,
     Promote,
     ProposalId,
@@ -69,7 +70,6 @@ from consensus.raft.messages import (
     SnapshotReply,
     VoteReply,
 )
-from consensus.storage import Entry, EntryKind, Membership, decode_membership
 from orca.model.ids import NodeId
 from orca.model.units import Instant
 from tests.consensus.raft.group import CONFIG, Group, Letter
@@ -287,7 +287,7 @@ def describe(effect: Effect) -> str:
             return f"restores the state of {snapshot.meta.last_index}"
         case Outranked(epoch=epoch):
             return f"outranked by epoch {epoch}"
-        case Noted(message=message):
+        case LogMessage(message=message):
             return f'"{message}"'
         case _:
             return _describe_answer(effect)

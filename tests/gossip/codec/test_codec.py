@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gossip.codec import CodecError, Keyring, PacketCodec, StreamReader
 from gossip.codec.frames import decode_message, encode_message
-from gossip.codec.lzw import compress, expand
+from gossip.codec.lzw import compress, decompress
 from gossip.codec.serf_frames import (
     decode_conflict_member,
     decode_coordinate,
@@ -28,7 +28,7 @@ from gossip.codec.serf_frames import (
     encode_tags,
 )
 from gossip.codec.streams import encode_stream
-from gossip.messages import (
+from gossip.swim_and_serf_messages import (
     Ack,
     Address,
     Alive,
@@ -337,20 +337,20 @@ def test_clusters_with_other_labels_do_not_hear_each_other() -> None:
 
 @given(data=st.binary(max_size=3000))
 def test_compression_is_undone(data: bytes) -> None:
-    assert expand(compress(data), 10_000) == data
+    assert decompress(compress(data), 10_000) == data
 
 
 def test_compression_with_a_full_table_is_undone() -> None:
     rng = random.Random(1)
     data = bytes(rng.choices(b"abcdefgh", k=60_000)) + rng.randbytes(20_000)
-    assert expand(compress(data), 100_000) == data
+    assert decompress(compress(data), 100_000) == data
 
 
 def test_a_bomb_is_stopped_at_the_limit() -> None:
     bomb = compress(bytes(3_000_000))
     assert len(bomb) < 10_000
     with pytest.raises(CodecError, match="more than 65536 bytes"):
-        expand(bomb, 65_536)
+        decompress(bomb, 65_536)
     packet = b"\x09" + msgpack.packb({"Algo": 0, "Buf": bomb}, use_bin_type=False)
     assert PacketCodec().unpack(packet) == ([], ["too_large"])
 

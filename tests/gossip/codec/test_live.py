@@ -11,7 +11,7 @@ from gossip.codec import Keyring, PacketCodec, StreamReader
 from gossip.codec.frames import encode_message
 from gossip.codec.serf_frames import decode_serf, decode_tags
 from gossip.codec.streams import encode_stream
-from gossip.messages import (
+from gossip.swim_and_serf_messages import (
     MEMBERLIST_VERSION,
     Ack,
     Address,

@@ -8,7 +8,7 @@ import pytest
 
 from gossip.codec import CodecError, PacketCodec, StreamReader
 from gossip.codec.streams import encode_stream
-from gossip.messages import PushPull
+from gossip.swim_and_serf_messages import PushPull
 
 WHOLE = encode_stream(PushPull(nodes=(), user_state=b"state " * 1000, is_compressed=True), PacketCodec())
 PLAIN = encode_stream(PushPull(nodes=(), user_state=b"state " * 1000), PacketCodec())

@@ -18,7 +18,7 @@ from gossip.facts import (
     SendBulk,
     SendFacts,
 )
-from gossip.messages import Address
+from gossip.swim_and_serf_messages import Address
 from orca.model.units import Instant
 
 Known = dict[str, bytes]

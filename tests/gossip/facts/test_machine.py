@@ -30,13 +30,13 @@ from gossip.facts.frames import (
     FactMessage,
     FrameError,
     Item,
-    Reach,
     Summary,
+    WriterVersion,
     decode_frame,
     encode_frame,
     encode_message,
 )
-from gossip.messages import Address
+from gossip.swim_and_serf_messages import Address
 from orca.errors import InvalidRequestError, NotAvailableError, PayloadTooLargeError
 from orca.model.units import Instant
 from tests.gossip.facts.cluster import Cluster, visible
@@ -102,7 +102,7 @@ def test_own_facts_are_bounded_and_removals_make_room() -> None:
     machine = lonely(FactsConfig(writer_facts_max=3))
     for key in "abc":
         machine.step(FactWritten(key=key, value=b"1"), Instant(0.0))
-    with pytest.raises(NotAvailableError, match="no room for 'd'"):
+    with pytest.raises(NotAvailableError, match="fact 'd'"):
         machine.step(FactWritten(key="d", value=b"1"), Instant(0.0))
     machine.step(FactRemoved(key="a"), Instant(0.0))
     machine.step(FactWritten(key="d", value=b"1"), Instant(0.0))
@@ -124,7 +124,7 @@ def test_a_restarted_writer_overrides_its_earlier_life() -> None:
 def test_a_node_that_forgot_its_earlier_life_raises_its_incarnation_and_says_everything_again() -> None:
     machine = lonely()
     machine.step(FactWritten(key="a", value=b"1"), Instant(0.0))
-    effects = hear(machine, Digest((Reach("me", 9, 40, 0),)))
+    effects = hear(machine, Digest((WriterVersion("me", 9, 40, 0),)))
     assert IncarnationRaised(incarnation=10) in effects
     offered = [message for message in answers(effects) if isinstance(message, Delta)]
     assert [(one.incarnation, one.items) for one in offered] == [(10, (Item("a", 2, b"1"),))]
@@ -132,10 +132,10 @@ def test_a_node_that_forgot_its_earlier_life_raises_its_incarnation_and_says_eve
 
 def test_nobody_can_use_up_our_incarnations() -> None:
     machine = lonely()
-    hear(machine, Digest((Reach("me", 2**62, 1, 0),)))
+    hear(machine, Digest((WriterVersion("me", 2**62, 1, 0),)))
     assert machine.incarnation == 7
     for number in range(20):
-        hear(machine, Digest((Reach("me", 100 + number * 10, 1, 0),)))
+        hear(machine, Digest((WriterVersion("me", 100 + number * 10, 1, 0),)))
     assert machine.incarnation <= 100 + 5 * 10
     assert machine.drops["own_incarnation"] >= 15
 
@@ -144,7 +144,7 @@ def test_a_delta_that_does_not_connect_is_asked_for_once_in_a_while() -> None:
     machine = lonely()
     hear(machine, delta(Item("a", 1, b"1")))
     torn = delta(Item("z", 9, b"9"), base=8)
-    assert answers(hear(machine, torn)) == [Digest((Reach("peer", 1, 1, 0),), is_answer=True)]
+    assert answers(hear(machine, torn)) == [Digest((WriterVersion("peer", 1, 1, 0),), is_answer=True)]
     assert hear(machine, torn) == []
     assert answers(hear(machine, torn, now=1.0)) != []
 
@@ -178,7 +178,7 @@ def test_facts_of_the_departed_are_forgotten_and_nobody_can_bring_them_back() ->
     effects = machine.step(Tick(), Instant(100.0))
     assert effects[0] == FactLearned(writer="peer", key="a", version=1, value=None)
     assert hear(machine, delta(Item("a", 1, b"1")), now=101.0, sender="other") == []
-    assert hear(machine, Digest((Reach("peer", 1, 1, 0),)), now=101.0, sender="other") == []
+    assert hear(machine, Digest((WriterVersion("peer", 1, 1, 0),)), now=101.0, sender="other") == []
     assert (machine.writers(), machine.drops) == (["me"], {"absent_writer": 1})
 
 
@@ -212,7 +212,7 @@ def test_a_paused_node_catches_up() -> None:
 def test_strangers_get_no_answer_and_are_not_believed() -> None:
     machine = lonely()
     assert hear(machine, delta(Item("a", 1, b"1")), sender="stranger") == []
-    assert hear(machine, Digest((Reach("me", 0, 0, 0),)), sender="stranger") == []
+    assert hear(machine, Digest((WriterVersion("me", 0, 0, 0),)), sender="stranger") == []
     assert machine.drops == {"stranger": 2}
 
 
@@ -264,7 +264,7 @@ def test_an_answer_is_no_longer_than_the_peer_may_get() -> None:
     machine = lonely()
     for number in range(500):
         machine.step(FactWritten(key=f"k{number}", value=bytes(400)), Instant(0.0))
-    wants_all = Digest((Reach("me", 0, 0, 0),))
+    wants_all = Digest((WriterVersion("me", 0, 0, 0),))
     first = hear(machine, wants_all)
     assert [type(effect) for effect in first] == [SendBulk]
     second = hear(machine, wants_all)
@@ -329,7 +329,7 @@ messages = st.one_of(
     st.builds(Summary, st.sampled_from([bytes(4), b"abcd", bytes(16), b"x" * 256])),
     st.builds(
         lambda reaches, is_answer: Digest(tuple(reaches), is_answer),
-        st.lists(st.builds(Reach, st.sampled_from(["me", "peer", "other", "x"]), numbers, numbers, numbers)),
+        st.lists(st.builds(WriterVersion, st.sampled_from(["me", "peer", "other", "x"]), numbers, numbers, numbers)),
         st.booleans(),
     ),
     st.builds(
@@ -373,3 +373,15 @@ def test_a_peer_that_lies_about_everything_breaks_nothing(script: list[tuple[Fac
                 decode_frame(effect.payload)
         machine.check_invariants()
     assert {fact.key: fact.value for fact in machine.facts_of("me")} == {"a": b"1"}
+
+
+@pytest.mark.parametrize(("is_urgent", "due_at"), [(False, 0.25), (True, 0.1)])
+def test_an_urgent_fact_does_not_wait_for_the_push_interval(is_urgent: bool, due_at: float) -> None:
+    machine = lonely()
+    machine.step(Tick(), Instant(0.0))
+    machine.step(FactWritten(key="k", value=b"v", is_urgent=is_urgent), Instant(0.1))
+    assert machine.deadline() == due_at
+    pushed = [one for one in answers(machine.step(Tick(), Instant(due_at))) if isinstance(one, Delta)]
+    assert [item.key for one in pushed for item in one.items] == ["k"]
+    machine.step(FactWritten(key="k", value=b"w", is_urgent=is_urgent), Instant(due_at))
+    assert machine.deadline() > due_at, "a burst is batched"

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 import trio
 
-from simulations.bench.gossip_members import Sight
+from simulations.bench.gossip_member_launcher import Observation
 from tests.gossip.live.slots import Life, OwnSlot, RealSlot, Sighting, Slot
 
 LOG = logging.getLogger(__name__)
@@ -72,7 +72,7 @@ class Churn:
         self._key = rng.randbytes(32)
         self._said: list[Said] = []
         self._held_leaving: set[str] = set()
-        """Whom a real agent shows as leaving after a return, as it may for good: see `Members.keep_stayers`."""
+        """Whom a real agent shows as leaving after a return, as it may for good: see `Members.revert_stale_leaves`."""
         kinds: Sequence[type[Slot]] = (RealSlot, OwnSlot)
         self._slots = [
             kind(f"{name}{number}", nursery, self.sightings.append)
@@ -187,7 +187,7 @@ class Churn:
             words.add("left")
         return any(self._has_seen(observer, (word, who), since) for word in words)
 
-    def _has_seen(self, observer: Slot, sight: Sight, since: float) -> bool:
+    def _has_seen(self, observer: Slot, sight: Observation, since: float) -> bool:
         """Looks at the latest only: ours share this loop, and would stand still while half an hour's are searched."""
         latest = itertools.takewhile(lambda one: one.at >= since, reversed(self.sightings))
         return any((one.observer, one.sight) == (observer.name, sight) for one in latest)

@@ -11,11 +11,11 @@ from gossip.codec import Keyring, PacketCodec
 from gossip.driver import GossipDriver, GossipSockets, open_sockets
 from gossip.facts import FactLearned
 from gossip.machine import ORCA_TAG, Gossip, config_of
-from gossip.messages import Address
 from gossip.serf import Left, QueryReceived, UserEventReceived
-from gossip.serf.members import MemberStatus
+from gossip.serf.member_table import MemberStatus
 from gossip.swim import LOCAL, JoinEnded, JoinRequested, SwimConfig
-from node.sources import SystemClock
+from gossip.swim_and_serf_messages import Address
+from node.core.clock_and_ids import SystemClock
 from tests.serf_agent import HOST, SEEN_S
 
 
@@ -78,7 +78,7 @@ class LiveMember:
         """Join, and fail when nobody answers."""
         self.handle += 1
         handle = self.handle
-        self.driver.tell(JoinRequested(handle=handle, addresses=addresses))
+        self.driver.submit(JoinRequested(handle=handle, addresses=addresses))
 
         def ends() -> list[JoinEnded]:
             return [one for one in self.news if isinstance(one, JoinEnded) and one.handle == handle]

@@ -8,15 +8,15 @@ from typing import TypeAlias
 
 import trio
 
-from gossip.messages import Address
 from gossip.serf import EventRequested, LeaveRequested, RotationEnded, RotationRequested, UserEventReceived
 from gossip.serf.effects import StatusChanged
-from simulations.bench.gossip_members import Sight, parse_serf
+from gossip.swim_and_serf_messages import Address
+from simulations.bench.gossip_member_launcher import Observation, parse_serf
 from tests.gossip.live.member import LiveMember, live_member
 from tests.ports import free_port
 from tests.serf_agent import HOST, Agent, running_agent
 
-Record: TypeAlias = Callable[[int], tuple[list[Sight], int]]
+Record: TypeAlias = Callable[[int], tuple[list[Observation], int]]
 """What was seen from a place in a member's record on, and the next place."""
 WATCH_S = 0.05
 ROTATION_S = 60.0
@@ -41,7 +41,7 @@ class Sighting:
 
     at: float
     observer: str
-    sight: Sight
+    sight: Observation
 
 
 class Slot:
@@ -142,7 +142,7 @@ class RealSlot(Slot):
         async with running_agent(self.name, encrypt=text_of(key), port=self.port) as self.agent:
             lines = self.agent.lines
 
-            def record(place: int) -> tuple[list[Sight], int]:
+            def record(place: int) -> tuple[list[Observation], int]:
                 end = len(lines)
                 return [sight for line in lines[place:end] if (sight := _sight_in(line)) is not None], end
 
@@ -189,7 +189,7 @@ class OwnSlot(Slot):
         async with live_member(self.name, keys=(key,), port=self.port) as self.live:
             news = self.live.news
 
-            def record(place: int) -> tuple[list[Sight], int]:
+            def record(place: int) -> tuple[list[Observation], int]:
                 end = len(news)
                 return [sight for one in news[place:end] for sight in _sights_of(one)], end
 
@@ -199,11 +199,11 @@ class OwnSlot(Slot):
         await self.live.join(address)
 
     async def say_farewell(self) -> None:
-        self.live.driver.tell(LeaveRequested())
+        self.live.driver.submit(LeaveRequested())
         await self.live.leaves()
 
     async def send(self, event: str) -> None:
-        self.live.driver.tell(EventRequested(name=event))
+        self.live.driver.submit(EventRequested(name=event))
 
     async def statuses(self) -> dict[str, str]:
         return self.live.statuses()
@@ -214,7 +214,7 @@ class OwnSlot(Slot):
         def ends() -> list[RotationEnded]:
             return [one for one in self.live.news[place:] if isinstance(one, RotationEnded)]
 
-        self.live.driver.tell(RotationRequested(key=new))
+        self.live.driver.submit(RotationRequested(key=new))
         await self.live.until(ends, "the end of the rotation", ROTATION_S)
         assert ends()[0].is_done, f"{self.name}: the rotation stopped: {ends()[0]}"
 
@@ -228,7 +228,7 @@ def text_of(key: bytes) -> str:
     return base64.b64encode(key).decode()
 
 
-def _sight_in(line: str) -> Sight | None:
+def _sight_in(line: str) -> Observation | None:
     """Events as the agent delivers them, once each, whether they came in a packet or with a push/pull."""
     _, is_event, event = line.partition("Received event: user-event: ")
     if is_event:
@@ -237,7 +237,7 @@ def _sight_in(line: str) -> Sight | None:
     return None if sight is None or sight[0] == "event" else sight
 
 
-def _sights_of(news: object) -> list[Sight]:
+def _sights_of(news: object) -> list[Observation]:
     match news:
         case StatusChanged(change=change, members=members):
             return [(change.value, member.node) for member in members]

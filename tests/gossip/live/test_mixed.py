@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 import trio
 
-from gossip.messages import Address
 from gossip.serf import (
     EventRequested,
     LeaveRequested,
-    QueryAnswer,
-    QueryAnswered,
     QueryRequested,
+    QueryResponseReceived,
+    RespondRequested,
     RotationEnded,
     RotationRequested,
     TagsChanged,
 )
+from gossip.swim_and_serf_messages import Address
 from tests.gossip.live.member import LiveMember, live_member
 from tests.ports import free_port
 from tests.serf_agent import HOST, SEEN_S, Agent, running_agent
@@ -101,7 +101,7 @@ async def tags_are_seen_and_change(real: list[Agent], ours: list[LiveMember]) ->
     assert "place=o2" in next(line for line in listed.splitlines() if line.startswith("ours2"))
     assert tags_of(ours[0], "real1") == {"place": "r1"}
     await real[1].command("tags", "-set", "role=db")
-    ours[1].driver.tell(TagsChanged(tags={"orca": "test", "role": "web"}))
+    ours[1].driver.submit(TagsChanged(tags={"orca": "test", "role": "web"}))
     for member in ours:
         await member.until(lambda member=member: tags_of(member, "real1").get("role") == "db", "the new tag")  # type: ignore[misc]
     for agent in real:
@@ -116,7 +116,7 @@ def tags_of(member: LiveMember, name: str) -> dict[str, str]:
 
 async def events_reach_all(real: list[Agent], ours: list[LiveMember], name: str = "before") -> None:
     await real[0].command("event", "-coalesce=false", f"{name}-from-real", "some words")
-    ours[1].driver.tell(EventRequested(name=f"{name}-from-ours", payload=b"x"))
+    ours[1].driver.submit(EventRequested(name=f"{name}-from-ours", payload=b"x"))
     for member in ours:
         await member.hears(f"{name}-from-real", b"some words")
         await member.hears(f"{name}-from-ours", b"x")
@@ -130,16 +130,16 @@ async def queries_are_answered(real: list[Agent], ours: list[LiveMember]) -> Non
     for member in ours:
 
         def answer(query: object, member: LiveMember = member) -> None:
-            member.driver.tell(QueryAnswered(key=query.key, payload=b"here is " + member.name.encode()))  # type: ignore[attr-defined]
+            member.driver.submit(RespondRequested(key=query.key, payload=b"here is " + member.name.encode()))  # type: ignore[attr-defined]
 
         member.on_query = answer
     said = await heard_by_all(real[0], "query", "-timeout=1s", "where", until="Total Responses: 3")
     assert all(f"here is {member.name}" in said for member in ours)
 
     def who_answered() -> set[str]:
-        return {one.node for one in ours[0].news if isinstance(one, QueryAnswer)}
+        return {one.node for one in ours[0].news if isinstance(one, QueryResponseReceived)}
 
-    ours[0].driver.tell(QueryRequested(handle=1, name="where", timeout_s=3.0))
+    ours[0].driver.submit(QueryRequested(handle=1, name="where", timeout_s=3.0))
     await ours[0].until(lambda: who_answered() >= {"ours1", "ours2"}, "the answers")
 
 
@@ -158,7 +158,7 @@ async def a_real_agent_rotates_the_key(real: list[Agent], ours: list[LiveMember]
 
 
 async def one_of_ours_rotates_the_key(real: list[Agent], ours: list[LiveMember]) -> None:
-    ours[1].driver.tell(RotationRequested(key=KEY))
+    ours[1].driver.submit(RotationRequested(key=KEY))
 
     def ends() -> list[RotationEnded]:
         return [one for one in ours[1].news if isinstance(one, RotationEnded)]
@@ -171,7 +171,7 @@ async def one_of_ours_rotates_the_key(real: list[Agent], ours: list[LiveMember])
 
 
 async def farewells_are_seen(real: list[Agent], ours: list[LiveMember]) -> None:
-    ours[2].driver.tell(LeaveRequested())
+    ours[2].driver.submit(LeaveRequested())
     await ours[2].leaves()
     await real[2].command("leave")
     left = {**all_alive("real0", "real1", "ours0", "ours1"), "real2": "left", "ours2": "left"}
@@ -199,7 +199,7 @@ async def test_an_agent_finds_back_by_its_snapshot(tmp_path: Path) -> None:
                 while (
                     "alive: ours0" not in snapshot.read_text()
                 ):  # it writes when something happens, half a second later
-                    ours.driver.tell(EventRequested(name="something"))
+                    ours.driver.submit(EventRequested(name="something"))
                     await trio.sleep(0.2)
         async with running_agent("real0", port=port, extra=extra) as again:
             await again.logs("Re-joined to previously known node: ours0")

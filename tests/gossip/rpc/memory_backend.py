@@ -8,25 +8,25 @@ from typing import Any
 import msgspec
 import trio
 
-from gossip.membership import (
+from gossip.membership_interface import (
     Acked,
-    Answered,
     EventReceived,
     Finished,
     KeyOperation,
     KeyReport,
     Member,
     MembersChanged,
-    MembershipNews,
+    MembershipEvent,
     MemberStatus,
-    QueryNews,
+    QueryParams,
     QueryReceived,
-    Question,
+    QueryResult,
+    Responded,
     StatusChange,
 )
-from gossip.messages import MEMBERLIST_VERSION, Address, CoordinatePayload, NodeFilter
-from gossip.rpc.backend import LogLevel, LogLine, RpcBackend
+from gossip.rpc.backend_interface import LogLevel, LogLine, RpcBackend
 from gossip.rpc.server import RpcServer
+from gossip.swim_and_serf_messages import MEMBERLIST_VERSION, Address, CoordinatePayload, NodeFilter
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotFoundError
 
 AUTH_KEY = "the key of the tests"
@@ -50,10 +50,10 @@ class MemoryBackend:
         }
         self.calls: list[tuple[Any, ...]] = []
         self.keys = {base64.b64encode(PRIMARY_KEY).decode(): 2}
-        self.sinks: list[Callable[[MembershipNews], None]] = []
+        self.sinks: list[Callable[[MembershipEvent], None]] = []
         self.log_sinks: list[Callable[[LogLine], None]] = []
-        self.questions: list[Question] = []
-        self.open_questions: list[Callable[[QueryNews], None]] = []
+        self.questions: list[QueryParams] = []
+        self.open_questions: list[Callable[[QueryResult], None]] = []
         self.pending = {7: b""}
         self.is_answering = True
 
@@ -64,7 +64,7 @@ class MemoryBackend:
     def members(self) -> tuple[Member, ...]:
         return tuple(self.table.values())
 
-    def subscribe(self, sink: Callable[[MembershipNews], None]) -> Callable[[], None]:
+    def subscribe(self, sink: Callable[[MembershipEvent], None]) -> Callable[[], None]:
         self.sinks.append(sink)
         return lambda: self.sinks.remove(sink)
 
@@ -76,7 +76,7 @@ class MemoryBackend:
         """What was asked of it last."""
         return self.calls[-1]
 
-    def publish(self, news: MembershipNews) -> None:
+    def publish(self, news: MembershipEvent) -> None:
         for sink in list(self.sinks):
             sink(news)
 
@@ -113,7 +113,7 @@ class MemoryBackend:
         self.calls.append(("event", name, payload, is_coalescable))
         self.publish(EventReceived(ltime=1, name=name, payload=payload, is_coalescable=is_coalescable))
 
-    async def ask(self, question: Question, sink: Callable[[QueryNews], None]) -> Callable[[], None]:
+    async def ask(self, question: QueryParams, sink: Callable[[QueryResult], None]) -> Callable[[], None]:
         self.questions.append(question)
         self.open_questions.append(sink)
         self.publish(QueryReceived(query_id=7, ltime=4, name=question.name, payload=question.payload))
@@ -123,7 +123,7 @@ class MemoryBackend:
                 if member.status is MemberStatus.ALIVE and all(member.node in nodes for nodes in wanted):
                     if question.wants_ack:
                         sink(Acked(member.node))
-                    sink(Answered(member.node, b"I am " + member.node.encode()))
+                    sink(Responded(member.node, b"I am " + member.node.encode()))
             sink(Finished())
         return lambda: self.open_questions.remove(sink)
 

@@ -2,24 +2,22 @@
 
 from hypothesis import strategies as st
 
-from gossip.membership import (
+from gossip.membership_interface import (
     Acked,
-    Answered,
     EventReceived,
     Finished,
     KeyOperation,
     Member,
     MembersChanged,
-    MembershipNews,
+    MembershipEvent,
     MemberStatus,
-    QueryNews,
+    QueryParams,
     QueryReceived,
-    Question,
+    QueryResult,
+    Responded,
     StatusChange,
 )
-from gossip.messages import Address, Filter, NodeFilter, TagFilter
 from gossip.rpc.requests import (
-    Ask,
     Auth,
     ChangeKeys,
     ChangeTags,
@@ -36,8 +34,10 @@ from gossip.rpc.requests import (
     Request,
     Respond,
     SendEvent,
+    SendQuery,
     StopStream,
 )
+from gossip.swim_and_serf_messages import Address, Filter, NodeFilter, TagFilter
 
 # Names on the wire are bytes: what is no UTF-8 has to survive too.
 words = st.binary(max_size=40).map(lambda raw: raw.decode("utf-8", "surrogateescape"))
@@ -57,23 +57,23 @@ members = st.builds(
     status=st.sampled_from(MemberStatus),
     version=st.binary(min_size=6, max_size=6),
 )
-news: st.SearchStrategy[MembershipNews] = st.one_of(
+news: st.SearchStrategy[MembershipEvent] = st.one_of(
     st.builds(MembersChanged, change=st.sampled_from(StatusChange), members=st.lists(members, max_size=3).map(tuple)),
     st.builds(EventReceived, ltime=numbers, name=words, payload=payloads, is_coalescable=st.booleans()),
     st.builds(QueryReceived, query_id=numbers, ltime=numbers, name=words, payload=payloads),
 )
-query_news: st.SearchStrategy[QueryNews] = st.one_of(
-    st.builds(Acked, words), st.builds(Answered, words, payloads), st.builds(Finished)
+query_news: st.SearchStrategy[QueryResult] = st.one_of(
+    st.builds(Acked, words), st.builds(Responded, words, payloads), st.builds(Finished)
 )
 
 
 @st.composite
-def questions(draw: st.DrawFn) -> Question:
+def questions(draw: st.DrawFn) -> QueryParams:
     """Filters as the wire can say them: one list of names, then one expression a tag."""
     nodes = draw(st.lists(words, max_size=3).map(tuple))
     filters: list[Filter] = [NodeFilter(nodes=nodes)] if nodes else []
     filters += [TagFilter(tag=tag, expression=expression) for tag, expression in draw(tags).items()]
-    return Question(
+    return QueryParams(
         name=draw(words),
         payload=draw(payloads),
         filters=tuple(filters),
@@ -98,7 +98,7 @@ requests: st.SearchStrategy[Request] = st.one_of(
     st.builds(ChangeKeys, operation=st.sampled_from(KeyOperation).filter(lambda one: one is not KeyOperation.LIST)),
     st.just(ChangeKeys(operation=KeyOperation.LIST)),
     st.builds(ChangeTags, tags=tags, removed=st.lists(words, max_size=3).map(tuple)),
-    st.builds(Ask, question=questions()),
+    st.builds(SendQuery, question=questions()),
     st.builds(Respond, query_id=numbers, payload=payloads),
     st.just(ReadStats()),
     st.builds(ReadCoordinate, node=words),

@@ -7,19 +7,19 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from gossip.membership import (
+from gossip.membership_interface import (
     Acked,
-    Answered,
     EventReceived,
     KeyOperation,
     MembersChanged,
     MemberStatus,
+    QueryParams,
     QueryReceived,
-    Question,
+    Responded,
     StatusChange,
 )
-from gossip.messages import Address, NodeFilter, TagFilter
 from gossip.rpc.driver import RpcClient, connect
+from gossip.swim_and_serf_messages import Address, NodeFilter, TagFilter
 from orca.errors import ForbiddenError, InvalidRequestError, NodeUnreachableError, NotFoundError
 from tests.serf_agent import AUTH_KEY, HOST, Agent, running_agent
 
@@ -86,7 +86,7 @@ async def test_agents_join_fail_are_forced_out_and_leave() -> None:
         await until_status(client, "rpc-b", MemberStatus.LEFT)
         await client.force_leave("rpc-b", is_prune=True)
         await until_status(client, "rpc-b", None)
-        with pytest.raises(NodeUnreachableError, match="refuses `join`"):
+        with pytest.raises(NodeUnreachableError, match="rejected `join`"):
             await client.join([f"{HOST}:1"])
         async with running_agent("rpc-c", join=[one.address]) as third:
             await until_status(client, "rpc-c", MemberStatus.ALIVE)
@@ -128,7 +128,7 @@ def _joined(node: str, news: MembersChanged) -> bool:
 
 
 async def test_queries_are_asked_and_answered_by_clients() -> None:
-    question = Question(
+    question = QueryParams(
         name="load",
         payload=b"?",
         filters=(NodeFilter(nodes=("rpc-b",)), TagFilter(tag="role", expression="^d")),
@@ -149,11 +149,11 @@ async def test_queries_are_asked_and_answered_by_clients() -> None:
             assert (received.name, received.payload) == ("load", b"?")
             await answerer.respond(received.query_id, b"low\xfe")
             got = [news async for news in answers]
-            assert set(got) == {Acked("rpc-b"), Answered("rpc-b", b"low\xfe")}
+            assert set(got) == {Acked("rpc-b"), Responded("rpc-b", b"low\xfe")}
         with pytest.raises(NotFoundError, match="No pending queries"):
             await answerer.respond(received.query_id + 7, b"")
         with pytest.raises(InvalidRequestError, match="_serf_"):
-            async with asker.ask(Question(name="_serf_conflict")):
+            async with asker.ask(QueryParams(name="_serf_conflict")):
                 pass
 
 
@@ -216,6 +216,6 @@ async def test_a_wrong_key_or_none_is_forbidden_and_a_dead_agent_is_unreachable(
                 await follow_until_killed(client, agent)
             with pytest.raises(NodeUnreachableError):
                 await client.members()
-        with pytest.raises(NodeUnreachableError, match="no Serf agent answers"):
+        with pytest.raises(NodeUnreachableError, match="cannot connect"):
             async with connect(address, AUTH_KEY):
                 pass

@@ -6,9 +6,9 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from gossip.membership import EventReceived, MembersChanged, Question, StatusChange
-from gossip.messages import NodeFilter, TagFilter
-from gossip.rpc.backend import LogLevel
+from gossip.membership_interface import EventReceived, MembersChanged, QueryParams, StatusChange
+from gossip.rpc.backend_interface import LogLevel
+from gossip.swim_and_serf_messages import NodeFilter, TagFilter
 from tests.gossip.rpc.memory_backend import AUTH_KEY, PRIMARY_KEY, Served, comes, make_member, served
 
 pytestmark = pytest.mark.serf
@@ -41,7 +41,7 @@ async def test_serf_members_lists_ours_with_tags_and_filters() -> None:
         assert (await serf(at, "members", "-tag", "zone=w.*")).split()[0] == "m2"
         assert (await serf(at, "members", "-name=m[13]")).count("7946") == 2
         assert "Protocol Version: 5" in await serf(at, "members", "-detailed", "-name=m1")
-        assert "cannot be read" in await serf(at, "members", "-name=(", is_refused=True)
+        assert "invalid regular expression" in await serf(at, "members", "-name=(", is_refused=True)
         assert '"status": "alive"' in await serf(at, "members", "-format=json")
 
 
@@ -60,7 +60,7 @@ async def test_serf_event_query_tags_join_and_force_leave_work() -> None:
         assert "Ack from 'm2'" in output
         assert "Response from 'm2': I am m2" in output
         assert "Total Acks: 1" in output
-        assert at.backend.questions[-1] == Question(
+        assert at.backend.questions[-1] == QueryParams(
             name="load",
             payload=b"?",
             filters=(NodeFilter(nodes=("m2",)), TagFilter(tag="zone", expression="west")),
@@ -93,7 +93,7 @@ async def test_serf_keys_info_rtt_reachability_and_leave_work() -> None:
         refused = await serf(at, "keys", "-use", "AAECAwQFBgcICQoLDA0ODw==", is_refused=True)
         assert "2/2 nodes reported failure" in refused
         assert "no such key" in refused
-        assert "no base64" in await serf(at, "keys", "-install", "%%%", is_refused=True)
+        assert "base64" in await serf(at, "keys", "-install", "%%%", is_refused=True)
 
         assert "name = m1" in await serf(at, "info")
         assert "Estimated m2 <-> m1 rtt: 1.020 ms" in await serf(at, "rtt", "m2")

@@ -7,9 +7,9 @@ import pytest
 import trio
 import trio.testing
 
-from gossip.messages import Address
-from gossip.rpc.driver import ANSWER_S, connect
+from gossip.rpc.driver import LOCAL_TIMEOUT_S, connect
 from gossip.rpc.protocol import SERVER_LIMITS, ValueReader, decode_request_header, encode_reply_header, pack_value
+from gossip.swim_and_serf_messages import Address
 from orca.errors import NodeUnreachableError, PeerProtocolError
 
 pytestmark = pytest.mark.integration
@@ -67,7 +67,7 @@ async def test_what_is_no_answer_is_the_agents_fault(garbage: bytes) -> None:
         return garbage if command == "members" else obliging(command, seq)
 
     async with answering(answer) as address, connect(address) as client:
-        with pytest.raises(PeerProtocolError, match="what is no answer"):
+        with pytest.raises(PeerProtocolError, match="invalid response"):
             await client.members()
 
 
@@ -77,14 +77,14 @@ async def test_a_lost_connection_ends_calls_and_streams() -> None:
 
     async def follow() -> None:
         async with client.follow_events() as news:
-            with pytest.raises(NodeUnreachableError, match="ended the connection"):
+            with pytest.raises(NodeUnreachableError, match="closed the connection"):
                 await client.stats()
             assert [one async for one in news] == []
 
     async with answering(answer) as address, connect(address) as client:
-        with pytest.raises(NodeUnreachableError, match="ended the connection"):
+        with pytest.raises(NodeUnreachableError, match="closed the connection"):
             await follow()
-        with pytest.raises(NodeUnreachableError, match="ended the connection"):
+        with pytest.raises(NodeUnreachableError, match="closed the connection"):
             await client.members()
 
 
@@ -96,9 +96,9 @@ async def test_a_silent_agent_is_given_up_in_time(mock_clock: trio.testing.MockC
 
     async with answering(answer) as address, connect(address) as client:
         begun = trio.current_time()
-        with pytest.raises(NodeUnreachableError, match="did not answer `members`"):
+        with pytest.raises(NodeUnreachableError, match="did not respond to `members`"):
             await client.members()
-        assert trio.current_time() - begun >= ANSWER_S
+        assert trio.current_time() - begun >= LOCAL_TIMEOUT_S
         async with client.follow_events():
             pass  # others are not held up by it
 

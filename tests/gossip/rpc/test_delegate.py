@@ -8,10 +8,17 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
-from gossip.membership import EventReceived, MembersChanged, MembershipNews, MemberStatus, Question, StatusChange
-from gossip.messages import Address
-from gossip.rpc.delegate import SerfMembership
-from gossip.rpc.delegate.differences import by_name, differences
+from gossip.membership_interface import (
+    EventReceived,
+    MembersChanged,
+    MembershipEvent,
+    MemberStatus,
+    QueryParams,
+    StatusChange,
+)
+from gossip.rpc.external_agent import SerfMembership
+from gossip.rpc.external_agent.member_diff import by_name, diff_members
+from gossip.swim_and_serf_messages import Address
 from orca.errors import ForbiddenError, NotAvailableError, NotFoundError
 from tests.contracts.membership import MEMBERSHIP_CHECKS, SEALED_CHECKS, Check, run_check
 from tests.gossip.rpc.memory_backend import AUTH_KEY as OUR_KEY
@@ -70,11 +77,11 @@ async def test_an_agent_keeps_the_contract(check: Check) -> None:
 @pytest.mark.serf
 async def test_an_agent_that_goes_is_dialled_until_it_is_back_and_the_change_is_told() -> None:
     async with running_agent("a", tags=["life=1"]) as first, following(first) as membership:
-        news: list[MembershipNews] = []
+        news: list[MembershipEvent] = []
         membership.subscribe(news.append)
         await first.kill()
         await comes(lambda: not membership.is_connected)
-        with pytest.raises(NotAvailableError, match=r"ended the connection|broke|no Serf agent"):
+        with pytest.raises(NotAvailableError, match=r"closed the connection|lost the connection|cannot connect"):
             await membership.send_event("lost")
         assert [member.node for member in membership.members()] == ["a"], "the last list stands"
         extra = [f"-rpc-addr={HOST}:{first.rpc_port}"]
@@ -105,7 +112,7 @@ async def test_an_answer_does_not_reach_a_query_of_another_connection() -> None:
             assert at.backend.pending[7] == b"here"
             nursery.cancel_scope.cancel()
         with pytest.raises(NotAvailableError):
-            await membership.ask(Question(name="q"), print)
+            await membership.ask(QueryParams(name="q"), print)
 
 
 def test_differences_tell_how_one_list_became_the_other() -> None:
@@ -134,7 +141,7 @@ def test_differences_tell_how_one_list_became_the_other() -> None:
             make_member("new-dead", status=MemberStatus.FAILED),
         ]
     )
-    told = {change.change: [member.node for member in change.members] for change in differences(before, after)}
+    told = {change.change: [member.node for member in change.members] for change in diff_members(before, after)}
     assert told == {
         StatusChange.JOINED: ["new", "returns"],
         StatusChange.FAILED: ["dies", "new-dead"],
@@ -142,4 +149,4 @@ def test_differences_tell_how_one_list_became_the_other() -> None:
         StatusChange.UPDATED: ["tagged"],
         StatusChange.REAPED: ["forgotten"],
     }
-    assert differences(after, after) == []
+    assert diff_members(after, after) == []

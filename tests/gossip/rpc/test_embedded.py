@@ -12,12 +12,12 @@ import trio
 from gossip.codec import Keyring, PacketCodec
 from gossip.driver import GossipDriver, open_sockets
 from gossip.machine import ORCA_TAG, Gossip, config_of
-from gossip.membership import EventReceived, MembershipNews, MemberStatus, QueryReceived
-from gossip.messages import Address
+from gossip.membership_interface import EventReceived, MembershipEvent, MemberStatus, QueryReceived
 from gossip.rpc.embedded import GossipMembership
 from gossip.rpc.server import RpcServer
 from gossip.swim import LOCAL
-from node.sources import SystemClock
+from gossip.swim_and_serf_messages import Address
+from node.core.clock_and_ids import SystemClock
 from orca.errors import InvalidRequestError
 from tests.contracts.membership import MEMBERSHIP_CHECKS, SEALED_CHECKS, Check, Recorder, run_check
 from tests.gossip.rpc.memory_backend import AUTH_KEY, comes
@@ -59,7 +59,7 @@ async def own_member(
     )
 
     def tell(event: object) -> None:
-        driver.tell(event)
+        driver.submit(event)
 
     membership = GossipMembership(machine, tell, version="0", is_encrypted=bool(keys), reserved_tags=(ORCA_TAG,))
     driver = GossipDriver(machine, clock, publish=membership.take)
@@ -137,7 +137,7 @@ async def test_serfs_command_line_works_on_our_node_in_a_cluster_with_a_real_age
             assert done.returncode == 0, done.stdout.decode() + done.stderr.decode()
             return done.stdout.decode()
 
-        def answer(news: MembershipNews) -> None:
+        def answer(news: MembershipEvent) -> None:
             if isinstance(news, QueryReceived) and news.name == "load":
                 nursery.start_soon(ours.membership.respond, news.query_id, b"low")
 

@@ -8,8 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossip.codec.dialect import as_fields
-from gossip.messages import CoordinatePayload
+from gossip.codec.go_msgpack import as_fields
 from gossip.rpc.protocol import (
     COMMANDS_WITH_BODY,
     CodecError,
@@ -23,19 +22,20 @@ from gossip.rpc.protocol import (
     encode_request_header,
     pack_value,
 )
-from gossip.rpc.records import (
+from gossip.rpc.reply_codec import (
     decode_coordinate,
+    decode_event,
     decode_member,
-    decode_news,
-    decode_query_news,
+    decode_query_result,
     decode_stats,
     encode_coordinate,
+    encode_event,
     encode_member,
-    encode_news,
-    encode_query_news,
+    encode_query_result,
     encode_stats,
 )
 from gossip.rpc.requests import Request, command_of, decode_request, encode_request
+from gossip.swim_and_serf_messages import CoordinatePayload
 from tests.gossip.rpc import strategies
 
 SMALL = Limits(4096, 64)
@@ -73,9 +73,9 @@ def test_every_request_is_read_as_it_was_written(request: Request, seq: int) -> 
 @given(data=st.data())
 def test_records_and_bodies_are_read_as_they_were_written(data: st.DataObject) -> None:
     news = data.draw(strategies.news)
-    assert decode_news(as_fields(only(encode_news(news)))) == news
+    assert decode_event(as_fields(only(encode_event(news)))) == news
     answer = data.draw(strategies.query_news)
-    assert decode_query_news(as_fields(only(encode_query_news(answer)))) == answer
+    assert decode_query_result(as_fields(only(encode_query_result(answer)))) == answer
     member = data.draw(strategies.members)
     assert decode_member(only(encode_member(member))) == member
     stats = data.draw(st.dictionaries(strategies.words, strategies.tags, max_size=3))
@@ -142,7 +142,14 @@ keys = st.sampled_from(
 @given(body=st.dictionaries(keys, values, max_size=6), command=st.sampled_from(sorted(COMMANDS_WITH_BODY)))
 def test_any_body_is_a_request_a_record_or_one_error(body: dict[str, object], command: str) -> None:
     fields = as_fields(only(pack_value(body)))
-    for read in (decode_news, decode_query_news, decode_stats, decode_coordinate, decode_member, decode_reply_header):
+    for read in (
+        decode_event,
+        decode_query_result,
+        decode_stats,
+        decode_coordinate,
+        decode_member,
+        decode_reply_header,
+    ):
         assert outcome(partial(read, fields))
     assert outcome(lambda: decode_request(command, fields))
 
@@ -174,7 +181,7 @@ def test_a_value_that_never_ends_is_refused_before_it_is_all_kept() -> None:
         reader.feed(pack_value(b"x" * 400))
         assert reader.next() is None
     reader.feed(pack_value(b"x" * 400))
-    with pytest.raises(CodecError, match="at most 4096"):
+    with pytest.raises(CodecError, match="limit of 4096"):
         reader.next()
 
 

@@ -4,24 +4,24 @@ import pytest
 import trio
 import trio.testing
 
-from gossip.membership import (
+from gossip.membership_interface import (
     Acked,
-    Answered,
     EventReceived,
     Finished,
     KeyOperation,
     MembersChanged,
+    QueryParams,
     QueryReceived,
-    Question,
+    Responded,
     StatusChange,
 )
-from gossip.messages import Address
-from gossip.rpc.backend import LogLevel
+from gossip.rpc.backend_interface import LogLevel
 from gossip.rpc.driver import RpcClient, connect
 from gossip.rpc.protocol import RequestHeader, encode_request_header
 from gossip.rpc.requests import Auth, FollowEvents, Handshake, Request, encode_request
 from gossip.rpc.server import RpcServer
-from gossip.rpc.server.driver import CONNECTIONS_MAX, GREETING_S, QUERIES_MAX, QUEUE_BYTES_MAX
+from gossip.rpc.server.driver import AUTH_TIMEOUT_S, CONNECTIONS_MAX, QUERIES_MAX, QUEUE_BYTES_MAX
+from gossip.swim_and_serf_messages import Address
 from orca.errors import (
     AddressInUseError,
     ForbiddenError,
@@ -48,7 +48,7 @@ async def test_our_client_and_our_server_understand_each_other() -> None:
     async with served() as at, connect(at.address, AUTH_KEY) as client:
         assert await client.members() == at.backend.members()
         assert [member.node for member in await client.members_filtered({"zone": "w.*"})] == ["m2"]
-        with pytest.raises(InvalidRequestError, match="cannot be read"):
+        with pytest.raises(InvalidRequestError, match="invalid regular expression"):
             await client.members_filtered(node="(")
         assert await client.stats() == await at.backend.stats()
         assert await client.coordinate("m2") == await at.backend.coordinate("m2")
@@ -77,11 +77,11 @@ async def test_streams_tell_what_happens_and_end_with_their_blocks() -> None:
             at.backend.log(LogLevel.INFO, "a line")
             assert await news.receive() == joined
             assert await lines.receive() == "a line"
-            question = Question(name="q", payload=b"\xff", wants_ack=True)
+            question = QueryParams(name="q", payload=b"\xff", wants_ack=True)
             async with client.ask(question) as answers:
                 found = [one async for one in answers]
             assert found == [
-                Acked("m1"), Answered("m1", b"I am m1"), Acked("m2"), Answered("m2", b"I am m2"),
+                Acked("m1"), Responded("m1", b"I am m1"), Acked("m2"), Responded("m2", b"I am m2"),
             ]  # fmt: skip
             asked = await news.receive()
             assert isinstance(asked, QueryReceived)
@@ -95,7 +95,7 @@ async def test_streams_tell_what_happens_and_end_with_their_blocks() -> None:
 async def test_a_client_that_goes_leaves_nothing_behind() -> None:
     async with served() as at:
         at.backend.is_answering = False
-        async with connect(at.address, AUTH_KEY) as client, client.follow_events(), client.ask(Question(name="q")):
+        async with connect(at.address, AUTH_KEY) as client, client.follow_events(), client.ask(QueryParams(name="q")):
             assert at.backend.sinks
             assert at.backend.open_questions
         await comes(lambda: not at.backend.sinks and not at.backend.open_questions)
@@ -107,14 +107,14 @@ async def test_queries_of_one_connection_are_bounded() -> None:
     async with served() as at, connect(at.address, AUTH_KEY) as client:
         at.backend.is_answering = False
         for _ in range(QUERIES_MAX):
-            async with client.ask(Question(name="q")):
+            async with client.ask(QueryParams(name="q")):
                 pass
-        with pytest.raises(InvalidRequestError, match="which is the most"):
-            async with client.ask(Question(name="q")):
+        with pytest.raises(InvalidRequestError, match="the limit is"):
+            async with client.ask(QueryParams(name="q")):
                 pass
         for sink in list(at.backend.open_questions):
             sink(Finished())
-        async with client.ask(Question(name="q")):
+        async with client.ask(QueryParams(name="q")):
             pass
 
 
@@ -196,7 +196,7 @@ async def test_who_never_shows_the_key_is_sent_away(mock_clock: trio.testing.Moc
         await stream.send_all(encode_request(1, Handshake(version=1)))
         async for _ in stream:
             pass
-        assert trio.current_time() - begun >= GREETING_S
+        assert trio.current_time() - begun >= AUTH_TIMEOUT_S
         await comes(lambda: at.server.drops)
         assert at.server.drops == {"no_greeting": 1}
 
@@ -238,7 +238,7 @@ async def test_a_slow_reader_is_dropped_and_nobody_waits_for_it() -> None:
 
 async def test_our_client_ends_a_stream_that_nobody_reads() -> None:
     async with served() as at, connect(at.address, AUTH_KEY) as client:
-        with pytest.raises(NotAvailableError, match="waited to be read"):
+        with pytest.raises(NotAvailableError, match="records behind"):
             await follow_without_reading(client, at.backend)
         assert await client.stats(), "the connection lives on"
 

@@ -4,11 +4,18 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossip.membership import EventReceived, Finished, MembersChanged, MembershipNews, QueryReceived, StatusChange
-from gossip.rpc.backend import LogLevel, LogLine
-from gossip.rpc.conversation import Conversation, Record, Reply
+from gossip.membership_interface import (
+    EventReceived,
+    Finished,
+    MembersChanged,
+    MembershipEvent,
+    QueryReceived,
+    StatusChange,
+)
+from gossip.rpc.backend_interface import LogLevel, LogLine
+from gossip.rpc.client_session import ClientSession, Record, Reply
 from gossip.rpc.protocol import RequestHeader, encode_request_header, pack_value
-from gossip.rpc.records import decode_log, decode_news
+from gossip.rpc.reply_codec import decode_event, decode_log
 from gossip.rpc.requests import (
     Auth,
     FollowEvents,
@@ -19,8 +26,8 @@ from gossip.rpc.requests import (
     SendEvent,
     StopStream,
 )
-from gossip.rpc.server.selection import EventFilter
-from gossip.rpc.server.session import REFUSALS_MAX, STREAMS_MAX, HangUp, Perform, Say, Session, Turn
+from gossip.rpc.server.filters import EventFilter
+from gossip.rpc.server.session import REJECTIONS_MAX, STREAMS_MAX, Action, Close, Perform, Send, Session
 from tests.gossip.rpc import strategies
 from tests.gossip.rpc.memory_backend import AUTH_KEY, make_member
 
@@ -31,9 +38,9 @@ class Talk:
     """A client and a session, and what passes between them."""
 
     def __init__(self, *said: Request) -> None:
-        self.client = Conversation()
+        self.client = ClientSession()
         self.session = Session(AUTH_KEY)
-        self.turns: list[Turn] = []
+        self.turns: list[Action] = []
         for request in said:
             assert self.says(request) == [""], request
 
@@ -41,7 +48,7 @@ class Talk:
         """The errors that are replied, "" for none."""
         _, data = self.client.begin(request)
         self.turns = self.session.receive(data)
-        replies = [one for turn in self.turns if isinstance(turn, Say) for one in self.client.receive(turn.data)]
+        replies = [one for turn in self.turns if isinstance(turn, Send) for one in self.client.receive(turn.data)]
         return [one.error for one in replies if isinstance(one, Reply)]
 
     def performed(self, request: Request) -> Request | None:
@@ -51,7 +58,7 @@ class Talk:
 
     def hung_up(self) -> str:
         """Why the session ended the connection; empty when it did not."""
-        return next((turn.cause for turn in self.turns if isinstance(turn, HangUp)), "")
+        return next((turn.cause for turn in self.turns if isinstance(turn, Close)), "")
 
 
 def test_a_handshake_and_the_key_come_before_everything_else() -> None:
@@ -64,7 +71,7 @@ def test_a_handshake_and_the_key_come_before_everything_else() -> None:
     assert talk.says(SendEvent(name="e")) == ["Authentication required"]
     assert not talk.hung_up()
     assert talk.says(Auth(key="wrong")) == ["Invalid authentication token"]
-    assert not talk.session.is_trusted
+    assert not talk.session.is_authenticated
     assert talk.says(Auth(key=AUTH_KEY)) == [""]
     assert talk.performed(SendEvent(name="e")) == SendEvent(name="e")
 
@@ -77,12 +84,12 @@ def test_another_version_and_a_second_handshake_are_refused() -> None:
     assert talk.says(Handshake(version=1)) == ["Handshake already performed"]
     assert not talk.hung_up()
     negative = encode_request_header(RequestHeader("handshake", 1)) + pack_value({"Version": -1})
-    assert isinstance(Session(AUTH_KEY).receive(negative)[0], Say)
+    assert isinstance(Session(AUTH_KEY).receive(negative)[0], Send)
 
 
 def test_who_guesses_keys_is_sent_away() -> None:
     talk = Talk(Handshake(version=1))
-    for number in range(REFUSALS_MAX):
+    for number in range(REJECTIONS_MAX):
         assert not talk.hung_up()
         talk.says(Auth(key=f"guess {number}"))
     assert talk.hung_up() == "refused"
@@ -101,13 +108,13 @@ def test_a_stranger_may_not_say_much() -> None:
 def test_an_unknown_command_ends_the_connection() -> None:
     talk = Talk(*GREETING)
     turns = talk.session.receive(encode_request_header(RequestHeader("explode", 9)))
-    assert turns[-1] == HangUp("unknown_command")
-    assert isinstance(turns[0], Say)
+    assert turns[-1] == Close("unknown_command")
+    assert isinstance(turns[0], Send)
     assert b"Unsupported command" in turns[0].data
 
 
 def test_requests_in_one_piece_are_taken_in_order() -> None:
-    client, session = Conversation(), Session(AUTH_KEY)
+    client, session = ClientSession(), Session(AUTH_KEY)
     asked = (*GREETING, SendEvent(name="one"), ListMembers(), SendEvent(name="two", payload=b"x" * 9000))
     turns = session.receive(b"".join(client.begin(request)[1] for request in asked))
     assert [turn.request for turn in turns if isinstance(turn, Perform)] == list(asked[2:])
@@ -118,13 +125,13 @@ def test_streams_carry_what_they_were_asked_for_until_they_are_stopped() -> None
     assert talk.says(FollowEvents(kinds="nonsense")) == ["Invalid event filter"]
     assert talk.says(FollowEvents(kinds="member-failed,user:deploy")) == [""]
     stream = 4
-    assert talk.session.wants_news
+    assert talk.session.wants_events
     deploy = EventReceived(ltime=1, name="deploy", payload=b"x", is_coalescable=False)
     (record,) = talk.session.records(deploy)
     (found,) = talk.client.receive(record)
     assert isinstance(found, Record)
     assert found.seq == stream
-    assert decode_news(found.fields) == deploy
+    assert decode_event(found.fields) == deploy
     other = EventReceived(ltime=1, name="other", payload=b"", is_coalescable=False)
     assert talk.session.records(other) == []
     assert talk.says(FollowEvents(kinds="*")) == [""]
@@ -149,16 +156,16 @@ def test_one_log_stream_is_allowed_and_quieter_lines_are_left_out() -> None:
 def test_a_connection_has_a_number_of_streams_at_most() -> None:
     talk = Talk(*GREETING, *(FollowEvents(kinds="user") for _ in range(STREAMS_MAX)))
     (error,) = talk.says(FollowEvents(kinds="user"))
-    assert "which is the most" in error
+    assert "the limit is" in error
     header = encode_request_header(RequestHeader("stream", 3)) + pack_value({"Type": "*"})
     (turn,) = talk.session.receive(header)
-    assert isinstance(turn, Say)
+    assert isinstance(turn, Send)
     assert b"Stream with given sequence exists" in turn.data
 
 
 def test_records_of_a_query_come_under_its_number() -> None:
     session = Session(AUTH_KEY)
-    client = Conversation()
+    client = ClientSession()
     seq, _ = client.begin(FollowLog(level="info"))
     client.receive(pack_value({"Seq": seq, "Error": ""}))
     assert client.receive(session.query_record(seq, Finished()))[0].seq == seq
@@ -173,14 +180,14 @@ def test_records_of_a_query_come_under_its_number() -> None:
 )  # fmt: skip
 def test_filters_of_events_mean_what_serf_means(kinds: str, takes: str) -> None:
     member = make_member("m")
-    news: dict[str, MembershipNews] = {
+    news: dict[str, MembershipEvent] = {
         "j": MembersChanged(change=StatusChange.JOINED, members=(member,)),
         "l": MembersChanged(change=StatusChange.LEFT, members=(member,)),
         "u": EventReceived(ltime=1, name="deploy", payload=b"", is_coalescable=False),
         "q": QueryReceived(query_id=1, ltime=1, name="load", payload=b""),
     }
     wanted = EventFilter(kinds)
-    assert "".join(letter for letter, one in news.items() if wanted.takes(one)) == takes
+    assert "".join(letter for letter, one in news.items() if wanted.matches(one)) == takes
 
 
 @settings(max_examples=300)
@@ -188,7 +195,7 @@ def test_filters_of_events_mean_what_serf_means(kinds: str, takes: str) -> None:
 def test_any_bytes_are_turns_and_never_an_exception(pieces: list[bytes], is_trusted: bool) -> None:
     session = Talk(*GREETING).session if is_trusted else Session(AUTH_KEY)
     turns = [turn for piece in pieces for turn in session.receive(piece)]
-    assert sum(isinstance(turn, HangUp) for turn in turns) <= 1
+    assert sum(isinstance(turn, Close) for turn in turns) <= 1
     if not is_trusted:
         assert not any(isinstance(turn, Perform) for turn in turns)
 
@@ -198,4 +205,4 @@ def test_requests_with_garbage_in_them_are_turns_too(requests: list[Request], ga
     talk = Talk(*GREETING)
     stream = b"".join(talk.client.begin(request)[1] for request in requests)
     for turn in talk.session.receive(stream[:place] + garbage + stream[place:]):
-        assert isinstance(turn, Say | Perform | HangUp)
+        assert isinstance(turn, Send | Perform | Close)

@@ -1,11 +1,10 @@
-"""Vivaldi with Serf's additions (WIRE §6.7; Dabek et al. 2004)."""
+"""Vivaldi with Serf's additions (Dabek et al. 2004)."""
 
 import math
 import random
 
 import pytest
 
-from gossip.messages import CoordinatePayload
 from gossip.serf.coordinates import (
     DIMENSIONS,
     ERROR_MAX,
@@ -16,6 +15,7 @@ from gossip.serf.coordinates import (
     is_usable,
     raw_distance_s,
 )
+from gossip.swim_and_serf_messages import CoordinatePayload
 
 
 def at(*vector: float, error: float = 0.1, adjustment: float = 0.0, height: float = HEIGHT_MIN_S) -> CoordinatePayload:

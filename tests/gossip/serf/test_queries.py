@@ -1,10 +1,24 @@
-"""Queries: filters, acks, one answer in time, relays, internal ones (WIRE §6.5, §6.6)."""
+"""Queries: filters, acks, one answer in time, relays, internal ones."""
 
 import msgspec
 import pytest
 
 from gossip.codec.serf_frames import decode_serf, encode_serf, encode_tags
-from gossip.messages import (
+from gossip.serf import (
+    NameLost,
+    QueryAcked,
+    QueryClosed,
+    QueryEnded,
+    QueryReceived,
+    QueryRequested,
+    QueryResponseReceived,
+    QueryStarted,
+    RespondRequested,
+    SendUser,
+    SerfEffect,
+)
+from gossip.serf.pending_queries import OPEN_MAX, PENDING_MAX
+from gossip.swim_and_serf_messages import (
     MEMBERLIST_VERSION,
     Address,
     Alive,
@@ -15,20 +29,6 @@ from gossip.messages import (
     Relay,
     TagFilter,
 )
-from gossip.serf import (
-    NameLost,
-    QueryAcked,
-    QueryAnswer,
-    QueryAnswered,
-    QueryClosed,
-    QueryEnded,
-    QueryReceived,
-    QueryRequested,
-    QueryStarted,
-    SendUser,
-    SerfEffect,
-)
-from gossip.serf.questions import OPEN_MAX, PENDING_MAX
 from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.units import Instant
 from tests.gossip.serf.world import View, World, address_of
@@ -41,11 +41,11 @@ def received(world: World, node: str) -> list[QueryReceived]:
 def answer_all(world: World, payload: bytes = b"yes") -> None:
     for node in world.serfs:
         for query in received(world, node):
-            world.step(node, QueryAnswered(key=query.key, payload=payload + node.encode()))
+            world.step(node, RespondRequested(key=query.key, payload=payload + node.encode()))
 
 
 def answers(world: World, node: str) -> dict[str, bytes]:
-    return {effect.node: effect.payload for effect in world.effects[node] if isinstance(effect, QueryAnswer)}
+    return {effect.node: effect.payload for effect in world.effects[node] if isinstance(effect, QueryResponseReceived)}
 
 
 def hear(world: World, node: str, query: Query) -> list[SerfEffect]:
@@ -144,14 +144,14 @@ def test_a_query_is_answered_once_in_time_and_in_size() -> None:
         for effect in (hear(world, "n0", asked(query_id=3)) + hear(world, "n0", asked(query_id=4)))
         if isinstance(effect, key)
     )
-    with pytest.raises(InvalidRequestError, match="at most 1024"):
-        world.step("n0", QueryAnswered(key=first, payload=bytes(1024)))
-    world.step("n0", QueryAnswered(key=first, payload=b"1"))
-    with pytest.raises(NotAvailableError, match="answered before"):
-        world.step("n0", QueryAnswered(key=first, payload=b"1"))
+    with pytest.raises(InvalidRequestError, match="limit is 1024"):
+        world.step("n0", RespondRequested(key=first, payload=bytes(1024)))
+    world.step("n0", RespondRequested(key=first, payload=b"1"))
+    with pytest.raises(NotAvailableError, match="already has a response"):
+        world.step("n0", RespondRequested(key=first, payload=b"1"))
     world.now = Instant(world.now + 5.1)
-    with pytest.raises(NotAvailableError, match="is over"):
-        world.step("n0", QueryAnswered(key=second, payload=b"1"))
+    with pytest.raises(NotAvailableError, match="has expired"):
+        world.step("n0", RespondRequested(key=second, payload=b"1"))
 
 
 def test_an_answer_goes_through_others_too_when_the_asker_wants_it() -> None:
@@ -162,7 +162,7 @@ def test_an_answer_goes_through_others_too_when_the_asker_wants_it() -> None:
     key = next(effect.key for effect in effects if isinstance(effect, QueryReceived))
     sent = [
         effect
-        for effect in world.serfs["n0"].step(QueryAnswered(key=key, payload=b"1"), world.now)
+        for effect in world.serfs["n0"].step(RespondRequested(key=key, payload=b"1"), world.now)
         if isinstance(effect, SendUser)
     ]
     assert sent[0].to == Address("10.0.0.99", 7946)
@@ -247,8 +247,8 @@ def test_queries_are_bounded_both_ways() -> None:
         effects = hear(world, "n0", asked(ltime=1000 + number))
         keys += [effect.key for effect in effects if isinstance(effect, QueryReceived)]
     with pytest.raises(NotAvailableError):
-        world.step("n0", QueryAnswered(key=keys[0], payload=b""))
-    world.step("n0", QueryAnswered(key=keys[-1], payload=b""))
+        world.step("n0", RespondRequested(key=keys[0], payload=b""))
+    world.step("n0", RespondRequested(key=keys[-1], payload=b""))
 
 
 def test_the_ping_of_serf_reachability_is_acked_and_never_shown() -> None:

@@ -6,7 +6,6 @@ import msgspec
 
 from gossip.codec import Keyring
 from gossip.events import Tick
-from gossip.messages import MEMBERLIST_VERSION, Address
 from gossip.serf import (
     Identity,
     LeaveSwim,
@@ -18,6 +17,7 @@ from gossip.serf import (
     SerfEvent,
     SwimLeft,
 )
+from gossip.swim_and_serf_messages import MEMBERLIST_VERSION, Address
 from orca.model.units import Instant
 
 PACKET_ROOM_BYTES = 1300

@@ -2,7 +2,6 @@
 
 import pytest
 
-from gossip.messages import Address
 from gossip.swim import (
     LAN,
     ORCA,
@@ -14,6 +13,7 @@ from gossip.swim import (
     MemberState,
     SwimConfig,
 )
+from gossip.swim_and_serf_messages import Address
 from tests.gossip.swim.world import Peer, World
 
 

@@ -1,4 +1,4 @@
-"""What a member does when somebody does not answer, step by step: the test plays all others (Lifeguard; WIRE.md §4)."""
+"""What a member does when somebody does not answer, step by step: the test plays all others (Lifeguard)."""
 
 import random
 from typing import Any
@@ -8,9 +8,9 @@ import pytest
 
 from gossip.codec.frames import decode_message
 from gossip.events import StreamReplied, Tick
-from gossip.messages import Ack, Address, Alive, Dead, IndirectPing, Nack, Ping, Suspect
 from gossip.swim import LAN, JoinRequested, LeaveRequested, MemberState, OpenStream, PacketReceived, SendPacket, Swim
 from gossip.swim.suspicion import Suspicion, suspicion_min_s, suspicion_timeout_s
+from gossip.swim_and_serf_messages import Ack, Address, Alive, Dead, IndirectPing, Nack, Ping, Suspect
 from orca.model.units import Instant
 from tests.gossip.swim.world import Upper, World
 

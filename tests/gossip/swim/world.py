@@ -5,8 +5,7 @@ import random
 from collections.abc import Callable
 
 from gossip.codec.frames import decode_message
-from gossip.events import StallNoticed, StreamFailed, StreamReceived, StreamReplied, Tick
-from gossip.messages import Address, Alive, PushPull
+from gossip.events import StallDetected, StreamFailed, StreamReceived, StreamReplied, Tick
 from gossip.swim import (
     LAN,
     ChangeKind,
@@ -26,6 +25,7 @@ from gossip.swim import (
     SwimEffect,
     SwimEvent,
 )
+from gossip.swim_and_serf_messages import Address, Alive, PushPull
 from orca.model.units import Instant
 
 
@@ -164,7 +164,7 @@ class World:
         peer.paused_until = self.now + seconds
 
         def resume() -> None:
-            self.tell(peer, StallNoticed(stall_s=seconds))
+            self.tell(peer, StallDetected(stall_s=seconds))
             backlog, peer.backlog = peer.backlog, []
             for event in backlog:
                 self._step(peer, event)

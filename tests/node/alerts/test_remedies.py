@@ -11,7 +11,7 @@ from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.units import WallMs
-from tests.node.api.control import spec
+from tests.node.api.fake_node import spec
 from tests.orca.commands.views import NOW_MS, copy, service
 
 R = AlertRule
@@ -71,7 +71,7 @@ def test_an_alert_has_the_actions_that_fit_it_the_likeliest_first(
 def test_an_action_has_all_that_it_needs() -> None:
     back, more = offered(R.OUT_OF_MEMORY, **LIMITED)
     assert (back.revision, more.memory_bytes) == (2, 2**28)
-    assert more.text == "let each copy of web use 256 MiB of memory instead of 128 MiB"
+    assert more.text == "raise the memory limit of web from 128 MiB to 256 MiB"
     (scale,) = offered(R.QUEUE_FULL)
     assert (scale.action, scale.replicas) == (RemedyAction.SCALE, 3)
 

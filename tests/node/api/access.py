@@ -4,13 +4,13 @@ import hashlib
 
 import trio
 
-from consensus.state.applying.tokens import api_token_problem
 from consensus.state.cluster import ApiTokenRecord, ClusterState
+from consensus.state.handlers.tokens import api_token_problem
 from orca.errors import NotFoundError, UnauthorizedError
-from orca.model.access import ApiTokenView, CreateApiTokenRequest
 from orca.model.api_token import ApiToken, make_api_token
 from orca.model.ids import ProjectName, RequestId, TokenId
-from orca.model.trust import ApiRole, Author, TokenGrant
+from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
+from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 from orca.model.units import WallMs
 
 
@@ -35,7 +35,7 @@ class FakeTokens:
         )
         return token
 
-    def admit(self, token: TokenId, secret_hash: bytes) -> TokenGrant:
+    def authenticate(self, token: TokenId, secret_hash: bytes) -> TokenGrant:
         problem = api_token_problem(self.state, token, secret_hash, self.at_ms)
         if problem:
             raise UnauthorizedError(problem)

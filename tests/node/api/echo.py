@@ -4,7 +4,7 @@ from collections import deque
 
 import trio
 
-from node.runtime.base import ExecRequest, LogStream
+from node.runtime.interface import ExecRequest, LogStream
 from orca.errors import RuntimeFailedError
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from node.llama.messages import Answer, Choice
+from node.alerts.local_model.messages import Answer, Choice
 from orca.errors import NotAvailableError
 from orca.model.alert import AlertProse, AlertView
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from node.figures.minutes import Point
-from node.figures.store import SeriesStore
+from node.monitoring.timeseries.aggregation import Point
+from node.monitoring.timeseries.store import SeriesStore
 
 
 class NoSeries(SeriesStore):

@@ -8,15 +8,17 @@ from typing import Any
 import msgspec
 import trio
 
-from consensus.state.commands import RecordDeed
-from node.api.audit import AuditTrail
-from node.api.authentication import Door, Gate
+from consensus.state.commands import RecordAuditEvent
+from node.api.audit_writer import AuditTrail
+from node.api.authentication import Authenticator, ClientAuth
 from node.api.caller import Peer, PeerKind
-from node.api.far import Connector
+from node.api.dispatcher import Dispatcher
+from node.api.peer_client import Connector
 from node.api.server import Api, ApiAddresses, ApiListen
-from node.sources import SystemClock, SystemIds
+from node.core.clock_and_ids import SystemClock, SystemIds
 from orca.http import HttpLimits
-from tests.node.api.control import FakeControl
+from tests.node.api.endpoints import Endpoints
+from tests.node.api.fake_node import FakeControl
 
 
 class Answer(msgspec.Struct):
@@ -35,10 +37,10 @@ class Told:
     """What the audit was told, by command."""
 
     def __init__(self) -> None:
-        self.deeds: list[RecordDeed] = []
+        self.deeds: list[RecordAuditEvent] = []
         self._came = trio.Event()
 
-    async def propose(self, command: RecordDeed) -> None:
+    async def propose(self, command: RecordAuditEvent) -> None:
         await trio.lowlevel.checkpoint()
         self.deeds.append(command)
         self._came.set()
@@ -63,9 +65,11 @@ def make_api(
     """The API of `control`; its audit goes nowhere until the trail runs."""
     clock = SystemClock()
     uid = os.getuid() if owner_uid is None else owner_uid
-    trust = Gate(control.tokens, clock.now, owner_uid=uid, trusts_loopback=trusts_loopback)
+    trust = Authenticator(control.tokens, clock.now, owner_uid=uid, trusts_loopback=trusts_loopback)
     trail = AuditTrail(clock, SystemIds(), (told or Told()).propose)
-    return Api(control, trust, trail, connect=connect, limits=limits), trail
+    endpoints = Endpoints(control, connect)
+    dispatcher = Dispatcher(endpoints.routes, control, trail, endpoints.peers, check_member=control.trust.check_member)
+    return Api(dispatcher, trust, limits=limits), trail
 
 
 @contextlib.asynccontextmanager
@@ -83,8 +87,8 @@ async def serving(
 async def serve_in_memory(control: FakeControl, stream: trio.abc.Stream) -> None:
     """One connection from this computer over `stream`, which has no address."""
     api, _ = make_api(control)
-    door = Door(api.trust, Peer(kind=PeerKind.TCP, address="127.0.0.1", port=1))
-    await api.converse(stream, door)
+    door = ClientAuth(api.trust, Peer(kind=PeerKind.TCP, address="127.0.0.1", port=1))
+    await api.serve_connection(stream, door)
 
 
 async def converse(address: tuple[str, int], sent: bytes) -> bytes:

@@ -11,20 +11,20 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.state.applying.tokens import api_token_problem
-from node.api.authentication import RECHECK_S, Door, Gate, is_loopback
+from consensus.state.handlers.tokens import api_token_problem
+from node.api.auth_throttle import ADDRESSES_MAX, BURST, BURST_IN_ALL, FailureLimiter
+from node.api.authentication import RECHECK_S, Authenticator, ClientAuth, is_loopback
 from node.api.caller import Peer, PeerKind
 from node.api.server import ApiListen
-from node.api.throttle import ADDRESSES_MAX, BURST, BURST_IN_ALL, FailureLimiter
 from orca.client import Credentials, NodeAddress, open_client, plain_reads
 from orca.errors import ErrorEnvelope, ForbiddenError, RateLimitedError, UnauthorizedError
 from orca.http import Request, unix_connector
 from orca.model.api_token import ApiToken, make_api_token, parse_api_token
+from orca.model.core_api_view import DeployRequest
 from orca.model.ids import TokenId
-from orca.model.trust import ApiRole, Author
+from orca.model.roles_and_ca_states import ApiRole, Author
 from orca.model.units import Instant, WallMs
-from orca.model.view import DeployRequest
-from tests.node.api.control import COPY, FakeControl, spec
+from tests.node.api.fake_node import COPY, FakeControl, spec
 from tests.node.api.raw import Told, ask, converse, make_api, parse, serving
 
 GUESSES = int(os.environ.get("ORCA_WRONG_TOKENS", "10000"))
@@ -50,8 +50,8 @@ def request(*fields: tuple[str, str]) -> Request:
 
 def trust(
     control: FakeControl, *, uid: int = 1000, loopback: bool = False, now: Callable[[], float] = lambda: 0.0
-) -> Gate:
-    return Gate(control.tokens, lambda: Instant(now()), owner_uid=uid, trusts_loopback=loopback)
+) -> Authenticator:
+    return Authenticator(control.tokens, lambda: Instant(now()), owner_uid=uid, trusts_loopback=loopback)
 
 
 def bearer(token: ApiToken) -> tuple[str, str]:
@@ -74,7 +74,7 @@ def test_who_shows_a_token_is_what_it_says_on_loopback_too() -> None:
     assert (caller.actor, caller.origin, caller.role, caller.projects) == (
         "token:ci", "tcp:127.0.0.1:5", ApiRole.VIEWER, ("shop",),
     )  # fmt: skip
-    assert not caller.may(ApiRole.DEPLOYER)
+    assert not caller.has_role(ApiRole.DEPLOYER)
 
 
 @pytest.mark.parametrize(
@@ -151,7 +151,7 @@ def test_the_socket_is_for_the_owner_and_root() -> None:
             caller = trust(control).identify(peer, request())
             assert (caller.actor, caller.role) == (f"unix:{uid}", ApiRole.ADMIN)
         else:
-            with pytest.raises(ForbiddenError, match=f"the user {uid} has no right"):
+            with pytest.raises(ForbiddenError, match=f"denied for uid {uid}"):
                 trust(control).identify(peer, request())
 
 
@@ -256,7 +256,7 @@ async def connected(control: FakeControl) -> AsyncGenerator[trio.abc.Stream, Non
     client, server = trio.testing.memory_stream_pair()
     api, _ = make_api(control, trusts_loopback=False)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(api.converse, server, Door(api.trust, FAR))
+        nursery.start_soon(api.serve_connection, server, ClientAuth(api.trust, FAR))
         yield client
         nursery.cancel_scope.cancel()
 
@@ -312,7 +312,7 @@ async def test_a_session_inside_a_copy_ends_with_the_right_to_it() -> None:
         ):
             await channel.receive()
             del control.access.state.api_tokens[token.id]
-            with trio.fail_after(20), pytest.raises(UnauthorizedError, match="token:ci has ended"):
+            with trio.fail_after(20), pytest.raises(UnauthorizedError, match=r"token:ci: .*revoked"):
                 await channel.receive()
         assert control.open_execs == 0
         with pytest.raises(UnauthorizedError):
@@ -354,7 +354,7 @@ async def test_clients_show_their_token_by_every_way(tmp_path: Path) -> None:
         reads = plain_reads(there, credentials=credentials)
         assert (await trio.to_thread.run_sync(lambda: trio.run(reads.status))).leader
         async with open_client(there) as client:
-            with pytest.raises(UnauthorizedError, match="a token is needed"):
+            with pytest.raises(UnauthorizedError, match="token is required"):
                 await client.status()
         async with await unix_connector(path)() as stream:
             await stream.send_all(b"GET /v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")

@@ -8,9 +8,9 @@ import trio.testing
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from node.api.routes import ROUTES
 from orca.errors import ErrorEnvelope, error_classes
-from tests.node.api.control import FakeControl
+from tests.node.api.endpoints import ROUTES
+from tests.node.api.fake_node import FakeControl
 from tests.node.api.raw import Answer, parse, serve_in_memory
 
 SEGMENTS = ("default", "web", "", "a/b", "aaaaaaaaaaaa", "sha256:" + "0" * 64, "é", "..")

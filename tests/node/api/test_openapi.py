@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from node.api import handlers
-from node.api.call import BodyKind
 from node.api.openapi import make_document, route_errors
-from node.api.routes import ROUTES
+from node.api.routing import BodyKind
+from node.services.endpoints import deploys
 from orca.errors import error_classes
+from tests.node.api.endpoints import ROUTES
 
 DOCUMENT = make_document(ROUTES)
 
@@ -75,6 +75,8 @@ def test_the_agreed_surface_is_served() -> None:
         "GET /v1/webhooks", "PUT /v1/webhooks/{webhook}", "POST /v1/webhooks/{webhook}/run",
         "DELETE /v1/webhooks/{webhook}",
         "POST /v1/volumes/{project}/{name}/backup", "PUT /v1/volumes/{project}/{name}",
+        "GET /v1/compose-projects/{name}", "POST /v1/compose-projects/{name}/adopt",
+        "POST /v1/compose-projects/{name}/revert",
         "GET /v1/quotas", "POST /v1/quotas/{project}", "DELETE /v1/quotas/{project}", "POST /v1/rebalance",
         "POST /v1/deploys", "POST /v1/plan", "GET /v1/allocations", "GET /v1/watch", "GET /v1/events", "GET /v1/logs",
         "GET /v1/stats", "GET /v1/allocations/{id}/exec", "GET /v1/allocations/{id}/ports/{port}",
@@ -122,4 +124,4 @@ def test_a_route_has_a_summary_and_a_type_for_each_body_it_decodes(route: Any) -
 
 def test_the_media_types_of_a_deploy_are_documented() -> None:
     content = DOCUMENT["paths"]["/v1/deploys"]["post"]["requestBody"]["content"]
-    assert tuple(content) == handlers.SPECS_MEDIA
+    assert tuple(content) == deploys.SPECS_MEDIA

@@ -2,20 +2,20 @@
 
 import re
 from collections.abc import AsyncGenerator, Mapping
+from pathlib import Path
 
 import msgspec
 import pytest
 
-from node.api.call import BodyKind, NoQuery, Route
-from node.api.caller import Caller
-from node.api.permissions import RULES, Scope, authorize
-from node.api.routes import ROUTES
-from node.selection import Placed
-from orca.errors import ForbiddenError, NotLeaderError
+from node.api.permissions import Scope
+from node.api.routing import BodyKind, Route
+from node.core.replica_selector import PlacedReplica
+from orca.errors import NotLeaderError
+from orca.model.core_api_view import DeployRequest
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.trust import ApiRole, Author
-from orca.model.view import DeployRequest
-from tests.node.api.control import COPY, NODE, FakeControl, event, spec
+from orca.model.roles_and_ca_states import ApiRole, Author
+from tests.node.api.endpoints import ROUTES
+from tests.node.api.fake_node import COPY, NODE, FakeControl, event, spec
 from tests.node.api.raw import Answer, Told, ask, serving
 
 pytestmark = pytest.mark.integration
@@ -33,14 +33,21 @@ def by_key(route: Route) -> str:
     return route.key
 
 
-def test_the_table_has_every_route_and_nothing_else() -> None:
-    assert set(RULES) == {route.key for route in ROUTES}
+RULES = {route.key: route.permission for route in ROUTES}
 
 
-def test_what_nobody_listed_is_refused_to_an_admin_too() -> None:
-    admin = Caller(actor="unix:0", origin="local", role=ApiRole.ADMIN)
-    with pytest.raises(ForbiddenError, match="table of permissions"):
-        authorize(admin, None, {}, NoQuery())
+def test_every_route_has_the_reviewed_permission() -> None:
+    def row(key, rule):
+        role, writer = rule.role.value if rule.role else "public", "api" if rule.is_audited_here else ""
+        return f"{key} {role} {rule.scope.value} {rule.action} {writer}".rstrip()
+
+    reviewed = Path(__file__).with_name("permissions.txt").read_text().splitlines()[1:]
+    assert sorted(row(route.key, route.permission) for route in ROUTES) == sorted(reviewed)
+
+
+def test_a_route_cannot_be_declared_without_a_permission() -> None:
+    with pytest.raises(TypeError, match="permission"):
+        Route(method="GET", path="/x", handler=by_key, summary="x", tag="x")
 
 
 def test_only_what_gives_nothing_away_is_open_and_every_change_has_a_name_in_the_audit() -> None:
@@ -64,7 +71,7 @@ async def control() -> FakeControl:
     await made.deploy(DeployRequest(specs=specs), by=Author(actor="test"))
     await made.publish(event(1, ServiceId("default/web")), event(2, ServiceId("bank/pay")), event(3))
     made.placements = (
-        Placed(allocation=OTHERS_COPY, service=ServiceId("bank/pay"), slot=0, node=NODE, is_started=True),
+        PlacedReplica(allocation=OTHERS_COPY, service=ServiceId("bank/pay"), slot=0, node=NODE, is_started=True),
     )
     made.calls.clear()
     return made
@@ -97,7 +104,7 @@ async def call(address: Address, route: Route, token: str, project: str = "defau
     target = target.replace("{digest}", DIGEST)
     target = target.replace("{id}", "zzzz" if "api-tokens" in target else COPY)
     target = target.replace("{token}", "zzzz").replace("{node}", "n2")
-    target += {"/v1/builds": "?tag=x", f"/v1/allocations/{COPY}/exec": "?command=true"}.get(target, "")
+    target += {"/v1/builds": f"?tag={project}-x", f"/v1/allocations/{COPY}/exec": "?command=true"}.get(target, "")
     target += f"?project={project}" if route.key == "DELETE /v1/registries/{registry}" else ""
     body: bytes | None = None
     media = "application/json"
@@ -121,6 +128,8 @@ async def call(address: Address, route: Route, token: str, project: str = "defau
     elif route.body is BodyKind.RAW:
         body, media = b"content", route.body_media[0]
     fields = {"content_type": media} if body is not None else {}
+    if route.path == "/v1/builds":
+        fields["orca_project"] = project
     if target.endswith("/alerts/causes"):
         target += f"?alert=crash-loop:{project}/{name}"
     if target.endswith("watch"):
@@ -291,6 +300,9 @@ async def test_a_linearizable_read_asks_the_group_first_and_says_so_when_it_cann
         ("privileged: true", False),
         ("cap_add: [SYS_ADMIN]", False),
         ("cap_add: [ALL]", False),
+        ("network_mode: host", False),
+        ("security_opt: [seccomp=unconfined]", False),
+        ("security_opt: [no-new-privileges], sysctls: {net.core.somaxconn: 9}", True),
         ("volumes: ['/srv:/srv:ro']", False),
         ("cap_drop: [ALL], cap_add: [NET_BIND_SERVICE], tmpfs: [/run]", True),
     ],
@@ -312,5 +324,5 @@ async def test_power_over_a_node_is_not_for_a_token_of_one_project(
 
     answer = await deploy("shop")
     assert (ServiceId("shop/new") in control.specs) == is_confined
-    assert is_confined or (answer.status == 403 and b"only an admin" in answer.body)
+    assert is_confined or (answer.status == 403 and b"requires an admin" in answer.body)
     assert (await deploy()).status < 300

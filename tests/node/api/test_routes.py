@@ -13,10 +13,10 @@ import trio
 from node.api.server import ApiListen
 from orca.errors import AddressInUseError, OrcaError
 from orca.http import listen_unix, unix_connector
+from orca.model.core_api_view import ChangeRequest, DeployRequest, EventsReply, LogRecord, ServiceReply
 from orca.model.ids import RequestId
-from orca.model.trust import Author
-from orca.model.view import ChangeRequest, DeployRequest, EventsReply, LogRecord, ServiceReply
-from tests.node.api.control import NODE, WEB, FakeControl, event, spec
+from orca.model.roles_and_ca_states import Author
+from tests.node.api.fake_node import NODE, WEB, FakeControl, event, spec
 from tests.node.api.raw import ask, converse, make_api, parse, serving
 
 pytestmark = pytest.mark.integration
@@ -120,7 +120,7 @@ async def test_a_stale_socket_is_replaced_and_a_live_one_is_not(control: FakeCon
     left.bind(str(path))
     left.close()
     async with serving(control, ApiListen(socket_path=str(path))):
-        with pytest.raises(AddressInUseError, match="another process answers"):
+        with pytest.raises(AddressInUseError, match="another process is listening"):
             await listen_unix(str(path))
 
 
@@ -226,7 +226,7 @@ REFUSALS = (
     ("GET", "/v1/events?limit=0", None, 400, "invalid_request", "limit"),
     ("GET", "/v1/events?limit=ten", None, 400, "invalid_request", "limit"),
     ("GET", "/v1/events?bogus=1", None, 400, "invalid_request", "after, before, limit, service, allocation, cluster"),
-    ("GET", "/v1/events?after=1&after=2", None, 400, "invalid_request", "twice"),
+    ("GET", "/v1/events?after=1&after=2", None, 400, "invalid_request", "duplicate"),
     ("GET", "/v1/allocations?service=web", None, 400, "invalid_request", "service"),
     ("GET", "/v1/status?x=%zz", None, 400, "invalid_request", "hex digits"),
     ("GET", "/v1/status?x=%ff", None, 400, "invalid_request", "UTF-8"),
@@ -242,8 +242,8 @@ REFUSALS = (
     ("POST", "/v1/services/default/web/scale", b'{"x":' + b"[" * 100_000, 400, "invalid_request", ""),
     ("POST", "/v1/deploys", b"[" * 300_000, 400, "invalid_request", ""),
     ("POST", "/v1/deploys", b'{"specs":[{"name":"a"}]}', 400, "invalid_request", "specs[0]"),
-    ("GET", "/v1/watch", b"{}", 400, "invalid_request", "takes no body"),
-    ("DELETE", "/v1/services/default/web", b"{}", 400, "invalid_request", "takes no body"),
+    ("GET", "/v1/watch", b"{}", 400, "invalid_request", "does not accept a request body"),
+    ("DELETE", "/v1/services/default/web", b"{}", 400, "invalid_request", "does not accept a request body"),
     ("POST", "/v1/services/default/web/rollback", b'{"revision":99}', 409, "conflict", "99"),
 )
 

@@ -8,12 +8,12 @@ import pytest
 import trio
 import trio.testing
 
-from node.api.sse import KEEP_ALIVE
+from node.api.streaming_responses import KEEP_ALIVE
+from orca.model.core_api_view import DeployRequest, ScaleRequest, ServicesReply
 from orca.model.event import NodeEvent
 from orca.model.ids import ServiceId
-from orca.model.trust import Author
-from orca.model.view import DeployRequest, ScaleRequest, ServicesReply
-from tests.node.api.control import WEB, FakeControl, event, spec
+from orca.model.roles_and_ca_states import Author
+from tests.node.api.fake_node import WEB, FakeControl, event, spec
 from tests.node.api.raw import serve_in_memory, serving
 
 Address = tuple[str, int]

@@ -9,13 +9,13 @@ import pytest
 import trio
 
 from node.api.server import ApiListen
-from node.trust.credentials import pem_of
+from node.cluster.pki.tls_credentials import pem_of
 from orca.client import Credentials, ExecOutput, NodeAddress, find_credentials, open_client, parse_address, plain_reads
 from orca.errors import InvalidRequestError, NodeUnreachableError, UnauthorizedError
-from orca.model.trust import ApiRole
-from tests.node.api.control import COPY, FakeControl
+from orca.model.roles_and_ca_states import ApiRole
+from tests.node.api.fake_node import COPY, FakeControl
 from tests.node.api.raw import serving
-from tests.node.trust.cluster import Member
+from tests.node.cluster.pki.cluster import Member
 
 pytestmark = pytest.mark.integration
 

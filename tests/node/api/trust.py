@@ -3,9 +3,10 @@
 import msgspec
 
 from orca.errors import ConflictError, NotFoundError, RemovedError
+from orca.model.core_api_view import Observation
 from orca.model.ids import NodeId, StateRevision, TokenId
-from orca.model.trust import Author, AuthorityState
-from orca.model.trust_view import (
+from orca.model.roles_and_ca_states import Author, AuthorityState
+from orca.model.token_and_ca_view import (
     AuthoritiesReply,
     AuthorityView,
     CreateTokenRequest,
@@ -15,7 +16,6 @@ from orca.model.trust_view import (
     TokensReply,
 )
 from orca.model.units import WallMs
-from orca.model.view import Observation
 
 MADE = f"orca-{'a' * 26}-bbbbbbbb-{'c' * 26}"
 

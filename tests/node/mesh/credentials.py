@@ -5,7 +5,7 @@ from pathlib import Path
 
 from orca.errors import RemovedError
 from orca.model.ids import ClusterId, NodeId
-from simulations.bench.authority import Authority, IssuedCredentials
+from simulations.bench.stub_certificate_authority import Authority, IssuedCredentials
 
 CLUSTER = ClusterId("c-1")
 

@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from node.mesh.credentials import Credentials
+from node.mesh.credentials_interface import Credentials
 from node.mesh.driver import JoinHandler, Mesh, MeshAddress
-from node.mesh.frames import FrameStream
-from node.mesh.purpose import Purpose
+from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.session import Limits
+from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream
 from orca.model.ids import NodeId
 from tests.node.mesh.credentials import TrustedCluster

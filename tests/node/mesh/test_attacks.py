@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 import trio
 
-from node.mesh.credentials import JOIN_ALPN, client_context
+from node.mesh.credentials_interface import JOIN_ALPN, client_context
 from node.mesh.driver import (
     CONNECTIONS_BURST,
     CONNECTIONS_PER_S,
@@ -16,18 +16,18 @@ from node.mesh.driver import (
     JOINS_MAX,
     MeshAddress,
 )
-from node.mesh.purpose import Purpose
 from node.mesh.session import Limits, StreamId
+from node.mesh.session.control_messages import Opening, Reason, decode_control, encode_control, reason
 from node.mesh.session.framing import HEAD, SESSION, FrameParser, Kind, encode
-from node.mesh.session.words import Opening, Reason, decode_words, encode_words, reason
-from node.mesh.tls import TlsPipe, TlsStream, connect
+from node.mesh.stream_purpose import Purpose
+from node.mesh.tls_socket import TlsPipe, TlsStream, connect
 from orca.errors import ForbiddenError, NodeUnreachableError, OrcaError, RemovedError
 from orca.model.ids import ClusterId, NodeId
 from tests.node.mesh.credentials import TrustedCluster
 from tests.node.mesh.party import A, B, Party, two
 
 MALLORY = NodeId("n-mallory")
-HELLO = encode(Kind.HELLO, SESSION, encode_words(Limits().hello(b"m")))
+HELLO = encode(Kind.HELLO, SESSION, encode_control(Limits().hello(b"m")))
 ELSEWHERE = "127.0.0.2"
 """Another address of this computer: what is limited by address must not hit the honest at 127.0.0.1."""
 
@@ -66,7 +66,7 @@ class Mallory:
             while (data := self.pipe.receive()) is not None:
                 for kind, _, _, payload in self.parser.parse(bytes(data)):
                     if kind is Kind.GOAWAY:
-                        self.said = decode_words(bytes(payload), Reason)
+                        self.said = decode_control(bytes(payload), Reason)
                 await trio.lowlevel.wait_readable(self.pipe.socket)
 
     async def is_left(self) -> str:
@@ -89,7 +89,7 @@ async def mallory(cluster: TrustedCluster, place: MeshAddress) -> AsyncIterator[
 
 
 def opening(number: int, purpose: Purpose) -> bytes:
-    return encode(Kind.OPEN, StreamId(number), encode_words(Opening(purpose=purpose.value)), purpose.priority)
+    return encode(Kind.OPEN, StreamId(number), encode_control(Opening(purpose=purpose.value)), purpose.priority)
 
 
 # ---------------------------------------------------------------------------- certificates
@@ -100,10 +100,10 @@ async def test_a_key_that_our_authority_did_not_sign_gets_nowhere(cluster: Trust
     async with two(cluster) as (a, b, nursery):
         stranger = Party(MALLORY, a.places, foreign.credentials(MALLORY))
         await stranger.start(nursery)
-        with pytest.raises(ForbiddenError, match=r"certificate is not good: .*unable to get local issuer|signature"):
+        with pytest.raises(ForbiddenError, match=r"certificate is invalid: .*unable to get local issuer|signature"):
             async with stranger.mesh.connect(B, Purpose.CONTENT):
                 pass
-        with pytest.raises(ForbiddenError, match="certificate is not good"):
+        with pytest.raises(ForbiddenError, match="certificate is invalid"):
             async with a.mesh.connect(MALLORY, Purpose.CONTENT):
                 pass
         await still_serves(a)
@@ -120,7 +120,7 @@ async def test_a_foreign_key_that_does_not_care_who_answers_is_turned_away_by_th
     async with two(cluster) as (a, b, _nursery):
         pipe = await connect(*a.places[B], context)
         one = Mallory(pipe)
-        with pytest.raises(ForbiddenError, match=r"does not take this node's certificate: .*unknown ca"):
+        with pytest.raises(ForbiddenError, match=r"rejected this node's certificate: .*unknown ca"):
             await one.listen()
         pipe.close()
         await still_serves(a)
@@ -135,7 +135,7 @@ async def test_who_has_no_certificate_is_told_so_and_left(cluster: TrustedCluste
         pipe = await connect(*a.places[B], context)
         one = Mallory(pipe)
         await one.greet()
-        assert "takes nobody without a certificate of its cluster" in await one.is_left()
+        assert "requires a certificate" in await one.is_left()
         assert one.said is not None
         assert one.said.code == "forbidden"
         pipe.close()
@@ -179,8 +179,8 @@ async def test_a_node_that_is_revoked_loses_its_connections_at_once(cluster: Tru
 async def test_a_removed_node_is_told_so_by_its_peer_and_does_not_knock_on_and_on(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery):
         heard: list[str] = []
-        a.mesh.removed = lambda error: heard.append(error.message)
-        b.mesh.removed = lambda error: heard.append(f"b: {error.message}")
+        a.mesh.removed.subscribe(lambda error: heard.append(error.message))
+        b.mesh.removed.subscribe(lambda error: heard.append(f"b: {error.message}"))
         async with a.mesh.connect(B, Purpose.CONTENT):
             cluster.revoke(A)
             b.mesh.recheck()
@@ -202,7 +202,7 @@ async def test_a_certificate_of_our_authority_that_names_another_cluster_is_refu
         pipe = await connect(*a.places[B], context)
         one = Mallory(pipe)
         await one.greet()
-        assert "is of cluster c-9, and this is c-1" in await one.is_left()
+        assert "belongs to cluster c-9, not c-1" in await one.is_left()
         pipe.close()
         assert b.mesh.counters.forbidden == 1
 
@@ -213,7 +213,7 @@ async def test_who_listens_with_another_nodes_address_is_not_believed(cluster: T
         middle = Party(MALLORY, {}, cluster.credentials(MALLORY))
         await middle.start(nursery)
         a.places[B] = middle.places[MALLORY]
-        with pytest.raises(OrcaError, match="n-b is looked for and n-mallory was found"):
+        with pytest.raises(OrcaError, match=r"expected n-b .* n-mallory"):
             async with a.mesh.connect(B, Purpose.CONTENT):
                 pass
 

@@ -5,7 +5,7 @@ import trio
 
 from node.mesh.driver import MeshAddress
 from node.mesh.peer import LINK_MESSAGES_MAX
-from node.mesh.purpose import Purpose
+from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, NotFoundError
 from orca.model.ids import NodeId
 from tests.node.mesh.credentials import TrustedCluster
@@ -63,7 +63,7 @@ async def test_messages_to_nobody_are_dropped_and_memory_stays_bounded(cluster: 
             a.mesh.flush()
         with trio.fail_after(10):
             await a.missed.wait()
-        with pytest.raises(NodeUnreachableError, match="nobody knows where n-b is"):
+        with pytest.raises(NodeUnreachableError, match="address of n-b"):
             async with a.mesh.connect(B, Purpose.CONTENT):
                 pass
         nursery.cancel_scope.cancel()
@@ -72,7 +72,7 @@ async def test_messages_to_nobody_are_dropped_and_memory_stays_bounded(cluster: 
 async def test_a_stale_address_is_noticed(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, _b, _nursery):
         a.places[NodeId("n-c")] = a.places[B]
-        with pytest.raises(NotFoundError, match="n-c is looked for and n-b was found"):
+        with pytest.raises(NotFoundError, match=r"expected n-c .* n-b"):
             async with a.mesh.connect(NodeId("n-c"), Purpose.CONTENT):
                 pass
 

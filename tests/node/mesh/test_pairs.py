@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from node.mesh.purpose import Purpose
+from node.mesh.stream_purpose import Purpose
 from orca.errors import NodeUnreachableError
 from tests.node.mesh.credentials import TrustedCluster
 from tests.node.mesh.party import A, B, Party, two
@@ -72,7 +72,7 @@ async def test_a_node_that_stops_says_so_and_its_peers_notice_at_once(cluster: T
             await stream.send_all(b"hello")
             assert await stream.receive_some() == b"hello"
             scope.cancel()
-            with trio.fail_after(2), pytest.raises(trio.BrokenResourceError, match="the peer is stopping"):
+            with trio.fail_after(2), pytest.raises(trio.BrokenResourceError, match="shutting down"):
                 await stream.receive_some()
         nursery.cancel_scope.cancel()
 
@@ -116,6 +116,6 @@ async def test_a_mesh_that_does_not_run_reaches_nobody(cluster: TrustedCluster) 
     party = Party(A, {}, cluster.credentials(A))
     party.mesh.send(B, b"lost")
     party.mesh.flush()
-    with pytest.raises(NodeUnreachableError, match="does not run"):
+    with pytest.raises(NodeUnreachableError, match="not running"):
         async with party.mesh.connect(B, Purpose.CONTENT):
             pass

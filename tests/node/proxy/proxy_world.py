@@ -10,11 +10,11 @@ from typing import Any
 import trio
 
 from node.proxy.access_log import AccessLog
-from node.proxy.datagram_port import DatagramPort, open_datagram_ports
 from node.proxy.limits import ProxyLimits
-from node.proxy.listening import open_listeners
-from node.proxy.routes import RoutedService, Target, build_route_table
+from node.proxy.listening_sockets import open_listeners
+from node.proxy.route_table import RoutedService, Target, build_route_table
 from node.proxy.server import ProxyServer
+from node.proxy.udp_port import DatagramPort, open_datagram_ports
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.spec import RouteSpec
 from orca.model.units import Instant, WallMs
@@ -225,7 +225,7 @@ async def proxy_world(
     async def open_udp(port: int) -> list[DatagramPort]:
         return open_datagram_ports(None, port)
 
-    proxy.open_ports_by(open_port, open_udp, refused.append)
+    proxy.set_port_openers(open_port, open_udp, refused.append)
     listeners, port = await open_listeners("127.0.0.1", 0)
     tls_listeners, tls_port = await open_listeners("127.0.0.1", 0)
     with trio.fail_after(time_max_s):

@@ -7,13 +7,13 @@ import pytest
 import trio
 
 from node.proxy import access_log
-from node.proxy.access_lines import AccessFormat, Served, write_line
 from node.proxy.access_log import AccessLog, open_access_log
+from node.proxy.access_log_format import AccessFormat, AccessRecord, format_line
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import WallMs
 from tests.node.proxy.proxy_world import proxy_world
 
-ONE = Served(
+ONE = AccessRecord(
     ended_at_ms=WallMs(1_704_067_200_042),
     client="203.0.113.9",
     scheme="https",
@@ -36,14 +36,14 @@ ONE = Served(
 
 
 def test_the_combined_format_is_that_of_other_web_servers_without_secrets() -> None:
-    assert write_line(ONE, AccessFormat.COMBINED, shows_queries=False) == (
+    assert format_line(ONE, AccessFormat.COMBINED, shows_queries=False) == (
         b'203.0.113.9 - - [01/Jan/2024:00:00:00 +0000] "GET /cart?... HTTP/1.1" 200 12 '
         b'"https://other.example/from?..." "a\\\\b\\"c\\xe9"\n'
     )
 
 
 def test_a_json_line_says_which_copy_answered_and_how_long_it_took() -> None:
-    line = write_line(ONE, AccessFormat.JSON, shows_queries=False)
+    line = format_line(ONE, AccessFormat.JSON, shows_queries=False)
     assert b"hunter2" not in line
     assert json.loads(line) == {
         "time": "2024-01-01T00:00:00.042Z",
@@ -60,7 +60,7 @@ def test_a_json_line_says_which_copy_answered_and_how_long_it_took() -> None:
         "request_id": "abc",
         "agent": 'a\\b"cé',
     }
-    assert json.loads(write_line(ONE, AccessFormat.JSON, shows_queries=True))["path"] == "/cart?token=hunter2"
+    assert json.loads(format_line(ONE, AccessFormat.JSON, shows_queries=True))["path"] == "/cart?token=hunter2"
 
 
 async def test_both_ways_through_the_proxy_and_its_own_pages_are_logged(tmp_path: Path) -> None:

@@ -3,12 +3,12 @@
 import pytest
 import trio
 
-from node.proxy.wires import RESET_LOOK_S, WATCH_AFTER_S
+from node.proxy.buffered_socket import RESET_POLL_S, WATCH_AFTER_S
 from tests.node.proxy.proxy_world import OK, Peer, World, length_of, proxy_world, until
 
 pytestmark = pytest.mark.integration
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
-PROMPT_S = WATCH_AFTER_S + RESET_LOOK_S + 3.0
+PROMPT_S = WATCH_AFTER_S + RESET_POLL_S + 3.0
 """Far below the 60 s for which an answer is waited for; a busy computer has its share of it."""
 
 
@@ -95,7 +95,7 @@ async def test_reset_in_a_pause_of_the_answer_frees_the_target() -> None:
 async def test_client_that_only_ends_its_half_gets_a_late_answer() -> None:
     async def late(peer: Peer) -> None:
         await peer.head()
-        await trio.sleep(2 * WATCH_AFTER_S + RESET_LOOK_S)
+        await trio.sleep(2 * WATCH_AFTER_S + RESET_POLL_S)
         await peer.send(OK)
 
     async with proxy_world() as world:

@@ -13,10 +13,10 @@ import h2.events
 import pytest
 import trio
 
-from node.proxy.faults import BadHeadError
-from node.proxy.heads import Field
-from node.proxy.http2.allowance import FRAMES_MAX, FRAMES_PER_S, Allowance
-from node.proxy.http2.translation import request_bytes
+from node.proxy.errors import BadHeadError
+from node.proxy.header_parser import Field
+from node.proxy.http2.frame_limiter import FRAMES_MAX, FRAMES_PER_S, FrameLimiter
+from node.proxy.http2.header_translation import request_bytes
 from node.proxy.limits import ProxyLimits
 from tests.certificates import TestAuthority
 from tests.node.proxy.proxy_world import Peer, World, length_of, proxy_world, simple, until
@@ -347,7 +347,7 @@ async def test_a_proxy_that_ends_says_goodbye_and_still_answers(authority: TestA
         async def end() -> None:
             await until(lambda: bool(upstream.received))
             async with trio.open_nursery() as both:
-                both.start_soon(world.proxy.let_go, 20.0, lambda _: None)
+                both.start_soon(world.proxy.shut_down, 20.0, lambda _: None)
                 await trio.sleep(0.1)
                 may_answer.set()
 
@@ -402,7 +402,7 @@ def test_what_could_be_read_as_something_else_never_becomes_a_head(fields: tuple
 
 
 def test_the_allowance_fills_with_time() -> None:
-    allowance = Allowance(0.0)
+    allowance = FrameLimiter(0.0)
     assert [allowance.spend(0.0) for _ in range(FRAMES_MAX + 1)] == [True] * FRAMES_MAX + [False]
     assert allowance.spend(1 / FRAMES_PER_S)
     assert not allowance.spend(1 / FRAMES_PER_S)

@@ -20,7 +20,7 @@ from xml.etree import ElementTree
 import pytest
 import trio
 
-from node.proxy.routes import Target
+from node.proxy.route_table import Target
 from orca.model.ids import AllocationId
 from orca.model.route_rules import RouteRules
 from tests.certificates import TestAuthority

@@ -5,11 +5,11 @@ import random
 import pytest
 import trio
 
-from node.proxy.callers import RECOUNT_S
-from node.proxy.carriage import EXPIRE_INTERVAL_S
+from node.proxy.client_connection_limit import RECOUNT_S
+from node.proxy.fast_path_upstream import EXPIRE_INTERVAL_S
 from node.proxy.limits import ProxyLimits
-from node.proxy.listening import open_listeners
-from node.proxy.routes import RoutedService, build_route_table
+from node.proxy.listening_sockets import open_listeners
+from node.proxy.route_table import RoutedService, build_route_table
 from node.proxy.server import ProxyServer
 from orca.errors import AddressInUseError
 from orca.model.ids import ServiceId

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from node.proxy.limits import ProxyLimits
-from node.proxy.routes import Target
+from node.proxy.route_table import Target
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RouteSpec
 from tests.node.proxy.proxy_world import OK, Handler, Peer, length_of, proxy_world, until
@@ -421,7 +421,7 @@ async def test_all_requests_that_waited_for_a_dead_computer_go_elsewhere() -> No
         raise OSError("no route to host")
 
     async with proxy_world(ProxyLimits(connect_timeout_s=30.0)) as world:
-        world.proxy.reach_other_nodes(dial)
+        world.proxy.set_remote_dialer(dial)
         world.route(Target(allocation=AllocationId("far"), node=NodeId("n-dead"), port=80, host="::1", host_port=1))
         clients = [await world.client() for _ in range(60)]
         for client in clients:

@@ -17,13 +17,13 @@ import psutil
 import pytest
 import trio
 
-from node.acme.flow import Proof, ProofKind
-from node.entrance import make_proxy
-from node.proxy.listening import open_listeners
-from node.proxy.proofs import FILE_PATH, PROTOCOL
-from node.proxy.routes import Target
-from node.proxy.workers import crew
-from node.telemetry.spans import Span, Tracer
+from node.core.acme_challenge import ChallengeResponse, ChallengeType
+from node.core.trace_spans import Span, Tracer
+from node.proxy.acme_challenges import FILE_PATH, PROTOCOL
+from node.proxy.ingress_startup import make_proxy
+from node.proxy.listening_sockets import open_listeners
+from node.proxy.route_table import Target
+from node.proxy.workers import pool
 from orca.config import NodeConfig, ProxySection
 from orca.model.ids import AllocationId, NodeId
 from orca.model.route_rules import RateSpec, RouteRules
@@ -48,7 +48,7 @@ def workers() -> list[int]:
 async def crewed_world(path: Path, tracer: Tracer | None = None, **settings: Any) -> AsyncIterator[World]:
     proxy = make_proxy(NodeConfig(proxy=ProxySection(workers=2, **settings)), path, TrioClock(), random.Random(5))
     if tracer is not None:
-        proxy.follow(tracer)
+        proxy.set_tracer(tracer)
     listeners, port = await open_listeners("127.0.0.1", 0)
     tls_listeners, tls_port = await open_listeners("127.0.0.1", 0)
     with trio.fail_after(60):
@@ -137,13 +137,13 @@ async def test_what_holds_for_all_is_counted_in_one_place_in_tls_too_and_who_han
             assert (await connect(world, authority.client_context(), "b.example")).names() == ["b.example"]
             with pytest.raises(trio.BrokenResourceError):
                 await connect(world, authority.client_context(), "a.example")
-        monkeypatch.setattr(crew, "SILENT_S", 0.5)
+        monkeypatch.setattr(pool, "SILENT_S", 0.5)
         first = workers()[0]
         os.kill(first, signal.SIGSTOP)
         await until(lambda: first not in workers())
         monkeypatch.undo()
         await until(lambda: len(workers()) == 2)
-        await world.proxy.let_go(5.0, lambda _: None)
+        await world.proxy.shut_down(5.0, lambda _: None)
         await until(lambda: not workers())
 
 
@@ -175,7 +175,7 @@ async def test_who_is_served_by_the_node_itself_parts_as_all_others_do(tmp_path:
             await client.send(GET.replace(b"/ ", b"/late "))
         await until(lambda: upstream.received.count(b"/late") == 2)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(world.proxy.let_go, 20.0, lambda one: kept.append(one.dup()))
+            nursery.start_soon(world.proxy.shut_down, 20.0, lambda one: kept.append(one.dup()))
             await trio.sleep(0.1)
             assert not kept, "requests are under way"
             may_answer.set()
@@ -208,11 +208,11 @@ async def test_a_worker_does_without_files_and_has_what_only_the_node_can_get(tm
         async def dial(_: Target) -> trio.SocketStream:
             return await trio.open_tcp_stream("127.0.0.1", upstream.port)
 
-        world.proxy.reach_other_nodes(dial)
+        world.proxy.set_remote_dialer(dial)
         world.route(msgspec.structs.replace(upstream.target, node=NodeId("far"), host_port=1))
-        proof = Proof(domain="a.example", kind=ProofKind.TLS, token="t", authorization="t.key")
-        world.proxy.proofs.show(proof)
-        world.proxy.proofs.show(msgspec.structs.replace(proof, kind=ProofKind.HTTP))
+        proof = ChallengeResponse(domain="a.example", kind=ChallengeType.TLS, token="t", authorization="t.key")
+        world.proxy.acme_challenges.add(proof)
+        world.proxy.acme_challenges.add(msgspec.structs.replace(proof, kind=ChallengeType.HTTP))
         await world.proxy.wait_unrouted(AllocationId("another"))
         await until(lambda: len(workers()) == 2)
         for _ in range(8):

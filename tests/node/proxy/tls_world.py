@@ -4,7 +4,7 @@ import ssl
 
 import trio
 
-from node.proxy.certificates import Chain, build_certificate_table
+from node.proxy.sni_table import Chain, build_certificate_table
 from tests.certificates import TestAuthority
 from tests.node.proxy.proxy_world import Peer, World
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
-from node.runtime.base import Workload
 from node.runtime.docker import DockerLimits, DockerRuntime
+from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName, ServiceName, SpecRevision
 from orca.model.spec import ContainerImage, PortSpec, ServiceSpec

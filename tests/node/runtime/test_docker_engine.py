@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.runtime.base import InstanceExited, InstanceState, RuntimeStateChanged
 from node.runtime.docker import DockerRuntime
+from node.runtime.interface import InstanceExited, InstanceState, RuntimeStateChanged
 from orca.errors import InvalidConfigError, RuntimeUnavailableError
 from orca.model.ids import ClusterId, NodeId
 from orca.model.spec import PortSpec
@@ -161,7 +161,7 @@ async def test_something_else_behind_the_socket_is_said_and_does_no_harm(directo
 async def test_listing_of_another_shape_is_no_engine(directory: Path) -> None:
     engine = PlayedEngine({b"/containers/json": b'{"x": 1}'})
     async with played(directory / "d.sock", engine), running(make_runtime(directory / "d.sock")) as recorder:
-        assert "no Docker engine" in recorder.of(RuntimeStateChanged)[0].state.reason
+        assert "not a Docker engine" in recorder.of(RuntimeStateChanged)[0].state.reason
 
 
 @pytest.mark.parametrize("url", ["ssh://root@host", "npipe:////./pipe/docker_engine", "nonsense"])

@@ -11,7 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from node.runtime.base import (
+from node.runtime.docker import DockerLimits, DockerRuntime
+from node.runtime.interface import (
     ExecRequest,
     InstanceExited,
     InstanceRemoved,
@@ -20,7 +21,6 @@ from node.runtime.base import (
     LogStream,
     Workload,
 )
-from node.runtime.docker import DockerLimits, DockerRuntime
 from orca.errors import (
     InstanceNotFoundError,
     InvalidRequestError,

@@ -9,10 +9,10 @@ import pytest
 import trio
 import trio.testing
 
-from node.runtime.base import Workload
+from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
+from orca.model.core_api_view import ImageBuild
 from orca.model.spec import PullPolicy
-from orca.model.view import ImageBuild
 from tests.contracts.runtime import ignore_progress, running
 from tests.images import busybox_tar, docker, ensure_image, why_no_docker
 from tests.node.runtime.docker_subject import DockerSubject, docker_subject
@@ -59,7 +59,7 @@ async def test_build_gives_the_lines_of_its_steps_and_makes_the_image(subject: D
                     async with runtime.build(tar, request) as lines:
                         printed = [line async for line in lines]
                 assert any("COPY root" in line for line in printed)
-                assert any("Successfully built" in line for line in printed)
+                assert any(tag in line for line in printed)
         env = docker("image", "inspect", "--format", "{{.Config.Env}}", tag)
         assert "WORD=spoken" in env
     finally:
@@ -78,7 +78,7 @@ async def test_build_that_fails_says_which_step_and_why(subject: DockerSubject) 
                     pass
 
     async with running(runtime):
-        with pytest.raises(RuntimeFailedError, match="returned a non-zero code: 1"):
+        with pytest.raises(RuntimeFailedError, match=r"busybox false.*exit code: 1"):
             await build(ImageBuild(tag=tag))
         with pytest.raises(RuntimeFailedError, match=r"(?i)dockerfile"):
             await build(ImageBuild(tag=tag, dockerfile="Elsewhere"))

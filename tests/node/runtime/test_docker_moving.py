@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from node.images.archive import without_base_layers
+from node.workloads.images.transfer_layer_deduplication import without_base_layers
 from orca.errors import ImageNotFoundError
 from orca.model.spec import PullPolicy
 from tests.contracts.runtime import ignore_progress, running
@@ -49,7 +49,7 @@ async def test_an_image_that_is_not_here_and_never_pulled_comes_from_elsewhere(
             docker("rmi", tag)
             assert await images.find(tag) is None
             runtime.borrow_images(refuse)
-            with pytest.raises(ImageNotFoundError, match=r"never to pull it; no other node gave it \(n-2: it does not"):
+            with pytest.raises(ImageNotFoundError, match=r"never to pull it; no other node .* \(n-2: it does not"):
                 await runtime.prepare(workload, ignore_progress)
 
             async def borrow(image: str, _: Any) -> None:

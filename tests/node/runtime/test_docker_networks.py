@@ -9,9 +9,9 @@ import trio
 from docker import from_env
 from docker.errors import APIError
 
-from node.runtime.base import InstanceState
 from node.runtime.docker import DockerRuntime
-from node.runtime.docker.request import owner_labels
+from node.runtime.docker.ownership import owner_labels
+from node.runtime.interface import InstanceState
 from orca.model.ids import NodeId
 from tests.contracts.runtime import launch, running
 from tests.images import docker, ensure_image

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.runtime.base import InstanceState, LogStream, Workload
-from node.runtime.docker.frames import FrameReader, JsonLines, LogReader
-from node.runtime.docker.reading import (
+from node.runtime.docker.create_request import container_name, create_body, networks_of, normalised_image, split_image
+from node.runtime.docker.errors import DockerApiError, as_error, image_error
+from node.runtime.docker.response_parser import (
     PullState,
     read_endpoints,
     read_event,
@@ -17,8 +17,8 @@ from node.runtime.docker.reading import (
     read_version,
     time_ns,
 )
-from node.runtime.docker.refusals import EngineRefusedError, as_error, image_error
-from node.runtime.docker.request import container_name, create_body, networks_of, normalised_image, split_image
+from node.runtime.docker.stream_frames import EngineStreamError, FrameReader, JsonLines, LogReader
+from node.runtime.interface import InstanceState, LogStream, Workload
 from orca.errors import (
     ImageNotFoundError,
     InstanceNotFoundError,
@@ -81,7 +81,9 @@ def test_body_publishes_only_ports_that_were_asked_for() -> None:
     assert body["HostConfig"]["PortBindings"] == {"90/tcp": [{"HostIp": "127.0.0.1", "HostPort": "9000"}]}
     assert body["HostConfig"]["Init"] is False
     assert body["HostConfig"]["NetworkMode"] == "orca-shop-default"
-    assert body["NetworkingConfig"]["EndpointsConfig"] == {"orca-shop-default": {"Aliases": ["web", "front"]}}
+    assert body["NetworkingConfig"]["EndpointsConfig"] == {
+        "orca-shop-default": {"Aliases": ["web", "front", "shop-web-3", "shop_web_3"]}
+    }
     assert body["Labels"]["orca.networks"] == "orca-shop-default,orca-shop-back"
     assert "Memory" not in body["HostConfig"]
     assert not {"Cmd", "Entrypoint", "User"} & set(body)
@@ -152,7 +154,7 @@ def test_frames_come_out_the_same_however_the_stream_is_cut(frames: list[tuple[i
 
 
 def test_stream_that_is_not_framed_is_refused() -> None:
-    with pytest.raises(ValueError, match="none that the engine makes"):
+    with pytest.raises(ValueError, match="frame header"):
         FrameReader().feed(b"HTTP/1.1 500 Internal")
 
 
@@ -174,7 +176,7 @@ def test_json_lines_are_joined_over_chunks_and_bounded() -> None:
     reader = JsonLines()
     assert reader.feed(b'{"a": 1}\r\n{"b"') == [{"a": 1}]
     assert reader.feed(b": 2}\n\n") == [{"b": 2}]
-    with pytest.raises(ValueError, match="more than"):
+    with pytest.raises(ValueError, match="longer than"):
         reader.feed(b"x" * (2**20 + 1))
     with pytest.raises(ValueError, match="malformed"):
         JsonLines().feed(b"{no}\n")
@@ -275,7 +277,7 @@ def test_pull_progress_sums_the_layers() -> None:
     ],
 )
 def test_refusals_become_our_errors(status: int, message: str, error: type[OrcaError]) -> None:
-    made = as_error(EngineRefusedError(status, message), "start allocation a")
+    made = as_error(DockerApiError(status, message), "start allocation a")
     assert type(made) is error
     assert "start allocation a" in made.message
     if error is PortTakenError:
@@ -286,3 +288,8 @@ def test_hints_of_image_errors_fit_their_cause() -> None:
     assert "docker login" in image_error("a:1", "pull access denied for a").hint
     assert "tag" in image_error("a:1", "manifest for a:1 not found").hint
     assert "network" in image_error("a:1", "dial tcp: lookup registry: no such host").hint
+
+
+def test_an_error_frame_of_the_engine_is_told_from_a_corrupt_stream():
+    with pytest.raises(EngineStreamError, match="unexpected EOF"):
+        FrameReader().feed(b"\x03\0\0\0\0\0\0\x0eunexpected EOF")

@@ -7,11 +7,11 @@ import pytest
 import trio
 import trio.testing
 
-from node.copies import STATS_DEADLINE_S
-from node.runtime.docker.connection import Engine, engine_address
-from node.runtime.docker.reading import EngineEvent, Listed
-from node.runtime.docker.samples import Samples
-from node.runtime.docker.watch import EngineLostError, EngineWatch
+from node.runtime.docker.engine_connection import Engine, engine_address
+from node.runtime.docker.event_watch import EngineLostError, EngineWatch
+from node.runtime.docker.response_parser import EngineEvent, ListedContainer
+from node.runtime.docker.stats import StatsSampler
+from node.workloads.local_logs_exec import STATS_DEADLINE_S
 from orca.errors import InstanceNotFoundError
 
 DETECTION_S = 5.0
@@ -70,7 +70,7 @@ async def following() -> AsyncGenerator[
     """An engine, a function that follows it until it is lost, and the events so far."""
     events: list[EngineEvent] = []
 
-    def synced(_: tuple[Listed, ...]) -> None:
+    def synced(_: tuple[ListedContainer, ...]) -> None:
         pass
 
     async def handle(event: EngineEvent) -> None:
@@ -135,7 +135,7 @@ async def test_hundreds_of_containers_are_measured_in_time_by_an_engine_that_sam
 ) -> None:
     """Eight at a time, `orca stats` had no answer for 19 of 50."""
     async with following() as (engine, _, _):
-        engine.answer_s, samples = 1.0, Samples(engine)
+        engine.answer_s, samples = 1.0, StatsSampler(engine)
         async with trio.open_nursery() as nursery:
             for number in range(400):
                 nursery.start_soon(samples.take, f"c{number}")
@@ -145,4 +145,4 @@ async def test_hundreds_of_containers_are_measured_in_time_by_an_engine_that_sam
 async def test_a_container_that_is_removed_while_its_sample_is_waited_for_is_not_found() -> None:
     async with following() as (engine, _, _):
         with pytest.raises(InstanceNotFoundError):
-            await Samples(engine).take("removed")
+            await StatsSampler(engine).take("removed")

@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 import trio
 
-from node.runtime.base import InstanceExited, InstanceState, LogStream, Workload
+from node.runtime.interface import InstanceExited, InstanceState, LogStream, Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.allocation import PrepareProgress
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision

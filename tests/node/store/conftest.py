@@ -3,9 +3,9 @@ from pathlib import Path
 
 import pytest
 
-from node.store.directory import DataDirectory
-from node.store.environment import Environment
-from node.store.log_store import FileLogStore
+from node.store.data_directory import DataDirectory
+from node.store.lmdb_environment import Environment
+from node.store.raft_log_store import FileLogStore
 
 
 @pytest.fixture

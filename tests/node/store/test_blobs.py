@@ -78,7 +78,7 @@ async def test_content_that_is_too_large_is_refused_before_its_end(tmp_path: Pat
 @pytest.mark.parametrize("wrong", ["", "sha256:", "sha256:" + "A" * 64, "sha256:../../etc/passwd", "md5:" + "0" * 64])
 async def test_what_is_no_digest_is_refused(tmp_path: Path, wrong: str) -> None:
     store = BlobStore(tmp_path / "blobs")
-    with pytest.raises(InvalidRequestError, match="not a digest"):
+    with pytest.raises(InvalidRequestError, match="invalid digest"):
         await store.put(b"x", BlobDigest(wrong))
     with pytest.raises(InvalidRequestError):
         store.has(BlobDigest(wrong))

@@ -72,7 +72,7 @@ def test_what_was_written_is_read_again_with_large_contents_in_pieces(tmp_path: 
     assert read_backup(file, KEY, take) == backup(contents=1)
     assert taken == {digest: path.read_bytes()}
     path.write_bytes(b"another")
-    assert "is another one" in refusal(written(backup(contents=1), (digest, path))).message
+    assert "does not match its digest" in refusal(written(backup(contents=1), (digest, path))).message
 
 
 @settings(max_examples=150, deadline=None)
@@ -90,16 +90,16 @@ def test_a_file_that_was_cut_short_is_refused(length: int) -> None:
 
 
 def test_each_refusal_says_what_is_wrong() -> None:
-    assert "cut short" in refusal(WHOLE[:-100]).message
-    assert "no backup" in refusal(b"[[service]]").message
-    assert "cut short, or is damaged near its end" in refusal(WHOLE + b"more").message
+    assert "truncated" in refusal(WHOLE[:-100]).message
+    assert "not a backup" in refusal(b"[[service]]").message
+    assert "truncated or corrupt near its end" in refusal(WHOLE + b"more").message
     newer = refusal(written(backup(number=BACKUP_FORMAT + 1)))
-    assert "made by release 9.9.9" in newer.message
+    assert "release 9.9.9" in newer.message
     assert "install that release" in newer.message
     other = refusal(WHOLE, make_recovery_key()[0])
     assert isinstance(other, ForbiddenError)
-    assert "does not open" in other.message
-    with pytest.raises(InvalidRequestError, match="cannot be read: No such file"):
+    assert "cannot decrypt" in other.message
+    with pytest.raises(InvalidRequestError, match=r"cannot read .*: No such file"):
         read_backup(Path("/nowhere/file"), KEY)
 
 

@@ -8,14 +8,14 @@ import msgspec
 import pytest
 
 from orca.cli.main import run
-from orca.commands.api_tokens import NewApiToken, find_api_token
+from orca.commands.api_token_create_and_find import NewApiToken, find_api_token
 from orca.errors import AmbiguousNameError, NotFoundError
-from orca.model.access import ApiTokenView, AuditReply
 from orca.model.api_token import parse_api_token
 from orca.model.ids import TokenId
-from orca.model.trust import ApiRole
+from orca.model.roles_and_ca_states import ApiRole
+from orca.model.token_audit_view import ApiTokenView, AuditReply
 from orca.model.units import WallMs
-from tests.node.api.control import FakeControl
+from tests.node.api.fake_node import FakeControl
 from tests.node.api.raw import serving
 from tests.orca.cli.test_cli import orca
 
@@ -50,7 +50,7 @@ async def test_a_token_for_the_api_is_shown_once_works_and_is_revoked(node: str,
     assert token.secret.encode() not in listed.stdout
     refused = await orca(node, "audit", "--token", reply.token)
     assert refused.returncode == 7
-    assert b"is a deployer, and this takes an admin" in refused.stderr
+    assert b"is a deployer, but this requires an admin" in refused.stderr
     assert (await orca(node, "token", "revoke", reply.token)).returncode == 0
     assert not control.access.state.api_tokens
     assert (await orca(node, "status", "--token", reply.token)).returncode == 7
@@ -109,4 +109,4 @@ def test_a_token_file_that_is_not_there_is_named(
 ) -> None:
     monkeypatch.setattr(os, "environ", {**os.environ, "ORCA_TOKEN_FILE": str(tmp_path / "none")})
     assert run(["status", "--node", "127.0.0.1:1"]) == 2
-    assert "none cannot be read" in capsys.readouterr().err
+    assert "cannot read the token file" in capsys.readouterr().err

@@ -12,12 +12,12 @@ import msgspec
 import pytest
 import trio
 
-from node.runtime.base import ExecRequest
+from node.runtime.interface import ExecRequest
 from orca.errors import ConflictError
 from orca.model.allocation import Phase
+from orca.model.core_api_view import AllocationsReply, RolloutState, ServicesReply, ServiceView
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.view import AllocationsReply, RolloutState, ServicesReply, ServiceView
-from tests.node.api.control import COPY, WEB, FakeControl, event, spec
+from tests.node.api.fake_node import COPY, WEB, FakeControl, event, spec
 from tests.node.api.raw import serving
 from tests.orca.commands.views import copy, service
 
@@ -92,7 +92,7 @@ class Busy:
     def __del__(self):
         sum(range(100_000))
 
-interrupt.leave_on_interrupt()
+interrupt.exit_on_interrupt()
 print("ready", flush=True)
 while True:
     Busy()
@@ -166,7 +166,7 @@ async def test_ctrl_c_leaves_the_rollout_alone_and_says_so(story: Story, node: s
     await process.stderr.aclose()
     assert process.stdout is not None
     await process.stdout.aclose()
-    assert b"goes on without us" in said
+    assert b"continues in the background" in said
     assert b"Traceback" not in said
     assert [call[0] for call in story.calls] == ["deploy"]
 
@@ -268,7 +268,7 @@ async def test_looking_works_in_tables_and_in_json(node: str) -> None:
 async def test_an_unknown_service_is_answered_with_similar_names(node: str) -> None:
     done = await orca(node, "logs", "wbe")
     assert done.returncode == 3
-    assert done.stderr == b"error: there is no service or copy 'wbe'\nhint: did you mean web?\n"
+    assert done.stderr == b"error: no such service or replica 'wbe'\nhint: did you mean web?\n"
 
 
 async def test_logs_carry_the_copy_and_json_one_record_a_line(node: str) -> None:
@@ -305,7 +305,7 @@ async def test_removal_asks_nobody_without_yes(story: Story, node: str) -> None:
     assert story.calls == []
     story.scenes = [()]
     done = await orca(node, "rm", "web", "--yes")
-    assert (done.returncode, done.stdout) == (0, b"web is gone\n")
+    assert (done.returncode, done.stdout) == (0, b"web is removed\n")
 
 
 async def test_scaling_resolves_every_name_before_the_first_change(story: Story, node: str) -> None:
@@ -393,12 +393,12 @@ async def test_a_shell_completes_verbs_and_live_names(story: Story, node: str) -
 
 
 def test_verbs_that_only_look_stand_among_those_that_look_and_take_no_word_that_changes() -> None:
-    from orca.cli.verbs import ONLY_LOOK, VERBS, only_looks
+    from orca.cli.subcommands import READ_ONLY_COMMANDS, SUBCOMMANDS, is_read_only
 
-    assert {one.name for one in VERBS if one.group == "Look"} > ONLY_LOOK
+    assert {one.name for one in SUBCOMMANDS if one.group == "Look"} > READ_ONLY_COMMANDS
     changing = {"exec", "nodes", "quorum", "ca", "gossip", "alerts"}
-    assert not ONLY_LOOK & changing, "these have words that change something"
-    assert only_looks(("alerts",))
-    assert only_looks(("alerts", "show", "web"))
-    assert not only_looks(("alerts", "ack", "web"))
-    assert only_looks(("ps", "web"))
+    assert not READ_ONLY_COMMANDS & changing, "these have words that change something"
+    assert is_read_only(("alerts",))
+    assert is_read_only(("alerts", "show", "web"))
+    assert not is_read_only(("alerts", "ack", "web"))
+    assert is_read_only(("ps", "web"))

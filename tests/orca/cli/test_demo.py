@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from orca.cli.demo_http_binary import make_server
+from orca.cli.demo_oom_binary import make_hog
 from orca.cli.demo_ports import free_port
-from orca.cli.demo_story import docker_refusal
-from orca.cli.tiny_hog import make_hog
-from orca.cli.tiny_server import make_server
+from orca.cli.demo_steps import docker_unavailable_reason
 from orca.errors import AddressInUseError, InvalidRequestError
 from tests.orca.commands.views import status
 
@@ -82,7 +82,7 @@ async def is_listening(port: int) -> bool:
 
 
 def test_why_docker_is_not_there_is_taken_from_the_node() -> None:
-    assert docker_refusal(status()) == "no engine answers"
+    assert docker_unavailable_reason(status()) == "no engine answers"
 
 
 def run_demo(*args: str, **environ: str) -> "subprocess.CompletedProcess[str]":
@@ -99,8 +99,8 @@ def test_the_demonstration_succeeds_without_docker_and_leaves_nothing() -> None:
     try:
         done = run_demo(TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
         assert done.returncode == 0, done.stdout + done.stderr
-        assert "Docker does not answer" in done.stdout
-        assert "healed: it answers again" in done.stdout
+        assert "Docker is unavailable" in done.stdout
+        assert "recovered: the service responds again" in done.stdout
         assert list(Path(home).iterdir()) == []
     finally:
         shutil.rmtree(home)
@@ -113,7 +113,7 @@ def test_the_demonstration_deploys_kills_and_heals_a_container() -> None:
     done = run_demo()
     assert done.returncode == 0, done.stdout + done.stderr
     assert "Hello from a container that Orca runs!" in done.stdout
-    assert "healed: it answers again" in done.stdout
+    assert "recovered: the service responds again" in done.stdout
     built = re.search(r"building (orca-demo-\w+)", done.stderr)
     assert built is not None
     command = ["docker", "images", "-q", built[1]]
@@ -147,7 +147,7 @@ def test_what_crashes_without_docker_is_told_with_its_evidence() -> None:
         assert "crash-loop:default/crash: firing" in done.stdout
         assert "> crash.1: " in done.stdout
         assert "> somebody else is listening on 8080 already, exiting" in done.stdout
-        assert re.search(r"not ordered by a model: |a small model on the node read", done.stdout)
+        assert re.search(r"not ranked by the model: |the local model read", done.stdout)
         assert list(Path(home).iterdir()) == []
     finally:
         shutil.rmtree(home)
@@ -196,7 +196,7 @@ def test_a_port_that_is_taken_ends_the_demonstration_with_the_nodes_own_words() 
             taken.listen()
             done = run_demo("--port", str(taken.getsockname()[1]), TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
         assert done.returncode == 1
-        assert "exit code 6: the proxy cannot listen on 127.0.0.1" in done.stderr
+        assert "code 6: the proxy cannot listen on 127.0.0.1" in done.stderr
         assert "node | " in done.stderr
         assert list(Path(home).iterdir()) == []
     finally:
@@ -225,5 +225,5 @@ runpy.run_module("orca", run_name="__main__")
     command = [sys.executable, "-c", script, "demo", "--nodes", "2"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=180, cwd=ROOT, check=False)
     assert done.returncode == 1
-    assert "the node n2 ended at once with exit code 6: the proxy cannot listen" in done.stderr
+    assert "node n2 exited during startup with code 6: the proxy cannot listen" in done.stderr
     assert "n2 | " in done.stderr

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from orca.commands.build_context import context_chunks
-from orca.commands.ignore_rules import IgnoreRules
+from orca.commands.dockerignore import IgnoreRules
 from orca.errors import InvalidRequestError
 
 
@@ -35,7 +35,7 @@ from orca.errors import InvalidRequestError
     ],
 )
 def test_ignore_rules_hold_as_the_builder_documents_them(rules: str, path: str, is_out: bool) -> None:
-    assert IgnoreRules(rules).leaves_out(path) is is_out
+    assert IgnoreRules(rules).excludes(path) is is_out
 
 
 async def tar_of(root: Path, dockerfile: str = "Dockerfile") -> tarfile.TarFile:
@@ -67,7 +67,7 @@ async def test_what_is_ignored_stays_here_but_the_dockerfile_always_goes(tmp_pat
     (tmp_path / "app" / "main").touch()
     (tmp_path / "app" / "secret").touch()
     (tmp_path / "other").touch()
-    assert (await tar_of(tmp_path)).getnames() == ["Dockerfile", "app", "app/main"]
+    assert (await tar_of(tmp_path)).getnames() == [".dockerignore", "Dockerfile", "app", "app/main"]
 
 
 async def test_a_dockerfile_below_an_ignored_directory_is_found(tmp_path: Path) -> None:
@@ -83,7 +83,7 @@ async def test_a_context_that_cannot_be_used_is_named(tmp_path: Path) -> None:
         await tar_of(tmp_path)
     (tmp_path / "Dockerfile").touch()
     (tmp_path / ".dockerignore").write_text("[ab\n")
-    with pytest.raises(InvalidRequestError, match="must end with"):
+    with pytest.raises(InvalidRequestError, match="missing ]"):
         await tar_of(tmp_path)
-    with pytest.raises(InvalidRequestError, match="no directory"):
+    with pytest.raises(InvalidRequestError, match="not a directory"):
         await tar_of(tmp_path / "nowhere")

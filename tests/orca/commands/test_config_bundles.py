@@ -4,10 +4,10 @@ import os
 
 import pytest
 
-from node.storage.bundles import unpack_bundle
-from orca.cli.files import FileOptions, load_files
+from node.workloads.storage.config_bundles import unpack_bundle
+from orca.cli.service_files import FileOptions, load_files
 from orca.errors import InvalidRequestError
-from orca.model.bundle import BUNDLE_BYTES_MAX, BundleEntry, EntryKind, decode_bundle, encode_bundle
+from orca.model.config_bundle import BUNDLE_BYTES_MAX, BundleEntry, EntryKind, decode_bundle, encode_bundle
 
 
 def load(directory, *volumes, is_foreign=False):

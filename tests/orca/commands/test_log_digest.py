@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orca.commands.log_digest import KINDS_MAX, SHOWN_MAX, severity_of, shape_of, summarize
+from orca.model.core_api_view import LogRecord
 from orca.model.event import Severity
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import WallMs
-from orca.model.view import LogRecord
 
 
 def line(text: str, at_ms: int = 0, slot: int = 0) -> LogRecord:

@@ -3,6 +3,16 @@
 from typing import Any
 
 from orca.model.allocation import DesiredStatus, Endpoint, Phase
+from orca.model.core_api_view import (
+    AllocationView,
+    IngressView,
+    NodeView,
+    Observation,
+    RolloutState,
+    RolloutView,
+    ServiceView,
+    StatusReply,
+)
 from orca.model.ids import (
     AllocationId,
     ClusterId,
@@ -16,16 +26,6 @@ from orca.model.ids import (
 from orca.model.node import NodeFacts, RuntimeState
 from orca.model.spec import RouteSpec, RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
-from orca.model.view import (
-    AllocationView,
-    IngressView,
-    NodeView,
-    Observation,
-    RolloutState,
-    RolloutView,
-    ServiceView,
-    StatusReply,
-)
 
 NOW_MS = WallMs(1_700_000_000_000)
 NODE = NodeId("n-abcdefghijkl")

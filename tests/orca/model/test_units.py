@@ -38,7 +38,7 @@ def test_bytes_are_read_in_both_families_of_units(text: str | int, amount: int) 
 
 @pytest.mark.parametrize("text", ["", "Mi", "-1", "0", 0, "512Xi", "1e3", "1,5Gi", "1.5", "0x10", "1 2", "999Ti9", "٣"])
 def test_what_is_no_amount_of_bytes_is_refused(text: str | int) -> None:
-    with pytest.raises(ValueError, match="byte"):
+    with pytest.raises(ValueError, match=r"invalid size|byte"):
         parse_bytes(text)
 
 
@@ -77,7 +77,7 @@ def test_durations_are_read_in_parts(text: str | float, seconds: float) -> None:
 
 @pytest.mark.parametrize("text", ["", "10", "s", "1m 30s", "-1s", "1w", "1s30", "400d", -1, 10**9])
 def test_what_is_no_duration_is_refused(text: str | float) -> None:
-    with pytest.raises(ValueError, match=r"duration|outside"):
+    with pytest.raises(ValueError, match=r"invalid duration|out of range"):
         parse_duration_s(text)
 
 

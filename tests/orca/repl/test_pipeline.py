@@ -120,6 +120,6 @@ def test_what_is_no_filter_is_refused(words: tuple[str, ...]) -> None:
 
 
 def test_text_that_is_no_document_is_refused_with_the_way_out() -> None:
-    with pytest.raises(InvalidRequestError, match="no JSON") as refused:
+    with pytest.raises(InvalidRequestError, match="not a JSON") as refused:
         list(make_filter(("json", "a"))(["NAME  READY"]))
     assert "--json" in refused.value.hint

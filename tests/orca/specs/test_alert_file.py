@@ -3,9 +3,9 @@
 import pytest
 
 from orca.errors import InvalidSpecError
+from orca.model.custom_alert_rule import METRICS
 from orca.model.event import Severity
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.own_rule import METRICS
 from orca.specs.alert_file import load_alert_rules
 
 GOOD = """
@@ -45,16 +45,16 @@ def test_a_rule_says_what_how_much_for_how_long_and_of_whom() -> None:
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("metric = 'cpu'\nabove = 1", r"rules.toml:4: alert\[0\].metric: there is no figure 'cpu'"),
+        ("metric = 'cpu'\nabove = 1", r"rules.toml:4: alert\[0\].metric: unknown metric 'cpu'"),
         ("metric = 'cpu_milli'\nabove = 1\nbelow = 2", "below"),
-        ("metric = 'cpu_milli'", "no limit"),
-        ("metric = 'error_share'\nabove = 5", "rules.toml:5: .*no share"),
-        ("metric = 'cpu_milli'\nabove = 1\nclear = 2", "over before it fires"),
+        ("metric = 'cpu_milli'", "no threshold"),
+        ("metric = 'error_share'\nabove = 5", "rules.toml:5: .*not a fraction"),
+        ("metric = 'cpu_milli'\nabove = 1\nclear = 2", "wrong side"),
         ("metric = 'cpu_milli'\nabove = 1\nseverity = 'info'", "severity"),
-        ("metric = 'cpu_milli'\nabove = 1\nfor = '3d'", "too long"),
-        ("metric = 'disk_free_share'\nbelow = 0.1\nservice = 'web'", "of nodes"),
+        ("metric = 'cpu_milli'\nabove = 1\nfor = '3d'", "out of range"),
+        ("metric = 'disk_free_share'\nbelow = 0.1\nservice = 'web'", "node metric"),
         ("metric = 'cpu_milli'\nabove = 1\nwhen = 3", "when"),
-        ("metric = 'cpu_milli'\nabove = 1\n[[alert]]\nname = 'x'\nmetric = 'cpu_milli'\nabove = 2", "there twice"),
+        ("metric = 'cpu_milli'\nabove = 1\n[[alert]]\nname = 'x'\nmetric = 'cpu_milli'\nabove = 2", "duplicate rule"),
     ],
 )
 def test_what_is_wrong_is_told_by_file_and_line(line: str, words: str) -> None:
@@ -64,7 +64,7 @@ def test_what_is_wrong_is_told_by_file_and_line(line: str, words: str) -> None:
 
 def test_an_empty_file_has_no_rules_and_what_is_no_toml_is_refused() -> None:
     assert load_alert_rules("# none any more\n", "rules.toml") == ()
-    with pytest.raises(InvalidSpecError, match="no TOML"):
+    with pytest.raises(InvalidSpecError, match="invalid TOML"):
         load_alert_rules("[[alert", "rules.toml")
 
 

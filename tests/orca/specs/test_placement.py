@@ -11,7 +11,7 @@ from orca.model.spec import (
     ServiceMode,
     ServiceSpec,
 )
-from orca.specs.load import load_text
+from orca.specs.text_loader import load_text
 
 HEAD = '[[service]]\nname = "web"\nimage = "web:1"\n'
 
@@ -57,11 +57,11 @@ copies_per_node_max = 2
 @pytest.mark.parametrize(
     ("line", "key", "said"),
     [
-        ('placement = { constraints = ["disk = ssd"] }', "placement", "it is no expression about a node"),
-        ('placement = { constraints = ["cores > x"] }', "placement", "is no number and no version"),
+        ('placement = { constraints = ["disk = ssd"] }', "placement", "invalid node expression"),
+        ('placement = { constraints = ["cores > x"] }', "placement", "requires a number or a version"),
         ('placement = { prefer = { match = "gpu", weight = 0 } }', "placement", "the weight 0 is out of range"),
-        ('placement = { apart_from = ["web"] }', "placement", "copies_per_node_max = 1"),
-        ('placement = { beside = ["a"], apart_from = ["a"] }', "placement", "in beside and in apart_from"),
+        ('placement = { apart_from = ["web"] }', "placement", "replicas_per_node_max = 1"),
+        ('placement = { beside = ["a"], apart_from = ["a"] }', "placement", "both beside and apart_from"),
         ("placement = { copies_per_node_max = 0 }", "placement", "out of range"),
         ('placement = { strategy = "pack" }', "placement", "bin-pack"),
         ('mode = "everywhere"', "mode", "global"),

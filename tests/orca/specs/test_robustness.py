@@ -8,12 +8,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from orca.errors import InvalidSpecError, NotFoundError, PayloadTooLargeError
-from orca.specs.compose_keys import SERVICE_KEYS as COMPOSE_KEYS
-from orca.specs.env_text import EnvTextError, parse_env
-from orca.specs.files import load_path
+from orca.specs.compose.key_support import SERVICE_KEYS as COMPOSE_KEYS
+from orca.specs.env_file import EnvTextError, parse_env
+from orca.specs.file_loader import load_path
 from orca.specs.interpolation import InterpolationError, Interpolator
-from orca.specs.load import load_text
 from orca.specs.service_file import SERVICE_KEYS as TOML_KEYS
+from orca.specs.text_loader import load_text
 
 EXAMPLES = pathlib.Path(__file__).parents[3] / "orca" / "examples"
 TOML = (EXAMPLES / "web" / "service.toml").read_bytes()
@@ -144,7 +144,7 @@ def test_what_is_no_utf_8_is_refused_with_its_line() -> None:
     for filename in ("a.toml", "a.yaml"):
         with pytest.raises(InvalidSpecError) as caught:
             load_text(b"# fine\n# \xff\n", filename=filename)
-        assert [(found.line, found.message) for found in caught.value.problems] == [(2, "byte 0xff is not UTF-8")]
+        assert [(found.line, found.message) for found in caught.value.problems] == [(2, "byte 0xff is not valid UTF-8")]
 
 
 def test_thousands_of_problems_are_cut_and_counted() -> None:
@@ -190,7 +190,7 @@ def test_a_module_beside_the_file_is_read(tmp_path: pathlib.Path) -> None:
 
 def test_a_directory_in_place_of_a_module_is_a_problem(tmp_path: pathlib.Path) -> None:
     (tmp_path / "service.toml").write_text("[[service]]\nname='a'\nmodule='.'\n")
-    with pytest.raises(InvalidSpecError, match="cannot be read"):
+    with pytest.raises(InvalidSpecError, match="cannot read"):
         load_path(tmp_path)
 
 

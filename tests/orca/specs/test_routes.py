@@ -9,7 +9,7 @@ from orca.errors import InvalidSpecError, Problem
 from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
 from orca.model.spec import RouteSpec, ServiceSpec
 from orca.model.units import Bytes
-from orca.specs.load import LoadedFile, load_text
+from orca.specs.text_loader import LoadedFile, load_text
 
 HEAD = '[[service]]\nname = "web"\nimage = "x"\nport = 80\n'
 INGRESS = 'domain = "a.example"\n[service.ingress]\n'
@@ -95,14 +95,14 @@ def test_a_route_may_redirect_replace_its_path_and_look_at_methods_and_headers()
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ('rate = "fast"', "is no rate"),
+        ('rate = "fast"', "invalid rate"),
         ('rate = "0/s"', "the rate is out of range"),
         ('allow = "10.0.0.1/8"', "has host bits set"),
-        ('ask = "ldap://auth/"', "cannot be asked"),
-        ('response_headers = { Content-Length = "1" }', "is written by the proxy itself"),
-        ('response_headers = { X = "a\\r\\nSet-Cookie: b" }', "cannot stand in a header"),
-        ('request_headers = { "X Y" = "a" }', "is no name of a header"),
-        ('sticky = "a=b"', "is no name of a cookie"),
+        ('ask = "ldap://auth/"', "invalid authentication URL"),
+        ('response_headers = { Content-Length = "1" }', "managed by the proxy"),
+        ('response_headers = { X = "a\\r\\nSet-Cookie: b" }', "invalid value for header"),
+        ('request_headers = { "X Y" = "a" }', "invalid header name"),
+        ('sticky = "a=b"', "invalid cookie name"),
         ('timeout = "48h"', "is out of range"),
     ],
 )
@@ -115,11 +115,11 @@ def test_a_rule_that_no_proxy_could_keep_is_refused_with_its_line(line: str, mes
 @pytest.mark.parametrize(
     ("route", "message"),
     [
-        ('redirect = "example.com"', "is no http URL"),
-        ('methods = ["TRACE"]', "is never served"),
+        ('redirect = "example.com"', "not an HTTP URL"),
+        ('methods = ["TRACE"]', "is not supported"),
         ('strip_path = true, replace_path = "/a"', "only one of strip_path, replace_path"),
-        ('rate = "x/s"', "is no rate"),
-        ('path = "/a", headers = { X-A = "ü" }', "cannot stand in a header"),
+        ('rate = "x/s"', "invalid rate"),
+        ('path = "/a", headers = { X-A = "ü" }', "invalid value for header"),
     ],
 )
 def test_a_route_that_could_not_work_is_refused(route: str, message: str) -> None:
@@ -128,12 +128,12 @@ def test_a_route_that_could_not_work_is_refused(route: str, message: str) -> Non
 
 def test_two_routes_of_one_path_need_conditions_that_differ() -> None:
     assert len(_one('routes = [{ path = "/a" }, { path = "/a", methods = ["PUT"] }]').routes) == 2
-    assert "already leads to" in _problem('routes = [{ path = "/a" }, { path = "/a/" }]').message
+    assert "already routed to" in _problem('routes = [{ path = "/a" }, { path = "/a/" }]').message
 
 
-def test_the_example_of_the_readme_is_right() -> None:
-    readme = (pathlib.Path(__file__).parents[3] / "README.md").read_text()
-    (example,) = (block for block in re.findall(r"```toml\n(.*?)```", readme, re.DOTALL) if "replace_path" in block)
+def test_the_example_in_the_manual_is_valid() -> None:
+    page = (pathlib.Path(__file__).parents[3] / "orca" / "docs" / "ingress.md").read_text()
+    (example,) = (block for block in re.findall(r"```toml\n(.*?)```", page, re.DOTALL) if "replace_path" in block)
     (spec,) = load_text(example, filename="service.toml", read_file=lambda path: b"", directory="/srv").specs
     assert len(spec.routes) == 4
 
@@ -142,4 +142,4 @@ def test_pages_are_the_text_of_files_and_short() -> None:
     line = 'pages = { 503 = "./busy.html", maintenance = "./soon.html" }'
     assert _one(INGRESS + line).ingress.pages == {"503": "ada:$2y$05$x", "maintenance": "ada:$2y$05$x"}
     assert _one(INGRESS + 'preview_header = "X-New"\nbalance = "even"').ingress.preview_header == "x-new"
-    assert "no page is ever shown for '200'" in _problem(INGRESS + 'pages = { 200 = "./a.html" }').message
+    assert "unknown page '200'" in _problem(INGRESS + 'pages = { 200 = "./a.html" }').message

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from orca.errors import InvalidSpecError, Problem
-from orca.model.deploying import UpdateOrder
 from orca.model.ingress import CopyProtocol, HttpsMode, RelayedPort, TlsSpec
+from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import (
     ContainerImage,
     DependencyCondition,
@@ -23,8 +23,8 @@ from orca.model.spec import (
     WasmModule,
     WasmWorld,
 )
-from orca.specs.files import load_path
-from orca.specs.load import LoadedFile, load_text
+from orca.specs.file_loader import load_path
+from orca.specs.text_loader import LoadedFile, load_text
 
 EXAMPLES = pathlib.Path(__file__).parents[3] / "orca" / "examples"
 
@@ -230,65 +230,65 @@ def test_a_build_names_the_image_that_it_makes() -> None:
     ("body", "key", "said"),
     [
         ("replica = 3", "replica", "did you mean 'replicas'?"),
-        ('replicas = "3"', "replicas", "not a whole number"),
+        ('replicas = "3"', "replicas", "not an integer"),
         ("replicas = 10001", "replicas", "out of range"),
-        ("replicas = true", "replicas", "true is not a whole number"),
-        ("port = 70000", "port", "70000 is no port"),
-        ('port = "80:x"', "port", "is no port"),
+        ("replicas = true", "replicas", "true is not an integer"),
+        ("port = 70000", "port", "invalid port 70000"),
+        ('port = "80:x"', "port", "invalid port"),
         ('port = "80/icmp"', "port", "tcp or udp"),
-        ('resources = {memory = "512Xi"}', "resources.memory", "not an amount of bytes"),
+        ('resources = {memory = "512Xi"}', "resources.memory", "invalid size"),
         ('resources = {memory = "1Mi"}', "resources.memory", "out of range"),
         ("resources = {memory = true}", "resources.memory", "true is not an amount"),
         ("resources = {cpu = nan}", "resources.cpu", "not an amount"),
         ("stop_timeout = inf", "stop_timeout", "not a duration"),
-        ('stop_timeout = "10"\nport = 1\nroutes = [{path = "x"}]', "routes[0].path", "no path prefix"),
+        ('stop_timeout = "10"\nport = 1\nroutes = [{path = "x"}]', "routes[0].path", "invalid path prefix"),
         ('domain = "a.b"', "domain", "needs a TCP port"),
-        ('port = 80\ndomain = "http://a.b"', "domain", "is no domain"),
+        ('port = 80\ndomain = "http://a.b"', "domain", "invalid domain"),
         ('port = 80\ninternal = true\ndomain = "a.b"', "domain", "internal service"),
         ('internal = true\nport = "80:80"', "port", "internal service"),
-        ("port = 80\nreadiness = {tcp = 81}", "readiness", "names port 81"),
-        ("readiness = {}", "readiness", "the probe has no kind"),
+        ("port = 80\nreadiness = {tcp = 81}", "readiness", "uses port 81"),
+        ("readiness = {}", "readiness", "needs http, tcp or exec"),
         ('readiness = {exec = ["x"], interval = "0s"}', "readiness.interval", "out of range"),
-        ('triggers = ["cron:* * * *"]', "triggers[0]", "a schedule has five fields"),
-        ('triggers = ["cron:@daily"]\nschedule = "@hourly"', "triggers[0]", "one schedule"),
+        ('triggers = ["cron:* * * *"]', "triggers[0]", "needs five fields"),
+        ('triggers = ["cron:@daily"]\nschedule = "@hourly"', "triggers[0]", "only one cron schedule"),
         ('triggers = ["cron:@daily", "http:/x"]\nport = 80', "triggers[0]", "schedule"),
         ('triggers = ["event:member.faild"]', "triggers[0]", "did you mean 'member.failed'"),
-        ('triggers = ["event:x"]', "triggers[0]", "no event is called 'x'"),
-        ('deploy = {strategy = "big-bang"}', "deploy.strategy", "'big-bang' is not known"),
-        ('port = "80:80"\ndeploy = {strategy = "canary"}', "deploy.strategy", "publishes a port of the node"),
+        ('triggers = ["event:x"]', "triggers[0]", "no event kind matches 'x'"),
+        ('deploy = {strategy = "big-bang"}', "deploy.strategy", "unknown value 'big-bang'"),
+        ('port = "80:80"\ndeploy = {strategy = "canary"}', "deploy.strategy", "publishes a host port"),
         ('volumes = ["d:/d"]\ndeploy = {strategy = "blue-green"}', "deploy.strategy", "writes to a volume"),
-        ('restart = "never"\ndeploy = {strategy = "canary"}', "deploy.strategy", "a job has no canary rollout"),
-        ('deploy = {strategy = "canary", order = "stop-first"}', "deploy.order", "stops none of the old one first"),
+        ('restart = "never"\ndeploy = {strategy = "canary"}', "deploy.strategy", "a job cannot use a canary"),
+        ('deploy = {strategy = "canary", order = "stop-first"}', "deploy.order", "cannot be stop-first"),
         ('deploy = {strategy = "canary", canary_percent = 101}', "deploy.canary_percent", "out of range"),
         ('deploy = {strategy = "canary", canary_copies = 0}', "deploy.canary_copies", "out of range"),
-        ("deploy = {max_surge = 0}", "deploy.max_surge", "no update can proceed"),
-        ('deploy = {max_surge = "x%"}', "deploy.max_surge", "no share"),
+        ("deploy = {max_surge = 0}", "deploy.max_surge", "cannot proceed"),
+        ('deploy = {max_surge = "x%"}', "deploy.max_surge", "invalid percentage"),
         ('deploy = {min_healthy_time = "3m"}', "deploy.min_healthy_time", "before the deadline"),
-        ('volumes = ["data:rel"]', "volumes[0]", "cannot be mounted on"),
+        ('volumes = ["data:rel"]', "volumes[0]", "invalid mount target"),
         ('volumes = ["/data"]', "volumes[0]", "has no name"),
         ('volumes = ["a:/x", "b:/x"]', "volumes[1]", "mounted twice"),
-        ('mounts = [{target = "/x", source = "d", kind = "nfs"}]', "mounts[0].kind", "'nfs' is not known"),
-        ('env = {URL = "${secrets.db url}"}', "env.URL", "'db url' is no name of a secret"),
-        ('env = {URL = "pg://${secrets.db_url"}', "env.URL", "the closing brace"),
-        ('files = {"/a" = {secret = "a/b"}}', "files./a", "'a/b' is no name of a secret"),
+        ('mounts = [{target = "/x", source = "d", kind = "nfs"}]', "mounts[0].kind", "unknown value 'nfs'"),
+        ('env = {URL = "${secrets.db url}"}', "env.URL", "invalid secret name 'db url'"),
+        ('env = {URL = "pg://${secrets.db_url"}', "env.URL", "missing closing brace"),
+        ('files = {"/a" = {secret = "a/b"}}', "files./a", "invalid secret name 'a/b'"),
         ('files = {"/a" = {secret = "a", text = "b"}}', "files./a.secret", "only one of"),
         ("env = {FLAG = true}", "env.FLAG", "true is not a string"),
-        ('labels = {"orca.node" = "x"}', "labels.'orca.node'", "belong to Orca"),
-        ('runtime = "wasm"', "runtime", "does not fit"),
-        ('runtime = "vm"', "runtime", "'vm' is not known"),
+        ('labels = {"orca.node" = "x"}', "labels.'orca.node'", "are reserved"),
+        ('runtime = "wasm"', "runtime", "does not match"),
+        ('runtime = "vm"', "runtime", "unknown value 'vm'"),
         ('world = "http"', "world", "is for Wasm modules"),
-        ('command = "sh -c \'x"', "command", "cannot be split"),
+        ('command = "sh -c \'x"', "command", "cannot parse the command"),
         ('depends_on = ["dbx"]', "depends_on[0]", "does not exist in project 'default'"),
-        ('depends_on = ["web"]', "depends_on[0]", "wait for each other: web → web"),
-        ('name = "again"', "service[0].name", "given twice, first on line 2"),
-        ("image = 1979-05-27", "service[0].image", "given twice"),
+        ('depends_on = ["web"]', "depends_on[0]", "dependency cycle: web → web"),
+        ('name = "again"', "service[0].name", "first defined on line 2"),
+        ("image = 1979-05-27", "service[0].image", "duplicate key"),
         ('files = {"/a" = {path = "gone"}}', "files./a.path", "does not exist"),
-        ('files = {"/a" = {mode = "0888", text = ""}}', "files./a.mode", "no file mode"),
+        ('files = {"/a" = {mode = "0888", text = ""}}', "files./a.mode", "invalid file mode"),
         ("user = 1000", "user", "1000 is not a string"),
         ("networks = 'x'", "networks", "'x' is not a list"),
         ('restart = "no"', "restart", "always, on-failure, never"),
-        ('restart = {policy = "always", attempts_max = 2}', "restart.attempts_max", "only 'on-failure'"),
-        ("ulimits = {nofile = {soft = 2, hard = 1}}", "ulimits", "above the hard one"),
+        ('restart = {policy = "always", attempts_max = 2}', "restart.attempts_max", "applies to 'on-failure'"),
+        ("ulimits = {nofile = {soft = 2, hard = 1}}", "ulimits", "exceeds the hard limit"),
         ('env = {A = "x\\u0000"}', "env.A", "NUL"),
     ],
 )
@@ -327,11 +327,11 @@ port = "99999:80"
     found = _problems(text)
     assert [problem.line for problem in found] == [3, 7, 12, 13, 14, 16, 19, 21]
     words = (
-        "no valid name",
+        "invalid name",
         "unknown key",
-        "already leads to",
+        "already routed to",
         "b → c → b",
-        "nothing to run",
+        "needs an image",
         "range",
         "twice",
         "99999",
@@ -357,16 +357,16 @@ def test_what_is_deployed_counts_for_dependencies_and_routes() -> None:
 @pytest.mark.parametrize(
     ("text", "line", "said"),
     [
-        ("[[service]]\nname = ", 2, "no TOML"),
-        ("[[service]]\nname = 'a\n", 2, "no TOML"),
-        ("[service]\nname = 'a'", 1, "two brackets"),
+        ("[[service]]\nname = ", 2, "invalid TOML"),
+        ("[[service]]\nname = 'a\n", 2, "invalid TOML"),
+        ("[service]\nname = 'a'", 1, "double brackets"),
         ("", 1, "no service"),
         ("service = 3", 1, "not a list"),
         ("service = [3]", 1, "not a table"),
         ("services = []", 1, "did you mean 'service'?"),
         ("a = " + "[" * 5000, 1, "nested deeper"),
         ("a" + ".a" * 200_000 + " = 1", 1, "nested deeper"),
-        ("a = " + "9" * 5000, 1, "no TOML"),
+        ("a = " + "9" * 5000, 1, "invalid TOML"),
     ],
 )
 def test_broken_toml_says_where(text: str, line: int, said: str) -> None:
@@ -392,7 +392,7 @@ def test_how_long_requests_wait_for_a_copy_is_set_by_the_service() -> None:
 def test_a_domain_may_begin_with_a_wildcard_and_only_there() -> None:
     assert _one('port = 80\ndomain = "*.example.com"').routes == (RouteSpec(domain="*.example.com"),)
     for wrong in ("*", "a.*.org", "*a.org", "*.*.org"):
-        assert "is no domain" in _problem(f'port = 80\ndomain = "{wrong}"').message
+        assert "invalid domain" in _problem(f'port = 80\ndomain = "{wrong}"').message
 
 
 SERVED = 'port = 80\ndomain = "example.com"\n[service.ingress]\n'
@@ -412,11 +412,11 @@ def test_a_certificate_comes_from_secrets_or_from_files_that_become_secrets() ->
 @pytest.mark.parametrize(
     ("tls", "said"),
     [
-        ('"web.crt"', "tls is neither a table"),
+        ('"web.crt"', "tls must be a table"),
         ('{ certificate = "${secrets.a}" }', "the key is missing"),
-        ('{ certificate = "${secrets.a}", key = "${secrets.b} " }', "not one secret and nothing else"),
-        ('{ certificate = "${secrets.a}${secrets.b}", key = "${secrets.b}" }', "not one secret and nothing else"),
-        ('{ certificate = "${secrets.}", key = "${secrets.b}" }', "not one secret and nothing else"),
+        ('{ certificate = "${secrets.a}", key = "${secrets.b} " }', "single secret reference"),
+        ('{ certificate = "${secrets.a}${secrets.b}", key = "${secrets.b}" }', "single secret reference"),
+        ('{ certificate = "${secrets.}", key = "${secrets.b}" }', "single secret reference"),
         ('{ certificate = "${secrets.a}", key = "none.key" }', "'none.key' does not exist"),
         ('{ certificate = "${secrets.a}", key = "${secrets.b}", ca = "x" }', "ca"),
     ],
@@ -433,12 +433,12 @@ def test_what_is_passed_on_as_it_is_names_ports_of_the_service() -> None:
     )
     spec_of_udp = _one('ports = ["53/udp"]\n[service.ingress]\nudp = [53, "5353:53"]')
     assert spec_of_udp.ingress.udp == (RelayedPort(listen=53, port=53), RelayedPort(listen=5353, port=53))
-    assert "is no UDP port" in _problem("port = 53\n[service.ingress]\nudp = 53").message
+    assert "not a UDP port" in _problem("port = 53\n[service.ingress]\nudp = 53").message
     assert spec.ingress.tcp == (RelayedPort(listen=5432, port=5432), RelayedPort(listen=8443, port=443))
     assert spec.ingress.passes_tls
-    assert "no TCP port" in _problem("port = 80\n[service.ingress]\ntcp = [5432]").message
+    assert "not a TCP port" in _problem("port = 80\n[service.ingress]\ntcp = [5432]").message
     assert "X-Forwarded-For" in _problem('port = 80\n[service.ingress]\nproxy_protocol = "v2"').message
-    assert "already leads to" in _problem("port = 80\n[service.ingress]\ntcp = [80, 80]").message
+    assert "already routed to" in _problem("port = 80\n[service.ingress]\ntcp = [80, 80]").message
 
 
 def test_a_public_certificate_is_for_public_domains() -> None:
@@ -453,5 +453,5 @@ def test_a_certificate_without_a_domain_is_refused() -> None:
     problem = _problem(
         'port = 80\npath = "/x"\n[service.ingress]\ntls = { certificate = "${secrets.a}", key = "${secrets.b}" }'
     )
-    assert "no domain that a certificate could be for" in problem.message
+    assert "requires a domain" in problem.message
     assert problem.line == 7

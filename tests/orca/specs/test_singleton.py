@@ -3,7 +3,7 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.deploying import UpdateOrder
+from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import FileSpec, SingletonSpec
 from tests.orca.specs.test_placement import HEAD, load_one
 
@@ -27,14 +27,14 @@ def test_the_fence_is_had_as_a_file() -> None:
 @pytest.mark.parametrize(
     ("line", "key", "said"),
     [
-        ("singleton = true\nreplicas = 3", "replicas", "one copy at most, and 3 are wanted: 1, or 0"),
+        ("singleton = true\nreplicas = 3", "replicas", "at most one replica, not 3: 0 or 1"),
         ('singleton = true\nmode = "global"', "singleton", 'mode = "replicated"'),
-        ('singleton = true\nrestart = "never"', "singleton", "it is a job"),
+        ('singleton = true\nrestart = "never"', "singleton", "a job cannot be a singleton"),
         ('singleton = { lease = "1s" }', "singleton", "5 to 3600 s"),
-        ('singleton = true\ndeploy = { strategy = "canary" }', "deploy", "two copies at once"),
+        ('singleton = true\ndeploy = { strategy = "canary" }', "deploy", "runs two replicas"),
         ('singleton = true\ndeploy = { order = "start-first" }', "deploy", "stop-first"),
         ("singleton = 3", "singleton", "true or false"),
-        ('files = { "/run/fence" = { fence = true } }', "files", "only a singleton has a fence: singleton = true"),
+        ('files = { "/run/fence" = { fence = true } }', "files", "fence requires a singleton: singleton = true"),
     ],
 )
 def test_what_does_not_go_with_one_copy_is_refused_with_what_would(line: str, key: str, said: str) -> None:

@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.llama.driver import Llama
-from node.llama.messages import Choice
-from node.sources import SystemClock
+from node.alerts.local_model.driver import LocalModel
+from node.alerts.local_model.messages import Choice
+from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.weights.conversion import convert
-from orca.weights.hub import Source, choose_files
-from orca.weights.places import find_model, list_models
+from orca.weights.download import Source, choose_files
+from orca.weights.gguf_conversion import convert
+from orca.weights.model_paths import find_model, list_models
 from tests.llama_model import TinyModel, some_text
 from tests.orca.weights.hub import COMMIT, running_hub
 
@@ -35,7 +35,7 @@ async def test_a_model_that_was_rewritten_says_what_the_formulas_say(
     monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
     choices = [Choice(context=some_text(rng, 40), endings=tuple(some_text(rng, 3) for _ in range(3))) for _ in range(4)]
     async with trio.open_nursery() as nursery:
-        llama = Llama(AiSection(), SystemClock(), random.Random(1), answer_s=PATIENCE_S)
+        llama = LocalModel(AiSection(), SystemClock(), random.Random(1), answer_s=PATIENCE_S)
         nursery.start_soon(llama.run)
         answer = await llama.ask(choices)
         nursery.cancel_scope.cancel()
@@ -48,11 +48,11 @@ async def test_a_model_that_was_rewritten_says_what_the_formulas_say(
     ("file", "old", "new", "reason"),
     [
         ("config.json", '"LlamaForCausalLM"', '"GPT2LMHeadModel"', "describes a GPT2LMHeadModel"),
-        ("config.json", '"rope_scaling": null', '"rope_scaling": {"factor": 8}', "scaled positions"),
+        ("config.json", '"rope_scaling": null', '"rope_scaling": {"factor": 8}', "RoPE scaling"),
         ("config.json", '"num_hidden_layers": 2', '"num_hidden_layers": 3', "only 20 of the model's tensors"),
-        ("tokenizer.json", '"Digits"', '"Punctuation"', "cuts text in a way that is not known"),
+        ("tokenizer.json", '"Digits"', '"Punctuation"', "unsupported pre-tokenizer"),
         ("tokenizer.json", '"BPE"', '"Unigram"', "only byte-pair encoding"),
-        ("tokenizer.json", "{", "", "is no tokenizer"),
+        ("tokenizer.json", "{", "", "invalid tokenizer"),
     ],
 )
 def test_what_would_be_rewritten_wrongly_is_refused(tmp_path: Path, file: str, old: str, new: str, reason: str) -> None:
@@ -68,9 +68,9 @@ def test_of_several_files_the_one_with_8_bits_is_taken_or_the_one_that_was_named
     names = ["README.md", "b-q4_0.gguf", "b-Q8_0.gguf", "b-q8_0-00001-of-00002.gguf"]
     assert choose_files(source, names) == ["b-Q8_0.gguf"]
     assert choose_files(Source(repository="a/b", file="b-q4_0.gguf"), names) == ["b-q4_0.gguf"]
-    with pytest.raises(NotFoundError, match=r"no file x\.gguf; it has: b-q4_0\.gguf, b-Q8_0\.gguf"):
+    with pytest.raises(NotFoundError, match=r"no file x\.gguf; available: b-q4_0\.gguf, b-Q8_0\.gguf"):
         choose_files(Source(repository="a/b", file="x.gguf"), names)
-    with pytest.raises(InvalidRequestError, match=r"name one of: b-q4_0\.gguf, b-q5_0\.gguf"):
+    with pytest.raises(InvalidRequestError, match=r"choose one of: b-q4_0\.gguf, b-q5_0\.gguf"):
         choose_files(source, ["b-q4_0.gguf", "b-q5_0.gguf"])
     with pytest.raises(InvalidRequestError, match="neither"):
         choose_files(source, ["README.md", "config.json"])
@@ -120,11 +120,11 @@ def test_models_are_got_from_the_hub_and_are_there_without_it(tmp_path: Path, hu
 @pytest.mark.model
 def test_a_model_that_cannot_be_got_is_told_in_one_line(tmp_path: Path, hub: str) -> None:
     for words, code, reason in (
-        (("makers/none",), 3, "the hub has no makers/none"),
-        (("makers/tiny@old",), 3, "the hub has no makers/tiny at old"),
+        (("makers/none",), 3, "no public repository makers/none"),
+        (("makers/tiny@old",), 3, "no public repository makers/tiny at old"),
         (("makers/ready", "x.gguf"), 3, "makers/ready has no file x.gguf"),
-        (("a b",), 2, "'a b' is no name of a repository"),
-        ((f"{tmp_path}",), 3, "has no config.json"),
+        (("a b",), 2, "invalid repository 'a b'"),
+        ((f"{tmp_path}",), 3, "config.json is missing"),
     ):
         done = model(tmp_path, hub, "get", *words)
         assert done.returncode == code, done.stderr
@@ -132,5 +132,5 @@ def test_a_model_that_cannot_be_got_is_told_in_one_line(tmp_path: Path, hub: str
         assert "Traceback" not in done.stderr
     done = model(tmp_path, "http://127.0.0.1:1", "get")
     assert done.returncode == 5, done.stderr
-    assert "HuggingFaceTB/SmolLM2-135M-Instruct cannot be fetched" in done.stderr
-    assert "there is no model" in model(tmp_path, hub).stdout
+    assert "cannot download HuggingFaceTB/SmolLM2-135M-Instruct" in done.stderr
+    assert "no model installed" in model(tmp_path, hub).stdout

@@ -23,7 +23,7 @@ from node.mesh.session import (
     Writable,
     Write,
 )
-from node.mesh.session.words import Hello
+from node.mesh.session.control_messages import Hello
 from orca.model.units import Instant
 
 TINY = Limits(streams_max=4, urgent_max=2, opens_per_s=1000, stream_bytes=7, connection_bytes=11, queue_bytes=8)

@@ -11,14 +11,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.mesh.session import Abort, Consumed, End, Limits, Received, Release, Send, StreamId, Writable
+from node.mesh.session.control_messages import Opening, encode_control, reason
 from node.mesh.session.framing import HEAD, SESSION, Kind, encode
-from node.mesh.session.words import Opening, encode_words, reason
 from orca.model.units import Instant
 from tests.node.mesh.session.pair import End as Side
 
 CASES = int(os.environ.get("ORCA_FUZZ_CASES", "1500"))
 SMALL = Limits(streams_max=8, stream_bytes=200, connection_bytes=500, opens_per_s=50, answers_bytes_max=2000)
-HELLO = encode(Kind.HELLO, SESSION, encode_words(SMALL.hello(b"x")))
+HELLO = encode(Kind.HELLO, SESSION, encode_control(SMALL.hello(b"x")))
 
 
 def frame(rng: random.Random) -> bytes:
@@ -28,7 +28,7 @@ def frame(rng: random.Random) -> bytes:
     flags = rng.choice((0, 1, 1, 1, 2, rng.randrange(256)))
     payload = {
         Kind.HELLO: HELLO[HEAD.size :],
-        Kind.OPEN: encode_words(Opening(purpose="p", subject=rng.randbytes(rng.randrange(20)))),
+        Kind.OPEN: encode_control(Opening(purpose="p", subject=rng.randbytes(rng.randrange(20)))),
         Kind.DATA: rng.randbytes(rng.randrange(120)),
         Kind.WINDOW: rng.choice((b"\0\0\0\x50", b"\xff\xff\xff\xff", b"\0\0\0\0", b"\x10")),
         Kind.RESET: reason("internal", "why not"),

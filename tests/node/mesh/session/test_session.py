@@ -27,8 +27,8 @@ from node.mesh.session import (
     Writable,
     Write,
 )
+from node.mesh.session.control_messages import Hello, Opening, encode_control, reason
 from node.mesh.session.framing import DATA_BYTES_MAX, HEAD, SESSION, Kind, encode
-from node.mesh.session.words import Hello, Opening, encode_words, reason
 from orca.model.units import Instant
 from tests.node.mesh.session.pair import TINY, Half, Pair
 from tests.node.mesh.session.pair import End as Side
@@ -127,9 +127,9 @@ def test_what_came_for_a_stream_is_handed_over_in_one_piece_before_what_followed
     limits = Limits()
     session = Session(is_dialler=False, now=Instant(0), hello=limits.hello(b"b"), limits=limits)
     first, second = StreamId(1), StreamId(3)
-    opening = encode_words(Opening(purpose="tunnel"))
+    opening = encode_control(Opening(purpose="tunnel"))
     said = [
-        encode(Kind.HELLO, SESSION, encode_words(limits.hello(b"a"))),
+        encode(Kind.HELLO, SESSION, encode_control(limits.hello(b"a"))),
         *(encode(Kind.OPEN, one, opening, Priority.INTERACTIVE) for one in (first, second)),
         *(encode(Kind.DATA, first, word, Priority.INTERACTIVE) for word in (b"one ", b"piece")),
         encode(Kind.DATA, second, b"another", Priority.INTERACTIVE),
@@ -205,7 +205,7 @@ def test_a_peer_that_takes_no_more_streams_says_so_and_others_go_on() -> None:
     streams = [opened(pair.a) for _ in range(TINY.streams_max)]
     refusal = pair.a.do(Open(purpose="p"))[0]
     assert isinstance(refusal, OpenRefused)
-    assert "as many as it takes" in refusal.message
+    assert "4 open streams" in refusal.message
     pair.a.do(Abort(stream=streams[0], code="internal", message=""))
     assert pair.a.open() is not None
 
@@ -271,7 +271,7 @@ def test_who_does_not_greet_in_time_is_left() -> None:
     pair = Pair()
     pair.pass_time(5)
     assert pair.a.closed is not None
-    assert "did not greet" in pair.a.closed.message
+    assert "HELLO" in pair.a.closed.message
 
 
 def test_neighbouring_releases_agree_on_the_lower_version() -> None:
@@ -287,7 +287,7 @@ def test_releases_too_far_apart_part_in_words() -> None:
     pair.settle()
     for side in pair.ends:
         assert side.closed is not None
-        assert "update the older of them" in side.closed.message
+        assert "8 to 9" in side.closed.message
 
 
 def test_what_an_older_peer_sent_is_still_understood() -> None:
@@ -318,37 +318,37 @@ def test_fields_and_optional_frames_of_a_newer_peer_are_left_out() -> None:
     assert not pair.b.closed
 
 
-HELLO = encode(Kind.HELLO, SESSION, encode_words(Limits().hello(b"x")))
-LONG_SUBJECT = encode_words(Opening(purpose="p", subject=bytes(4097)))
-OPEN = encode(Kind.OPEN, StreamId(1), encode_words(Opening(purpose="p")), 1)
+HELLO = encode(Kind.HELLO, SESSION, encode_control(Limits().hello(b"x")))
+LONG_SUBJECT = encode_control(Opening(purpose="p", subject=bytes(4097)))
+OPEN = encode(Kind.OPEN, StreamId(1), encode_control(Opening(purpose="p")), 1)
 
 
 @pytest.mark.parametrize(
     ("sent", "words"),
     [
-        (b"GET / HTTP/1.1\r\n\r\n", "does not know"),
+        (b"GET / HTTP/1.1\r\n\r\n", "unknown kind"),
         (HEAD.pack(Kind.DATA, 0, 1, 2**32 - 1), "4294967295 bytes"),
         (HELLO + HEAD.pack(Kind.DATA, 1, 1, 2**32 - 1), "4294967295 bytes"),
         (HELLO + HEAD.pack(Kind.OPEN, 0, 1, 2**31), "2147483648 bytes"),
         (HELLO + HEAD.pack(200, 0, 1, 2**31), "2147483648 bytes"),
-        (OPEN, "began with OPEN"),
-        (encode(Kind.DATA, StreamId(1), b"x"), "began with DATA"),
-        (HELLO + HELLO, "greets twice"),
-        (HELLO + encode(Kind.OPEN, StreamId(2), encode_words(Opening(purpose="p"))), "not its next"),
-        (HELLO + OPEN + OPEN, "not its next"),
-        (HELLO + encode(Kind.OPEN, StreamId(1), b"\xc1"), "cannot be read"),
-        (HELLO + encode(Kind.OPEN, StreamId(1), LONG_SUBJECT), "cannot be read"),
+        (OPEN, "OPEN before HELLO"),
+        (encode(Kind.DATA, StreamId(1), b"x"), "DATA before HELLO"),
+        (HELLO + HELLO, "HELLO twice"),
+        (HELLO + encode(Kind.OPEN, StreamId(2), encode_control(Opening(purpose="p"))), "out of sequence"),
+        (HELLO + OPEN + OPEN, "out of sequence"),
+        (HELLO + encode(Kind.OPEN, StreamId(1), b"\xc1"), "invalid Opening"),
+        (HELLO + encode(Kind.OPEN, StreamId(1), LONG_SUBJECT), "invalid Opening"),
         (HELLO + encode(Kind.DATA, StreamId(3), b"x", 1), "never opened"),
         (HELLO + encode(Kind.WINDOW, StreamId(2), b"\0\0\0\1"), "never opened"),
         (HELLO + encode(Kind.END, SESSION), "never opened"),
-        (HELLO + encode(Kind.WINDOW, SESSION, b"\xff\xff\xff\xff"), "wider than there can be"),
-        (HELLO + encode(Kind.WINDOW, SESSION, b"\0\0\0\0"), "nothing that can be read"),
-        (HELLO + OPEN + encode(Kind.END, StreamId(1)) * 2, "ends its stream 1 twice"),
+        (HELLO + encode(Kind.WINDOW, SESSION, b"\xff\xff\xff\xff"), "maximum window"),
+        (HELLO + encode(Kind.WINDOW, SESSION, b"\0\0\0\0"), "invalid window"),
+        (HELLO + OPEN + encode(Kind.END, StreamId(1)) * 2, "stream 1 twice"),
         (HELLO + OPEN + encode(Kind.END, StreamId(1)) + encode(Kind.DATA, StreamId(1), b"x", 1), "does not allow"),
         (HELLO + OPEN + encode(Kind.DATA, StreamId(1), b"x", 2), "does not allow"),
         (HELLO + OPEN + encode(Kind.DATA, StreamId(1), bytes(65_536), 1) * 17, "does not allow"),
         (HELLO + encode(Kind.PING, SESSION, bytes(8)) * 10_000, "faster than it reads"),
-        (HEAD.pack(17, 0, 0, 0), "does not know"),
+        (HEAD.pack(17, 0, 0, 0), "unknown kind"),
     ],
 )  # fmt: skip
 def test_who_breaks_a_rule_is_told_which_and_left(sent: bytes, words: str) -> None:
@@ -364,7 +364,7 @@ def test_who_breaks_a_rule_is_told_which_and_left(sent: bytes, words: str) -> No
 def test_ten_thousand_streams_opened_and_abandoned_end_the_session_and_leave_nothing() -> None:
     pair = greeted()
     sent = b"".join(
-        encode(Kind.OPEN, StreamId(number), encode_words(Opening(purpose="p")), 1)
+        encode(Kind.OPEN, StreamId(number), encode_control(Opening(purpose="p")), 1)
         + encode(Kind.RESET, StreamId(number), reason("internal", "never mind"))
         for number in range(1, 20_001, 2)
     )
@@ -379,24 +379,24 @@ def test_ten_thousand_streams_opened_and_abandoned_end_the_session_and_leave_not
 def test_a_flood_of_streams_is_refused_one_by_one_and_then_left() -> None:
     pair = greeted()
     for number in range(1, 20_001, 2):
-        pair.b.do(Received(data=encode(Kind.OPEN, StreamId(number), encode_words(Opening(purpose="p")), 1)))
+        pair.b.do(Received(data=encode(Kind.OPEN, StreamId(number), encode_control(Opening(purpose="p")), 1)))
         pair.b.do(Writable(bytes_max=1))
     assert pair.b.closed is not None
-    assert "floods this node with new streams" in pair.b.closed.message
+    assert "flooding" in pair.b.closed.message
     assert pair.b.session.counters.refused <= 1001
 
 
 def test_an_urgent_flood_is_bounded_like_any_other() -> None:
     pair = greeted()
     for number in (1, 3, 5):
-        pair.b.do(Received(data=encode(Kind.OPEN, StreamId(number), encode_words(Opening(purpose="p")), 0)))
+        pair.b.do(Received(data=encode(Kind.OPEN, StreamId(number), encode_control(Opening(purpose="p")), 0)))
     assert len(pair.b.streams) == Limits().urgent_max
 
 
 def test_consuming_more_than_came_is_a_bug_that_stops_the_node() -> None:
     pair = greeted()
     stream = opened(pair.a)
-    with pytest.raises(AssertionError, match="1 bytes were taken of 0"):
+    with pytest.raises(AssertionError, match="1 of 0"):
         pair.a.do(Consumed(stream=stream, count=1))
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from node.runtime.base import Workload
+from node.runtime.interface import Workload
 from node.runtime.wasm.driver import WasmRuntime
 from orca.errors import ModuleInvalidError, RuntimeFailedError
 from orca.model.ids import (

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 import trio
 
-from node.runtime.base import InstanceExited, InstanceState, LogStream
+from node.runtime.interface import InstanceExited, InstanceState, LogStream
 from node.runtime.wasm.driver import WasmRuntime
 from orca.errors import ModuleInvalidError, RuntimeFailedError
 from orca.model.spec import FileSpec, LogSpec, MountKind, MountSpec, PortSpec, WasmWorld
@@ -77,11 +77,11 @@ async def test_command_that_prints_100_mb_leaves_a_bounded_log(subject: WasmSubj
 @pytest.mark.parametrize(
     ("content", "word"),
     [
-        (b"hello, I am text", "neither"),
-        (b"", "neither"),
-        (b"\0asm\x01\0\0\0\xff\xff\xff", "refuses"),
-        (b"\0asm\x01\0", "refuses"),
-        (bytes(range(256)) * 10, "neither"),
+        (b"hello, I am text", "not WebAssembly"),
+        (b"", "not WebAssembly"),
+        (b"\0asm\x01\0\0\0\xff\xff\xff", "rejected"),
+        (b"\0asm\x01\0", "rejected"),
+        (bytes(range(256)) * 10, "not WebAssembly"),
         (guests.UNKNOWN_IMPORT.encode(), "fly"),
         (guests.NO_START.encode(), "_start"),
         (b"(component)", "exports"),

@@ -10,7 +10,7 @@ import psutil
 import pytest
 import trio
 
-from node.runtime.base import InstanceState, Workload
+from node.runtime.interface import InstanceState, Workload
 from node.runtime.wasm.driver import WasmRuntime
 from orca.errors import OrcaError, PortTakenError
 from orca.model.spec import MountSpec, PortSpec, WasmWorld
@@ -146,7 +146,7 @@ async def test_body_over_the_limit_is_refused_with_413(subject: WasmSubject) -> 
         (guests.TOO_BIG, 500, "out of memory"),
         (guests.LOOP, 504, "time limit"),
         (guests.sleeping(60_000, HEAD), 504, "time limit"),
-        (guests.answer("no header here"), 502, "no response"),
+        (guests.answer("no header here"), 502, "not a valid response"),
         (guests.answer(""), 502, "empty"),
         (guests.answer("status: 99\n\nx"), 502, "status"),
         (guests.exiting(3), 500, ""),
@@ -301,7 +301,7 @@ async def test_mounts_of_a_component_are_refused(subject: WasmSubject) -> None:
     workload = msgspec.structs.replace(workload, spec=spec)
     runtime = subject.make()
     async with running(runtime):
-        with pytest.raises(OrcaError, match="a wasi:http component does not have"):
+        with pytest.raises(OrcaError, match="mounts or files"):
             await launch(runtime, workload)
 
 

@@ -1,0 +1,164 @@
+"""The callers' API of a running replica: proposals and reads, each with exactly one response."""
+
+from collections import deque
+from collections.abc import Sequence
+
+import trio
+
+from consensus.pending_requests import PendingRequests, Promise, proposal_error
+from consensus.raft import MembershipChange, MembershipProposed
+from consensus.replica import Event, Proposed, ReadRequested, Replica
+from consensus.state.cluster import Outcome
+from consensus.state.commands import Command
+from consensus.state.schema import check_proposable
+from orca.errors import NotAvailableError, NotLeaderError, OrcaError
+from orca.model.ids import LogIndex
+
+PROPOSALS_MAX = 1024
+QUEUED_EVENTS_MAX = 4096
+"""Queue limit for events other than proposals and messages. Excess events are rejected, or dropped and resent."""
+
+
+def _full() -> NotAvailableError:
+    return NotAvailableError(f"{PROPOSALS_MAX} changes are already waiting for this node's disk; try again later")
+
+
+def _too_busy() -> NotAvailableError:
+    return NotAvailableError(f"{QUEUED_EVENTS_MAX} requests are already queued on this node; try again later")
+
+
+class RequestDriver:
+    """The caller-facing half of the driver. `ReplicaDriver.run` serves its requests."""
+
+    def __init__(self, replica: Replica, answers: PendingRequests) -> None:
+        self._replica = replica
+        self._pending = answers
+        self._performed_index = replica.raft.applied_index
+        self._applied = trio.Event()
+        self._wake = trio.Event()
+        self._events: deque[Event] = deque()
+        self._proposals: deque[Proposed] = deque()
+        self._is_stopped = False
+        self._outage = ""
+        """The reason this replica currently rejects writes and reads; empty if it is healthy."""
+
+    @property
+    def applied_index(self) -> LogIndex:
+        """The last log entry applied to the state."""
+        return self._performed_index
+
+    async def wait_applied(self, index: LogIndex) -> None:
+        """Wait until entry `index` is applied."""
+        while self._performed_index < index:
+            applied = self._applied
+            await applied.wait()
+
+    def _enqueue(self, event: Event) -> bool:
+        has_room = len(self._events) < QUEUED_EVENTS_MAX
+        if has_room:
+            self._events.append(event)
+            self._wake.set()
+        return has_room
+
+    async def propose(self, command: Command, *, deadline_s: float = 30.0) -> Outcome:
+        """Commit and apply `command`, and return its outcome, which may be an error.
+
+        Raises NotLeaderError, NotAvailableError, StoreFullError or PayloadTooLargeError if it will certainly never be
+        applied, and ProposalLostError if the outcome is unknown after `deadline_s`.
+        """
+        (end,) = await self.propose_all((command,), deadline_s=deadline_s)
+        if isinstance(end, OrcaError):
+            raise end
+        return end
+
+    async def propose_all(self, commands: Sequence[Command], *, deadline_s: float = 30.0) -> list[Outcome | OrcaError]:
+        """Propose `commands` in order and return, for each, what `propose` would return or raise.
+
+        Waits for the slowest, and is much cheaper than a task per command. Raises NotAvailableError, proposing nothing,
+        if any node runs a release that does not support one of them.
+        """
+        for command in commands:
+            check_proposable(self._replica.state, command)
+        if self._is_stopped:
+            return [NotAvailableError("this node is shutting down and no longer accepts changes")] * len(commands)
+        if self._outage:
+            return [self._outage_error()] * len(commands)
+        room = PROPOSALS_MAX - len(self._proposals)
+        proposals = [self._replica.propose(command) for command in commands[:room]]
+        done, left = trio.Event(), len(proposals)
+
+        def settle() -> None:
+            nonlocal left
+            left -= 1
+            if not left:
+                done.set()
+
+        promises = [self._pending.open(proposal.proposal_id, settle) for proposal in proposals]
+        try:
+            self._proposals += proposals
+            self._wake.set()
+            if proposals:
+                with trio.move_on_after(deadline_s):
+                    await done.wait()
+        finally:
+            for proposal in proposals:
+                self._pending.close(proposal.proposal_id)
+        return [self._result_of(promise, deadline_s) for promise in promises] + [_full()] * (
+            len(commands) - len(proposals)
+        )
+
+    def _outage_error(self) -> NotAvailableError:
+        return NotAvailableError(f"this node is temporarily unavailable: {self._outage}", hint="try another node")
+
+    def _result_of(self, promise: Promise, deadline_s: float) -> Outcome | OrcaError:
+        failure = proposal_error(promise, deadline_s, is_stopped=self._is_stopped)
+        if failure is not None:
+            return failure
+        assert promise.outcome is not None, "applied command has no outcome"
+        return promise.outcome
+
+    async def change_membership(self, change: MembershipChange, *, deadline_s: float = 30.0) -> None:
+        """Make a single-node membership change and wait until it commits.
+
+        Raises the same errors as `propose`, and ConflictError for an invalid change.
+        """
+        if self._outage:
+            raise self._outage_error()
+        proposal_id = self._replica.fresh_proposal_id()
+        done = trio.Event()
+        promise = self._pending.open(proposal_id, done.set)
+        try:
+            if not self._enqueue(MembershipProposed(proposal_id=proposal_id, change=change)):
+                raise _too_busy()
+            with trio.move_on_after(deadline_s):
+                await done.wait()
+        finally:
+            self._pending.close(proposal_id)
+        failure = proposal_error(promise, deadline_s, is_stopped=self._is_stopped)
+        if failure is not None:
+            raise failure
+
+    async def read_barrier(self, *, deadline_s: float = 5.0) -> LogIndex:
+        """Wait until the local state includes everything that was committed before this call (§6.4).
+
+        Raises NotLeaderError if no leader is known, and NotAvailableError if none responds in time.
+        """
+        if self._outage:
+            raise self._outage_error()
+        done = trio.Event()
+        read_id, promise = self._pending.open_read(done.set)
+        try:
+            if not self._enqueue(ReadRequested(read_id=read_id)):
+                raise _too_busy()
+            with trio.move_on_after(deadline_s):
+                await done.wait()
+                while promise.index is not None:
+                    if self.applied_index >= promise.index:
+                        return promise.index
+                    applied = self._applied
+                    await applied.wait()
+        finally:
+            self._pending.close_read(read_id)
+        if promise.is_rejected:
+            raise NotLeaderError("no leader is available to confirm the read; try again shortly")
+        raise NotAvailableError(f"no quorum confirmed the read within {deadline_s:g} s")

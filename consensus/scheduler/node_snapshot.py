@@ -1,0 +1,51 @@
+"""The scheduler's view of a node: its self-reported facts combined with operator settings."""
+
+from collections.abc import Mapping
+
+import msgspec
+
+from consensus.state.records import NodeRecord
+from orca.model.ids import NodeId
+from orca.model.node import NodeAvailability, NodeFacts
+
+
+class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """A live node. `labels` are those from its configuration, overridden by those that operators set."""
+
+    facts: NodeFacts
+    record: NodeRecord | None
+    labels: dict[str, str]
+
+    @property
+    def id(self) -> NodeId:
+        """The node's ID."""
+        return self.facts.id
+
+    @property
+    def availability(self) -> NodeAvailability:
+        """The availability set by an operator."""
+        return NodeAvailability.ACTIVE if self.record is None else self.record.availability
+
+    @property
+    def is_draining(self) -> bool:
+        """Whether the node is being drained."""
+        return self.availability is NodeAvailability.DRAINING
+
+    @property
+    def ineligible_reason(self) -> str:
+        """The reason an operator made the node ineligible for new work; empty if it is eligible."""
+        if self.record is None or self.availability is NodeAvailability.ACTIVE:
+            return ""
+        reason = "" if self.record.drain is None else self.record.drain.reason
+        return ("is drained" if self.is_draining else "is cordoned") + (f" ({reason})" if reason else "")
+
+
+def snapshot_node(facts: NodeFacts, record: NodeRecord | None) -> NodeSnapshot:
+    """Combine a node's `facts` with its cluster `record`."""
+    set_here = {} if record is None else record.labels
+    return NodeSnapshot(facts=facts, record=record, labels={**facts.labels, **set_here} if set_here else facts.labels)
+
+
+def snapshot_nodes(nodes: Mapping[NodeId, NodeFacts], records: Mapping[NodeId, NodeRecord]) -> list[NodeSnapshot]:
+    """Return all live nodes, sorted by ID."""
+    return [snapshot_node(nodes[node], records.get(node)) for node in sorted(nodes)]

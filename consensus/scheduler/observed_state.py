@@ -1,0 +1,25 @@
+"""The scheduler's input besides the desired state."""
+
+from collections.abc import Mapping
+
+import msgspec
+
+from orca.model.allocation import AllocationStatus
+from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.node import NodeFacts
+from orca.model.units import WallMs
+
+
+class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
+    """The live nodes and the latest known status of each allocation.
+
+    `departed` holds the time since which each formerly live node has been unreachable, and `host_responses`
+    when its host last responded since then. `status_versions` holds a number per service that changes whenever its
+    statuses do, or is None if versions are not tracked.
+    """
+
+    nodes: dict[NodeId, NodeFacts] = {}
+    statuses: dict[AllocationId, AllocationStatus] = {}
+    departed: dict[NodeId, WallMs] = {}
+    host_responses: dict[NodeId, WallMs] = {}
+    status_versions: Mapping[ServiceId, int] | None = None

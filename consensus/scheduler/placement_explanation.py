@@ -1,0 +1,152 @@
+"""Explain placement decisions to users, on any node, from the same inputs as the planner."""
+
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.feasible import check_node
+from consensus.scheduler.planner import placement_blocker
+from consensus.scheduler.reconcile import SchedulingContext, effective_order
+from consensus.scheduler.volumes import volume_bounds
+from consensus.state.cluster import ServiceRecord
+from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import NodeId, display_name, singleton_lease
+from orca.model.placement_and_drain_view import CopyLeft, CopyReason, NodeVerdict
+from orca.model.rollout_settings import UpdateOrder
+
+
+def node_verdicts(situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord) -> tuple[NodeVerdict, ...]:
+    """Return, for each node by name, whether it can take another replica and why not."""
+    copies = fleet.replica_counts(record.id)
+    found = []
+    for site in fleet.sites:
+        refused = check_node(record.spec, site, fleet.usage(site.id))
+        found.append(
+            NodeVerdict(
+                node=site.id,
+                name=site.facts.name,
+                copies=copies.get(site.id, 0),
+                refusal="" if refused is None else refused.reason,
+            )
+        )
+    for node in situation.places.away:
+        name = situation.state.nodes[node].name
+        found.append(
+            NodeVerdict(node=node, name=name, copies=copies.get(node, 0), refusal="is unreachable", is_alive=False)
+        )
+    return tuple(sorted(found, key=lambda one: (one.name, one.node)))
+
+
+def explain_allocations(
+    situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord
+) -> tuple[CopyReason, ...]:
+    """Return the reason for the placement of each of the service's allocations, by slot."""
+    return tuple(
+        CopyReason(
+            allocation=one.id,
+            slot=one.slot,
+            node=one.node,
+            node_name=node_name(situation, one.node),
+            reason=explain_allocation(situation, fleet, one),
+        )
+        for one in situation.state.allocations_of(record.id)
+    )
+
+
+def remaining_on_node(situation: SchedulingContext, fleet: NodeTable, node: NodeId) -> tuple[CopyLeft, ...]:
+    """Return the non-terminal allocations on `node`, by service and slot, with what each is waiting for."""
+    found = [
+        one
+        for one in situation.state.allocation_table.of_node(node).values()
+        if (status := situation.statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES
+    ]
+    return tuple(
+        CopyLeft(
+            allocation=one.id, service=one.service, slot=one.slot, reason=explain_allocation(situation, fleet, one)
+        )
+        for one in sorted(found, key=lambda one: (one.service, one.slot, one.id))
+    )
+
+
+def explain_allocation(situation: SchedulingContext, fleet: NodeTable, one: Allocation) -> str:
+    """Return why an allocation is staying, waiting or leaving."""
+    record = situation.state.services.get(one.service)
+    if one.desired is DesiredStatus.STOPPED or record is None:
+        return "stops"
+    places = situation.places
+    if one.node in places.away:
+        return _explain_unreachable(situation, record, one)
+    complaint = places.move_reason(record, one)
+    if complaint:
+        return f"must move because {complaint}: {_explain_pending_move(situation, fleet, record, one)}"
+    if one.template != record.current.template:
+        return "runs an older revision and " + _explain_outdated(record)
+    return "is correctly placed" + _explain_lease(situation, record, one)
+
+
+def _explain_outdated(record: ServiceRecord) -> str:
+    """Describe how long an allocation of an older revision keeps serving."""
+    if record.rollout.state is RolloutState.FAILED:
+        return f"keeps serving because revision {record.current.revision} failed"
+    if record.rollout.waits_for is not None:
+        return f"serves until {display_name(record.rollout.waits_for)} completes and its replacement is healthy"
+    return "stops when its replacement is healthy"
+
+
+def _explain_lease(situation: SchedulingContext, record: ServiceRecord, one: Allocation) -> str:
+    """Describe the allocation's relation to its singleton lease."""
+    if record.spec.singleton is None:
+        return ""
+    held = situation.state.leases.get(singleton_lease(one.service))
+    if held is None:
+        return "; the lease has no holder yet"
+    if held.holder == one.id:
+        return f"; holds the lease with fencing token {held.epoch}"
+    return f"; waiting for the lease held by {held.holder} on {node_name(situation, held.node)}"
+
+
+def _explain_unreachable(situation: SchedulingContext, record: ServiceRecord, one: Allocation) -> str:
+    at_ms = situation.places.lost_at_ms(record, one)
+    if at_ms is None:
+        return "its node is unreachable; the service waits for it (disconnect.keep)"
+    if situation.now_ms < at_ms:
+        return f"its node is unreachable; it will be replaced in {(at_ms - situation.now_ms + 999) // 1000} s"
+    return "its node is unreachable; it counts as lost until the node returns"
+
+
+def _explain_pending_move(
+    situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord, one: Allocation
+) -> str:
+    """Describe what an allocation is waiting for before it can move."""
+    at_ms = situation.places.drain_deadline_ms(one)
+    if at_ms is not None and situation.now_ms >= at_ms:
+        return "the deadline has passed, so it is being stopped"
+    spec = record.spec
+    if spec.is_job:
+        return "it is a job and may run to completion"
+    if spec.is_global:
+        return "a global service already runs on every other node, so it stops"
+    if record.rollout.state is RolloutState.FAILED:
+        return f"the rollout of {display_name(record.id)} has failed; deploy or roll back first"
+    bounds = volume_bounds(situation.state, spec, one.slot)
+    takers = [
+        site.facts.name
+        for site in fleet.sites
+        if site.id != one.node and check_node(spec, site, fleet.usage(site.id), bounds) is None
+    ]
+    successors = [
+        other
+        for other in situation.state.allocations_of(record.id)
+        if other.slot == one.slot and other.id != one.id and other.desired is DesiredStatus.RUNNING
+    ]
+    if successors:
+        return f"waiting for its replacement on {node_name(situation, successors[-1].node)} to become healthy"
+    if not takers:
+        return placement_blocker(spec, fleet, bounds).reason
+    if effective_order(spec) is UpdateOrder.STOP_FIRST:
+        return f"it stops before its replacement starts on {takers[0]}"
+    return "waiting for its turn"
+
+
+def node_name(situation: SchedulingContext, node: NodeId) -> str:
+    """Return the node's display name."""
+    record, site = situation.state.nodes.get(node), situation.places.sites.get(node)
+    return record.name if record is not None else site.facts.name if site is not None else str(node)

@@ -1,0 +1,434 @@
+"""Compute a complete scheduling plan from the desired and observed state.
+
+`Planner` caches each node's free capacity and the idle services between plans, so its cost depends on what changed.
+`make_plan` computes the same plan without a cache.
+"""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import msgspec
+
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
+from consensus.scheduler.global_services import reconcile_global
+from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.preemption import PREEMPTIONS_PER_PLAN_MAX, find_preemption, plan_evictions
+from consensus.scheduler.rank import choose_nodes
+from consensus.scheduler.rebalance import Balance, balance
+from consensus.scheduler.reconcile import (
+    ReconcileResult,
+    SchedulingContext,
+    Statuses,
+    build_context,
+    leftovers,
+    reconcile,
+)
+from consensus.scheduler.rollout_progress import evaluate_rollout
+from consensus.scheduler.volumes import volume_bounds
+from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.commands import CommitPlan, Eviction, RolloutUpdate
+from consensus.state.records import RevisionRecord
+from consensus.state.volume_queries import describe_losses
+from orca import compat
+from orca.clock_rng_ids import IdSource
+from orca.model.allocation import Allocation
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import AllocationId, NodeId, ServiceId, service_id
+from orca.model.plan_view import PlacementPreview
+from orca.model.spec import ServiceSpec
+from orca.model.storage import local_volumes
+from orca.model.units import WallMs
+
+REASONS_SHOWN: Final = 10
+"""The number of nodes listed by name in a reason; the rest are only counted."""
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """The command to propose (if any), the reasons that services are blocked, and when to plan again."""
+
+    command: CommitPlan | None
+    blocked: dict[ServiceId, str]
+    wake_at_ms: WallMs | None
+
+
+class _Draft(msgspec.Struct, kw_only=True):
+    """A plan under construction."""
+
+    placements: list[Allocation]
+    stops: list[AllocationId]
+    forgets: list[AllocationId]
+    rollouts: list[RolloutUpdate]
+    evictions: list[Eviction]
+    blocked: dict[ServiceId, str]
+    wakes: list[WallMs]
+    volumes: set[str] = set()
+    """Mounted by the replicas in `placements`."""
+
+    def size(self) -> int:
+        """Return the number of allocations that the plan changes."""
+        return len(self.placements) + len(self.stops) + len(self.forgets) + len(self.evictions)
+
+
+_Inputs: TypeAlias = tuple[object, ...]
+
+
+class _IdleService(msgspec.Struct, frozen=True):
+    """An idle service: the inputs that showed it to be idle, and when that result expires."""
+
+    record: ServiceRecord
+    inputs: _Inputs
+    until_ms: WallMs | None
+
+
+class Planner:
+    """Computes successive plans for one state object. Use a new planner when that object is replaced."""
+
+    def __init__(self) -> None:
+        self.fleet = NodeTable()
+        self._idle: dict[ServiceId, _IdleService] = {}
+
+    def plan(
+        self,
+        state: ClusterState,
+        beliefs: ObservedState,
+        now_ms: WallMs,
+        ids: IdSource,
+        *,
+        leads_since_ms: WallMs = WallMs(0),
+        changes_max: int = 2000,
+    ) -> Plan:
+        """Return the next plan; see `make_plan`."""
+        fleet = self.fleet
+        fleet.refresh(state, beliefs)
+        situation = build_context(
+            state,
+            beliefs,
+            now_ms,
+            leads_since_ms,
+            fleet,
+            may_go=lambda record, one: _can_move(state, fleet, record, one),
+        )
+        draft = _Draft(
+            placements=[],
+            stops=[],
+            forgets=list(leftovers(state, beliefs.statuses)),
+            rollouts=[],
+            evictions=[],
+            blocked={},
+            wakes=[],
+        )
+        for service in sorted(state.services, key=lambda name: _planning_order(state.services[name])):
+            if draft.size() >= changes_max:
+                break  # the next plan follows immediately and covers the rest
+            if any(state.allocations[one.allocation].service == service for one in draft.evictions):
+                continue  # the next plan replaces the evicted allocations
+            record = state.services[service]
+            if draft.volumes and any(one.id in draft.volumes for one in local_volumes(record.spec)):
+                continue  # the next plan knows where the volume went
+            inputs = self._inputs(situation, beliefs, record)
+            rest = self._idle.pop(service, None)
+            if not _is_still_idle(rest, record, inputs, now_ms):
+                rest = self._plan_service(situation, beliefs, record, ids, draft, changes_max, inputs)
+            if rest is not None:
+                self._idle[service] = rest
+                draft.wakes += [] if rest.until_ms is None else [rest.until_ms]
+        is_empty = not (draft.size() or draft.rollouts)
+        balanced = balance(situation, fleet) if is_empty and not draft.wakes else Balance()
+        is_empty = is_empty and not (balanced.moves or balanced.is_over)
+        draft.wakes += [] if balanced.wake_at_ms is None else [balanced.wake_at_ms]
+        command = CommitPlan(
+            base=state.revision,
+            at_ms=now_ms,
+            placements=tuple(draft.placements),
+            stops=tuple(draft.stops),
+            forgets=tuple(draft.forgets),
+            rollouts=tuple(draft.rollouts),
+            evictions=tuple(draft.evictions),
+            moves=balanced.moves,
+            is_balanced=balanced.is_over,
+        )
+        wake_at_ms = min(draft.wakes, default=None)
+        return Plan(command=None if is_empty else command, blocked=draft.blocked, wake_at_ms=wake_at_ms)
+
+    def _inputs(self, situation: SchedulingContext, beliefs: ObservedState, record: ServiceRecord) -> _Inputs | None:
+        """Return the cache key for a service's needs, apart from its record and the time; None if unknown."""
+        versions, copies = beliefs.status_versions, situation.state.allocation_table
+        if versions is None:
+            return None
+        project = record.spec.project
+        others = [service_id(project, one.service) for one in record.spec.depends_on]
+        return (
+            self.fleet.version,
+            situation.leads_since_ms,
+            tuple(situation.places.away.items()),
+            tuple(beliefs.host_responses.items()),
+            *((copies.version_of(one), versions.get(one, 0)) for one in (record.id, *others)),
+            *(situation.state.services.get(one) for one in others),
+        )
+
+    def _plan_service(
+        self,
+        situation: SchedulingContext,
+        beliefs: ObservedState,
+        record: ServiceRecord,
+        ids: IdSource,
+        draft: _Draft,
+        changes_max: int,
+        inputs: _Inputs | None,
+    ) -> _IdleService | None:
+        """Add the changes that `record` needs to `draft`; return a cache entry if there are none."""
+        need = reconcile_global(situation, record) if record.spec.is_global else reconcile(situation, record)
+        room = max(0, changes_max - draft.size())
+        again: list[Allocation] = []
+        lack = Blocker()
+        if need.base is not None:  # the serving revision comes first and is not part of the rollout
+            again, lack = place_slots(situation, self.fleet, record, need.base, need.base_slots[:room], ids)
+        placed, obstacle = place(situation, self.fleet, record, need, ids, room - len(again))
+        if lack.reason:
+            obstacle = Blocker(reason=lack.reason)
+        draft.forgets += need.forgets
+        if need.blocked:
+            obstacle = Blocker(reason=need.blocked)
+        elif situation.places.away:
+            # An unreachable node may be the one that could take it.
+            obstacle = Blocker(reason=obstacle.reason)
+        evictions: list[Eviction] = []
+        if obstacle.reason and record.spec.preempts and not need.blocked:
+            wants = [*_unplaced(situation, need.base, need.base_slots, again)] if need.base is not None else []
+            wants += _unplaced(situation, record.current, need.slots, placed, need.pinned)
+            evictions, waits = plan_evictions(situation, self.fleet, record, wants, len(again) + len(placed))
+            obstacle = Blocker(reason=waits) if waits else obstacle
+        if obstacle.reason:
+            draft.blocked[record.id] = obstacle.reason
+        update, wake = evaluate_rollout(situation, record, need, obstacle)
+        draft.rollouts += [update] if update is not None else []
+        if update is None or update.state is not RolloutState.FAILED:
+            draft.placements += [*again, *placed]
+            if placed:
+                draft.volumes.update(one.id for one in local_volumes(record.spec))
+            draft.stops += need.stops
+            draft.evictions += evictions
+        wakes = [at for at in (wake, need.matures_at_ms, need.changes_at_ms) if at is not None]
+        draft.wakes += wakes
+        changes = need.slots or need.base_slots or need.stops or need.forgets
+        acts = changes or obstacle.reason or need.is_moving or update is not None
+        if acts or inputs is None:
+            return None
+        return _IdleService(record, inputs, min(wakes, default=None))
+
+
+def make_plan(
+    state: ClusterState,
+    beliefs: ObservedState,
+    now_ms: WallMs,
+    ids: IdSource,
+    *,
+    leads_since_ms: WallMs = WallMs(0),
+    changes_max: int = 2000,
+) -> Plan:
+    """Return the next step towards the desired `state`, given the observed state.
+
+    `leads_since_ms` is when this leader was elected, so that time without a leader does not count against rollout
+    deadlines. The result is deterministic except for the new allocation IDs drawn from `ids`.
+    """
+    return Planner().plan(state, beliefs, now_ms, ids, leads_since_ms=leads_since_ms, changes_max=changes_max)
+
+
+def _planning_order(record: ServiceRecord) -> tuple[int, bool, ServiceId]:
+    """Return the planning order: by priority, with volume readers after the writers that they follow."""
+    spec = record.spec
+    return -spec.priority, any(one.read_only for one in spec.mounts), record.id
+
+
+def _is_still_idle(rest: _IdleService | None, record: ServiceRecord, inputs: _Inputs | None, now_ms: WallMs) -> bool:
+    if rest is None or inputs is None or rest.record is not record or rest.inputs != inputs:
+        return False
+    return rest.until_ms is None or now_ms < rest.until_ms
+
+
+def _can_move(state: ClusterState, fleet: NodeTable, record: ServiceRecord, one: Allocation) -> bool:
+    """Return whether another node could take a replacement for `one`."""
+    bounds = volume_bounds(state, record.spec, one.slot)
+    return any(
+        site.id != one.node and check_node(record.spec, site, fleet.usage(site.id), bounds) is None
+        for site in fleet.sites
+    )
+
+
+def place(
+    situation: SchedulingContext,
+    fleet: NodeTable,
+    record: ServiceRecord,
+    need: ReconcileResult,
+    ids: IdSource,
+    room: int,
+) -> tuple[list[Allocation], Blocker]:
+    """Place up to `room` of the slots in `need`; return the allocations and what blocks the rest."""
+    pinned = dict(need.pinned)
+    for slot, node in need.better.items():  # unless that node is no longer feasible
+        site = fleet.by_id.get(node)
+        if site is not None and check_node(record.spec, site, fleet.usage(node)) is None:
+            pinned[slot] = node
+    return place_slots(situation, fleet, record, record.current, need.slots[:room], ids, pinned)
+
+
+def place_slots(
+    situation: SchedulingContext,
+    fleet: NodeTable,
+    record: ServiceRecord,
+    revision: RevisionRecord,
+    slots: Sequence[int],
+    ids: IdSource,
+    pinned: Mapping[int, NodeId] | None = None,
+) -> tuple[list[Allocation], Blocker]:
+    """Like `place`, for the given `slots` and any `revision` of the service."""
+    placed: list[Allocation] = []
+    obstacle = Blocker()
+    spec = revision.spec
+    for chunk, bounds in _group_slots(situation.state, spec, pinned or {}, slots):
+        nodes = choose_nodes(spec, fleet, len(chunk), bounds)
+        gpus = fleet.newest_gpus(record.id, len(nodes))
+        for slot, node, devices in zip(chunk, nodes, gpus, strict=False):
+            placed.append(
+                Allocation(
+                    id=AllocationId(ids.fresh()),
+                    service=record.id,
+                    revision=revision.revision,
+                    template=revision.template,
+                    slot=slot,
+                    node=node,
+                    created_at_ms=situation.now_ms,
+                    gpus=devices,
+                )
+            )
+        if len(nodes) < len(chunk) and not obstacle.reason:
+            obstacle = placement_blocker(spec, fleet, bounds)
+            if lost := describe_losses(situation.state, spec):
+                obstacle = msgspec.structs.replace(obstacle, reason=lost)
+    return placed, obstacle
+
+
+def _unplaced(
+    situation: SchedulingContext,
+    revision: RevisionRecord,
+    slots: Sequence[int],
+    placed: Sequence[Allocation],
+    pinned: Mapping[int, NodeId] | None = None,
+) -> list[tuple[ServiceSpec, AllowedNodes | None]]:
+    """Return the spec and allowed nodes of each slot that was not placed."""
+    taken = {one.slot for one in placed}
+    left = [slot for slot in slots if slot not in taken]
+    found = _group_slots(situation.state, revision.spec, pinned or {}, left)
+    return [(revision.spec, bounds) for chunk, bounds in found for _ in chunk]
+
+
+def _group_slots(
+    state: ClusterState, spec: ServiceSpec, pinned: Mapping[int, NodeId], slots: Sequence[int]
+) -> Iterable[tuple[Sequence[int], AllowedNodes | None]]:
+    """Group slots that have the same allowed nodes, which is usually all of them."""
+    if pinned or local_volumes(spec):
+        return [((slot,), _bounds(state, spec, slot, pinned.get(slot))) for slot in slots]
+    return [(slots, None)] if slots else []
+
+
+def _bounds(state: ClusterState, spec: ServiceSpec, slot: int, wanted: NodeId | None) -> AllowedNodes | None:
+    """Return the allowed nodes for a slot. Its data overrides `wanted`; a global service has no alternative."""
+    data = volume_bounds(state, spec, slot)
+    if wanted is None:
+        return data
+    if data is None or wanted in data.nodes:
+        return AllowedNodes(frozenset({wanted}), "has its own replica")
+    return AllowedNodes(frozenset(), data.reason) if spec.is_global else data
+
+
+def placement_blocker(spec: ServiceSpec, fleet: NodeTable, bounds: AllowedNodes | None = None) -> Blocker:
+    """Return why no node can take an allocation, and how long to wait."""
+    refusals: dict[NodeId, Infeasibility] = {}
+    for site in fleet.sites:
+        found = check_node(spec, site, fleet.usage(site.id), bounds)
+        if found is not None:
+            refusals[site.id] = found
+    return Blocker(reason=explain(fleet, refusals), patience_ms=patience_ms(refusals.values()))
+
+
+def explain(fleet: NodeTable, refusals: dict[NodeId, Infeasibility]) -> str:
+    """Summarize in one line why no node can take an allocation."""
+    if not refusals:
+        return "no node is alive"
+    shown = sorted(refusals)[:REASONS_SHOWN]
+    lines = [f"{fleet.sites[fleet.index[node]].facts.name} {refusals[node].reason}" for node in shown]
+    more = len(refusals) - len(shown)
+    return "no eligible node: " + "; ".join(lines) + (f"; and {more} more nodes" if more else "")
+
+
+def preview(
+    state: ClusterState,
+    fleet: NodeTable,
+    spec: ServiceSpec,
+    copies: int,
+    statuses: Statuses | None = None,
+    spared: Collection[ServiceId] = (),
+) -> tuple[PlacementPreview, ...]:
+    """Return where `copies` more replicas of `spec` would be placed. Modifies `fleet`; `refresh` it afterwards.
+
+    With `statuses`, also report the allocations that would be preempted, excluding those of `spared` services.
+    """
+    counts: dict[NodeId, int] = {}
+    chunks: list[tuple[int, AllowedNodes | None]] = [(copies, None)]
+    if spec.is_global:
+        chunks = [(1, AllowedNodes(frozenset({site.id}), "has its own replica")) for site in fleet.sites]
+    elif local_volumes(spec):
+        chunks = [(1, volume_bounds(state, spec, slot)) for slot in range(copies)]
+    missing, reason = 0, ""
+    made: list[PlacementPreview] = []
+    for number, bounds in chunks:
+        nodes = choose_nodes(spec, fleet, number, bounds)
+        for node in nodes:
+            counts[node] = counts.get(node, 0) + 1
+        if spec.preempts and statuses is not None and len(nodes) < number:
+            found_ways = _preview_preemption(state, fleet, spec, number - len(nodes), bounds, statuses, spared)
+            made += found_ways
+            number -= len(found_ways)
+        if len(nodes) < number and not spec.is_global:
+            missing += number - len(nodes)
+            reason = reason or placement_blocker(spec, fleet, bounds).reason
+    found = tuple(
+        PlacementPreview(node=node, copies=number, node_name=fleet.sites[fleet.index[node]].facts.name)
+        for node, number in sorted(counts.items())
+    )
+    found += tuple(made)
+    if spec.is_global and not found and fleet.sites:
+        missing, reason = 1, placement_blocker(spec, fleet).reason
+    return (*found, PlacementPreview(node=None, copies=missing, reason=reason)) if missing else found
+
+
+def _preview_preemption(
+    state: ClusterState,
+    fleet: NodeTable,
+    spec: ServiceSpec,
+    copies: int,
+    bounds: AllowedNodes | None,
+    statuses: Statuses,
+    spared: Collection[ServiceId],
+) -> list[PlacementPreview]:
+    """Preview preemptions for up to `copies` replicas that fit nowhere, limited to what one plan would do."""
+    made: list[PlacementPreview] = []
+    gone: set[AllocationId] = set()
+    for _ in range(min(copies, PREEMPTIONS_PER_PLAN_MAX)):
+        way = find_preemption(state, statuses, fleet, spec, bounds, gone=gone, spared=spared)
+        if way is None:
+            break
+        fleet.add(way.site.id, spec)
+        gone |= {one.id for one in way.victims}
+        name = way.site.facts.name
+        reason = f"preempting {way.describe()}"
+        made.append(PlacementPreview(node=way.site.id, copies=1, reason=reason, node_name=name))
+    return made
+
+
+__all__ = ["Plan", "Planner", "explain", "make_plan", "place", "placement_blocker", "preview"]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

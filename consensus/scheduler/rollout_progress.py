@@ -1,0 +1,211 @@
+"""Evaluate the progress of a service's rollout."""
+
+from typing import Final
+
+import msgspec
+
+from consensus.scheduler.feasible import Blocker
+from consensus.scheduler.reconcile import ReconcileResult, SchedulingContext, has_finished, healthy_after_ms
+from consensus.scheduler.staged_rollout import describe, desired_new_replicas, promotes_at_ms
+from consensus.state.cluster import ServiceRecord
+from consensus.state.commands import RolloutUpdate
+from orca.model.allocation import AllocationStatus, DesiredStatus, Health, Phase
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import display_name
+from orca.model.job_derivation import is_healthy_on_completion
+from orca.model.spec import DependencyCondition, RestartPolicy, ServiceSpec
+from orca.model.units import WallMs, format_duration
+
+CRASH_LOOP_RESTARTS: Final = 5
+"""Restarts after which a new allocation that was never healthy fails the rollout.
+
+With backoff of 0, 1, 2, 4 and 8 s this takes 15 s: enough for a dependency to start, and far less than the rollout
+deadline.
+"""
+
+_EXTENSION_MS_MIN: Final = 1000
+"""Minimum deadline extension, so that a very short deadline cannot cause a stream of updates."""
+
+
+def evaluate_rollout(
+    situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult, obstacle: Blocker
+) -> tuple[RolloutUpdate | None, WallMs | None]:
+    """Return the rollout update to record now, if any, and when to evaluate it again."""
+    rollout = record.rollout
+    if rollout.waits_for is not None:
+        return _evaluate_blocked(situation, record)
+    if need.is_settled and not need.stops and not need.slots:
+        if rollout.state is RolloutState.COMPLETED:
+            return None, None
+        return _update(record, RolloutState.COMPLETED, need.healthy, rollout.deadline_at_ms, ""), None
+    verdict = "" if rollout.state is RolloutState.FAILED else _fatal_failure(situation, record)
+    # A job can fail after its rollout was marked complete, and nothing restarts it.
+    may_fail = rollout.state in {RolloutState.PROGRESSING, RolloutState.AWAITING} or record.spec.is_job
+    if verdict and (may_fail or _has_given_up(situation, record)):
+        return _update(record, RolloutState.FAILED, need.healthy, rollout.deadline_at_ms, verdict), None
+    if rollout.state is not RolloutState.PROGRESSING:
+        return (
+            _evaluate_awaiting_promotion(situation, record, need)
+            if rollout.state is RolloutState.AWAITING
+            else (None, None)
+        )
+    if need.is_awaiting:
+        return _update(record, RolloutState.AWAITING, need.healthy, rollout.deadline_at_ms, describe(record)), None
+    if rollout.is_paused:
+        return None, None
+    return _evaluate_progress(situation, record, need, obstacle)
+
+
+def _evaluate_blocked(
+    situation: SchedulingContext, record: ServiceRecord
+) -> tuple[RolloutUpdate | None, WallMs | None]:
+    """Evaluate a rollout that waits for another service. Only a pre-deploy job has a timeout."""
+    rollout, deploy = record.rollout, record.spec.deploy
+    if rollout.state is not RolloutState.PROGRESSING or deploy.before is None or rollout.waits_for is None:
+        return None, None
+    at_ms = WallMs(rollout.started_at_ms + round(deploy.before_timeout_s * 1000))
+    if situation.now_ms < at_ms:
+        return None, at_ms
+    job = display_name(rollout.waits_for)
+    message = (
+        f"pre-deploy job {job} did not finish within {format_duration(deploy.before_timeout_s)}; it is still running"
+    )
+    return _update(record, RolloutState.FAILED, 0, rollout.deadline_at_ms, message), None
+
+
+def progress_deadline_ms(record: ServiceRecord) -> int:
+    """Return how long an allocation may take to become healthy."""
+    return max(_EXTENSION_MS_MIN, int(record.spec.deploy.deadline_s * 1000))
+
+
+def _evaluate_awaiting_promotion(
+    situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult
+) -> tuple[RolloutUpdate | None, WallMs | None]:
+    """Promote a healthy staged revision when it is due, unless it is paused.
+
+    One that becomes unhealthy gets a new allocation's deadline to recover, and its promotion timer restarts. Otherwise
+    an unhealthy revision could keep receiving requests indefinitely, or be promoted.
+    """
+    if record.rollout.is_paused:
+        return None, None
+    if need.healthy < desired_new_replicas(record):
+        deadline_at_ms = WallMs(situation.now_ms + progress_deadline_ms(record))
+        return _update(record, RolloutState.PROGRESSING, need.healthy, deadline_at_ms, ""), deadline_at_ms
+    at_ms = promotes_at_ms(record)
+    if at_ms is None:
+        return None, None
+    if situation.now_ms < at_ms:
+        return None, at_ms
+    if not need.is_awaiting:
+        return None, None
+    update = _update(record, RolloutState.PROGRESSING, need.healthy, record.rollout.deadline_at_ms, "")
+    return msgspec.structs.replace(update, promotes=True), None
+
+
+def _evaluate_progress(
+    situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult, obstacle: Blocker
+) -> tuple[RolloutUpdate | None, WallMs | None]:
+    rollout, now_ms = record.rollout, situation.now_ms
+    extension = WallMs(now_ms + progress_deadline_ms(record))
+    if need.healthy > rollout.healthy:
+        return _update(record, RolloutState.PROGRESSING, need.healthy, extension, ""), extension
+    # Time without a leader (a restart, an election) does not count against the deadline.
+    deadline_at_ms = max(rollout.deadline_at_ms, WallMs(situation.leads_since_ms + progress_deadline_ms(record)))
+    if obstacle.patience_ms is not None and not _new_allocations(situation, record):
+        # Nothing has been placed, so it has been waiting since the rollout started.
+        begun_at_ms = max(rollout.started_at_ms, situation.leads_since_ms)
+        deadline_at_ms = min(deadline_at_ms, WallMs(begun_at_ms + obstacle.patience_ms))
+    if now_ms < deadline_at_ms:
+        return None, deadline_at_ms
+    if _is_busy(situation, record) or _may_still_be_met(situation, record, need):
+        return _update(record, RolloutState.PROGRESSING, rollout.healthy, extension, ""), extension
+    if need.matures_at_ms is not None:
+        # It is ready and only has to stay ready.
+        return _update(record, RolloutState.PROGRESSING, rollout.healthy, need.matures_at_ms, ""), need.matures_at_ms
+    message = obstacle.reason or _describe_unhealthy(situation, record)
+    return _update(record, RolloutState.FAILED, need.healthy, rollout.deadline_at_ms, message), None
+
+
+def _update(
+    record: ServiceRecord, to: RolloutState, healthy: int, deadline_at_ms: WallMs, message: str
+) -> RolloutUpdate:
+    return RolloutUpdate(
+        service=record.id,
+        revision=record.current.revision,
+        state=to,
+        healthy=max(healthy, record.rollout.healthy),
+        deadline_at_ms=deadline_at_ms,
+        message=message,
+    )
+
+
+def _new_allocations(situation: SchedulingContext, record: ServiceRecord) -> list[tuple[str, AllocationStatus | None]]:
+    """Return the display name and status of each allocation of the latest revision."""
+    name = display_name(record.id)
+    return [
+        (f"{name}.{one.slot + 1}", situation.statuses.get(one.id))
+        for one in situation.copies.get(record.id, ())
+        if one.template == record.current.template and one.desired is DesiredStatus.RUNNING
+    ]
+
+
+def _has_given_up(situation: SchedulingContext, record: ServiceRecord) -> bool:
+    """Return whether a replica failed under a policy that does not restart it. The next deploy then retries."""
+    return record.spec.restart.may_finish and any(
+        status is not None and status.phase is Phase.FAILED and has_finished(status, record.spec)
+        for _, status in _new_allocations(situation, record)
+    )
+
+
+def _fatal_failure(situation: SchedulingContext, record: ServiceRecord) -> str:
+    for name, status in _new_allocations(situation, record):
+        if status is None:
+            continue
+        # One that failed under an earlier restart policy is about to be replaced.
+        if status.phase is Phase.FAILED and record.spec.restart.policy is not RestartPolicy.ALWAYS:
+            return f"{name} failed: {status.reason}"
+        if _is_crash_looping(status, record.spec):
+            return f"{name} keeps crashing: {status.reason}"
+    return ""
+
+
+def _is_crash_looping(status: AllocationStatus, spec: ServiceSpec) -> bool:
+    """Return whether an allocation has restarted many times and its last run never became healthy."""
+    if status.phase is not Phase.BACKOFF or status.restarts < CRASH_LOOP_RESTARTS:
+        return False
+    return status.ready_since_ms is None or status.since_ms - status.ready_since_ms < healthy_after_ms(spec)
+
+
+def _is_busy(situation: SchedulingContext, record: ServiceRecord) -> bool:
+    """Return whether an allocation is doing work that the rollout deadline does not cover.
+
+    An image pull has its own deadline and reports progress, a run-to-completion job may take hours, and a health
+    check has its own start period and retries.
+    """
+    busy = {Phase.PREPARING, Phase.RUNNING} if is_healthy_on_completion(record.spec) else {Phase.PREPARING}
+    return any(
+        status is not None and (status.phase in busy or status.health is Health.STARTING)
+        for _, status in _new_allocations(situation, record)
+    )
+
+
+def _may_still_be_met(situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult) -> bool:
+    """Return whether the awaited dependency is itself still rolling out, or is expected to finish."""
+    other = situation.state.services.get(need.awaits) if need.awaits is not None else None
+    if other is None or other.is_stopped or other.rollout.state is RolloutState.FAILED:
+        return False
+    awaits_exit = other.spec.restart.may_finish and any(
+        one.service == other.spec.name and one.condition is DependencyCondition.COMPLETED
+        for one in record.spec.depends_on
+    )
+    return awaits_exit or other.rollout.state is RolloutState.PROGRESSING
+
+
+def _describe_unhealthy(situation: SchedulingContext, record: ServiceRecord) -> str:
+    waiting = [
+        f"{name} is {'not reported by its node' if status is None else (status.health or status.phase).value}"
+        + (f" ({status.reason})" if status is not None and status.reason else "")
+        for name, status in _new_allocations(situation, record)
+        if status is None or not (status.is_ready or status.phase is Phase.COMPLETED)
+    ]
+    return "not healthy in time: " + ("; ".join(waiting) or "no replica could be placed")

@@ -1,0 +1,26 @@
+"""The command that audits actions which have no command of their own."""
+
+from typing import TYPE_CHECKING, TypeAlias
+
+from consensus.state.commands.base import Change
+from orca import compat
+
+
+class RecordAuditEvent(Change, frozen=True, kw_only=True, tag="record_deed"):
+    """Audit an action that a node performed or denied locally, such as an exec or an unauthorized call.
+
+    `result` is `ok` or an error code, and `count` is the number of identical occurrences.
+    """
+
+    action: str
+    subject: str = ""
+    result: str = "ok"
+    message: str = ""
+    count: int = 1
+
+
+AuditCommand: TypeAlias = RecordAuditEvent
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,0 +1,34 @@
+"""Commands that affect the whole cluster."""
+
+from typing import TypeAlias
+
+from msgspec import UNSET, UnsetType
+
+from consensus.state.commands.base import Change
+from orca.model.rebalance_view import Rebalancing
+
+
+class ChangeSettings(Change, frozen=True, kw_only=True, tag="change_settings"):
+    """Update the given cluster settings. If `voters` is None, the count follows the cluster's size."""
+
+    name: str | UnsetType = UNSET
+    voters: int | UnsetType | None = UNSET
+    gossip_key_version: int | UnsetType = UNSET
+    gossip_key_removals: int | UnsetType = UNSET
+    rebalancing: Rebalancing | UnsetType = UNSET
+    backup_recipient: str | UnsetType = UNSET
+
+
+class RaiseSchema(Change, frozen=True, kw_only=True, tag="raise_schema"):
+    """Allow commands of schema `to`, which every node now supports."""
+
+    to: int
+
+
+class BeginEpoch(Change, frozen=True, kw_only=True, tag="begin_epoch"):
+    """Record a forced new quorum. All later fencing tokens exceed those of earlier epochs."""
+
+    epoch: int
+
+
+ClusterCommand: TypeAlias = ChangeSettings | RaiseSchema | BeginEpoch

@@ -1,0 +1,163 @@
+"""Service commands, and the scheduler's plans."""
+
+from typing import TypeAlias
+
+from consensus.state.commands.base import Change, CommandPart, SystemCommand
+from orca.model.allocation import Allocation
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision, StateRevision
+from orca.model.spec import ServiceSpec
+from orca.model.units import WallMs
+
+
+class SpecEntry(CommandPart, frozen=True, kw_only=True):
+    """A spec and the hash of its template, computed by the proposer.
+
+    The hash is part of the command because releases may hash differently, while all nodes must store the same value.
+    """
+
+    spec: ServiceSpec
+    template: str
+
+
+class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
+    """Create or update services atomically.
+
+    Other services in `prune_projects` are removed. `lock` is the ID of the deploy lock that the caller holds.
+    """
+
+    entries: tuple[SpecEntry, ...]
+    prune_projects: tuple[ProjectName, ...] = ()
+    note: str = ""
+    lock: str = ""
+
+
+class ScaleService(Change, frozen=True, kw_only=True, tag="scale_service"):
+    """Set the replica count."""
+
+    service: ServiceId
+    replicas: int
+
+
+class StopService(Change, frozen=True, kw_only=True, tag="stop_service"):
+    """Stop all replicas, but keep the service."""
+
+    service: ServiceId
+
+
+class StartService(Change, frozen=True, kw_only=True, tag="start_service"):
+    """Undo `StopService`; a no-op if the service is not stopped."""
+
+    service: ServiceId
+
+
+class RestartService(Change, frozen=True, kw_only=True, tag="restart_service"):
+    """Replace every replica in a rollout. `template` is a new one for the same spec."""
+
+    service: ServiceId
+    template: str
+
+
+class RollbackService(Change, frozen=True, kw_only=True, tag="rollback_service"):
+    """Redeploy the spec of revision `to`."""
+
+    service: ServiceId
+    to: SpecRevision
+
+
+class PromoteService(Change, frozen=True, kw_only=True, tag="promote_service"):
+    """Promote the staged revision so that it replaces the previous one."""
+
+    service: ServiceId
+
+
+class PauseService(Change, frozen=True, kw_only=True, tag="pause_service"):
+    """Pause the rollout until it is resumed, promoted or superseded."""
+
+    service: ServiceId
+
+
+class ResumeService(Change, frozen=True, kw_only=True, tag="resume_service"):
+    """Undo `PauseService`; a no-op if the rollout is not paused."""
+
+    service: ServiceId
+
+
+class BeginMaintenance(Change, frozen=True, kw_only=True, tag="begin_maintenance"):
+    """Serve a maintenance page with `message` while the replicas keep running.
+
+    Repeating the command updates the message.
+    """
+
+    service: ServiceId
+    message: str = ""
+
+
+class EndMaintenance(Change, frozen=True, kw_only=True, tag="end_maintenance"):
+    """Undo `BeginMaintenance`; a no-op if the service is not in maintenance."""
+
+    service: ServiceId
+
+
+class RemoveService(Change, frozen=True, kw_only=True, tag="remove_service"):
+    """Remove the service and stop its replicas."""
+
+    service: ServiceId
+
+
+class RolloutUpdate(CommandPart, frozen=True, kw_only=True):
+    """The rollout status of `revision` as seen by the leader. `promotes` triggers an automatic promotion."""
+
+    service: ServiceId
+    revision: SpecRevision
+    state: RolloutState
+    healthy: int
+    deadline_at_ms: WallMs
+    message: str = ""
+    promotes: bool = False
+
+
+class Eviction(CommandPart, frozen=True, kw_only=True):
+    """An allocation that is preempted by the higher-priority `service`."""
+
+    allocation: AllocationId
+    service: ServiceId
+
+
+class Move(CommandPart, frozen=True, kw_only=True):
+    """An allocation to be replaced by one on `node`."""
+
+    allocation: AllocationId
+    node: NodeId
+
+
+class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
+    """A scheduler plan, computed from the state at revision `base`.
+
+    It is rejected if any scheduler input has changed since. `is_balanced` means that no move is worthwhile.
+    """
+
+    base: StateRevision
+    placements: tuple[Allocation, ...] = ()
+    stops: tuple[AllocationId, ...] = ()
+    forgets: tuple[AllocationId, ...] = ()
+    rollouts: tuple[RolloutUpdate, ...] = ()
+    evictions: tuple[Eviction, ...] = ()
+    moves: tuple[Move, ...] = ()
+    is_balanced: bool = False
+
+
+ServiceCommand: TypeAlias = (
+    PutServices
+    | ScaleService
+    | StopService
+    | StartService
+    | RestartService
+    | RollbackService
+    | PromoteService
+    | PauseService
+    | ResumeService
+    | BeginMaintenance
+    | EndMaintenance
+    | RemoveService
+)

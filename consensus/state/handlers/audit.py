@@ -1,0 +1,144 @@
+"""The audit log: actor, action, origin and result, in two bounded tables.
+
+One holds every change in the Raft log, including rejected ones, and actions that nodes performed locally. The other
+holds requests that nodes denied before proposing them.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from consensus.state.cluster import AUDIT_KEPT, REFUSALS_KEPT, ClusterState, trim
+from consensus.state.commands import (
+    AcknowledgeAlerts,
+    AcquireLock,
+    AdmitNode,
+    Change,
+    DeleteSecrets,
+    PutCustomRules,
+    PutSecrets,
+    PutServices,
+    RecordAuditEvent,
+    ReencryptSecrets,
+    RemoveCustomRules,
+    ResolveAlerts,
+    SilenceAlerts,
+)
+from consensus.state.handlers.results_and_validation import (
+    NOTHING,
+    TEXT_MAX,
+    CommandRejected,
+    HandlerResult,
+    check_text,
+)
+from consensus.state.records import AuditRecord, Outcome
+from orca.model.ids import LogIndex, ServiceId, display_name
+
+SUBJECTS_SHOWN: Final = 5
+TEXT_SHOWN: Final = 300
+_SUBJECT_FIELDS: Final = {
+    "service": "",
+    "node": "",
+    "token": "token ",
+    "authority": "CA ",
+    "webhook": "webhook ",
+    "version": "data key ",
+    "to": "schema ",
+    "epoch": "epoch ",
+    "silence": "silence ",
+    "channel": "channel ",
+    "project": "project ",
+    "domain": "certificate for ",
+    "directory": "public CA ",
+}
+"""The first of these fields that a command has is its audit subject."""
+
+
+def apply_audit_event(command: RecordAuditEvent) -> HandlerResult:
+    """Validate an audit event reported by a node; `record_audit` stores it."""
+    check_text("the action", command.action)
+    check_text("the result", command.result)
+    check_text("the subject", command.subject, length_max=TEXT_MAX, may_be_empty=True)
+    check_text("the message", command.message, length_max=TEXT_MAX, may_be_empty=True)
+    if command.count < 1:
+        raise CommandRejected("invalid_request", f"invalid audit event count {command.count}: must be at least 1")
+    return NOTHING
+
+
+def record_audit(state: ClusterState, index: LogIndex, command: Change | AdmitNode, outcome: Outcome) -> None:
+    """Add `command` and its outcome to the audit log."""
+    if isinstance(command, RecordAuditEvent) and not outcome.error:
+        _record_audit_event(state, index, command)
+        return
+    tag = type(command).__struct_config__.tag
+    state.audit[index] = AuditRecord(
+        index=index,
+        at_ms=command.at_ms,
+        actor=_truncate(command.actor),
+        origin=_truncate(command.origin),
+        action=str(tag),
+        subject=_truncate(subject_of(command)),
+        result=outcome.error or "ok",
+        message=_truncate(outcome.message),
+    )
+    trim(state.audit, AUDIT_KEPT)
+
+
+def _record_audit_event(state: ClusterState, index: LogIndex, deed: RecordAuditEvent) -> None:
+    is_refusal = deed.result != "ok"
+    table = state.refusals if is_refusal else state.audit
+    table[index] = AuditRecord(
+        index=index,
+        at_ms=deed.at_ms,
+        actor=_truncate(deed.actor),
+        origin=_truncate(deed.origin),
+        action=deed.action,
+        subject=_truncate(deed.subject),
+        result=deed.result,
+        message=_truncate(deed.message),
+        count=deed.count,
+    )
+    trim(table, REFUSALS_KEPT if is_refusal else AUDIT_KEPT)
+
+
+def subject_of(command: Change | AdmitNode) -> str:
+    """Return a short description of the subject of `command`. For a secret, this is only its name."""
+    match command:
+        case PutServices():
+            return _listed([display_name(entry.spec.id) for entry in command.entries])
+        case PutSecrets() | ReencryptSecrets() | DeleteSecrets():
+            named = command.secrets if isinstance(command, DeleteSecrets) else [one.secret for one in command.entries]
+            return _listed(named)
+        case AcquireLock():
+            return _listed([f"project {project}" for project in command.projects])
+        case AcknowledgeAlerts() | ResolveAlerts():
+            return _listed(command.alerts)
+        case PutCustomRules() | RemoveCustomRules():
+            names = command.names if isinstance(command, RemoveCustomRules) else [rule.name for rule in command.rules]
+            return _listed([f"rule {name}" for name in names]) or "no rules"
+        case SilenceAlerts():
+            return f"silence {command.silence}: {_describe_silence(command)}"
+        case _:
+            return _by_field(command)
+
+
+def _by_field(command: Change | AdmitNode) -> str:
+    for name, words in _SUBJECT_FIELDS.items():
+        value = getattr(command, name, None)
+        if value is not None:
+            return words + (display_name(ServiceId(value)) if name == "service" else str(value))
+    return "the cluster"
+
+
+def _describe_silence(command: SilenceAlerts) -> str:
+    service = None if command.service is None else display_name(command.service)
+    named = (("service", service), ("project", command.project), ("node", command.node), ("rule", command.rule))
+    return ", ".join(f"{what} {name}" for what, name in named if name)
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - SUBJECTS_SHOWN
+    return ", ".join(names[:SUBJECTS_SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def _truncate(text: str) -> str:
+    return text if len(text) <= TEXT_SHOWN else text[: TEXT_SHOWN - 1] + "…"

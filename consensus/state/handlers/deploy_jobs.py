@@ -1,0 +1,196 @@
+"""Pre-deploy and post-deploy jobs, which run before a rollout's first new replica and after it completes.
+
+Each is a separate service, `<name>-before` or `<name>-after`, with one revision per deploy that ran it, so it has logs,
+status and history like any job. It is created by the same command as its revision, so it runs once per revision
+regardless of leader changes. Only a deploy that needs new replicas runs jobs; restarts, secret changes, scaling and
+rollbacks do not.
+
+`RolloutRecord.waits_for` orders them: the service waits for its pre-deploy job, and the post-deploy job for the
+service. When the awaited rollout succeeds, the waiting one proceeds. When it fails, a waiting service fails with its
+old revision untouched, and a post-deploy job is skipped. All of this happens in `apply`.
+
+A running job is interrupted only by a user (`orca stop web-before`, or a rollback), because it may leave partial work
+behind. For the same reason no other revision can be deployed while the pre-deploy job runs.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import msgspec
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.commands.base import Change
+from consensus.state.handlers.results_and_validation import CommandRejected
+from consensus.state.handlers.revisions import add_revision, auto_rollback, deadline_of, next_revision
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import RolloutState, ServiceChange
+from orca.model.ids import ServiceId, ServiceName, display_name, service_id
+from orca.model.job_derivation import DEPLOY_JOB, deploy_job_of
+from orca.model.rollout_settings import JobSpec
+from orca.model.spec import ServiceSpec
+from orca.model.units import WallMs
+
+BEFORE: Final = "before"
+AFTER: Final = "after"
+
+
+def job_id(spec: ServiceSpec, when: str) -> ServiceId:
+    """Return the service ID of the `when` job of `spec`."""
+    return service_id(spec.project, ServiceName(f"{spec.name}-{when}"))
+
+
+def jobs_of(state: ClusterState, spec: ServiceSpec) -> list[ServiceRecord]:
+    """Return the existing deploy jobs of the service of `spec`."""
+    found = (state.services.get(job_id(spec, when)) for when in (BEFORE, AFTER))
+    return [one for one in found if one is not None and _is_of(one.spec, spec)]
+
+
+def _is_of(job: ServiceSpec, service: ServiceSpec) -> bool:
+    return job.labels.get(DEPLOY_JOB) == service.name
+
+
+def check_jobs(state: ClusterState, arriving: Mapping[ServiceId, ServiceSpec], templates: Iterable[str]) -> None:
+    """Reject specs with invalid jobs, and new revisions while a pre-deploy job is running."""
+    for spec, template in zip(arriving.values(), templates, strict=True):
+        name = display_name(spec.id)
+        for when, job in ((BEFORE, spec.deploy.before), (AFTER, spec.deploy.after)):
+            if job is None:
+                continue
+            own = job_id(spec, when)
+            other = arriving.get(own) or (state.services[own].spec if own in state.services else None)
+            if other is not None and not _is_of(other, spec):
+                message = (
+                    f"the deploy.{when} job of {name} is named {display_name(own)}, which another service already uses"
+                )
+                raise CommandRejected("invalid_spec", f"{message}; rename one of them")
+            if _workload_source(state, arriving, spec, job) is None:
+                raise CommandRejected(
+                    "invalid_spec", f"{name}: deploy.{when} names {job.service}, which does not exist"
+                )
+        record = state.services.get(spec.id)
+        running = None if record is None else state.services.get(job_id(spec, BEFORE))
+        if record is None or running is None or not _is_of(running.spec, spec) or not _is_running(running):
+            continue
+        if record.current.template.partition("+")[0] != template or record.rollout.state is RolloutState.FAILED:
+            job_name = display_name(running.id)
+            raise CommandRejected(
+                "conflict",
+                f"{job_name}, the pre-deploy job for revision {record.current.revision} of {name}, is still "
+                f"running; wait for it, or stop it with `orca stop {job_name}`",
+            )
+
+
+def _workload_source(
+    state: ClusterState, arriving: Mapping[ServiceId, ServiceSpec], spec: ServiceSpec, job: JobSpec
+) -> ServiceSpec | None:
+    """Return the spec whose workload the job runs."""
+    if job.service is None:
+        return spec
+    wanted = service_id(spec.project, job.service)
+    record = state.services.get(wanted)
+    return arriving.get(wanted) or (None if record is None else record.spec)
+
+
+def _is_running(job: ServiceRecord) -> bool:
+    return job.rollout.state is RolloutState.PROGRESSING and not job.is_stopped and job.rollout.waits_for is None
+
+
+def begin_jobs(
+    state: ClusterState, before: ServiceRecord | None, service: ServiceId, command: Change
+) -> list[ServiceChange]:
+    """Start the jobs for the deploy `command` of `service`, whose previous record is `before`."""
+    record = state.services[service]
+    present = record.current
+    if before is not None and before.current.template == present.template:
+        return retry_pre_deploy_job(state, before, command)
+    end_jobs(state, record, only_waiting=True)
+    _set_wait(state, service, None)
+    copies = state.allocation_table.of_service(service).values()
+    runs_already = any(one.template == present.template and one.desired is DesiredStatus.RUNNING for one in copies)
+    if runs_already or not record.replicas:
+        return []
+    changes = []
+    if present.spec.deploy.before is not None:
+        changes.append(_begin(state, record, present.spec.deploy.before, BEFORE, command))
+        _set_wait(state, service, changes[-1].service)
+    if present.spec.deploy.after is not None:
+        changes.append(_begin(state, record, present.spec.deploy.after, AFTER, command))
+        _set_wait(state, changes[-1].service, service)
+    return changes
+
+
+def retry_pre_deploy_job(state: ClusterState, before: ServiceRecord, command: Change) -> list[ServiceChange]:
+    """Rerun the pre-deploy job that failed the rollout which `command` retries."""
+    record = state.services[before.id]
+    job = record.spec.deploy.before
+    has_failed = before.rollout.state is RolloutState.FAILED and not record.is_stopped
+    if job is None or not has_failed or record.rollout.waits_for is None:
+        return []
+    present = state.services.get(record.rollout.waits_for)
+    if present is not None and _is_running(present):
+        return []
+    return [_begin(state, record, job, BEFORE, command)]
+
+
+def _begin(state: ClusterState, record: ServiceRecord, job: JobSpec, when: str, command: Change) -> ServiceChange:
+    name = job_id(record.spec, when)
+    spec = deploy_job_of(
+        record.spec,
+        _workload_source(state, {}, record.spec, job) or record.spec,
+        job,
+        ServiceName(name.partition("/")[2]),
+    )
+    number = record.current.revision
+    template = f"{record.current.template.partition('+')[0]}+{when}{number}"
+    new = next_revision(state, spec, template, f"{when} revision {number} of {display_name(record.id)}", command)
+    return add_revision(state, new)
+
+
+def _set_wait(state: ClusterState, service: ServiceId, waits_for: ServiceId | None) -> None:
+    record = state.services[service]
+    rollout = msgspec.structs.replace(record.rollout, waits_for=waits_for)
+    state.services[service] = msgspec.structs.replace(record, rollout=rollout)
+
+
+def end_jobs(state: ClusterState, record: ServiceRecord, *, only_waiting: bool = False) -> None:
+    """Stop the jobs of an abandoned rollout; with `only_waiting`, only those that have not started."""
+    for job in jobs_of(state, record.spec):
+        if job.rollout.waits_for is not None or (_is_running(job) and not only_waiting):
+            rollout = msgspec.structs.replace(job.rollout, waits_for=None)
+            state.services[job.id] = msgspec.structs.replace(job, is_stopped=True, rollout=rollout)
+
+
+def settle_waiting(state: ClusterState, record: ServiceRecord, at_ms: WallMs, *, is_removed: bool = False) -> None:
+    """Resume or fail the rollouts that wait for `record`, if its own has finished."""
+    rollout = record.rollout
+    if not is_removed and rollout.state not in {RolloutState.COMPLETED, RolloutState.FAILED}:
+        return
+    parent = record.spec.labels.get(DEPLOY_JOB)
+    names = [job_id(record.spec, AFTER)]
+    names += [] if parent is None else [service_id(record.spec.project, ServiceName(parent))]
+    for name in names:
+        other = state.services.get(name)
+        if other is None or other.rollout.waits_for != record.id or other.rollout.state is not RolloutState.PROGRESSING:
+            continue
+        if rollout.state is RolloutState.COMPLETED and record.replicas and not is_removed:
+            _resume(state, other, at_ms)
+        elif DEPLOY_JOB in other.spec.labels:
+            end_jobs(state, record, only_waiting=True)
+        else:
+            how = "was removed" if is_removed else f"failed: {rollout.message}" if record.replicas else "was stopped"
+            fail_rollout(state, other, f"pre-deploy job {display_name(record.id)} {how}", at_ms)
+
+
+def _resume(state: ClusterState, record: ServiceRecord, at_ms: WallMs) -> None:
+    rollout = msgspec.structs.replace(
+        record.rollout, waits_for=None, started_at_ms=at_ms, deadline_at_ms=deadline_of(record.spec, at_ms)
+    )
+    state.services[record.id] = msgspec.structs.replace(record, updated_at_ms=at_ms, rollout=rollout)
+
+
+def fail_rollout(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
+    """Fail the rollout of `record` and those that wait for it, and roll back if configured."""
+    rollout = msgspec.structs.replace(record.rollout, state=RolloutState.FAILED, message=message, ended_at_ms=at_ms)
+    failed = state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
+    settle_waiting(state, failed, at_ms)
+    auto_rollback(state, failed, message, at_ms)

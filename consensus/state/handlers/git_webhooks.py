@@ -1,0 +1,73 @@
+"""Handle Git webhooks, which deploy a branch."""
+
+from typing import Final, assert_never
+
+import msgspec
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import CreateWebhook, RemoveWebhook, SettleWebhook, WebhookCommand
+from consensus.state.handlers.results_and_validation import (
+    NOTHING,
+    TEXT_MAX,
+    CommandRejected,
+    HandlerResult,
+    check_capacity,
+    check_text,
+    touch,
+)
+from consensus.state.records import WebhookRecord
+from orca.model.ids import StateRevision
+
+WEBHOOKS_MAX: Final = 1_000
+
+
+def apply_webhook(state: ClusterState, at: StateRevision, command: WebhookCommand) -> HandlerResult:
+    """Apply a webhook command."""
+    match command:
+        case CreateWebhook():
+            _create(state, command)
+        case SettleWebhook():
+            check_text("the commit", command.commit)
+            state.webhooks[command.webhook] = msgspec.structs.replace(_known(state, command), commit=command.commit)
+        case RemoveWebhook():
+            del state.webhooks[_known(state, command).id]
+        case _:
+            assert_never(command)
+    touch(state, at)
+    return NOTHING
+
+
+def _known(state: ClusterState, command: SettleWebhook | RemoveWebhook) -> WebhookRecord:
+    found = state.webhooks.get(command.webhook)
+    if found is None:
+        raise CommandRejected("not_found", f"there is no webhook {command.webhook[:80]!r}")
+    return found
+
+
+def _create(state: ClusterState, command: CreateWebhook) -> None:
+    check_text("the webhook ID", command.webhook)
+    check_text("the project", command.project)
+    check_text("the repository URL", command.repository, length_max=TEXT_MAX)
+    check_text("the branch", command.branch)
+    check_text("the domain", command.domain)
+    for project in command.projects:
+        check_text("a project", project)
+    for secret in (command.secret, command.credentials):
+        if secret is not None and secret not in state.secrets:
+            raise CommandRejected("not_found", f"there is no secret {secret[:80]!r}")
+    if command.webhook in state.webhooks:
+        raise CommandRejected("conflict", f"webhook {command.webhook} already exists")
+    check_capacity("webhooks", len(state.webhooks), WEBHOOKS_MAX, "remove some")
+    state.webhooks[command.webhook] = WebhookRecord(
+        id=command.webhook,
+        project=command.project,
+        repository=command.repository,
+        branch=command.branch,
+        domain=command.domain,
+        secret=command.secret,
+        credentials=command.credentials,
+        projects=command.projects,
+        prune=command.prune,
+        created_at_ms=command.at_ms,
+        created_by=command.actor,
+    )

@@ -1,0 +1,111 @@
+"""Apply the scheduler's plans, or reject stale ones."""
+
+import msgspec
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import CommitPlan, RolloutUpdate
+from consensus.state.handlers.deploy_jobs import settle_waiting
+from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
+from consensus.state.handlers.revisions import auto_rollback
+from consensus.state.handlers.services import promote
+from consensus.state.handlers.volumes import settle_volumes
+from consensus.state.records import RemovedSpec
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import StateRevision
+from orca.model.rebalance_view import Rebalancing
+from orca.model.units import WallMs
+
+
+def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> HandlerResult:
+    """Apply a plan atomically; reject it if it is stale or inconsistent with the state."""
+    _check(state, plan)
+    for placement in plan.placements:
+        state.allocations[placement.id] = placement
+        settle_volumes(state, placement)
+    for allocation in (*plan.stops, *(one.allocation for one in plan.evictions)):
+        one = state.allocations[allocation]
+        state.allocations[allocation] = msgspec.structs.replace(one, desired=DesiredStatus.STOPPED)
+    for move in plan.moves:
+        one = state.allocations[move.allocation]
+        state.allocations[one.id] = msgspec.structs.replace(one, moves_to=move.node)
+    if plan.moves or plan.is_balanced:
+        settings = msgspec.structs.replace(state.settings, is_moving=not plan.is_balanced, moved_at_ms=plan.at_ms)
+        if plan.is_balanced and settings.rebalancing is Rebalancing.ONCE:
+            settings = msgspec.structs.replace(settings, rebalancing=Rebalancing.NEVER)
+        state.settings = settings
+    for allocation in dict.fromkeys(plan.forgets):
+        del state.allocations[allocation]
+    for update in plan.rollouts:
+        _update_rollout(state, update, plan.at_ms)
+    forget_removed(state)
+    touch_plans(state, at)
+    return NOTHING
+
+
+def _check(state: ClusterState, plan: CommitPlan) -> None:
+    if not state.plan_revision <= plan.base <= state.revision:
+        raise CommandRejected(
+            "conflict",
+            f"stale plan: based on revision {plan.base}, but its inputs changed at {state.plan_revision} and the "
+            f"state is at {state.revision}",
+        )
+    if len({placement.id for placement in plan.placements}) != len(plan.placements):
+        raise CommandRejected("conflict", "the plan places two allocations with the same ID")
+    for placement in plan.placements:
+        record = state.services.get(placement.service)
+        revision = None if record is None else record.find(placement.revision)
+        if revision is None or revision.template != placement.template or placement.id in state.allocations:
+            raise CommandRejected(
+                "conflict", f"the plan places an invalid allocation {placement.id} of {placement.service}"
+            )
+        if placement.node in state.revoked:
+            raise CommandRejected("conflict", f"the plan places {placement.id} on {placement.node}, which was removed")
+    for allocation in (
+        *plan.stops,
+        *plan.forgets,
+        *(one.allocation for one in plan.evictions),
+        *(one.allocation for one in plan.moves),
+    ):
+        if allocation not in state.allocations:
+            raise CommandRejected("conflict", f"the plan refers to {allocation}, which does not exist")
+
+
+def _update_rollout(state: ClusterState, update: RolloutUpdate, at_ms: WallMs) -> None:
+    record = state.services.get(update.service)
+    if record is None or record.current.revision != update.revision:
+        return
+    if update.promotes:
+        promote(state, record, at_ms)
+        return
+    is_complete = update.state is RolloutState.COMPLETED
+    rollout = msgspec.structs.replace(
+        record.rollout,
+        state=update.state,
+        healthy=update.healthy,
+        deadline_at_ms=update.deadline_at_ms,
+        message=update.message or (record.rollout.message if record.rollout.is_way_back else ""),
+        ended_at_ms=None if update.state is RolloutState.PROGRESSING else at_ms,
+        is_paused=record.rollout.is_paused and not is_complete,
+    )
+    changed = state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
+    settle_waiting(state, changed, at_ms)
+    is_later_exit = record.spec.restart.may_finish and record.rollout.state is RolloutState.COMPLETED
+    if update.state is RolloutState.FAILED and not is_later_exit:
+        auto_rollback(state, changed, update.message, at_ms)
+
+
+def forget_removed(state: ClusterState) -> None:
+    """Drop the revisions of removed services that no allocation needs any more."""
+    if not state.removed:
+        return
+    for service, removed in list(state.removed.items()):
+        used = {one.revision for one in state.allocation_table.of_service(service).values()}
+        record = state.services.get(service)
+        # Keep the latest, so that a recreated service continues its numbering.
+        last = removed.revisions[-1] if record is None else None
+        kept = tuple(one for one in removed.revisions if one.revision in used or one is last)
+        if used and kept:
+            state.removed[service] = RemovedSpec(service=service, revisions=kept)
+        else:
+            del state.removed[service]

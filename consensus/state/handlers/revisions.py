@@ -1,0 +1,149 @@
+"""Add revisions to a service, including automatic rollbacks."""
+
+from typing import Final
+
+import msgspec
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.commands.base import Change
+from consensus.state.handlers.scaling import as_scaled
+from consensus.state.records import RevisionRecord, RolloutRecord
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
+from orca.model.ids import SpecRevision
+from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.units import WallMs
+
+REVISIONS_KEPT: Final = 20
+"""The number of revisions kept for rollback, in addition to those in use."""
+
+
+def next_revision(
+    state: ClusterState, spec: ServiceSpec, template: str, cause: str, command: Change, note: str = ""
+) -> RevisionRecord:
+    """Return the revision that `command` creates.
+
+    If a removed service's allocations are still stopping, numbering continues so that revision numbers stay distinct.
+    """
+    record, removed = state.services.get(spec.id), state.removed.get(spec.id)
+    revisions = () if removed is None else removed.revisions
+    last = (revisions if record is None else record.revisions)[-1:]
+    return RevisionRecord(
+        revision=SpecRevision(last[0].revision + 1 if last else 1),
+        spec=spec,
+        template=template,
+        at_ms=command.at_ms,
+        cause=cause,
+        actor=command.actor,
+        note=note,
+    )
+
+
+def add_revision(
+    state: ClusterState, new: RevisionRecord, *, is_stopped: bool = False, is_promoted: bool = False
+) -> ServiceChange:
+    """Make `new` the current revision. With `is_promoted` it is not staged and waits for no job."""
+    service = new.spec.id
+    record = state.services.get(service)
+    new = msgspec.structs.replace(new, spec=_with_image_volumes(record, as_scaled(record, new.spec)))
+    if record is None:
+        state.services[service] = ServiceRecord(
+            id=service,
+            created_at_ms=new.at_ms,
+            updated_at_ms=new.at_ms,
+            revisions=(new,),
+            rollout=new_rollout(new.spec, new.revision, new.at_ms),
+        )
+        return ServiceChange(service=service, action=ChangeAction.CREATE, revision=new.revision)
+    copies = list(state.allocation_table.of_service(service).values())
+    # Allocations with an unchanged template move to the new revision without restarting.
+    for one in copies:
+        if one.template == new.template and one.desired is DesiredStatus.RUNNING:
+            state.allocations[one.id] = msgspec.structs.replace(one, revision=new.revision)
+    base = base_of(record)
+    used = {base, *(state.allocations[one.id].revision for one in copies)}
+    newest = new.revision - REVISIONS_KEPT
+    kept = (one for one in (*record.revisions, new) if one.revision > newest or one.revision in used)
+    state.services[service] = msgspec.structs.replace(
+        record,
+        updated_at_ms=new.at_ms,
+        revisions=tuple(kept),
+        rollout=_rollout_after(record, new, base, is_promoted=is_promoted),
+        is_stopped=is_stopped,
+    )
+    return ServiceChange(service=service, action=ChangeAction.UPDATE, revision=new.revision)
+
+
+def _with_image_volumes(record: ServiceRecord | None, spec: ServiceSpec) -> ServiceSpec:
+    """Assume that an unresolved image declares the same volumes as the one it replaces.
+
+    Otherwise a rollback to a revision from before schema 2 would start without the data.
+    """
+    old, new = None if record is None else record.spec.source, spec.source
+    if isinstance(old, ContainerImage) and isinstance(new, ContainerImage) and old.volumes and not new.digest:
+        return msgspec.structs.replace(spec, source=msgspec.structs.replace(new, volumes=old.volumes))
+    return spec
+
+
+def _rollout_after(
+    record: ServiceRecord, new: RevisionRecord, base: SpecRevision | None, *, is_promoted: bool
+) -> RolloutRecord:
+    before = record.rollout
+    rollout = new_rollout(new.spec, new.revision, new.at_ms, base)
+    if not is_promoted:
+        rollout = msgspec.structs.replace(rollout, waits_for=before.waits_for)
+    if new.template == record.current.template:  # same allocations, different count: keep the rollout's progress
+        return msgspec.structs.replace(
+            rollout, promoted_at_ms=before.promoted_at_ms, is_paused=before.is_paused, step=before.step
+        )
+    if is_promoted or record.is_stopped:
+        # Rollbacks are not staged, and a stopped service has nothing to stage against.
+        return msgspec.structs.replace(rollout, promoted_at_ms=new.at_ms)
+    return rollout
+
+
+def new_rollout(
+    spec: ServiceSpec, revision: SpecRevision, at_ms: WallMs, base: SpecRevision | None = None
+) -> RolloutRecord:
+    """Return a rollout that starts at `at_ms`."""
+    return RolloutRecord(
+        revision=revision,
+        state=RolloutState.PROGRESSING,
+        started_at_ms=at_ms,
+        deadline_at_ms=deadline_of(spec, at_ms),
+        base=base,
+    )
+
+
+def deadline_of(spec: ServiceSpec, at_ms: WallMs) -> WallMs:
+    """Return the deadline for a rollout that starts or resumes at `at_ms` to produce a healthy allocation."""
+    return WallMs(at_ms + int(spec.deploy.deadline_s * 1000))
+
+
+def base_of(record: ServiceRecord) -> SpecRevision | None:
+    """Return the last complete revision: the base for staging and the target of an automatic rollback."""
+    is_complete = record.rollout.state is RolloutState.COMPLETED
+    return record.current.revision if is_complete else record.rollout.base
+
+
+def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
+    """Roll back to the last complete revision, if configured, because the current one failed with `message`.
+
+    A rollback that fails too is not rolled back again.
+    """
+    base = record.base
+    if base is None or record.rollout.is_way_back or not record.spec.deploy.auto_rollback:
+        return
+    failed = record.current.revision
+    new = RevisionRecord(
+        revision=SpecRevision(failed + 1),
+        spec=base.spec,
+        template=base.template,
+        at_ms=at_ms,
+        cause=f"automatic rollback to {base.revision}",
+    )
+    add_revision(state, new, is_promoted=True)
+    after = state.services[record.id]
+    why = f"revision {failed} failed: {message}; rolled back to revision {base.revision}"
+    rollout = msgspec.structs.replace(after.rollout, is_way_back=True, message=why)
+    state.services[record.id] = msgspec.structs.replace(after, rollout=rollout)

@@ -1,0 +1,442 @@
+"""Handle service commands: deploy, scale, stop, start, restart, roll back and remove."""
+
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING, Final, assert_never
+
+import msgspec
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import (
+    BeginMaintenance,
+    EndMaintenance,
+    PauseService,
+    PromoteService,
+    PutServices,
+    RemoveService,
+    RestartService,
+    ResumeService,
+    RollbackService,
+    ScaleService,
+    ServiceCommand,
+    SpecEntry,
+    StartService,
+    StopService,
+)
+from consensus.state.commands.base import Change
+from consensus.state.handlers.dependent_restarts import restart_dependents
+from consensus.state.handlers.deploy_jobs import (
+    begin_jobs,
+    check_jobs,
+    end_jobs,
+    jobs_of,
+    retry_pre_deploy_job,
+    settle_waiting,
+)
+from consensus.state.handlers.deploy_locks import check_unlocked
+from consensus.state.handlers.quotas import check_quotas
+from consensus.state.handlers.results_and_validation import (
+    TEXT_MAX,
+    CommandRejected,
+    HandlerResult,
+    check_text,
+    touch,
+    touch_plans,
+)
+from consensus.state.handlers.revisions import add_revision, base_of, deadline_of, new_rollout, next_revision
+from consensus.state.handlers.scaling import as_scaled, check_limits, with_replicas
+from consensus.state.handlers.volumes import release_volumes
+from consensus.state.records import MaintenanceRecord, RemovedSpec, ScalingRecord, ServiceRecord
+from orca import compat
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
+from orca.model.ids import ProjectName, SecretId, ServiceId, StateRevision, display_name
+from orca.model.job_derivation import is_run
+from orca.model.rollout_settings import DeployStrategy
+from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secrets_of, split_secret_id
+from orca.model.spec import ServiceSpec
+from orca.model.units import WallMs
+
+REPLICAS_MAX: Final = 10_000
+DEADLINE_S_MAX: Final = 366 * 86_400.0
+
+
+def apply_service(  # noqa: PLR0911 - one for each command
+    state: ClusterState, at: StateRevision, command: ServiceCommand
+) -> HandlerResult:
+    """Apply a service command."""
+    match command:
+        case PutServices():
+            return _put_services(state, at, command)
+        case ScaleService():
+            return _scale(state, at, command)
+        case StopService() | StartService():
+            return _set_stopped(state, at, command)
+        case RestartService():
+            return _restart(state, at, command)
+        case RollbackService():
+            return _roll_back(state, at, command)
+        case PromoteService():
+            return _promote(state, at, command)
+        case PauseService() | ResumeService():
+            return _set_paused(state, at, command)
+        case BeginMaintenance() | EndMaintenance():
+            return _set_maintenance(state, at, command)
+        case RemoveService():
+            change = _remove(state, command.service, command.at_ms)
+            touch_plans(state, at)
+            return HandlerResult(changes=(change,))
+        case _:
+            assert_never(command)
+
+
+def _existing(state: ClusterState, service: ServiceId) -> ServiceRecord:
+    record = state.services.get(service)
+    if record is None:
+        raise CommandRejected("not_found", f"there is no service {display_name(service)}")
+    return record
+
+
+def _put_services(state: ClusterState, at: StateRevision, command: PutServices) -> HandlerResult:
+    ids = dict.fromkeys(entry.spec.id for entry in command.entries)
+    if len(ids) != len(command.entries):
+        raise CommandRejected("invalid_spec", "the deploy names the same service twice")
+    projects = dict.fromkeys((*(entry.spec.project for entry in command.entries), *command.prune_projects))
+    check_unlocked(state, projects, command.lock, command.at_ms)
+    for entry in command.entries:
+        _check_spec(entry.spec)
+        _check_secrets(state, entry.spec)
+    pruned = pruned_by(state, ids, command.prune_projects)
+    _check_routes(state, command.entries, pruned)
+    check_jobs(
+        state, {entry.spec.id: entry.spec for entry in command.entries}, [one.template for one in command.entries]
+    )
+    check_quotas(state, quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned))
+    before = {service: state.services.get(service) for service in ids}
+    changes = [_put(state, entry, command) for entry in command.entries]
+    existing = {service: record for service, record in before.items() if record is not None and not record.is_stopped}
+    replaced = {one for one, old in existing.items() if old.current.template != state.services[one].current.template}
+    restarted = restart_dependents(state, at, existing, replaced, command)
+    changes = [restarted.get(change.service, change) for change in changes]
+    changes += [_remove(state, service, command.at_ms) for service in pruned]
+    for service, record in before.items():
+        changes += begin_jobs(state, record, service, command)
+    if any(change.action is not ChangeAction.NOTHING for change in changes):
+        touch_plans(state, at)
+    return HandlerResult(changes=tuple(changes))
+
+
+def pruned_by(state: ClusterState, named: Collection[ServiceId], projects: Collection[ProjectName]) -> list[ServiceId]:
+    """Return the services of `projects` that a pruning deploy of `named` removes. Scheduled runs are kept."""
+    return [
+        service
+        for service, record in state.services.items()
+        if record.spec.project in projects and service not in named and not is_run(record.spec)
+    ]
+
+
+def quota_changes_of_deploy(
+    state: ClusterState, specs: Iterable[ServiceSpec], pruned: Iterable[ServiceId] = ()
+) -> dict[ServiceId, ServiceSpec | None]:
+    """Return a deploy's changes for `quotas.project_usage`, omitting unchanged services such as finished jobs."""
+    found: dict[ServiceId, ServiceSpec | None] = dict.fromkeys(pruned)
+    for spec in specs:
+        record = state.services.get(spec.id)
+        if record is None or not is_up_to_date(record, spec):
+            found[spec.id] = as_scaled(record, spec)
+    return found
+
+
+def _check_spec(spec: ServiceSpec) -> None:
+    # The proposer has already validated the spec. These are the limits that `apply` and the scheduler must be able to
+    # rely on regardless.
+    name = display_name(spec.id)
+    if not 0 <= spec.replicas <= REPLICAS_MAX:
+        raise CommandRejected("invalid_spec", f"{name} requests {spec.replicas} replicas; must be 0 to {REPLICAS_MAX}")
+    for field in ("deadline_s", "before_timeout_s"):
+        value = getattr(spec.deploy, field)
+        if not 0 <= value <= DEADLINE_S_MAX:  # NaN fails too
+            raise CommandRejected("invalid_spec", f"{name}: deploy.{field} is {value}; must be 0 to {DEADLINE_S_MAX:g}")
+
+
+def _check_secrets(state: ClusterState, spec: ServiceSpec) -> None:
+    for name in (*secrets_of(spec), *ingress_secrets_of(spec)):
+        if find_secret(spec.project, name, state.secrets.__contains__) is None:
+            raise CommandRejected("invalid_spec", missing_secret(spec, name))
+
+
+def _used_by(state: ClusterState, spec: ServiceSpec, names: tuple[str, ...]) -> dict[SecretId, None]:
+    found = (find_secret(spec.project, name, state.secrets.__contains__) for name in names)
+    return dict.fromkeys(one for one in found if one is not None)
+
+
+def users_of(state: ClusterState, secret: SecretId) -> list[ServiceId]:
+    """Return the services whose current spec uses `secret`."""
+    return sorted(
+        name
+        for name, record in state.services.items()
+        if secret in _used_by(state, record.spec, (*secrets_of(record.spec), *ingress_secrets_of(record.spec)))
+    )
+
+
+def roll_out_secret_users(
+    state: ClusterState, at: StateRevision, changed: Collection[SecretId], command: Change
+) -> HandlerResult:
+    """Roll out new replicas for services that use a `changed` secret. The ingress rereads its secrets itself."""
+    changes = []
+    for record in list(state.services.values()):
+        names = sorted(name for name in _used_by(state, record.spec, secrets_of(record.spec)) if name in changed)
+        if not names or record.is_stopped or is_run(record.spec):
+            continue  # a stopped service reads the new value when it starts, and runs are not repeated
+        template = f"{record.current.template.partition('+')[0]}+s{at}"
+        cause = "secret " + ", ".join(split_secret_id(name)[1] for name in names)
+        changes.append(add_revision(state, next_revision(state, record.spec, template, cause, command)))
+        changes += retry_pre_deploy_job(state, record, command)
+    return HandlerResult(changes=tuple(changes))
+
+
+def _check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: list[ServiceId]) -> None:
+    arriving = {entry.spec.id: entry.spec for entry in entries}
+    after = {name: record.spec for name, record in state.services.items() if name not in leaving} | arriving
+    taken: dict[object, ServiceId] = {}
+    for service, spec in after.items():
+        for route in spec.routes:
+            other = taken.setdefault(route.claim, service)
+            if other != service and (service in arriving or other in arriving):
+                where = f"{route.domain or 'any domain'}{route.path}"
+                raise CommandRejected(
+                    "conflict",
+                    f"{display_name(service)} and {display_name(other)} both route {where}; give one of them "
+                    "another domain or path",
+                )
+
+
+def _put(state: ClusterState, entry: SpecEntry, command: PutServices) -> ServiceChange:
+    record = state.services.get(entry.spec.id)
+    if record is not None and is_up_to_date(record, entry.spec):
+        return ServiceChange(service=record.id, action=ChangeAction.NOTHING, revision=record.current.revision)
+    template = entry.template if record is None else _next_template(record, entry)
+    return add_revision(state, next_revision(state, entry.spec, template, "deploy", command, command.note))
+
+
+def is_up_to_date(record: ServiceRecord, spec: ServiceSpec) -> bool:
+    """Return whether deploying `spec` is a no-op: it is already running and has not failed."""
+    return (
+        record.spec == as_scaled(record, spec)
+        and not record.is_stopped
+        and record.rollout.state is not RolloutState.FAILED
+    )
+
+
+def _next_template(record: ServiceRecord, entry: SpecEntry) -> str:
+    # A restart gives an unchanged spec a new template (`<hash>+<nonce>`), so compare only the hash: a deploy that
+    # changes nothing relevant keeps the allocations. After a failure the same deploy is a retry, which needs a new
+    # template to replace the failed allocations.
+    present = record.current.template
+    if present.partition("+")[0] != entry.template:
+        return entry.template
+    if record.rollout.state is RolloutState.FAILED and not record.is_stopped:
+        return f"{entry.template}+r{record.current.revision + 1}"
+    return present
+
+
+def _restart(state: ClusterState, at: StateRevision, command: RestartService) -> HandlerResult:
+    record = _existing(state, command.service)
+    check_quotas(state, {record.id: record.spec})  # also starts a stopped service
+    own = _redeploy(state, at, record, record.spec, command.template, "restart", command)
+    dependents = restart_dependents(state, at, state.services, {record.id}, command)
+    return HandlerResult(changes=(*own.changes, *dependents.values()))
+
+
+def _redeploy(
+    state: ClusterState,
+    at: StateRevision,
+    record: ServiceRecord,
+    spec: ServiceSpec,
+    template: str,
+    cause: str,
+    command: RestartService | RollbackService,
+) -> HandlerResult:
+    is_back = isinstance(command, RollbackService)
+    if is_back:
+        end_jobs(state, record)
+    change = add_revision(state, next_revision(state, spec, template, cause, command), is_promoted=is_back)
+    touch_plans(state, at)
+    return HandlerResult(changes=(change, *retry_pre_deploy_job(state, record, command)))
+
+
+def _nothing(record: ServiceRecord) -> HandlerResult:
+    change = ServiceChange(service=record.id, action=ChangeAction.NOTHING, revision=record.current.revision)
+    return HandlerResult(changes=(change,))
+
+
+def _scale(state: ClusterState, at: StateRevision, command: ScaleService) -> HandlerResult:
+    record = _existing(state, command.service)
+    if not 0 <= command.replicas <= REPLICAS_MAX:
+        raise CommandRejected(
+            "invalid_request", f"invalid replica count {command.replicas}: must be 0 to {REPLICAS_MAX}"
+        )
+    if command.replicas > 1 and record.spec.singleton is not None:
+        what = f"{record.id} is a singleton and cannot have {command.replicas} replicas"
+        raise CommandRejected("invalid_request", f"{what}; scale it to 1 or 0, or deploy it without `singleton`")
+    check_limits(record, command.replicas)
+    if command.replicas == record.spec.replicas:
+        return _nothing(record)
+    spec = msgspec.structs.replace(record.spec, replicas=command.replicas)
+    if not record.is_stopped:
+        check_quotas(state, {record.id: spec})
+    if spec.scale is not None:
+        return _scale_manually(state, at, record, command)
+    cause = f"scale {record.spec.replicas} to {command.replicas}"
+    new = next_revision(state, spec, record.current.template, cause, command)
+    change = add_revision(state, new, is_stopped=record.is_stopped)
+    touch_plans(state, at)
+    return HandlerResult(changes=(change, *retry_pre_deploy_job(state, record, command)))
+
+
+def _scale_manually(
+    state: ClusterState, at: StateRevision, record: ServiceRecord, command: ScaleService
+) -> HandlerResult:
+    """Set an autoscaled service's count without a new revision; autoscaling continues from there."""
+    scaling = ScalingRecord(at_ms=command.at_ms, reason="set manually", actor=command.actor)
+    rollout = new_rollout(record.spec, record.current.revision, command.at_ms, base_of(record))
+    if record.rollout.state is RolloutState.COMPLETED:
+        record = msgspec.structs.replace(record, rollout=rollout)
+    state.services[record.id] = with_replicas(record, command.replicas, scaling)
+    return _changed(state, at, record)
+
+
+def _set_stopped(state: ClusterState, at: StateRevision, command: StopService | StartService) -> HandlerResult:
+    record = _existing(state, command.service)
+    stop = isinstance(command, StopService)
+    if record.is_stopped == stop:
+        return _nothing(record)
+    if not stop:
+        check_quotas(state, {record.id: record.spec})
+    # No new revision: the spec is unchanged, and this must not become a rollback target.
+    rollout = new_rollout(record.spec, record.current.revision, command.at_ms, base_of(record))
+    rollout = msgspec.structs.replace(rollout, waits_for=record.rollout.waits_for)
+    state.services[record.id] = msgspec.structs.replace(
+        record, updated_at_ms=command.at_ms, is_stopped=stop, rollout=rollout
+    )
+    touch_plans(state, at)
+    change = ServiceChange(service=record.id, action=ChangeAction.UPDATE, revision=record.current.revision)
+    return HandlerResult(changes=(change, *retry_pre_deploy_job(state, record, command)))
+
+
+def _promote(state: ClusterState, at: StateRevision, command: PromoteService) -> HandlerResult:
+    record = _existing(state, command.service)
+    if not record.is_staged or record.rollout.state is not RolloutState.AWAITING:
+        why = {
+            RolloutState.PROGRESSING: "it is not healthy yet"
+            if record.is_staged
+            else "it is already replacing the previous revision",
+            RolloutState.FAILED: f"it failed: {record.rollout.message}",
+            RolloutState.COMPLETED: "it is complete",
+            RolloutState.AWAITING: "it is not a canary or blue-green rollout",
+        }[record.rollout.state]
+        number = record.current.revision
+        raise CommandRejected("conflict", f"revision {number} of {display_name(record.id)} cannot be promoted: {why}")
+    promote(state, record, command.at_ms)
+    return _changed(state, at, record)
+
+
+def promote(state: ClusterState, record: ServiceRecord, at_ms: WallMs) -> None:
+    """Advance a staged revision to its next canary step, or let it replace the previous revision."""
+    step = record.rollout.step + 1
+    rollout = msgspec.structs.replace(
+        record.rollout,
+        state=RolloutState.PROGRESSING,
+        step=step,
+        promoted_at_ms=at_ms if step >= len(steps_of(record.spec)) else None,
+        deadline_at_ms=deadline_of(record.spec, at_ms),
+        message="",
+        ended_at_ms=None,
+    )
+    state.services[record.id] = msgspec.structs.replace(record, updated_at_ms=at_ms, rollout=rollout)
+
+
+def steps_of(spec: ServiceSpec) -> tuple[int, ...]:
+    """Return the percentage of requests for each canary step."""
+    return spec.deploy.canary_steps if spec.deploy.strategy is DeployStrategy.CANARY else ()
+
+
+def _set_paused(state: ClusterState, at: StateRevision, command: PauseService | ResumeService) -> HandlerResult:
+    record = _existing(state, command.service)
+    pauses = isinstance(command, PauseService)
+    if record.rollout.is_paused == pauses:
+        return _nothing(record)
+    if pauses and record.rollout.state in {RolloutState.COMPLETED, RolloutState.FAILED}:
+        how = "is complete" if record.rollout.state is RolloutState.COMPLETED else "has failed"
+        name = display_name(record.id)
+        raise CommandRejected("conflict", f"{name} has no rollout to pause: revision {record.current.revision} {how}")
+    # Time spent paused does not count against the deadline.
+    rollout = msgspec.structs.replace(
+        record.rollout, is_paused=pauses, deadline_at_ms=deadline_of(record.spec, command.at_ms)
+    )
+    state.services[record.id] = msgspec.structs.replace(record, updated_at_ms=command.at_ms, rollout=rollout)
+    return _changed(state, at, record)
+
+
+def _set_maintenance(
+    state: ClusterState, at: StateRevision, command: BeginMaintenance | EndMaintenance
+) -> HandlerResult:
+    record = _existing(state, command.service)
+    wanted = None
+    if isinstance(command, BeginMaintenance):
+        check_text("the message", command.message, length_max=TEXT_MAX, may_be_empty=True)
+        since_ms = command.at_ms if record.maintenance is None else record.maintenance.since_ms
+        wanted = MaintenanceRecord(since_ms=since_ms, actor=command.actor, message=command.message)
+    if record.maintenance == wanted:
+        return _nothing(record)
+    state.services[record.id] = msgspec.structs.replace(record, maintenance=wanted)
+    touch(state, at)  # does not affect scheduling
+    return HandlerResult(
+        changes=(ServiceChange(service=record.id, action=ChangeAction.UPDATE, revision=record.current.revision),)
+    )
+
+
+def _changed(state: ClusterState, at: StateRevision, record: ServiceRecord) -> HandlerResult:
+    touch_plans(state, at)
+    change = ServiceChange(service=record.id, action=ChangeAction.UPDATE, revision=record.current.revision)
+    return HandlerResult(changes=(change,))
+
+
+def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService) -> HandlerResult:
+    record = _existing(state, command.service)
+    wanted = record.find(command.to)
+    name = display_name(record.id)
+    if wanted is None:
+        kept = ", ".join(str(one.revision) for one in record.revisions)
+        raise CommandRejected("not_found", f"{name} has no revision {command.to}; available: {kept}")
+    if wanted.revision == record.current.revision:
+        raise CommandRejected("conflict", f"{name} is already at revision {command.to}")
+    cause = f"rollback to {command.to}"
+    _check_routes(state, (SpecEntry(spec=wanted.spec, template=wanted.template),), [])
+    _check_secrets(state, wanted.spec)
+    check_quotas(state, {record.id: as_scaled(record, wanted.spec)})
+    # Reuse the revision's template, so that its running allocations are kept.
+    return _redeploy(state, at, record, wanted.spec, wanted.template, cause, command)
+
+
+def _remove(state: ClusterState, service: ServiceId, at_ms: WallMs) -> ServiceChange:
+    record, copies = _existing(state, service), state.allocations_of(service)
+    del state.services[service]
+    release_volumes(state, record.spec)
+    settle_waiting(state, record, at_ms, is_removed=True)
+    for job in jobs_of(state, record.spec):
+        _remove(state, job.id, at_ms)
+    if not copies:
+        state.removed.pop(service, None)
+    else:
+        used = {one.revision for one in copies}
+        before = state.removed.get(service)
+        all_revisions = (*(() if before is None else before.revisions), *record.revisions)
+        kept = tuple(one for one in all_revisions if one.revision in used or one is record.current)
+        state.removed[service] = RemovedSpec(service=service, revisions=kept)
+    for one in copies:
+        state.allocations[one.id] = msgspec.structs.replace(one, desired=DesiredStatus.STOPPED)
+    return ServiceChange(service=service, action=ChangeAction.REMOVE, revision=record.current.revision)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,0 +1,108 @@
+"""Queries about volumes: which nodes hold a replica's data, and which data is lost."""
+
+from typing import Final
+
+import msgspec
+
+from consensus.state.cluster import ClusterState
+from consensus.state.records import VolumeLocation
+from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.spec import ServiceSpec
+from orca.model.storage import Volume, local_volumes, pinned_volumes, volume_label
+
+STORAGE_SCHEMA: Final = 2
+"""The schema from which all kinds of storage, and their loss, are tracked."""
+
+
+class Loss(msgspec.Struct, frozen=True):
+    """Data that replica `slot` needs and that is gone from `location`."""
+
+    volume: Volume
+    slot: int
+    location: VolumeLocation
+
+
+def data_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: Volume) -> frozenset[NodeId]:
+    """Return the nodes where replica `slot` expects `volume`, including lost ones; empty if it may start anywhere.
+
+    A replica returns to where it wrote. An additional replica of a writer gets its own data. Any other replica joins
+    the services that already write to the volume, or goes to a reserved node.
+    """
+    record = state.volumes.get(volume.id)
+    if record is None:
+        return frozenset()
+    own = [home for home in record.homes if home.service == spec.id]
+    if own and not volume.mount.read_only:
+        return frozenset(home.node for home in own if home.slot == slot)
+    return frozenset(home.node for home in record.homes) or frozenset(one.node for one in record.locations)
+
+
+def losses_of(state: ClusterState, spec: ServiceSpec) -> list[Loss]:
+    """Return the lost data that keeps replicas of `spec` from starting."""
+    found = []
+    for slot in slots_of(spec):
+        for volume in local_volumes(spec, slot):
+            record = state.volumes.get(volume.id)
+            if record is None or not (lost := record.lost):
+                continue
+            nodes = lost.keys() & state.nodes.keys() if spec.is_global else data_nodes(state, spec, slot, volume)
+            if nodes <= lost.keys():
+                found += [Loss(volume, slot, lost[node]) for node in sorted(nodes)]
+    return found
+
+
+def may_reappear(state: ClusterState, loss: Loss, node: NodeId) -> bool:
+    """Return whether `node` could have the lost data: a remounted path, or the same host under a new identity."""
+    location, record = loss.location, state.nodes[node]
+    if location.node in state.nodes:
+        return location.node == node and bool(loss.volume.path)
+    if record.admitted_at_ms < (location.lost_at_ms or 0) or state.volumes[loss.volume.id].location(node):
+        return False
+    # Schema 1 kept no fingerprints, and any host may have unrelated files at a bind path.
+    return bool(location.fingerprint) or not loss.volume.path or location.node_name == record.name
+
+
+def slots_of(spec: ServiceSpec) -> range:
+    """Return the slots whose volumes a service needs: none without local data, else at least one."""
+    return range(max(1, spec.replicas) if local_volumes(spec) else 0)
+
+
+def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
+    """Describe why `spec` is blocked and how to resolve it; empty if no data is lost."""
+    facts = dict.fromkeys(
+        f"volume {one.volume.label} "
+        + ("is missing on" if one.location.node in state.nodes else "was on the removed node")
+        + f" {one.location.node_name}"
+        for one in losses_of(state, spec)
+    )
+    if not facts:
+        return ""
+    return (
+        f"data is lost: {'; '.join(facts)}. Restore it with `orca backup restore FILE --on NODE`, "
+        f"or start without the data: `orca start {display_name(spec.id)} --accept-empty`"
+    )
+
+
+def volumes_on(state: ClusterState, node: NodeId) -> dict[str, list[ServiceId]]:
+    """Return the labels of the volumes written on `node`, each with the deployed services that write to it."""
+    found: dict[str, dict[ServiceId, None]] = {}
+    for record in state.volumes.values():
+        for home in record.homes:
+            if home.node == node and node not in record.lost:
+                users = found.setdefault(volume_label(record.id, record.path), {})
+                service = state.services.get(home.service)
+                if service and any(one.id == record.id for one in pinned_volumes(service.spec, home.slot)):
+                    users[home.service] = None
+    for allocation in state.allocation_table.of_node(node).values():  # global services, and binds before schema 2
+        if allocation.service in state.services:
+            for volume in pinned_volumes(state.spec_of(allocation), allocation.slot):
+                found.setdefault(volume.label, {})[allocation.service] = None
+    return {label: sorted(users) for label, users in sorted(found.items())}
+
+
+def describe_volumes_on(state: ClusterState, node: NodeId) -> tuple[str, ...]:
+    """Return one line for each volume that would be lost with `node`."""
+    return tuple(
+        f"{label}, used by {', '.join(map(display_name, users)) or 'no service'}"
+        for label, users in volumes_on(state, node).items()
+    )

@@ -1,0 +1,215 @@
+"""The composition root: build the features from the lowest layer up, then start them in order.
+
+One nursery holds every task. Feature tasks are restarted when they fail. A failure of Raft, the mesh, the reconciler,
+the proxy or the API stops the node; its containers keep running and the next start adopts them.
+"""
+
+import os
+
+import trio
+
+from node.agent.node_info import announce, api_url, own_facts
+from node.agent.shutdown import drain_node, stop_when_left
+from node.alerts.event_retention import RetainedEvents
+from node.alerts.setup import alerts_feature
+from node.api.audit_writer import AuditTrail
+from node.api.authentication import Authenticator
+from node.api.caller import Caller
+from node.api.dispatcher import Dispatcher
+from node.api.server import Api, ApiAddresses, ApiListen
+from node.cluster.backup_setup import Backups
+from node.cluster.pki.setup import StartupTrust
+from node.cluster.setup import ClusterServices
+from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.observed_state_watch import WatchedObservedTable
+from node.core.supervisor import start_supervised
+from node.feature import Counters, Feature, NodeContext
+from node.ingress.setup import Ingress
+from node.mesh.stream_purpose import Purpose
+from node.monitoring.setup import Monitored, Monitoring
+from node.network.setup import Network
+from node.proxy.ingress_startup import make_proxy, open_ingress
+from node.proxy.server import ProxyServer
+from node.services.setup import Services
+from node.store.blobs import BlobStore
+from node.store.data_directory import DataDirectory
+from node.store.event_log import EventLog
+from node.store.event_recorder import EventRecorder
+from node.store.lmdb_environment import Environment
+from node.store.node_identity import Identity
+from node.store.raft_log_store import FileLogStore
+from node.workloads.local_logs_exec import LocalAllocations
+from node.workloads.runtime_factory import Runtimes
+from node.workloads.setup import Workloads
+from orca.client.node_discovery import SOCKET_NAME
+from orca.config import NodeConfig
+from orca.model.core_api_view import IngressView, NodeView
+from orca.model.event import EventKind
+
+
+class Agent:
+    """One node. Setting `stop` shuts it down gracefully."""
+
+    def __init__(
+        self, config: NodeConfig, directory: DataDirectory, log: FileLogStore, started: StartupTrust, stop: trio.Event
+    ) -> None:
+        self._stop = stop
+        context = self._context = self._build_context(config, directory, log.environment, started.identity)
+        clock = context.clock
+        self._started_at_ms = clock.wall()
+        self._ingress_views: tuple[IngressView, ...] = ()
+        self._api_url = ""
+        cluster = ClusterServices(context, log, started, own_facts(context.identity, config), stop.set)
+        self._cluster: ClusterServices = cluster
+        proxy = self._proxy = make_proxy(config, context.data_path, clock, context.rng())
+        runtimes = Runtimes(context, proxy, lambda: cluster.replica.state)
+        local = LocalAllocations(context.identity.node, clock, cluster.replica, context.observed, runtimes.by_kind)
+        backups = Backups(context, cluster, runtimes.volumes, runtimes.binds, local.exec)
+        network = self._network = Network(context, cluster, runtimes.docker, proxy.activity)
+        ingress = self._ingress = Ingress(context, cluster, proxy, network)
+        workloads = self._workloads = Workloads(
+            context,
+            cluster,
+            runtimes,
+            local,
+            restores=backups.volumes.restores,
+            traffic=ingress,
+            connect=network.remote.connect,
+        )
+        gate = Authenticator(cluster.tokens, clock.now, owner_uid=os.getuid(), trusts_loopback=config.trusts_loopback)
+        monitored = Monitored(
+            proxy=proxy,
+            gpus=workloads.gpus,
+            measure_replicas=local.measure,
+            backup_overdue_s=backups.service.overdue_s,
+            engine_root=None if runtimes.docker is None else runtimes.docker.data_root,
+            network=network,
+            token_guard=gate.limiter,
+            counters=self._counters,
+        )
+        monitoring = Monitoring(context, cluster, monitored)
+        services = self._services = Services(
+            context,
+            cluster,
+            workloads,
+            monitoring,
+            retention=RetainedEvents,
+            describe_node=self._describe,
+            serve_as=self._serve_as,
+        )
+        proxy.activity.wanted.subscribe(services.scale_from_zero.wanted)
+        self._features = [
+            cluster.feature(),
+            backups.feature(),
+            network.feature(),
+            ingress.feature(),
+            workloads.feature(),
+            monitoring.feature(),
+            services.feature(),
+            alerts_feature(context, cluster, workloads, monitoring, services.queries, services.operations),
+        ]
+        trail = AuditTrail(clock, context.ids, cluster.replica.propose)
+        routes = [route for feature in self._features for route in feature.routes]
+        dispatcher = Dispatcher(
+            routes,
+            cluster.reader,
+            trail,
+            cluster.peers,
+            check_member=cluster.removal.check,
+            tracer=monitoring.telemetry.tracer,
+        )
+        self._api = Api(dispatcher, gate)
+        self._features.append(Feature(tasks={"audit": trail.run}, counters={"api_requests": dispatcher.counts}))
+
+    @property
+    def proxy(self) -> ProxyServer:
+        """The ingress proxy."""
+        return self._proxy
+
+    async def run(self, task_status: trio.TaskStatus[NodeView], proxy_nursery: trio.Nursery | None = None) -> None:
+        """Start everything in dependency order, and run until `stop` is set.
+
+        Given a `proxy_nursery`, the proxy keeps serving its open connections there afterwards.
+        """
+        context, cluster, features = self._context, self._cluster, self._features
+        ports = await open_ingress(context.config)
+        self._ingress_views = ports.views
+        async with trio.open_nursery() as nursery:
+            await nursery.start(context.events.run)
+            await nursery.start(self._network.remote.run)
+            handlers = {purpose: serve for feature in features for purpose, serve in feature.mesh_handlers.items()}
+            streams = {Purpose.API: self._api.serve_node, Purpose.TUNNEL: self._network.remote.serve}
+            await cluster.start_network(nursery, handlers, streams)
+            for feature in features:
+                start_supervised(nursery, context.record, feature.early_tasks)
+            await nursery.start(cluster.replica.run)
+            context.record(EventKind.NODE_STARTED, f"{context.identity.name} started")
+            await self._workloads.start(nursery)
+            cluster.go_live()
+            start_supervised(nursery, context.record, self._workloads.runtime_tasks())
+            await (proxy_nursery or nursery).start(self._proxy.serve, ports.listeners, ports.tls_listeners)
+            await self._start_api(nursery)
+            self._ingress.routes.route_webhooks(await nursery.start(self._services.webhook_listener.run))
+            for feature in features:
+                start_supervised(nursery, context.record, feature.tasks)
+            nursery.start_soon(stop_when_left, cluster.membership.left, self._stop)
+            cluster.local_node.update(api=self._api_url)
+            view = self._describe()
+            announce(view, cluster.addresses.mesh)
+            task_status.started(view)
+            await self._stop.wait()
+            await drain_node(cluster.local_node, self._ingress, self._proxy)
+            nursery.cancel_scope.cancel()
+        if cluster.has_left:
+            await self._network.uninstall()
+
+    def _build_context(
+        self, config: NodeConfig, directory: DataDirectory, environment: Environment, identity: Identity
+    ) -> NodeContext:
+        clock = SystemClock()
+        events = EventLog(environment, identity.node, RetainedEvents, keep=config.store.events_kept)
+        return NodeContext(
+            config=config,
+            identity=identity,
+            clock=clock,
+            ids=SystemIds(),
+            data_path=directory.path,
+            environment=environment,
+            blobs=BlobStore(directory.blobs_path),
+            events=events,
+            record=EventRecorder(events, clock, lambda: self._cluster.replica.state.schema),
+            observed=WatchedObservedTable(clock.wall),
+        )
+
+    async def _start_api(self, nursery: trio.Nursery) -> None:
+        config = self._context.config
+        listen = ApiListen(
+            host=config.api_host,
+            port=config.api_port and config.api_port + config.port_offset,
+            socket_path=str(self._context.data_path / SOCKET_NAME),
+            names=config.api.names,
+            tls=self._cluster.trust.credentials.web_context if config.has_api_tls else None,
+        )
+        addresses: ApiAddresses = await nursery.start(self._api.serve, listen)
+        if addresses.tcp:
+            self._api_url = api_url(*addresses.tcp[0], config.gossip.advertise, is_tls=config.has_api_tls)
+
+    async def _serve_as(
+        self, caller: Caller, path: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        await self._api.serve_as(caller, path, task_status=task_status)
+
+    def _counters(self) -> Counters:
+        return {name: counts for feature in self._features for name, counts in feature.counters.items()}
+
+    def _describe(self) -> NodeView:
+        replica = self._cluster.replica
+        return NodeView(
+            facts=self._cluster.local_node.facts,
+            is_leader=replica.is_leader,
+            allocations=len(replica.state.allocation_table.of_node(self._context.identity.node)),
+            started_at_ms=self._started_at_ms,
+            api=self._api_url,
+            ingress=self._ingress_views,
+            data_dir=str(self._context.data_path),
+        )

@@ -1,0 +1,164 @@
+"""The node process: startup, signal handling and shutdown."""
+
+import os
+import resource
+import signal
+import socket
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import structlog
+import trio
+
+from node.agent.agent import Agent
+from node.agent.reload import finish_connections_in_child, reap_predecessors
+from node.cluster.pki.setup import StartupTrust
+from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.listen_addresses import with_addresses
+from node.core.logging import configure_logging
+from node.proxy.socket_handoff import socket_handoff
+from node.store.data_directory import DataDirectory
+from node.store.lmdb_environment import Environment
+from node.store.node_identity import check_not_half_restored, read_identity
+from node.store.raft_log_store import FileLogStore
+from orca.client.node_discovery import default_data_dir
+from orca.config import NodeConfig
+from orca.model.backup import RestoreOptions
+from orca.model.core_api_view import NodeView
+from orca.model.join_token import JoinOptions
+
+_log = structlog.get_logger("orca.node")
+_ServeNode = Callable[..., Awaitable[None]]
+CLOSE_UNCLAIMED_S: Final = 10.0
+"""Delay before closing inherited listeners that no service has claimed; services claim theirs soon after startup."""
+
+
+def run_node(
+    config: NodeConfig,
+    announce: Callable[[NodeView], None] = lambda _: None,
+    join: JoinOptions | None = None,
+    restore: RestoreOptions | None = None,
+) -> None:
+    """Run a node in this process until SIGTERM or Ctrl-C. `announce` receives its description once it is ready.
+
+    The node drains its clients before it stops; a second signal skips that. On SIGUSR2 it drains and re-executes the
+    installed program in the same process, keeping the ingress ports and their connections open.
+
+    `join` first joins a cluster; `restore` first restores one from a backup. Startup failures raise errors from
+    `orca.errors`: a locked or corrupt data directory, a port in use, a rejected join or backup.
+    """
+    assert __debug__, "cannot run under python -O: the node relies on assertions to stop on inconsistent state"
+    configure_logging(config.log_format)
+    # Memory holds the cluster's keys, so a crash must not write a core dump.
+    resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
+    # systemd and most shells default to 1,024 files: 500 clients would leave none for the Raft log and the mesh.
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    if socket_handoff().is_reload:
+        reap_predecessors()
+    try:
+        trio.run(_run_until_signalled, partial(serve_node, config, join=join, restore=restore), announce)
+    except Exception:
+        if not socket_handoff().has_successor:
+            raise
+        _log.exception("failed to stop cleanly; reloading anyway")
+    if socket_handoff().has_successor:
+        socket_handoff().reexec()
+
+
+async def join_node(config: NodeConfig, join: JoinOptions) -> None:
+    """Join the cluster and initialize the data directory of `config`, without starting the node."""
+    from node.cluster.pki.join_client import join_cluster
+
+    configure_logging(config.log_format)
+    with (
+        DataDirectory.open(data_dir_of(config)) as directory,
+        Environment.open(directory, map_bytes_max=config.store.map_bytes_max) as environment,
+    ):
+        name = config.name or socket.gethostname()
+        await join_cluster(config, join, environment, SystemClock(), SystemIds(), name)
+
+
+async def _run_until_signalled(serve: _ServeNode, announce: Callable[[NodeView], None]) -> None:
+    told = trio.Event()
+    async with trio.open_nursery() as nursery:
+        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGUSR2) as signals:
+            started = trio.Event()
+            nursery.start_soon(_serve, partial(serve, told=told), nursery.cancel_scope, announce, started)
+            nursery.start_soon(_close_unclaimed_listeners, started)
+            async for number in signals:
+                is_second, heir = told.is_set(), number == signal.SIGUSR2
+                socket_handoff().has_successor = heir
+                told.set()
+                _log.info(
+                    "reloading" if heir else "shutting down; containers keep running",
+                    signal=signal.Signals(number).name,
+                )
+                if is_second or not started.is_set():
+                    break
+            nursery.cancel_scope.cancel()
+
+
+async def _close_unclaimed_listeners(started: trio.Event) -> None:
+    await started.wait()
+    await trio.sleep(CLOSE_UNCLAIMED_S)
+    socket_handoff().close_rest()
+
+
+async def _serve(
+    serve: _ServeNode, scope: trio.CancelScope, announce: Callable[[NodeView], None], started: trio.Event
+) -> None:
+    try:
+        async with trio.open_nursery() as nursery:
+            announce(await nursery.start(partial(serve, proxy_nursery=nursery)))
+            started.set()
+    finally:
+        scope.cancel()
+
+
+def data_dir_of(config: NodeConfig) -> Path:
+    """Return the data directory of a node with `config`."""
+    return Path(config.data_dir).absolute() if config.data_dir else default_data_dir(os.environ)
+
+
+async def serve_node(
+    config: NodeConfig,
+    *,
+    join: JoinOptions | None = None,
+    restore: RestoreOptions | None = None,
+    told: trio.Event | None = None,
+    proxy_nursery: trio.Nursery | None = None,
+    task_status: trio.TaskStatus[NodeView] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Run a node until it is cancelled, or until `told` is set and it has shut down.
+
+    Reports its description through `task_status` once it is ready. `join` first joins a cluster; `restore` first
+    restores one from a backup. A reload needs `proxy_nursery`, in which the proxy outlives the rest of the node; it is
+    cancelled at the end.
+    """
+    with (
+        DataDirectory.open(data_dir_of(config)) as directory,
+        Environment.open(directory, map_bytes_max=config.store.map_bytes_max) as environment,
+    ):
+        clock, ids = SystemClock(), SystemIds()
+        name = config.name or socket.gethostname()
+        # A reload repeats the command line, whose join token has usually expired by then.
+        if join is not None and not (socket_handoff().is_reload and read_identity(environment) is not None):
+            from node.cluster.pki.join_client import join_cluster
+
+            await join_cluster(config, join, environment, clock, ids, name)
+        if restore is not None:
+            from node.cluster.backup.restore import restore_cluster
+
+            await restore_cluster(config, restore, directory, environment, clock, ids, name)
+        check_not_half_restored(environment)
+        config = with_addresses(config)
+        started = StartupTrust(config, environment, clock, ids, name)
+        with FileLogStore.open(environment) as log:
+            agent = Agent(config, directory, log, started, trio.Event() if told is None else told)
+            await agent.run(task_status, proxy_nursery)
+    if proxy_nursery is not None:
+        await finish_connections_in_child(agent.proxy, config.proxy.reload_timeout_s)
+        proxy_nursery.cancel_scope.cancel()

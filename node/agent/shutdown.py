@@ -1,0 +1,48 @@
+"""Graceful shutdown: drain the node first, so that no request fails.
+
+WebAssembly replicas exit with the node, containers without a tunnel are reached through it, and its host may be
+shutting down too. The node therefore announces that it accepts no requests, and its peers drain the replicas that
+depend on it as if they were stopping. It serves its own clients until then, and finishes their last requests.
+"""
+
+from typing import Final
+
+import structlog
+import trio
+
+from node.cluster.fact_publisher import LocalNode
+from node.ingress.setup import Ingress
+from node.proxy.server import ProxyServer
+from node.proxy.socket_handoff import socket_handoff
+
+_log = structlog.get_logger("orca.node")
+LEFT_LINGER_S: Final = 0.5
+"""Time to respond to the leave request."""
+
+
+async def stop_when_left(left: trio.Event, stop: trio.Event) -> None:
+    """Stop the node after it has left the gossip pool (`serf leave`), as a Serf agent does."""
+    await left.wait()
+    _log.info("left the gossip pool, shutting down; containers keep running")
+    await trio.sleep(LEFT_LINGER_S)
+    stop.set()
+
+
+async def drain_node(node: LocalNode, ingress: Ingress, proxy: ProxyServer) -> None:
+    """Return once no request depends on this node, or after the proxy's stop timeout."""
+    began_at = trio.current_time()
+    ends_at = began_at + proxy.limits.stop_timeout_s
+    node.update(takes_requests=False)
+    copies = ingress.routes.local_targets()
+    if copies:
+        with trio.CancelScope(deadline=ends_at):
+            await ingress.cluster_drain.drain_all(copies[0], proxy.limits.stop_timeout_s, copies[1:])
+    told_s = trio.current_time() - began_at
+    # A long-lived connection, such as a WebSocket from another node, may have used up the timeout.
+    await proxy.shut_down(max(0.0, ends_at - trio.current_time()), socket_handoff().keep_for_successor)
+    _log.info(
+        "drained client connections",
+        others_s=round(told_s, 2),
+        seconds=round(trio.current_time() - began_at, 2),
+        cut_off=proxy.stats().in_flight,
+    )

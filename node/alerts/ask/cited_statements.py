@@ -1,0 +1,127 @@
+"""Build statements that cite their evidence. No I/O."""
+
+import shlex
+from collections.abc import Iterable
+from typing import Final
+
+from node.alerts.ask.fact_types import Facts
+from node.core.redaction import QUOTE_CHARACTERS_MAX, quotable
+from orca.model.alert import AlertView
+from orca.model.ask_view import Citation, CitationKind, Statement
+from orca.model.event import EventKind, NodeEvent
+from orca.model.timeseries import SeriesPoint, SeriesView
+from orca.model.units import WallMs, format_duration
+
+CURRENT_MS: Final = 300_000
+USER_ACTIONS: Final = frozenset(
+    {
+        EventKind.SERVICE_DEPLOYED,
+        EventKind.SERVICE_SCALED,
+        EventKind.SERVICE_STOPPED,
+        EventKind.SERVICE_STARTED,
+        EventKind.SERVICE_RESTARTED,
+        EventKind.SERVICE_ROLLED_BACK,
+        EventKind.SERVICE_REMOVED,
+        EventKind.ROLLOUT_PROMOTED,
+        EventKind.ROLLOUT_PAUSED,
+        EventKind.ROLLOUT_RESUMED,
+    }
+)
+"""Events for user actions on a service, such as `web was deployed by token:ci, revision 3`."""
+
+
+def ago(facts: Facts, at_ms: int) -> str:
+    """Format a past time, as in `12m ago`."""
+    return f"{format_duration(max(0, facts.now_ms - at_ms) // 1000)} ago"
+
+
+def state_statement(facts: Facts, text: str, what: str, command: str) -> Statement:
+    """Return a statement that cites the current state; `what` names the source."""
+    return Statement(
+        text=text, citation=Citation(kind=CitationKind.STATE, text=what, at_ms=facts.now_ms), command=command
+    )
+
+
+def safe_message(event: NodeEvent) -> str:
+    """Return the event's message, safe to display. User actions contain only validated names and skip redaction."""
+    if event.kind in USER_ACTIONS:
+        return "".join(one if one.isprintable() else " " for one in event.message)[:QUOTE_CHARACTERS_MAX]
+    return quotable(event.message)
+
+
+def event_statement(facts: Facts, text: str, event: NodeEvent, command: str) -> Statement:
+    """Return a statement that quotes an event."""
+    return Statement(
+        text=text,
+        citation=Citation(
+            kind=CitationKind.EVENT,
+            text=safe_message(event),
+            at_ms=event.at_ms,
+            node=facts.node_name(event.node),
+        ),
+        command=command,
+    )
+
+
+def metric_statement(text: str, series: SeriesView, point: SeriesPoint, command: str) -> Statement:
+    """Return a statement that cites a metric sample."""
+    return Statement(
+        text=text,
+        citation=Citation(
+            kind=CitationKind.FIGURE,
+            text=f"{series.figure} {point.peak:.6g}",
+            at_ms=WallMs(point.at_s * 1000),
+            node=series.node_name or series.node,
+        ),
+        command=command,
+    )
+
+
+def resolved_statement(facts: Facts, alert: AlertView) -> Statement:
+    """Return a statement about a resolved alert."""
+    assert alert.resolved_at_ms is not None, "the alert is still firing"
+    (said,) = alert_statements(alert, has_cause=False)
+    text = f"{alert.facts[0]} Resolved {format_duration((facts.now_ms - alert.resolved_at_ms) // 1000)} ago."
+    return Statement(text=text, citation=said.citation, command=said.command)
+
+
+def alert_statements(alert: AlertView, *, has_cause: bool = True) -> list[Statement]:
+    """Return statements for an alert's headline and its most likely cause."""
+    shown = shlex.join(("orca", "alerts", "show", alert.id))
+    citation = Citation(
+        kind=CitationKind.ALERT, text=alert.quotes[0] if alert.quotes else alert.id, at_ms=alert.last_ms
+    )
+    found = [Statement(text=alert.facts[0], citation=citation, command=shown)]
+    for cause in alert.causes[:1] if has_cause else ():
+        text = f"Possible cause: {cause.cause} ({cause.because})."
+        found.append(
+            Statement(text=text, citation=Citation(kind=CitationKind.ALERT, text=alert.id), command=cause.command)
+        )
+    return found
+
+
+def series_of(facts: Facts, figure: str, **subject: object) -> list[SeriesView]:
+    """Return the non-empty series of metric `figure` whose fields match `subject`."""
+    return [
+        one
+        for one in facts.series
+        if one.figure == figure and one.points and all(getattr(one, key) == value for key, value in subject.items())
+    ]
+
+
+def worst(series: Iterable[SeriesView], *, is_low: bool = False) -> tuple[SeriesView, SeriesPoint] | None:
+    """Return the most extreme point and its series."""
+    found = [(one, point) for one in series for point in one.points]
+    if is_low:
+        return min(found, key=lambda one: one[1].mean, default=None)
+    return max(found, key=lambda one: one[1].peak, default=None)
+
+
+def is_current(facts: Facts, series: SeriesView) -> bool:
+    """Return whether `series` has recent points. Series of removed replicas are kept for days."""
+    return series.points[-1].at_s * 1000 >= facts.now_ms - CURRENT_MS
+
+
+def newest(series: SeriesView) -> SeriesPoint:
+    """Return the last point of `series`."""
+    return series.points[-1]

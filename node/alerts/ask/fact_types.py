@@ -1,0 +1,96 @@
+"""The data that answers are built from, which the endpoint gathers as the topic requires. No I/O."""
+
+import enum
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from node.alerts.ask.topics import Topic
+from orca.model.alert import AlertState, AlertView
+from orca.model.core_api_view import NodeView, ServiceView
+from orca.model.event import NodeEvent
+from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.member_view import MemberView
+from orca.model.placement_and_drain_view import WhyReply
+from orca.model.quorum_view import QuorumReply
+from orca.model.spec import ServiceSpec
+from orca.model.timeseries import SeriesView
+from orca.model.units import WallMs
+
+
+class SeriesNeed(enum.Enum):
+    """Time series that a topic needs. They are expensive, because every node is queried."""
+
+    TRAFFIC = "of services, as proxies answered for them"
+    USE = "of copies"
+    COMPUTERS = "of nodes"
+
+
+NEEDS: Final[Mapping[Topic, frozenset[SeriesNeed]]] = {
+    Topic.SLOW: frozenset({SeriesNeed.TRAFFIC, SeriesNeed.USE, SeriesNeed.COMPUTERS}),
+    Topic.ERRORS: frozenset({SeriesNeed.TRAFFIC}),
+    Topic.MEMORY: frozenset({SeriesNeed.USE, SeriesNeed.COMPUTERS}),
+    Topic.CPU: frozenset({SeriesNeed.USE, SeriesNeed.COMPUTERS}),
+    Topic.SPACE: frozenset({SeriesNeed.COMPUTERS}),
+    Topic.GPU: frozenset({SeriesNeed.COMPUTERS}),
+    Topic.CERTIFICATES: frozenset({SeriesNeed.COMPUTERS}),
+}
+
+
+class Facts(msgspec.Struct, frozen=True, kw_only=True):
+    """The cluster as of `now_ms`. `whys` and `specs` cover only the services named in the question.
+
+    `series` cover the question's time range; `events` and `alerts` go back as far as the event logs do.
+    """
+
+    now_ms: WallMs
+    services: tuple[ServiceView, ...] = ()
+    nodes: tuple[NodeView, ...] = ()
+    members: tuple[MemberView, ...] = ()
+    alerts: tuple[AlertView, ...] = ()
+    events: tuple[NodeEvent, ...] = ()
+    series: tuple[SeriesView, ...] = ()
+    whys: Mapping[ServiceId, WhyReply] = {}
+    specs: Mapping[ServiceId, ServiceSpec] = {}
+    quorum: QuorumReply | None = None
+
+    def node_name(self, node: NodeId) -> str:
+        """Return the display name of `node`."""
+        known = (one.facts.name for one in self.nodes if one.facts.id == node)
+        return next(known, None) or next((one.name for one in self.members if one.id == node), str(node))
+
+    def service(self, service: ServiceId) -> ServiceView | None:
+        """Return the service, or None if it has since been removed."""
+        return next((one for one in self.services if one.id == service), None)
+
+    def alerts_of(self, service: ServiceId) -> tuple[AlertView, ...]:
+        """Return the firing alerts of `service`."""
+        return tuple(one for one in self.firing if one.service == service)
+
+    @property
+    def firing(self) -> tuple[AlertView, ...]:
+        """All firing alerts."""
+        return tuple(one for one in self.alerts if one.state is AlertState.FIRING)
+
+    def resolved_since(self, span_s: int | None, service: ServiceId | None = None) -> tuple[AlertView, ...]:
+        """Return the alerts resolved in the last `span_s`, optionally for one service; none if `span_s` is None."""
+        if span_s is None:
+            return ()
+        begin_ms = self.now_ms - span_s * 1000
+        return tuple(
+            one
+            for one in self.alerts
+            if one.resolved_at_ms is not None
+            and one.resolved_at_ms >= begin_ms
+            and (service is None or one.service == service)
+        )
+
+    def since(self, span_s: int) -> tuple[NodeEvent, ...]:
+        """Return the events of the last `span_s`, newest first."""
+        return tuple(one for one in reversed(self.events) if one.at_ms >= self.now_ms - span_s * 1000)
+
+
+def name_of(service: ServiceView | ServiceId) -> str:
+    """Return the display name of a service."""
+    return display_name(service.id if isinstance(service, ServiceView) else service)

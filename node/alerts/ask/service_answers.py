@@ -1,0 +1,204 @@
+"""Informational answers about a service: location, uptime, version, usage and changes. No I/O."""
+
+from typing import Final
+
+from node.alerts.ask.cited_statements import (
+    USER_ACTIONS,
+    ago,
+    event_statement,
+    is_current,
+    metric_statement,
+    newest,
+    safe_message,
+    series_of,
+    state_statement,
+    worst,
+)
+from node.alerts.ask.fact_types import Facts, name_of
+from node.alerts.ask.question_parser import Question, span_text
+from node.alerts.ask.topics import Topic
+from node.alerts.ask.troubleshooting import describe_state, last_change, limits, readiness
+from node.core.event_identity import has_actor
+from orca.model.ask_view import Statement
+from orca.model.core_api_view import ServiceView
+from orca.model.event import EventKind, NodeEvent
+from orca.model.ids import ServiceId, display_name
+from orca.model.units import format_bytes, format_cpu, format_duration
+
+CHANGED_S: Final = 86_400
+USED_S: Final = 3600
+EVENTS_MAX: Final = 8
+COPIES_MAX: Final = 8
+_CHANGED: Final = USER_ACTIONS | {EventKind.ROLLOUT_FAILED, EventKind.ROLLOUT_COMPLETED, EventKind.ALLOCATION_PLACED}
+_NODE_CHANGES: Final = frozenset(
+    {
+        EventKind.MEMBER_JOINED,
+        EventKind.MEMBER_FAILED,
+        EventKind.MEMBER_LEFT,
+        EventKind.NODE_REMOVED,
+        EventKind.GROUP_CHANGED,
+        EventKind.FIGURE_EXCEEDED,
+        EventKind.RUNTIME_DOWN,
+    }
+)
+
+
+def describe_service(question: Question, facts: Facts, service: ServiceView) -> list[Statement]:
+    """Answer a question about `service` according to its topic."""
+    match question.topic:
+        case Topic.WHERE:
+            return where(facts, service)
+        case Topic.PLACEMENT:
+            return placement(facts, service)
+        case Topic.SINCE:
+            return since(facts, service)
+        case Topic.VERSION:
+            text = f"{name_of(service)} is at revision {service.revision}: {service.workload}."
+            return [state_statement(facts, text, f"status of {name_of(service)}", f"orca history {name_of(service)}")]
+        case Topic.ADDRESS:
+            return addresses(facts, service)
+        case Topic.MEMORY | Topic.CPU:
+            return usage(facts, service, question.topic, question.span(USED_S))
+        case _:
+            return readiness(facts, service)
+
+
+def authors(facts: Facts, service: ServiceId | None, span_s: int | None) -> list[Statement]:
+    """Report who made the latest changes, newest first."""
+    events = [one for one in _events_of(facts, service, span_s) if one.kind in USER_ACTIONS and has_actor(one)]
+    if not events:
+        name = "any service" if service is None else name_of(service)
+        text = f"No recorded event shows who changed {name}."
+        return [state_statement(facts, text, "events", "orca audit")]
+    return [_change_statement(facts, one) for one in events[:3]]
+
+
+def changes(facts: Facts, service: ServiceId | None, span_s: int) -> list[Statement]:
+    """Report the changes to a service, or to all services and nodes, newest first."""
+    kinds = _CHANGED if service is not None else USER_ACTIONS | _NODE_CHANGES | {EventKind.ROLLOUT_FAILED}
+    events = [one for one in _events_of(facts, service, span_s) if one.kind in kinds]
+    name = "any service or node" if service is None else name_of(service)
+    if not events:
+        text = f"No changes to {name} {span_text(span_s)}."
+        return [
+            state_statement(facts, text, "events", "orca events" + ("" if service is None else f" --service {name}"))
+        ]
+    found = [_change_statement(facts, one) for one in events[:EVENTS_MAX]]
+    if len(events) > EVENTS_MAX:
+        text = f"There were {len(events) - EVENTS_MAX} earlier changes {span_text(span_s)}."
+        command = "orca events" + ("" if service is None else f" --service {name}")
+        found.append(state_statement(facts, text, "events", f"{command} --limit 100"))
+    return found
+
+
+def where(facts: Facts, service: ServiceView) -> list[Statement]:
+    """Report the node of each replica."""
+    name = name_of(service)
+    copies = [one for one in service.allocations if one.desired.value == "running"]
+    if not copies:
+        return [
+            state_statement(facts, f"No replicas of {name} are running.", f"replicas of {name}", f"orca why {name}"),
+            *readiness(facts, service),
+        ]
+    found = []
+    for copy in copies[:COPIES_MAX]:
+        text = (
+            f"{name}.{copy.slot + 1} is on {copy.node_name or facts.node_name(copy.node)} and {describe_state(copy)}."
+        )
+        found.append(state_statement(facts, text, f"replica {copy.id}", f"orca ps {name}"))
+    if len(copies) > COPIES_MAX:
+        found.append(
+            state_statement(
+                facts, f"{len(copies) - COPIES_MAX} more are running.", f"replicas of {name}", f"orca ps {name}"
+            )
+        )
+    return found
+
+
+def placement(facts: Facts, service: ServiceView) -> list[Statement]:
+    """Explain the placement of each replica, and which nodes are ineligible."""
+    name, why = name_of(service), facts.whys.get(service.id)
+    found = readiness(facts, service)
+    if why is None:
+        return found
+    command = f"orca why {name}"
+    for copy in why.copies[:COPIES_MAX]:
+        text = f"{name}.{copy.slot + 1} on {copy.node_name}: {copy.reason.removesuffix('.')}."
+        found.append(state_statement(facts, text, f"placement of {name}", command))
+    for node in [one for one in why.nodes if one.refusal][:COPIES_MAX]:
+        text = f"{node.name} cannot run another replica of {name}: {node.refusal.removesuffix('.')}."
+        found.append(state_statement(facts, text, f"placement of {name}", command))
+    return found
+
+
+def since(facts: Facts, service: ServiceView) -> list[Statement]:
+    """Report when the replicas, the current revision and any alerts started."""
+    name = name_of(service)
+    found = []
+    for copy in [one for one in service.allocations if one.desired.value == "running"][:COPIES_MAX]:
+        if copy.started_at_ms is not None:
+            text = f"{name}.{copy.slot + 1} started {ago(facts, copy.started_at_ms)}."
+            found.append(state_statement(facts, text, f"replica {copy.id}", f"orca ps {name}"))
+    text = f"The rollout of {name} revision {service.revision} started {ago(facts, service.rollout.started_at_ms)}."
+    found.append(state_statement(facts, text, f"rollout of {name}", f"orca history {name}"))
+    for alert in facts.alerts_of(service.id)[:2]:
+        text = f"{alert.facts[0]} The alert started {ago(facts, alert.since_ms)}."
+        found.append(state_statement(facts, text, alert.id, f"orca alerts show {alert.id}"))
+    return found
+
+
+def addresses(facts: Facts, service: ServiceView) -> list[Statement]:
+    """Report the routes and ports of a service."""
+    name = name_of(service)
+    routes = [f"{one.domain or '*'}{one.path}" for one in service.routes]
+    text = (
+        f"{name} is served at {', '.join(routes)}."
+        if routes
+        else f"{name} has no domain, so the ingress does not expose it."
+    )
+    found = [state_statement(facts, text, f"routes of {name}", f"orca ps {name}")]
+    for copy in service.allocations:
+        for one in copy.endpoints if copy.desired.value == "running" else ():
+            text = f"{name}.{copy.slot + 1} serves port {one.port} at {one.host}:{one.host_port} on its node."
+            found.append(state_statement(facts, text, f"replica {copy.id}", f"orca ps {name}"))
+    return found[:COPIES_MAX]
+
+
+def usage(facts: Facts, service: ServiceView, topic: Topic, span_s: int) -> list[Statement]:
+    """Report the current and peak usage of each replica, and the limit."""
+    name, spec = name_of(service), facts.specs.get(service.id)
+    is_memory = topic is Topic.MEMORY
+    figure, amount = ("memory_bytes", format_bytes) if is_memory else ("cpu_milli", format_cpu)
+    what = "of memory" if is_memory else "cores"
+    series = series_of(facts, figure, service=service.id)
+    command = f"orca stats {name} --since {format_duration(span_s)}"
+    if not series:
+        return [state_statement(facts, f"No metrics for {name} {span_text(span_s)}.", f"no data for {figure}", command)]
+    found = []
+    for one in [one for one in series if is_current(facts, one)][:COPIES_MAX]:
+        last, highest = newest(one), worst([one])
+        assert highest is not None, "a non-empty series has a maximum"
+        text = (
+            f"{name}.{(one.slot or 0) + 1} uses {amount(round(last.mean))} {what}, with a peak of "
+            f"{amount(round(highest[1].peak))} {span_text(span_s)}."
+        )
+        found.append(metric_statement(text, one, highest[1], command))
+    limit = None if spec is None else spec.resources.memory_bytes if is_memory else spec.resources.cpu_milli
+    text = (
+        f"Each replica of {name} is limited to {amount(limit)} {what}."
+        if limit
+        else f"{name} has no {'memory' if is_memory else 'CPU'} limit."
+    )
+    found.append(state_statement(facts, text, f"spec of {name}", f"orca history {name}"))
+    return found + limits(facts, service.id) + last_change(facts, service.id, CHANGED_S)
+
+
+def _events_of(facts: Facts, service: ServiceId | None, span_s: int | None) -> list[NodeEvent]:
+    events = facts.since(span_s) if span_s is not None else tuple(reversed(facts.events))
+    return [one for one in events if service is None or one.service == service]
+
+
+def _change_statement(facts: Facts, event: NodeEvent) -> Statement:
+    text = f"{safe_message(event).removesuffix('.')}, {ago(facts, event.at_ms)}."
+    command = "orca events" if event.service is None else f"orca history {display_name(event.service)}"
+    return event_statement(facts, text, event, command)

@@ -1,0 +1,130 @@
+"""Question topics and the keywords that identify them. No I/O."""
+
+import enum
+import re
+from typing import Final
+
+
+class Topic(enum.Enum):
+    """The kind of question. The values appear in API responses and must not change."""
+
+    AUTHOR = "who changed it"
+    LEADER = "who decides"
+    CERTIFICATES = "certificates"
+    SPACE = "disk space"
+    RESTARTS = "restarts"
+    MEMORY = "memory"
+    CPU = "processor"
+    GPU = "gpus"
+    SLOW = "slowness"
+    ERRORS = "errors"
+    PLACEMENT = "placement"
+    DOWN = "outage"
+    CHANGES = "changes"
+    VERSION = "version"
+    ADDRESS = "addresses"
+    COPIES = "copies"
+    WHERE = "where it runs"
+    SINCE = "since when"
+    NODES = "nodes"
+    HEALTH = "health"
+
+
+_NOT: Final = r"(?:not|n't|never|won't|cannot)"
+_WELL: Final = r"(?:work|respond|answer|reachable|ready|healthy|up|available|start|run)"
+_ACTIONS: Final = "deploy|chang|restart|stop|scal|remov|delet|roll|updat|promot|releas|start|paus|did|broke"
+_WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
+    (
+        Topic.AUTHOR,
+        (rf"(?:who|by whom|whose)\b.*?\b(?:{_ACTIONS})\w*",),
+    ),
+    (Topic.LEADER, ("leader", "quorum", "voters?", "votes?", "elected", "election", "leads", "decides")),
+    (Topic.CERTIFICATES, ("certificates?", "certs?", "tls", "ssl", r"expir\w*")),
+    (Topic.SPACE, ("disks?", "space", "inodes?", "storage")),
+    (
+        Topic.RESTARTS,
+        (
+            *(r"restart\w*", r"reboot\w*", r"crash\w*", r"loop\w*", r"exit\w*", r"kill\w*", r"oom\w*"),
+            *("out of memory", "dies?", "died", "dying"),
+        ),
+    ),
+    (Topic.GPU, ("gpus?", "cuda", "vram", "nvidia", "graphics cards?")),
+    (Topic.MEMORY, ("memory", "ram", "mem")),
+    (Topic.CPU, ("cpus?", "processors?", "cores?", "load")),
+    (
+        Topic.SLOW,
+        (
+            *(r"slow\w*", "latency", "response times?", r"lag\w*", "sluggish", "performance", "fast", "p9[59]"),
+            *("(?:takes?|taking)(?: so| too)? long", "time ?outs?", "timing out", "hangs?", "hanging"),
+        ),
+    ),
+    (Topic.ERRORS, ("errors?", "5xx", "50[0-4]", "(?:failed|failing|bad) (?:requests?|answers?|responses?)")),
+    (
+        Topic.PLACEMENT,
+        (
+            *("(?:un)?placed", "placements?", r"schedul\w+", "pending", "fits?", "room"),
+            r"why (?:is|are|does|do)\b.*\b(?:on|there|here)",
+        ),
+    ),
+    (
+        Topic.DOWN,
+        (
+            *("down", "broken", "unavailable", "un?reachable", "offline", "dead", "unhealthy", r"fail\w*", "wrong"),
+            *("problems?", "outages?", "stuck", "trouble", "issues?"),
+            *(r"fix\w*", r"repair\w*", "mend", "solve"),
+            rf"(?:\w+{_NOT}|{_NOT})\b(?: \S+)? {_WELL}\w*",
+        ),
+    ),
+    (
+        Topic.CHANGES,
+        (
+            *("changed", "changes?", "different", "what(?:'s| is| was)? new", r"happen\w*", r"deploy\w*", "updated?"),
+            *("rollouts?", "release[ds]?", "rolled back", "events?", "history"),
+        ),
+    ),
+    (Topic.VERSION, ("versions?", "images?", "revisions?", "tags?")),
+    (Topic.ADDRESS, ("urls?", "ports?", "domains?", "address(?:es)?", "hostnames?", "routes?", "reach")),
+    (Topic.COPIES, ("copies", "copy", "replicas?", "instances?", "how many services", "scaled?", "scaling")),
+    (Topic.WHERE, ("where", "(?:which|what) (?:nodes?|computers?|hosts?|machines?|servers?)(?=.*\\brun)")),
+    (Topic.SINCE, ("since when", "how long", "uptime", "when", "how old")),
+    (Topic.NODES, ("nodes?", "members?", "computers?", "machines?", "hosts?", "servers?", "in (?:the|this) cluster")),
+    (
+        Topic.HEALTH,
+        (
+            *("how (?:is|are)", "ok", "okay", "healthy", "fine", "status", "health", "state", "doing", "up", "running"),
+            *("alive", "alerts?", "well", "alright", "good", "working", "ready", "about"),
+        ),
+    ),
+)
+"""The first match wins, so specific topics precede general ones."""
+_PATTERNS: Final = tuple((topic, re.compile(rf"\b(?:{'|'.join(words)})\b")) for topic, words in _WORDS)
+
+_PLAIN_TEXT: Final = """
+    a about after again all also always am an and another any anybody anyone anything application applications apps
+    app are aren't as at available be because been before being between big both but by can can't cannot changed
+    cluster come comes copies copy could current currently did didn't do does doesn't doing don't done each either
+    else enough ever every everybody everyone everything exactly far few for free from full get gets getting give
+    given go goes going gone got great had happening has hasn't have haven't having he hello help here hey hi high him
+    his how i i'd i'm if in into is isn't it it's its just keep keeps kind know last lately latest least left let like
+    little long look looks lot low made make makes many may maybe me might more most much must my need needs never no
+    none nor not now of off often ok old on once one ones only or orca other our out over own page per please possible
+    present quite ran really recent recently right run running runs say see seem seems service services she should
+    show since site so some somebody someone something soon still such suddenly sure tell than thank thanks that
+    that's the their them then there there's these they they're thing things this those to today's together too
+    totally under until up us use used uses using very want wants was wasn't way we website well were weren't what
+    what's whats when where where's which while who who's whose why why's whys will with without won't work works
+    would wouldn't yes yet you your
+"""
+STOP_WORDS: Final = frozenset(_PLAIN_TEXT.split())
+"""Stop words, which say nothing about the topic."""
+_BEFORE_TEXT: Final = """
+    is are was were does do did has have had can could will of for about service node copy replica project computer
+    machine server called named restart restarted deployed deploy changed change to with happened
+"""
+BEFORE_A_NAME: Final = frozenset(_BEFORE_TEXT.split())
+"""A word that follows one of these is a name, unless it is a stop word."""
+
+
+def topic_of(text: str) -> Topic | None:
+    """Return the topic of lower-case `text`."""
+    return next((topic for topic, pattern in _PATTERNS if pattern.search(text)), None)

@@ -1,0 +1,248 @@
+"""Answers about the health of a service or the cluster: latency, errors, outages and restarts. No I/O."""
+
+from typing import Final
+
+from node.alerts.ask.cited_statements import (
+    ago,
+    alert_statements,
+    event_statement,
+    metric_statement,
+    newest,
+    resolved_statement,
+    series_of,
+    state_statement,
+    worst,
+)
+from node.alerts.ask.fact_types import Facts, name_of
+from node.alerts.ask.question_parser import Question, span_text
+from node.alerts.ask.topics import Topic
+from node.core.redaction import quotable
+from orca.model.alert import AlertRule
+from orca.model.allocation import Phase
+from orca.model.ask_view import Statement
+from orca.model.core_api_view import AllocationView, ServiceView
+from orca.model.event import EventKind, NodeEvent
+from orca.model.ids import ServiceId
+from orca.model.member_view import MemberState
+from orca.model.units import format_bytes, format_cpu, format_duration
+
+SPAN_S: Final = 3600
+CHANGED_S: Final = 86_400
+ALERTS_MAX: Final = 4
+_NEAR: Final = 0.9
+"""The fraction of a limit from which usage is reported."""
+_CHANGES: Final = frozenset(
+    {
+        EventKind.SERVICE_DEPLOYED,
+        EventKind.SERVICE_SCALED,
+        EventKind.SERVICE_ROLLED_BACK,
+        EventKind.SERVICE_RESTARTED,
+        EventKind.SERVICE_STOPPED,
+    }
+)
+_ENDS: Final = frozenset({EventKind.ALLOCATION_EXITED, EventKind.ALLOCATION_RESTARTING})
+_FIRST: Final = {
+    Topic.SLOW: (AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL, AlertRule.MEMORY_PRESSURE),
+    Topic.ERRORS: (AlertRule.ERROR_SURGE,),
+    Topic.RESTARTS: (AlertRule.OUT_OF_MEMORY, AlertRule.CRASH_LOOP, AlertRule.START_FAILED),
+}
+"""The alerts to list first for each topic."""
+
+
+def diagnose_service(question: Question, facts: Facts, service: ServiceView) -> list[Statement]:
+    """Report the requested metric, alerts, unready replicas and the last change."""
+    topic, span_s = question.topic or Topic.HEALTH, question.span(SPAN_S)
+    found: list[Statement] = []
+    if topic is Topic.SLOW:
+        found += latency(facts, service.id, span_s)
+    elif topic is Topic.ERRORS:
+        found += errors(facts, service.id, span_s)
+    elif topic is Topic.RESTARTS:
+        found += restarts(facts, service, question.span(CHANGED_S))
+    found += readiness(facts, service)
+    first = _FIRST.get(topic, ())
+    alerts = sorted(facts.alerts_of(service.id), key=lambda one: one.rule not in first)
+    for alert in alerts[:ALERTS_MAX]:
+        found += alert_statements(alert)
+    found += [resolved_statement(facts, one) for one in facts.resolved_since(question.span_s, service.id)[:ALERTS_MAX]]
+    if topic is Topic.SLOW:
+        found += limits(facts, service.id) + busy_nodes(facts, service)
+    found += last_change(facts, service.id, question.span(CHANGED_S))
+    if not alerts:
+        name = name_of(service)
+        found.append(
+            state_statement(facts, f"{name} has no firing alerts.", "firing alerts", f"orca events --service {name}")
+        )
+    return found
+
+
+def latency(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
+    """Report the peak and latest response times."""
+    name = name_of(service)
+    command = f"orca stats {name} --since {format_duration(span_s)} --traffic"
+    series = series_of(facts, "latency_p95_s", service=service)
+    found = worst(series)
+    if found is None:
+        text = f"The latency of {name} is unknown: too few requests passed through the proxy {span_text(span_s)}."
+        return [state_statement(facts, text, "no data for latency_p95_s", command)]
+    one, point = found
+    last = newest(one)
+    text = (
+        f"The p95 latency of {name} on its slowest route peaked at {_seconds(point.peak)} {span_text(span_s)} and "
+        f"was last measured at {_seconds(last.mean)}."
+    )
+    return [metric_statement(text, one, point, command)]
+
+
+def errors(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
+    """Report the peak error rate."""
+    name = name_of(service)
+    command = f"orca stats {name} --since {format_duration(span_s)} --traffic"
+    found = worst(series_of(facts, "error_share", service=service))
+    if found is None:
+        text = f"The error rate of {name} is unknown: it received too few requests {span_text(span_s)}."
+        return [state_statement(facts, text, "no data for error_share", command)]
+    one, point = found
+    share = f"{point.peak * 100:.1f}%"
+    text = f"The 5xx error rate of {name} on its worst route peaked at {share} {span_text(span_s)}."
+    return [metric_statement(text, one, point, command if not point.peak else f"orca logs {name} --tail 50")]
+
+
+def restarts(facts: Facts, service: ServiceView, span_s: int) -> list[Statement]:
+    """Report how often replicas exited, and the last exit."""
+    name = name_of(service)
+    events = [one for one in facts.since(span_s) if one.service == service.id and one.kind in _ENDS]
+    exits = [one for one in events if one.kind is EventKind.ALLOCATION_EXITED]
+    if not events:
+        text = f"No replica of {name} exited or restarted {span_text(span_s)}."
+        return [state_statement(facts, text, "events", f"orca events --service {name}")]
+    last = (exits or events)[0]
+    count = len(exits) or len(events)
+    times = "once" if count == 1 else f"{count} times"
+    code = "" if last.exit_code is None else f" with exit code {last.exit_code}"
+    text = f"Replicas of {name} exited {times} {span_text(span_s)}, most recently {ago(facts, last.at_ms)}{code}."
+    return [event_statement(facts, text, last, f"orca logs {name} --tail 50")]
+
+
+def readiness(facts: Facts, service: ServiceView) -> list[Statement]:
+    """Report how many replicas are ready, and why the others are not."""
+    name = name_of(service)
+    if service.is_stopped:
+        return [state_statement(facts, f"{name} is stopped.", f"status of {name}", f"orca start {name}")]
+    if service.is_job:
+        return [state_statement(facts, f"{name} is a job.", f"status of {name}", f"orca ps {name} --all")]
+    if service.replicas == 1:
+        text = f"The only replica of {name} is {'ready' if service.ready else 'not ready'}."
+    else:
+        text = f"{name} has {service.ready} of {service.replicas} replicas ready."
+    found = [state_statement(facts, text, f"status of {name}", f"orca ps {name}")]
+    if service.ready >= service.replicas:
+        return found
+    why = facts.whys.get(service.id)
+    waits_for = service.blocked or ("" if why is None else why.waits_for)
+    if waits_for:
+        text = f"Some replicas of {name} cannot be placed: {waits_for.removesuffix('.')}."
+        found.append(state_statement(facts, text, f"placement of {name}", f"orca why {name}"))
+    for copy in service.allocations:
+        if copy.desired.value == "running" and not copy.is_ready and copy.reason:
+            text = f"{name}.{copy.slot + 1} on {copy.node_name or facts.node_name(copy.node)} {describe_state(copy)}."
+            found.append(
+                state_statement(facts, text, quotable(copy.reason), f"orca logs {name}.{copy.slot + 1} --tail 50")
+            )
+            break
+    return found
+
+
+def describe_state(copy: AllocationView) -> str:
+    """Describe a replica's state as the predicate of a sentence."""
+    if copy.is_ready:
+        return "is ready"
+    return {
+        Phase.BACKOFF: "is waiting to restart",
+        Phase.PENDING: "is waiting to start",
+        Phase.RUNNING: "is running but not ready",
+    }.get(copy.phase, f"is {copy.phase.value}")
+
+
+def limits(facts: Facts, service: ServiceId) -> list[Statement]:
+    """Report usage that came close to a resource limit."""
+    spec, name = facts.specs.get(service), name_of(service)
+    if spec is None:
+        return []
+    found = []
+    for figure, limit, amount, what in (
+        ("cpu_milli", spec.resources.cpu_milli, format_cpu, "cores"),
+        ("memory_bytes", spec.resources.memory_bytes, format_bytes, "of memory"),
+    ):
+        highest = worst(series_of(facts, figure, service=service))
+        if limit and highest is not None and highest[1].peak >= limit * _NEAR:
+            used = f"{amount(round(highest[1].peak))} of the {amount(limit)}"
+            text = f"A replica of {name} used {used} {what} that it is allowed."
+            found.append(metric_statement(text, *highest, f"orca stats {name} --since 1h"))
+    return found
+
+
+def busy_nodes(facts: Facts, service: ServiceView) -> list[Statement]:
+    """Report heavily loaded nodes that run the service."""
+    found = []
+    where = {copy.node for copy in service.allocations if copy.desired.value == "running"}
+    for figure, what in (("node_cpu_share", "CPU"), ("node_memory_share", "memory")):
+        for one in series_of(facts, figure):
+            last = newest(one)
+            if one.node in where and last.mean >= _NEAR:
+                text = f"It runs on {one.node_name}, where {what} usage is {last.mean * 100:.0f}%."
+                found.append(metric_statement(text, one, last, "orca stats --since 1h --nodes"))
+    return found
+
+
+def last_change(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
+    """Report the latest user change to a service."""
+    name = name_of(service)
+    found = next((one for one in facts.since(span_s) if one.service == service and one.kind in _CHANGES), None)
+    return [] if found is None else [_changed(facts, found, name)]
+
+
+def _changed(facts: Facts, event: NodeEvent, name: str) -> Statement:
+    return event_statement(facts, f"{name} was last changed {ago(facts, event.at_ms)}.", event, f"orca history {name}")
+
+
+def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
+    """Report firing alerts, degraded services and unreachable nodes."""
+    found: list[Statement] = []
+    span_s = question.span(SPAN_S)
+    if question.topic is Topic.SLOW:
+        slowest = worst(series_of(facts, "latency_p95_s"))
+        found += [] if slowest is None or slowest[0].service is None else latency(facts, slowest[0].service, span_s)
+    elif question.topic is Topic.ERRORS:
+        most = worst(series_of(facts, "error_share"))
+        found += [] if most is None or most[0].service is None else errors(facts, most[0].service, span_s)
+    alerts = facts.firing
+    for alert in alerts[:ALERTS_MAX]:
+        found += alert_statements(alert)
+    if len(alerts) > ALERTS_MAX:
+        text = f"{len(alerts) - ALERTS_MAX} more alerts are firing."
+        found.append(state_statement(facts, text, "firing alerts", "orca alerts"))
+    found += [resolved_statement(facts, one) for one in facts.resolved_since(question.span_s)[:ALERTS_MAX]]
+    told = {one.service for one in alerts}
+    unwell = [one for one in facts.services if is_degraded(one)]
+    for service in [one for one in unwell if one.id not in told][:ALERTS_MAX]:
+        found += readiness(facts, service)
+    away = [one for one in facts.members if one.state in {MemberState.FAILED, MemberState.SUSPECT}]
+    if away and not any(alert.rule is AlertRule.NODE_FAILED for alert in alerts):
+        text = f"Unreachable nodes: {', '.join(one.name for one in away[:8])}."
+        found.append(state_statement(facts, text, "members", "orca nodes"))
+    if not found:
+        count = len(facts.services)
+        services = "No services are deployed" if not count else f"All {count} services have their desired replicas"
+        text = f"{services if count != 1 else 'The only service has its desired replicas'}, and no alerts are firing."
+        found.append(state_statement(facts, text, "status and alerts", "orca status"))
+    return found
+
+
+def is_degraded(service: ServiceView) -> bool:
+    """Return whether `service` has fewer ready replicas than desired."""
+    return service.ready < service.replicas and not (service.is_job or service.is_stopped)
+
+
+def _seconds(value: float) -> str:
+    return format_duration(value)

@@ -1,0 +1,1 @@
+"""API routes for alerts, silences, custom rules, notification channels and `orca ask`."""

@@ -1,0 +1,197 @@
+"""Alerts and silences: `/v1/alerts` and `/v1/silences`."""
+
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from node.alerts.on_demand_evaluation import AlertQueries
+from node.alerts.operator_actions import AlertService, missing_silence
+from node.alerts.rule_docs import rule_views
+from node.alerts.rule_engine import service_of
+from node.api.caller import Caller
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.query_param_types import AlertsQuery, EndQuery, RemediesQuery
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.core.state_freshness import StateReader
+from orca.errors import (
+    ConflictError,
+    ForbiddenError,
+    InvalidRequestError,
+    NotFoundError,
+)
+from orca.model.alert import (
+    AcknowledgeRequest,
+    AlertsReply,
+    AlertState,
+    AlertView,
+    ResolveRequest,
+    RulesReply,
+    SilenceRequest,
+    SilencesReply,
+    SilenceView,
+)
+from orca.model.ids import ServiceId, SilenceId, split_service_id
+from orca.model.remedy import RemediesReply
+
+_NAMED_MAX: Final = 10
+
+
+@dataclass(frozen=True)
+class AlertEndpoints:
+    """Routes that list, acknowledge, resolve and silence alerts."""
+
+    queries: AlertQueries
+    alerts: AlertService
+    reader: StateReader
+
+    @route(
+        "GET",
+        "/v1/alerts",
+        Permission(VIEWER, Scope.LIST),
+        summary="List alerts with evidence and possible causes",
+        tag="alerts",
+        reply=AlertsReply,
+        query=AlertsQuery,
+    )
+    async def list_alerts(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
+        found = await self.queries.alerts(call.caller, call.query.service)
+        if call.query.resolved:
+            return found
+        firing = tuple(one for one in found.alerts if one.state is AlertState.FIRING)
+        return msgspec.structs.replace(found, alerts=firing)
+
+    @route(
+        "GET",
+        "/v1/alerts/remedies",
+        Permission(VIEWER, Scope.LIST),
+        summary="List safe remedies for an alert without applying them",
+        tag="alerts",
+        reply=RemediesReply,
+        query=RemediesQuery,
+        errors=(NotFoundError, ForbiddenError),
+    )
+    async def list_remedies(self, call: Call[RemediesQuery, NoBody]) -> RemediesReply:
+        return await self.queries.remedies(call.caller, call.query.alert)
+
+    @route(
+        "GET",
+        "/v1/alerts/rules",
+        Permission(VIEWER),
+        summary="List the built-in alert rules",
+        tag="alerts",
+        reply=RulesReply,
+    )
+    async def list_rules(self, _: Call[NoQuery, NoBody]) -> RulesReply:
+        return RulesReply(rules=rule_views())
+
+    @route(
+        "POST",
+        "/v1/alerts/ack",
+        Permission(DEPLOYER, Scope.SPECS, action="acknowledge_alerts"),
+        summary="Acknowledge alerts",
+        tag="alerts",
+        reply=AlertsReply,
+        body=BodyKind.JSON,
+        request=AcknowledgeRequest,
+        errors=(InvalidRequestError, *CHANGE_ERRORS),
+    )
+    async def acknowledge(self, call: Call[NoQuery, AcknowledgeRequest]) -> AlertsReply:
+        await self._check_named(call, call.body.alerts)
+        await self.alerts.acknowledge(call.body, by=call.author)
+        return await self._named(call, call.body.alerts)
+
+    @route(
+        "POST",
+        "/v1/alerts/resolve",
+        Permission(DEPLOYER, Scope.SPECS, action="resolve_alerts"),
+        summary="Resolve alerts; later events fire them again",
+        tag="alerts",
+        reply=AlertsReply,
+        body=BodyKind.JSON,
+        request=ResolveRequest,
+        errors=(InvalidRequestError, *CHANGE_ERRORS),
+    )
+    async def resolve(self, call: Call[NoQuery, ResolveRequest]) -> AlertsReply:
+        await self._check_named(call, call.body.alerts)
+        await self.alerts.resolve(call.body, by=call.author)
+        return await self._named(call, call.body.alerts)
+
+    @route(
+        "GET",
+        "/v1/silences",
+        Permission(VIEWER, Scope.LIST),
+        summary="List silences",
+        tag="alerts",
+        reply=SilencesReply,
+    )
+    async def list_silences(self, call: Call[NoQuery, NoBody]) -> SilencesReply:
+        found = tuple(
+            one for one in self.alerts.silences() if _is_within_projects(call.caller, one.service, one.project)
+        )
+        return SilencesReply(observation=self.reader.observation(), silences=found)
+
+    @route(
+        "POST",
+        "/v1/silences",
+        Permission(DEPLOYER, Scope.SPECS, action="silence_alerts"),
+        summary="Silence matching alerts for a period",
+        tag="alerts",
+        reply=SilencesReply,
+        body=BodyKind.JSON,
+        request=SilenceRequest,
+        errors=(ConflictError, InvalidRequestError, NotFoundError, *WRITE_ERRORS),
+    )
+    async def silence(self, call: Call[NoQuery, SilenceRequest]) -> SilencesReply:
+        _check_scope(call.caller, call.body.service, call.body.project)
+        return await self.alerts.begin_silence(call.body, by=call.author)
+
+    @route(
+        "DELETE",
+        "/v1/silences/{silence}",
+        Permission(DEPLOYER, Scope.COPY, action="end_silence"),
+        summary="End a silence early",
+        tag="alerts",
+        reply=SilencesReply,
+        query=EndQuery,
+        errors=CHANGE_ERRORS,
+        variables={"silence": "Silence ID"},
+    )
+    async def end_silence(self, call: Call[EndQuery, NoBody]) -> SilencesReply:
+        silence_id = SilenceId(call.path["silence"])
+        held: SilenceView = self.alerts.silence(silence_id)
+        if not _is_within_projects(call.caller, held.service, held.project):
+            raise missing_silence(silence_id)
+        return await self.alerts.end_silence(silence_id, call.query.request_id, by=call.author)
+
+    async def _check_named(self, call: Call[Any, Any], alerts: tuple[str, ...]) -> None:
+        """Raise NotFoundError for an unknown alert, and ForbiddenError for one of another project."""
+        if not alerts:
+            raise InvalidRequestError("no alerts in the request: `alerts` must contain at least one ID")
+        for one in alerts if call.caller.projects else ():
+            service = service_of(one)
+            if service is None:
+                raise ForbiddenError(f"{call.caller.actor} is limited to projects, and {one[:80]!r} belongs to none")
+            call.caller.check_project(split_service_id(service)[0])
+        known = {one.id: one for one in (await self.queries.alerts(call.caller)).alerts}
+        missing = [one for one in alerts if one not in known]
+        if missing:
+            present = ", ".join(list(known)[:_NAMED_MAX]) or "none"
+            raise NotFoundError(f"alert {missing[0][:80]!r} not found; available: {present}")
+
+    async def _named(self, call: Call[Any, Any], alerts: tuple[str, ...]) -> AlertsReply:
+        found = await self.queries.alerts(call.caller)
+        only: tuple[AlertView, ...] = tuple(one for one in found.alerts if one.id in alerts)
+        return msgspec.structs.replace(found, alerts=only)
+
+
+def _is_within_projects(caller: Caller, service: ServiceId | None, project: str | None) -> bool:
+    """Return whether a silence on this service or project is confined to the caller's projects."""
+    of = project if service is None else split_service_id(service)[0]
+    return not caller.projects or of in caller.projects
+
+
+def _check_scope(caller: Caller, service: ServiceId | None, project: str | None) -> None:
+    if not _is_within_projects(caller, service, project):
+        own = ", ".join(caller.projects)
+        raise ForbiddenError(f"{caller.actor} may only silence alerts of {own}; specify a service or project")

@@ -1,0 +1,27 @@
+"""The facts that a rule found: the only input of alert templates."""
+
+import msgspec
+
+from orca.model.alert import AlertRule
+from orca.model.ids import SpecRevision
+
+
+class Finding(msgspec.Struct, frozen=True, kw_only=True):
+    """The counts and names of one alert.
+
+    `count` events from `copies` replicas on `nodes` within `span_s`. `exit_codes` pairs each code with its count.
+    `new_revision` was deployed shortly before the first event. `words` holds the newest event messages in lower case;
+    it is searched for markers and never displayed.
+    """
+
+    rule: AlertRule
+    name: str
+    runtime: str = ""
+    own_rule: str = ""
+    count: int
+    copies: int
+    nodes: tuple[str, ...]
+    span_s: int
+    exit_codes: tuple[tuple[int, int], ...] = ()
+    new_revision: SpecRevision | None = None
+    words: str = ""

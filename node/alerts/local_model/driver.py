@@ -1,0 +1,226 @@
+"""Send requests to the model's process, starting it on demand and stopping it when idle."""
+
+import importlib.util
+import os
+import signal
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+
+from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, Choice, LoadRequest, Question
+from node.alerts.local_model.restart_backoff import RestartBackoff
+from orca.clock_rng_ids import Clock, Rng
+from orca.config import AiSection
+from orca.errors import NotAvailableError
+from orca.model.units import Instant
+from orca.weights.model_paths import find_model
+
+RESPONSE_TIMEOUT_S: Final = 20.0
+"""Timeout of a request, including queueing and starting the process."""
+WAITING_MAX: Final = 8
+THREADS_MAX: Final = 4
+COMMAND: Final = (sys.executable, "-m", "node.alerts.local_model.worker_process")
+_READ_BYTES: Final = 65_536
+_log = structlog.get_logger("orca.llama")
+
+
+class _PendingRequest:
+    """A request waiting for its response."""
+
+    def __init__(self, question: Question, until: Instant) -> None:
+        self.question = question
+        self.until = until
+        self.answer: Answer | None = None
+        self.is_wanted = True
+        self._done = trio.Event()
+
+    def complete(self, answer: Answer) -> None:
+        """Store the response and wake the caller."""
+        self.answer = answer
+        self._done.set()
+
+    async def wait(self) -> Answer:
+        """Wait for the response."""
+        await self._done.wait()
+        assert self.answer is not None, "completed without a response"
+        return self.answer
+
+
+class LocalModel:
+    """The node's local model. Requests are served only while `run` is running."""
+
+    def __init__(
+        self,
+        config: AiSection,
+        clock: Clock,
+        rng: Rng,
+        *,
+        command: Sequence[str] = COMMAND,
+        answer_s: float = RESPONSE_TIMEOUT_S,
+    ) -> None:
+        self._config = config
+        self._clock = clock
+        self._command = command
+        self._answer_s = answer_s
+        self._backoff = RestartBackoff(rng)
+        self._send, self._receive = trio.open_memory_channel[_PendingRequest](WAITING_MAX)
+        self.process_id: int | None = None
+        """The PID of the worker process, while it runs."""
+        self.counts = Counter[tuple[str, ...]]()
+        """Requests by outcome."""
+
+    def unavailable_reason(self) -> str:
+        """Return the reason why the model is unavailable, or an empty string."""
+        if not self._config.enabled:
+            return "the model is disabled ([ai] enabled)"
+        if self._command is COMMAND and importlib.util.find_spec("llama_cpp") is None:
+            return "llama-cpp-python is not installed (see `orca model`)"
+        path = self.model()
+        if path is None:
+            return "this node has no model (download one with `orca model get`)"
+        if not path.is_file():
+            return f"model file {path} not found (set by [ai] model)"
+        wait_s = self._backoff.wait_s(self._clock.now())
+        return f"{self._backoff.reason}; retrying in {wait_s:.0f}s" if wait_s > 0 else ""
+
+    async def ask(self, choices: Sequence[Choice]) -> Answer:
+        """Score each ending of each choice. Raises NotAvailableError promptly if the model is unavailable."""
+        try:
+            answer = await self._ask(choices)
+        except NotAvailableError:
+            self.counts["unanswered",] += 1
+            raise
+        self.counts["answered",] += 1
+        return answer
+
+    async def _ask(self, choices: Sequence[Choice]) -> Answer:
+        if refusal := self.unavailable_reason():
+            raise NotAvailableError(refusal)
+        asked = _PendingRequest(Question(choices=tuple(choices)), Instant(self._clock.now() + self._answer_s))
+        try:
+            self._send.send_nowait(asked)
+        except trio.WouldBlock:
+            raise NotAvailableError(f"the model is busy: {WAITING_MAX} requests are queued") from None
+        answer = None
+        try:
+            with trio.move_on_after(self._answer_s):
+                answer = await asked.wait()
+        finally:
+            asked.is_wanted = False
+        if answer is None:
+            raise NotAvailableError(f"the model did not respond within {self._answer_s:g}s")
+        if answer.problem:
+            raise NotAvailableError(answer.problem)
+        return answer
+
+    async def run(self) -> None:
+        """Serve requests until cancelled."""
+        while True:
+            first = await self._receive.receive()
+            if refusal := self.unavailable_reason():
+                first.complete(Answer(problem=refusal))
+            elif first.is_wanted:
+                await self._serve(first)
+
+    async def _serve(self, first: _PendingRequest) -> None:
+        """Serve `first` and later requests, until the process is idle or fails."""
+        asked: _PendingRequest | None = first
+        try:
+            async with self._process() as talk:
+                while asked is not None:
+                    await self._answer(talk, asked)
+                    asked = await self._next()
+        except NotAvailableError as error:
+            self._backoff.record_crash(self._clock.now(), error.message)
+            _log.info("model process stopped", reason=error.message)
+            if asked is not None:
+                asked.complete(Answer(problem=error.message))
+
+    async def _next(self) -> _PendingRequest | None:
+        with trio.move_on_after(self._config.idle_s):
+            return await self._receive.receive()
+        return None
+
+    async def _answer(self, talk: "_WorkerConnection", asked: _PendingRequest) -> None:
+        if not asked.is_wanted:
+            return
+        answer = await talk.ask(msgspec.json.encode(asked.question), asked.until - self._clock.now())
+        self._backoff.record_success()
+        asked.complete(answer)
+
+    def model(self) -> Path | None:
+        """Return the weights file: the configured one, or the last that `orca model get` downloaded."""
+        return Path(self._config.model) if self._config.model else find_model(os.environ)
+
+    @asynccontextmanager
+    async def _process(self) -> AsyncGenerator["_WorkerConnection", None]:
+        """Start a worker process and load the model; kill it on exit."""
+        opening = LoadRequest(
+            model=str(self.model()),
+            threads=max(1, min(THREADS_MAX, (os.cpu_count() or 1) - 1)),
+            memory_bytes_max=self._config.memory_bytes_max,
+        )
+        try:
+            process = await trio.lowlevel.open_process(
+                list(self._command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+            )
+        except OSError as error:
+            raise NotAvailableError(f"cannot start the model process: {error.strerror or error}") from error
+        self.process_id = process.pid
+        try:
+            talk = _WorkerConnection(process)
+            answer = await talk.ask(msgspec.json.encode(opening), self._answer_s)
+            if answer.problem:
+                raise NotAvailableError(answer.problem)
+            yield talk
+        finally:
+            self.process_id = None
+            process.kill()
+            with trio.CancelScope(shield=True):
+                await process.wait()
+                for pipe in (process.stdin, process.stdout):
+                    if pipe is not None:
+                        await pipe.aclose()
+
+
+class _WorkerConnection:
+    """The line-based request and response protocol of a worker process."""
+
+    def __init__(self, process: trio.Process) -> None:
+        assert process.stdin is not None, "opened with a pipe"
+        assert process.stdout is not None, "opened with a pipe"
+        self._process = process
+        self._stdin, self._stdout = process.stdin, process.stdout
+
+    async def ask(self, line: bytes, within_s: float) -> Answer:
+        """Send `line` and return the response. Raises NotAvailableError on exit, invalid output or timeout."""
+        found = b""
+        with trio.move_on_after(max(0.0, within_s)) as scope:
+            try:
+                await self._stdin.send_all(line + b"\n")
+                while not found.endswith(b"\n") and len(found) < LINE_BYTES_MAX:
+                    piece = await self._stdout.receive_some(_READ_BYTES)
+                    if not piece:
+                        raise NotAvailableError(await self._exit_reason())
+                    found += piece
+            except (trio.BrokenResourceError, trio.ClosedResourceError):
+                raise NotAvailableError(await self._exit_reason()) from None
+        if scope.cancelled_caught:
+            raise NotAvailableError("the model timed out, and its process was killed")
+        try:
+            return msgspec.json.decode(found, type=Answer)
+        except msgspec.MsgspecError as error:
+            raise NotAvailableError(f"invalid response from the model process: {error}") from error
+
+    async def _exit_reason(self) -> str:
+        code = await self._process.wait()
+        how = f"on signal {signal.Signals(-code).name}" if code < 0 else f"with code {code}"
+        return f"the model process exited {how}"

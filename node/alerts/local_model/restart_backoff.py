@@ -1,0 +1,35 @@
+"""Exponential backoff for restarting the model's process. No I/O."""
+
+from typing import Final
+
+from orca.clock_rng_ids import Rng
+from orca.model.units import Instant
+
+FIRST_S: Final = 1.0
+MOST_S: Final = 300.0
+
+
+class RestartBackoff:
+    """Tracks consecutive crashes and the resulting delay."""
+
+    def __init__(self, rng: Rng) -> None:
+        self._rng = rng
+        self._not_before = Instant(0.0)
+        self._deaths = 0
+        self.reason = ""
+        """The reason for the last crash."""
+
+    def wait_s(self, now: Instant) -> float:
+        """Return the seconds until the next start is allowed."""
+        return max(0.0, self._not_before - now)
+
+    def record_success(self) -> None:
+        """Reset the backoff after a success."""
+        self._deaths, self.reason = 0, ""
+
+    def record_crash(self, now: Instant, reason: str) -> None:
+        """Record a crash and double the delay."""
+        wait_s = min(MOST_S, FIRST_S * 2.0 ** min(self._deaths, 10))
+        self._deaths += 1
+        self.reason = reason
+        self._not_before = Instant(now + wait_s * self._rng.uniform(0.9, 1.1))

@@ -1,0 +1,102 @@
+"""The model's worker process: `python -m node.alerts.local_model.worker_process`, with messages on stdin and stdout.
+
+It exits when stdin closes, even during a request, so a killed node leaves no orphan.
+"""
+
+import contextlib
+import os
+import queue
+import resource
+import sys
+import threading
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+import psutil
+
+from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, LoadRequest, Question
+from orca.errors import NotAvailableError
+from orca.model.units import format_bytes
+
+if TYPE_CHECKING:
+    from node.alerts.local_model.llama_cpp_engine import Engine
+
+LOWEST_PRIORITY: Final = 19
+WORKING_BYTES: Final = 256 << 20
+"""The memory that llama.cpp and Python need in addition to the weights."""
+
+
+def main() -> None:
+    """Respond to each input line until stdin closes."""
+    lines: queue.Queue[bytes] = queue.Queue(maxsize=2)
+    threading.Thread(target=_read, args=(lines,), daemon=True).start()
+    opening = msgspec.json.decode(lines.get(), type=LoadRequest)
+    _limit_resources(opening.memory_bytes_max)
+    try:
+        engine = _open(opening)
+    except (NotAvailableError, MemoryError, OSError, ImportError) as error:
+        _respond(Answer(problem=_describe_error(error)))
+        return
+    _respond(Answer())
+    while True:
+        question = msgspec.json.decode(lines.get(), type=Question)
+        try:
+            answer = engine.answer(question)
+        except (NotAvailableError, MemoryError) as error:
+            answer = Answer(problem=_describe_error(error))
+        _respond(answer)
+
+
+def _read(lines: "queue.Queue[bytes]") -> None:
+    while line := sys.stdin.buffer.readline(LINE_BYTES_MAX):
+        lines.put(line)
+    os._exit(0)
+
+
+def _respond(answer: Answer) -> None:
+    sys.stdout.buffer.write(msgspec.json.encode(answer) + b"\n")
+    sys.stdout.buffer.flush()
+
+
+def _limit_resources(memory_bytes_max: int) -> None:
+    os.nice(LOWEST_PRIORITY)
+    with contextlib.suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")  # be killed before any user workload
+    for kind, most in ((resource.RLIMIT_DATA, memory_bytes_max), (resource.RLIMIT_CORE, 0)):
+        resource.setrlimit(kind, (most, most))
+
+
+def _open(opening: LoadRequest) -> "Engine":
+    size = Path(opening.model).stat().st_size
+    needed = size + WORKING_BYTES
+    if needed > opening.memory_bytes_max:
+        raise NotAvailableError(
+            f"the model is too large: it needs {format_bytes(needed)}, but [ai] memory_bytes_max is "
+            f"{format_bytes(opening.memory_bytes_max)}"
+        )
+    free = psutil.virtual_memory().available
+    if needed > free:
+        raise NotAvailableError(
+            f"not enough memory: the model needs {format_bytes(needed)}, but this host has {format_bytes(free)} "
+            "available"
+        )
+    from node.alerts.local_model.llama_cpp_engine import Engine
+
+    return Engine(opening.model, opening.threads)
+
+
+def _describe_error(error: BaseException) -> str:
+    match error:
+        case NotAvailableError():
+            return error.message
+        case MemoryError():
+            return "the model exceeded [ai] memory_bytes_max"
+        case OSError():
+            return f"cannot read the model file: {error.strerror or error}"
+        case _:
+            return f"cannot load llama-cpp-python: {error}"
+
+
+if __name__ == "__main__":
+    main()

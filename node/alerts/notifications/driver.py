@@ -1,0 +1,372 @@
+"""Evaluate alerts and notify channels while this node is the leader or survives a loss of quorum."""
+
+import math
+from typing import Final, Protocol
+
+import msgspec
+import structlog
+import trio
+
+from consensus.state.cluster import ClusterState, Outcome
+from consensus.state.commands import ClaimNotifications, Command, NotificationEntry, SettleNotifications
+from consensus.state.records import ChannelRecord, NotificationState, notification_key
+from node.alerts.acknowledgements import resolutions, with_operator_actions
+from node.alerts.notifications.backoff import ChannelBackoff
+from node.alerts.notifications.delivery_policy import MissingAlerts, Notification, due_notifications, notified_alerts
+from node.alerts.notifications.diagnosis_follow_up import FollowUps
+from node.alerts.notifications.quorum_loss_reporter_election import QUORUM_ALERT, Handover, is_quorum_loss, reporters
+from node.alerts.notifications.templates import Message, format_message
+from node.alerts.operator_actions import AlertService
+from node.alerts.rule_engine import evaluate_with_deadline
+from node.core.request_to_command import raise_if_rejected
+from node.core.wakeup import Wakeup
+from orca.clock_rng_ids import Clock, Rng
+from orca.errors import OrcaError
+from orca.model.alert import AlertView
+from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.ids import ChannelName, NodeId, SecretId
+from orca.model.member_view import MemberView
+from orca.model.quorum_view import QuorumReply
+
+PAUSE_S: Final = 0.25
+"""The minimum pause between evaluations. It is also `PAUSE_TIMES` the last one's duration, to bound CPU use."""
+PAUSE_TIMES: Final = 5.0
+PENDING_INTERVAL_S: Final = 2.0
+"""The evaluation interval while a notification is pending or claimed, or an alert is missing."""
+IDLE_S: Final = 60.0
+SETTLE_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0)
+LOST_S: Final = 5.0
+"""The time that quorum must be lost before notifying: a node that has just started knows no peers yet."""
+RECORD_ATTEMPTS: Final = 60
+_log = structlog.get_logger("orca.notices")
+
+
+class Feed(Protocol):
+    """The events of all nodes; implemented by `node.monitoring.event_feed`."""
+
+    news: Wakeup
+    is_ready: bool
+
+    @property
+    def events(self) -> tuple[NodeEvent, ...]:
+        """The current events."""
+        ...
+
+    @property
+    def is_blind(self) -> bool:
+        """Whether some node's events are missing."""
+        ...
+
+    async def run(self) -> None:
+        """Follow the events until cancelled."""
+        ...
+
+
+class RaftReplica(Protocol):
+    """The part of the Raft replica that the notifier needs."""
+
+    @property
+    def state(self) -> ClusterState:
+        """The applied state."""
+        ...
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node is the leader."""
+        ...
+
+    async def propose(self, command: Command) -> Outcome:
+        """Return once `command` is committed and applied."""
+        ...
+
+
+class NotifierHost(Protocol):
+    """The notifier's other dependencies on the node."""
+
+    def open_feed(self) -> Feed:
+        """Return a feed that is not running yet."""
+        ...
+
+    def members(self) -> tuple[MemberView, ...]:
+        """Return the gossip members."""
+        ...
+
+    def lost_quorum(self) -> QuorumReply | None:
+        """Return the Raft group if gossip sees too few live voters."""
+        ...
+
+    def address(self, secret: SecretId) -> str:
+        """Return a channel address. Raises NotAvailableError."""
+        ...
+
+    def cluster_name(self) -> str:
+        """Return the name that notifications use for the cluster."""
+        ...
+
+    async def send(self, address: str, message: Message) -> None:
+        """Deliver a notification. Raises NotDeliveredError."""
+        ...
+
+    async def examine(self, alert: str) -> AlertView:
+        """Return the diagnosed alert, safe to send outside the cluster. Takes seconds."""
+        ...
+
+    def record(self, kind: EventKind, message: str, severity: Severity) -> None:
+        """Record an event."""
+        ...
+
+
+class Notifier:
+    """Notifies channels while this node is the leader. `changed` signals a change of state or leader."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        clock: Clock,
+        rng: Rng,
+        replica: RaftReplica,
+        desk: AlertService,
+        around: NotifierHost,
+        *,
+        changed: Wakeup,
+    ) -> None:
+        self._node = node
+        self._clock = clock
+        self._rng = rng
+        self._replica = replica
+        self._alerts = desk
+        self._host = around
+        self._changed = changed
+        self._backoffs: dict[ChannelName, ChannelBackoff] = {}
+        self._busy: set[ChannelName] = set()
+        self._follow_ups = FollowUps(around.examine)
+        self._sent: dict[tuple[ChannelName, str], NotificationState] = {}
+        """Notifications delivered but not yet settled, which this node must not resend."""
+        self._losses: dict[ChannelName, str] = {}
+        """The ID of the last quorum-loss notification that this node sent to each channel."""
+
+    @property
+    def _is_on(self) -> bool:
+        return self._replica.is_leader and bool(self._replica.state.channels)
+
+    async def run(self) -> None:
+        """Run until cancelled. A message in flight is sent and settled even after a leader change."""
+        async with trio.open_nursery() as deliveries:
+            while True:
+                heard = self._changed.count
+                if not self._is_on and self._lost_quorum() is None:
+                    await self._changed.wait(heard, IDLE_S)
+                    await trio.sleep(PAUSE_S)  # coalesce the changes of a busy cluster
+                    continue
+                feed = self._host.open_feed()
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(feed.run)
+                    nursery.start_soon(self._watch_changes, feed.news)
+                    await (self._lead if self._is_on else self._run_without_quorum)(feed, deliveries)
+                    nursery.cancel_scope.cancel()
+
+    def _lost_quorum(self) -> QuorumReply | None:
+        """Return the Raft group if quorum is lost and this node may have to report it."""
+        state = self._replica.state
+        quorum = self._host.lost_quorum() if state.channels and not self._replica.is_leader else None
+        return quorum if quorum is not None and self._node in reporters(quorum, state.nodes) else None
+
+    async def _run_without_quorum(self, feed: Feed, deliveries: trio.Nursery) -> None:
+        """Notify each channel of the quorum loss. Nothing can be claimed, so the delivery is recorded afterwards."""
+        told: dict[ChannelName, tuple[Notification, ...]] = {}
+        began = self._clock.now()
+        while (quorum := self._lost_quorum()) is not None:
+            heard, state = self._changed.count, self._replica.state
+            untold = {name: one for name, one in state.channels.items() if name not in told}
+            is_mine = reporters(quorum, state.nodes)[0] == self._node
+            if untold and is_mine and feed.is_ready and self._clock.now() - began >= LOST_S:
+                lost = filter(is_quorum_loss, (await self._evaluate(feed))[0])
+                found = due_notifications(
+                    lost, untold.values(), {}, gone=(), now_ms=self._clock.wall(), node=self._node
+                )
+                for name, notices in found.items():
+                    if await self._send_quorum_loss(untold[name], notices, quorum.term):
+                        told[name] = notices
+            await trio.sleep(PAUSE_S)
+            await self._changed.wait(heard, PENDING_INTERVAL_S)
+        for name, notices in told.items():
+            deliveries.start_soon(self._record_delivery, name, notices)
+
+    async def _send_quorum_loss(self, channel: ChannelRecord, notices: tuple[Notification, ...], term: int) -> bool:
+        """Return whether the loss was delivered now. The term distinguishes two losses within one alert."""
+        message = format_message(notices, self._host.cluster_name())
+        message = msgspec.structs.replace(message, identity=f"{message.identity}/{term}")
+        pace = self._backoffs.setdefault(channel.name, ChannelBackoff(self._rng))
+        if self._losses.get(channel.name) == message.identity or pace.wait_s(self._clock.now()) > 0:
+            return False
+        if not await self._send(channel, message, pace):
+            return False
+        self._losses[channel.name] = message.identity
+        return True
+
+    async def _record_delivery(self, channel: ChannelName, notices: tuple[Notification, ...]) -> None:
+        """Record the delivery, so that the next leader sends the resolution and no duplicate."""
+        for _ in range(RECORD_ATTEMPTS):
+            try:
+                await self._claim(channel, notices)
+                await self._settle(channel, notices)
+            except OrcaError as error:
+                _log.info("cannot record sent notification yet", channel=channel, reason=error.message)
+                await trio.sleep(PENDING_INTERVAL_S * (0.5 + self._rng.random()))
+            else:
+                return
+
+    async def _lead(self, feed: Feed, deliveries: trio.Nursery) -> None:
+        vanishing, handover = MissingAlerts(), Handover()
+        while self._is_on:
+            heard, began = feed.news.count, self._clock.now()
+            wait_s = IDLE_S
+            if feed.is_ready:
+                alerts, wait_s = await self._evaluate(feed)
+                told = notified_alerts(self._replica.state.notices)
+                gone = vanishing.update(told, alerts, self._clock.now(), is_blind=feed.is_blind)
+                is_waiting = handover.is_waiting(alerts, self._clock.now())
+                ripe = tuple(one for one in alerts if not (is_waiting and is_quorum_loss(one)))
+                is_due = self._send_due(ripe, gone, feed.news, deliveries)
+                is_claimed = any(one.claim is not None for one in self._replica.state.notices.values())
+                if is_due or is_waiting or is_claimed or vanishing.is_counting:
+                    wait_s = min(wait_s, PENDING_INTERVAL_S)
+            await trio.sleep(max(PAUSE_S, PAUSE_TIMES * (self._clock.now() - began)))
+            await feed.news.wait(heard, wait_s)
+
+    async def _watch_changes(self, wake: Wakeup) -> None:
+        """Trigger an evaluation when channels, silences or alert marks change, ignoring other commands."""
+        known: tuple[object, ...] = ()
+        while True:
+            heard, state = self._changed.count, self._replica.state
+            tables = (state.channels, state.silences, state.alert_marks)
+            losses = (state.notices.get(notification_key(name, QUORUM_ALERT)) for name in state.channels)
+            present = (*(one for table in tables for one in table.values()), *losses)
+            if present != known or not self._replica.is_leader:
+                known = present
+                wake.notify()
+            await self._changed.wait(heard)
+            await trio.sleep(PAUSE_S)
+
+    async def _evaluate(self, feed: Feed) -> tuple[tuple[AlertView, ...], float]:
+        """Return the alerts, and the seconds until they change without a new event."""
+        members = self._host.members()
+        names = {one.id: one.name for one in members if one.id is not None}
+        present = frozenset(one.name for one in members)
+        marks, now_ms = dict(self._alerts.marks), self._clock.wall()
+        found, wakes_ms = await trio.to_thread.run_sync(
+            evaluate_with_deadline, feed.events, now_ms, names, present, resolutions(marks)
+        )
+        silences = self._alerts.silences()
+        ends = [wakes_ms, *(one.ends_at_ms for one in silences)]
+        ends += [one.acknowledged.ends_at_ms for one in marks.values() if one.acknowledged is not None]
+        wait_ms = min((one - now_ms for one in ends if one is not None and one > now_ms), default=math.inf)
+        return with_operator_actions(found, marks, silences, now_ms), min(IDLE_S, wait_ms / 1000)
+
+    def _send_due(self, alerts: tuple[AlertView, ...], gone: set[str], wake: Wakeup, nursery: trio.Nursery) -> bool:
+        """Start sending the due notifications; return whether there are any."""
+        state, now = self._replica.state, self._clock.now()
+        found = due_notifications(
+            alerts, state.channels.values(), state.notices, gone=gone, now_ms=self._clock.wall(), node=self._node
+        )
+        waiting = tuple(one for one in self._follow_ups.channels if one in state.channels)
+        for name in dict.fromkeys((*found, *waiting)):
+            pace = self._backoffs.setdefault(name, ChannelBackoff(self._rng))
+            if name not in self._busy and pace.wait_s(now) <= 0:
+                self._busy.add(name)
+                more = self._follow_ups.take(name, alerts)
+                nursery.start_soon(self._notify_channel, state.channels[name], found.get(name, ()), more, pace, wake)
+        return bool(found or waiting)
+
+    async def _notify_channel(
+        self,
+        channel: ChannelRecord,
+        notices: tuple[Notification, ...],
+        more: tuple[AlertView, ...],
+        pace: ChannelBackoff,
+        wake: Wakeup,
+    ) -> None:
+        await self._deliver(channel, notices, more, pace, wake)
+        if not pace.failures and await self._follow_ups.diagnose(channel.name, notices):
+            wake.notify()
+
+    async def _deliver(
+        self,
+        channel: ChannelRecord,
+        notices: tuple[Notification, ...],
+        more: tuple[AlertView, ...],
+        pace: ChannelBackoff,
+        wake: Wakeup,
+    ) -> None:
+        unsent = tuple(one for one in notices if self._sent.get((channel.name, one.alert)) != one.state)
+        try:
+            if unsent or more:
+                if unsent:
+                    await self._claim(channel.name, unsent)
+                message = format_message(unsent, self._host.cluster_name(), more)
+                if not await self._send(channel, message, pace):
+                    return
+                self._sent |= {(channel.name, one.alert): one.state for one in unsent}
+            if notices:
+                await self._settle(channel.name, notices)
+        except OrcaError as error:
+            # The leader changed, quorum is lost or another node holds the claim. The next evaluation retries.
+            _log.info("notification deferred", channel=channel.name, reason=error.message)
+            pace.failed(self._clock.now())
+        finally:
+            self._busy.discard(channel.name)
+            wake.notify()
+
+    async def _send(self, channel: ChannelRecord, message: Message, pace: ChannelBackoff) -> bool:
+        """Send `message`; return whether it was delivered."""
+        try:
+            await self._host.send(self._host.address(channel.secret), message)
+        except OrcaError as error:
+            self._note_failure(channel.name, pace, error)
+            return False
+        self._note_success(channel.name, pace)
+        return True
+
+    async def _claim(self, channel: ChannelName, notices: tuple[Notification, ...]) -> None:
+        entries = tuple(
+            NotificationEntry(
+                alert=one.alert,
+                is_firing=one.state.is_firing,
+                severity=one.state.severity,
+                since_ms=one.state.since_ms,
+            )
+            for one in notices
+        )
+        command = ClaimNotifications(channel=channel, node=self._node, entries=entries, at_ms=self._clock.wall())
+        raise_if_rejected(await self._replica.propose(command))
+
+    async def _settle(self, channel: ChannelName, notices: tuple[Notification, ...]) -> None:
+        """Settle through the current leader. Raises OrcaError after retrying for most of the claim's lifetime."""
+        alerts = tuple(one.alert for one in notices)
+        for pause_s in (*SETTLE_PAUSES_S, None):
+            command = SettleNotifications(channel=channel, node=self._node, alerts=alerts, at_ms=self._clock.wall())
+            try:
+                raise_if_rejected(await self._replica.propose(command))
+            except OrcaError:
+                if pause_s is None:
+                    raise
+                await trio.sleep(pause_s)
+            else:
+                break
+        for alert in alerts:
+            self._sent.pop((channel, alert), None)
+
+    def _note_failure(self, channel: ChannelName, pace: ChannelBackoff, error: OrcaError) -> None:
+        if not pace.failures:
+            text = f"failed to notify channel {channel}: {error.message}; retrying"
+            self._host.record(EventKind.NOTIFY_FAILED, text, Severity.WARNING)
+        pace.failed(self._clock.now())
+
+    def _note_success(self, channel: ChannelName, pace: ChannelBackoff) -> None:
+        if pace.failures:
+            self._host.record(
+                EventKind.NOTIFY_RESTORED,
+                f"notifications to channel {channel} are being delivered again",
+                Severity.INFO,
+            )
+        pace.sent(self._clock.now())

@@ -1,0 +1,116 @@
+"""Format notifications as plain text, from the same sentences as `orca alerts`. No I/O."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from node.alerts.notifications.delivery_policy import Notification
+from node.alerts.previous_occurrence import describe_occurrence
+from orca.model.alert import AlertView
+from orca.model.event import Severity
+
+LINES_MAX: Final = 40
+"""Alerts listed in one message; the rest are only counted."""
+CAUSES_MAX: Final = 2
+QUOTES_MAX: Final = 3
+
+
+class Message(msgspec.Struct, frozen=True, kw_only=True):
+    """An outgoing message. `kind` is info, success, warning or failure, for channels that color messages."""
+
+    title: str
+    body: str
+    kind: str
+    identity: str
+
+
+def format_message(notices: Sequence[Notification], cluster: str, more: Sequence[AlertView] = ()) -> Message:
+    """Return one message for `notices` and the follow-ups in `more`. At least one must be non-empty."""
+    assert notices or more, "a message needs content"
+    known = "\n\n".join(_follow_up(one) for one in more)
+    if not notices:
+        title = f"update on {more[0].id}" if len(more) == 1 else f"update on {len(more)} alerts"
+        identity = f"{more[0].id}/{more[0].since_ms}/more"
+        return Message(title=f"[orca {cluster}] {title}", body=known, kind="info", identity=identity)
+    identity = notices[0].identity if len(notices) == 1 else f"{notices[0].identity}+{len(notices) - 1}"
+    title = _title(notices[0]) if len(notices) == 1 else _count(notices)
+    body = _details(notices[0]) if len(notices) == 1 else _digest(notices)
+    body = f"{body}\n\n{known}" if known else body
+    return Message(title=f"[orca {cluster}] {title}", body=body, kind=_kind(notices), identity=identity)
+
+
+def test_message(cluster: str, channel: str, node: str) -> Message:
+    """Return the message that tests a channel."""
+    return Message(
+        title=f"[orca {cluster}] test",
+        body=f"This is a test notification for channel {channel}, sent by {node} on request.",
+        kind="info",
+        identity="test",
+    )
+
+
+def _title(notice: Notification) -> str:
+    if not notice.state.is_firing:
+        return f"resolved: {notice.alert}"
+    return f"{'escalated to ' if notice.is_worse else ''}{notice.state.severity.value}: {notice.alert}"
+
+
+def _count(notices: Sequence[Notification]) -> str:
+    firing = sum(one.state.is_firing for one in notices)
+    parts = [f"{firing} alerts" if firing > 1 else "1 alert"] if firing else []
+    parts += [f"{len(notices) - firing} resolved"] if firing < len(notices) else []
+    return ", ".join(parts)
+
+
+def _kind(notices: Sequence[Notification]) -> str:
+    firing = [one.state.severity for one in notices if one.state.is_firing]
+    if not firing:
+        return "success"
+    return "failure" if Severity.ERROR in firing else "warning" if Severity.WARNING in firing else "info"
+
+
+def _headline(notice: Notification) -> str:
+    if notice.view is None:
+        return "The alert no longer appears in any node's events."
+    return notice.view.facts[0]
+
+
+def _details(notice: Notification) -> str:
+    lines = [_headline(notice)]
+    view = notice.view
+    if view is not None:
+        lines += view.facts[1:]
+        if notice.state.is_firing:
+            lines += [f"> {quote}" for quote in view.quotes[:QUOTES_MAX]]
+            lines += _causes(view)
+            lines += [describe_occurrence(one, view) for one in view.earlier[:1]]
+        elif view.resolved_by is not None:
+            lines.append(f"Resolved by {view.resolved_by.by}. {view.resolved_by.reason}".rstrip())
+        elif view.change:
+            lines.append(f"Last change before it resolved: {view.change}")
+        if view.stands_for:
+            lines.append(f"Inhibited alerts ({len(view.stands_for)}): {', '.join(view.stands_for[:5])}.")
+    if notice.state.is_firing:
+        lines.append(f"orca alerts show {notice.alert}")
+    return "\n".join(lines)
+
+
+def _follow_up(view: AlertView) -> str:
+    """Format a follow-up: the replicas' output and the causes that it suggests."""
+    lines = [f"Update on {view.id}:", *(f"> {quote}" for quote in view.output[:QUOTES_MAX]), *_causes(view)]
+    if view.prose is not None and view.prose.text:
+        lines.append(f"Summary by model {view.prose.model}, from the same evidence: {view.prose.text}")
+    return "\n".join(lines)
+
+
+def _causes(view: AlertView) -> list[str]:
+    lines = [f"- {one.cause} ({one.because}): {one.command}" for one in view.causes[:CAUSES_MAX]]
+    return ["Possible causes:", *lines] if lines else []
+
+
+def _digest(notices: Sequence[Notification]) -> str:
+    lines = [f"{_title(one)}: {_headline(one)}" for one in notices[:LINES_MAX]]
+    if len(notices) > LINES_MAX:
+        lines.append(f"… and {len(notices) - LINES_MAX} more")
+    return "\n".join([*lines, "orca alerts"])

@@ -1,0 +1,48 @@
+"""Decide when automatic remediation may act on an alert. No I/O.
+
+It skips acknowledged, silenced and recent alerts, and acts at most once an hour per service and within the configured
+hourly limit: a remedy that does not help is left to an operator. Past actions are read from the replicated audit log,
+so the limits survive a leader change.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from orca.config import AutoRemediateSection
+from orca.model.alert import AlertState, AlertView
+from orca.model.event import Severity
+from orca.model.ids import display_name
+from orca.model.remedy import Remedy
+from orca.model.token_audit_view import AuditView
+from orca.model.units import WallMs
+
+ACTOR: Final = "auto-remediate"
+HOUR_MS: Final = 3_600_000
+_ACKNOWLEDGE_ACTION: Final = "acknowledge_alerts"
+"""The acknowledgement that accompanies a remedy does not count as an action."""
+
+
+def candidates(
+    alerts: Iterable[AlertView], deeds: Sequence[AuditView], config: AutoRemediateSection, now_ms: WallMs
+) -> tuple[AlertView, ...]:
+    """Return the alerts eligible now, worst and oldest first. `deeds` are the recent audit records of `ACTOR`."""
+    done = [one for one in deeds if one.action != _ACKNOWLEDGE_ACTION and one.at_ms > now_ms - HOUR_MS]
+    if len(done) >= config.per_hour:
+        return ()
+    touched = {one.subject for one in done}
+    found = [
+        one
+        for one in alerts
+        if one.state is AlertState.FIRING
+        and one.service is not None
+        and one.acknowledged is None
+        and one.silence is None
+        and now_ms - one.since_ms >= config.after_s * 1000
+        and display_name(one.service) not in touched
+    ]
+    return tuple(sorted(found, key=lambda one: (one.severity is not Severity.ERROR, one.since_ms, one.id)))
+
+
+def allowed(remedies: Iterable[Remedy], config: AutoRemediateSection) -> Remedy | None:
+    """Return the most promising remedy that the configuration enables."""
+    return next((one for one in remedies if one.action in config.actions), None)

@@ -1,0 +1,45 @@
+"""The interfaces through which alerts read and change services; `node.services` implements them."""
+
+from typing import Protocol
+
+from orca.model.core_api_view import (
+    ChangeReply,
+    ChangeRequest,
+    DeployRequest,
+    HistoryReply,
+    RollbackRequest,
+    ScaleRequest,
+    ServiceReply,
+    StatusReply,
+)
+from orca.model.ids import ServiceId
+from orca.model.roles_and_ca_states import Author
+
+
+class ServiceReads(Protocol):
+    """Reads of desired and observed state."""
+
+    async def status(self) -> StatusReply:
+        """Return all nodes and services."""
+
+    def service(self, service: ServiceId) -> ServiceReply:
+        """Return one service with its spec. Raises NotFoundError."""
+
+    def history(self, service: ServiceId) -> HistoryReply:
+        """Return the revisions of a service. Raises NotFoundError."""
+
+
+class ServiceChanges(Protocol):
+    """The changes that automatic remediation may make."""
+
+    async def deploy(self, request: DeployRequest, *, by: Author) -> ChangeReply:
+        """Deploy specs."""
+
+    async def scale(self, service: ServiceId, request: ScaleRequest, *, by: Author) -> ChangeReply:
+        """Set the number of replicas."""
+
+    async def restart(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Replace all replicas."""
+
+    async def rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ChangeReply:
+        """Roll back to an earlier revision."""

@@ -1,0 +1,63 @@
+"""Build the alerts feature: evaluation, diagnosis, notifications, remediation and `orca ask`."""
+
+from functools import partial
+
+from node.alerts.auto_remediation import AutoRemediator
+from node.alerts.diagnosis import Diagnosis
+from node.alerts.endpoints.alerts import AlertEndpoints
+from node.alerts.endpoints.causes import CauseEndpoints
+from node.alerts.endpoints.channels import ChannelEndpoints
+from node.alerts.endpoints.cluster_questions import AskEndpoints
+from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
+from node.alerts.event_retention import RetainedEvents
+from node.alerts.local_model.driver import LocalModel
+from node.alerts.notifications.channel_management import ChannelService
+from node.alerts.notifications.driver import Notifier
+from node.alerts.notifier_data_access import NodeAdapter
+from node.alerts.on_demand_evaluation import AlertQueries
+from node.alerts.operator_actions import AlertService
+from node.alerts.service_interfaces import ServiceChanges, ServiceReads
+from node.alerts.summaries.driver import Summarizer
+from node.api.routing import routes_of
+from node.cluster.setup import ClusterServices
+from node.feature import Feature, NodeContext
+from node.monitoring.event_feed import EventFeed
+from node.monitoring.setup import Monitoring
+from node.workloads.setup import Workloads
+
+
+def alerts_feature(
+    context: NodeContext,
+    cluster: ClusterServices,
+    workloads: Workloads,
+    monitoring: Monitoring,
+    services: ServiceReads,
+    changes: ServiceChanges,
+) -> Feature:
+    """Return the routes, tasks and counters."""
+    identity, clock, config = context.identity, context.clock, context.config.ai
+    proposer, reader, membership, secrets = cluster.proposer, cluster.reader, cluster.membership, cluster.secrets
+    admin = AlertService(proposer, reader)
+    channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open)
+    queries = AlertQueries(monitoring.events, admin, channels, services, membership)
+    model = LocalModel(config, clock, context.rng())
+    diagnosis = Diagnosis(queries, workloads.replicas, model, Summarizer(config, secrets.values.readable_by))
+    new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
+    adapter = NodeAdapter(
+        new_feed, membership, cluster.quorum, reader, channels, diagnosis, secrets.values, context.record
+    )
+    notifier = Notifier(
+        identity.node, clock, context.rng(), cluster.replica, admin, adapter, changed=cluster.changes.decided
+    )
+    remediation = AutoRemediator(config.auto_remediate, cluster.replica, clock, queries, changes, cluster.audit)
+    return Feature(
+        routes=routes_of(
+            AlertEndpoints(queries, admin, reader),
+            CauseEndpoints(diagnosis),
+            AskEndpoints(queries, services, monitoring.series, cluster.admin, cluster.quorum, membership),
+            CustomRuleEndpoints(admin),
+            ChannelEndpoints(channels, secrets.control, proposer),
+        ),
+        tasks={"notifications": notifier.run, "automatic remediation": remediation.run, "language model": model.run},
+        counters={"model_questions": model.counts},
+    )

@@ -1,0 +1,282 @@
+"""Route declarations, and the validated request that a handler receives."""
+
+import enum
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from functools import cache, partial
+from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+import msgspec
+import trio
+
+from node.api.caller import Caller, RevocationWatcher
+from node.api.peer_client import PeerClients
+from node.api.permissions import Permission
+from orca.errors import (
+    ConflictError,
+    InstanceNotFoundError,
+    InvalidRequestError,
+    NotAvailableError,
+    NotFoundError,
+    NotLeaderError,
+    OrcaError,
+    PayloadTooLargeError,
+    ProposalLostError,
+    RuntimeFailedError,
+    RuntimeUnavailableError,
+    StoreFullError,
+    UnsupportedMediaTypeError,
+)
+from orca.http import Reply, Request, Response
+from orca.model.roles_and_ca_states import Author
+
+Q = TypeVar("Q", bound=msgspec.Struct)
+B = TypeVar("B")
+H = TypeVar("H", bound=Callable[..., Awaitable[Any]])
+
+JSON: Final = "application/json"
+JSON_BYTES_MAX: Final = 8 * 2**20
+BLOB_BYTES_MAX: Final = 256 * 2**20
+BUILD_BYTES_MAX: Final = 4 * 2**30
+THREAD_BYTES_MIN: Final = 128 * 1024
+"""Bodies of this size or more are decoded in a thread: each 128 KiB blocks the event loop for about 1 ms."""
+WRITE_ERRORS: Final[tuple[type[OrcaError], ...]] = (
+    NotAvailableError,
+    NotLeaderError,
+    ProposalLostError,
+    StoreFullError,
+    PayloadTooLargeError,
+    UnsupportedMediaTypeError,
+)
+"""Errors that any write may raise."""
+CHANGE_ERRORS: Final[tuple[type[OrcaError], ...]] = (NotFoundError, ConflictError, *WRITE_ERRORS)
+"""Errors of a write to an existing resource."""
+RUNTIME_ERRORS: Final = (RuntimeFailedError, RuntimeUnavailableError, InstanceNotFoundError, NotFoundError)
+"""Errors of a request to a replica's runtime."""
+_VARIABLE: Final = re.compile(r"\{(\w+)\}")
+
+
+class NoQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """The query type of a route without query parameters."""
+
+
+class NoBody(msgspec.Struct, frozen=True, kw_only=True):
+    """The body type of a route without a body."""
+
+
+class Call(Generic[Q, B]):
+    """The argument of a handler: the caller and the validated request.
+
+    `path` holds the template variables; `body` is decoded for JSON routes. `far` reaches other nodes and is None for a
+    request that was already forwarded. `subject` names the resource in the audit log.
+    """
+
+    def __init__(  # noqa: PLR0913 - the fields of a request
+        self,
+        request: Request,
+        caller: Caller,
+        path: Mapping[str, str],
+        query: Q,
+        body: B,
+        *,
+        far: PeerClients | None = None,
+        standing: RevocationWatcher = trio.sleep_forever,
+        subject: str = "",
+    ) -> None:
+        self.request = request
+        self.caller = caller
+        self.path = path
+        self.query = query
+        self.body = body
+        self.far = far
+        self.standing = standing
+        self.subject = subject
+
+    @property
+    def author(self) -> Author:
+        """The caller as recorded in the audit log."""
+        return self.caller.author
+
+    @property
+    def actor(self) -> str:
+        """The caller's name."""
+        return self.caller.actor
+
+
+Result: TypeAlias = msgspec.Struct | Reply
+Handler: TypeAlias = Callable[[Call[Any, Any]], Awaitable[Result]]
+
+
+class BodyKind(enum.Enum):
+    """The body format of a route.
+
+    The handler streams a `RAW` body itself. `SPECS` is JSON, or a service file in TOML or YAML.
+    """
+
+    NONE = "none"
+    JSON = "json"
+    JSON_OR_EMPTY = "json or empty"
+    SPECS = "specs"
+    RAW = "raw"
+
+
+class Route(msgspec.Struct, frozen=True, kw_only=True):
+    """One API operation: all that routing, authorization, validation and the OpenAPI document need."""
+
+    method: str
+    path: str
+    permission: Permission
+    handler: Handler
+    summary: str
+    tag: str
+    reply: type[msgspec.Struct] | None = None
+    reply_media: str = JSON
+    status: int = 200
+    query: type[msgspec.Struct] = NoQuery
+    body: BodyKind = BodyKind.NONE
+    request: type[msgspec.Struct] | None = None
+    body_bytes_max: int = JSON_BYTES_MAX
+    body_media: tuple[str, ...] = (JSON,)
+    errors: tuple[type[OrcaError], ...] = ()
+    variables: Mapping[str, str] = {}
+    """Descriptions of the path variables."""
+    other_statuses: Mapping[int, str] = {}
+    """Descriptions of additional success statuses."""
+    encode_error: Callable[[OrcaError], bytes] | None = None
+    """Ends a streamed response that is neither server-sent events nor JSON lines."""
+
+    @property
+    def key(self) -> str:
+        """The method and path template, as metrics label them."""
+        return f"{self.method} {self.path}"
+
+    @property
+    def segments(self) -> tuple[str, ...]:
+        """The segments of the path template."""
+        return tuple(self.path.split("/")[1:])
+
+    @property
+    def is_buffered(self) -> bool:
+        """Whether the response is sent in one piece rather than streamed."""
+        return self.reply_media in {JSON, "text/html", "text/plain"}
+
+    def match(self, segments: tuple[str, ...]) -> dict[str, str] | None:
+        """Return the path variables if `segments` match the template, otherwise None."""
+        own = self.segments
+        if len(own) != len(segments):
+            return None
+        found: dict[str, str] = {}
+        for template, segment in zip(own, segments, strict=True):
+            variable = _VARIABLE.fullmatch(template)
+            if variable is not None and segment:
+                found[variable[1]] = segment
+            elif template != segment:
+                return None
+        return found
+
+
+class route:  # noqa: N801 - a decorator
+    """Declare a method of an endpoints class as a route; `details` are further fields of `Route`.
+
+    The method's name is part of the OpenAPI `operationId` and must not change.
+    """
+
+    def __init__(self, method: str, path: str, permission: Permission, **details: Any) -> None:
+        self._declare = partial(Route, method=method, path=path, permission=permission, **details)
+
+    def __call__(self, handler: H) -> H:
+        """Attach the declaration."""
+        vars(handler)["route"] = self._declare(handler=handler)
+        return handler
+
+
+def routes_of(*endpoints: object) -> tuple[Route, ...]:
+    """Return the routes that these objects declare, bound to them."""
+    return tuple(
+        msgspec.structs.replace(member.route, handler=getattr(one, name))
+        for one in endpoints
+        for name, member in vars(type(one)).items()
+        if hasattr(member, "route")
+    )
+
+
+def decode_query(request: Request, kind: type[Q]) -> Q:
+    """Decode the query parameters as `kind`. A tuple field accepts a repeated parameter.
+
+    Raises InvalidRequestError for an unknown, missing, duplicate or invalid parameter.
+    """
+    fields = _parameters_of(kind)
+    values: dict[str, str | list[str]] = {}
+    for name, value in request.query:
+        field = fields.get(name)
+        if field is None:
+            allowed = ", ".join(fields) or "none"
+            raise InvalidRequestError(f"unknown query parameter {name[:80]!r}; allowed: {allowed}")
+        if is_repeatable(field):
+            several = values.setdefault(name, [])
+            assert isinstance(several, list), "a repeatable parameter is collected in a list"
+            several.append(value)
+        elif name in values:
+            raise InvalidRequestError(f"duplicate query parameter {name!r}: it takes one value")
+        else:
+            values[name] = value
+    try:
+        return msgspec.convert(values, kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise InvalidRequestError(f"invalid query parameter: {_simplify_paths(str(error))}") from error
+
+
+@cache
+def _parameters_of(kind: type[msgspec.Struct]) -> Mapping[str, msgspec.structs.FieldInfo]:
+    return {field.encode_name: field for field in msgspec.structs.fields(kind)}
+
+
+def is_repeatable(field: msgspec.structs.FieldInfo) -> bool:
+    """Return whether a parameter may be repeated, which a tuple type indicates."""
+    kind = msgspec.inspect.type_info(field.type)
+    inner = kind.type if isinstance(kind, msgspec.inspect.Metadata) else kind
+    return isinstance(inner, msgspec.inspect.VarTupleType)
+
+
+async def decode_json(content: bytes, kind: type[B]) -> B:
+    """Decode `content` as `kind`. Raises InvalidRequestError with the location of the error."""
+    if len(content) >= THREAD_BYTES_MIN:
+        return await trio.to_thread.run_sync(_decode_json, content, kind)
+    return _decode_json(content, kind)
+
+
+def _decode_json(content: bytes, kind: type[B]) -> B:
+    try:
+        return msgspec.json.decode(content, type=kind)
+    except msgspec.ValidationError as error:
+        raise InvalidRequestError(
+            f"request body is not a valid {kind.__name__}: {_simplify_paths(str(error))}"
+        ) from error
+    except RecursionError as error:
+        raise InvalidRequestError("request body is nested too deeply") from error
+    except UnicodeDecodeError as error:
+        raise InvalidRequestError(f"request body is not UTF-8: {error.reason} at byte {error.start}") from error
+    except msgspec.DecodeError as error:
+        raise InvalidRequestError(f"request body is not JSON: {error}") from error
+
+
+def check_content_type(request: Request, allowed: tuple[str, ...]) -> str:
+    """Return the body's media type. Raises UnsupportedMediaTypeError if it is not in `allowed`."""
+    if request.content_type not in allowed:
+        given = f"is {request.content_type!r}" if request.content_type else "is missing"
+        raise UnsupportedMediaTypeError(f"content type {given}; expected {' or '.join(allowed)}")
+    return request.content_type
+
+
+def json_response(body: msgspec.Struct, status: int = 200) -> Response:
+    """Return a JSON response with `body`."""
+    return Response(
+        status=status,
+        headers=(("content-type", JSON), ("cache-control", "no-store")),
+        body=msgspec.json.encode(body) + b"\n",
+    )
+
+
+def _simplify_paths(message: str) -> str:
+    """Shorten the paths in a msgspec error: `$.replicas` becomes `replicas`."""
+    return message.replace("`$.", "`").replace(" - at `$`", "")

@@ -1,0 +1,98 @@
+"""Backup operations of the API: list backups, set the recovery key, create a backup."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+
+import msgspec
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import ChangeSettings
+from node.cluster.backup.archive_contents import PreparedBackup, write
+from node.cluster.backup.scheduled_volumes import MarkedVolume, marked_volumes
+from node.cluster.backup.thread_streams import stream_from_thread
+from node.core.proposer import Proposer
+from node.core.state_freshness import StateReader
+from orca.model.backup import BackupsReply, BackupView, RecoveryKeyRequest, SavedVolumeView
+from orca.model.ids import NodeId
+from orca.model.roles_and_ca_states import Author
+from orca.model.units import Bytes
+
+
+class BackupManager:
+    """Cluster backup service. `prepare` collects the inputs of a backup (`Collector.prepare`)."""
+
+    def __init__(
+        self, proposer: Proposer, reader: StateReader, prepare: Callable[[], Awaitable[PreparedBackup]]
+    ) -> None:
+        self._proposer = proposer
+        self._reader = reader
+        self._prepare = prepare
+
+    def list(self) -> BackupsReply:
+        """Return the recovery key's recipient and the status of scheduled backups."""
+        state = self._proposer.state
+        reply = BackupsReply(observation=self._reader.observation(), recipient=state.settings.backup_recipient)
+        known = state.known_backups
+        return msgspec.structs.replace(
+            reply,
+            every_s=None if known.every_ms is None else known.every_ms // 1000,
+            overdue_s=0 if known.due_at_ms is None else self._late_s(known.due_at_ms),
+            volumes=tuple(self._view(state, one) for one in marked_volumes(state)),
+            failure=known.failure,
+            backups=tuple(
+                BackupView(
+                    made_at_ms=one.at_ms,
+                    node=_name_of(state, one.node),
+                    place=one.place,
+                    size_bytes=Bytes(one.size_bytes),
+                )
+                for one in reversed(known.made)
+            ),
+        )
+
+    def overdue_s(self) -> float | None:
+        """Return how long the most overdue cluster or volume backup has been due; None without a schedule."""
+        state = self._proposer.state
+        due_at_ms = state.known_backups.due_at_ms
+        if due_at_ms is None:
+            return None
+        return self._late_s(min([due_at_ms, *(one.due_at_ms for one in marked_volumes(state))]))
+
+    def _late_s(self, due_at_ms: int) -> int:
+        return max(0, self._proposer.clock.wall() - due_at_ms) // 1000
+
+    def _view(self, state: ClusterState, volume: MarkedVolume) -> SavedVolumeView:
+        saved = state.known_backups.volumes.get(volume.key)
+        view = SavedVolumeView(
+            volume=f"{volume.project}/{volume.name}",
+            node=_name_of(state, volume.node),
+            overdue_s=self._late_s(volume.due_at_ms),
+            failure="" if saved is None else saved.failure,
+        )
+        if saved is None or saved.made is None:
+            return view
+        return msgspec.structs.replace(
+            view, made_at_ms=saved.made.at_ms, place=saved.made.place, size_bytes=Bytes(saved.made.size_bytes)
+        )
+
+    async def use_key(self, request: RecoveryKeyRequest, *, by: Author) -> BackupsReply:
+        """Encrypt future backups to a new recovery key. Raises InvalidRequestError for an invalid recipient."""
+        from orca.backup import check_recipient
+
+        check_recipient(request.recipient)
+        command = ChangeSettings(
+            **self._proposer.stamp(by, request.request_id or None),
+            backup_recipient=request.recipient,
+        )
+        await self._proposer.commit(command)
+        return self.list()
+
+    async def create(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Create a backup as a stream of chunks. Raises the errors of `Collector.prepare`."""
+        return stream_from_thread(partial(write, await self._prepare()))
+
+
+def _name_of(state: ClusterState, node: NodeId) -> str:
+    known = state.nodes.get(node) or state.revoked.get(node)
+    return str(node) if known is None else known.name

@@ -1,0 +1,280 @@
+"""Back up and restore this node's volumes while no replica writes to them."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+
+from consensus.state.commands import ConfirmVolume
+from node.cluster.backup.restore_locks import RestoreLocks
+from node.cluster.backup.restore_target import replaced_node, restore_target
+from node.cluster.backup.thread_streams import iterate_in_thread, stream_from_thread
+from node.core.proposer import Log
+from node.core.request_to_command import raise_if_rejected
+from node.runtime.interface import ExecRequest, ExecSession, LogStream
+from node.store.node_identity import Identity
+from orca.clock_rng_ids import Clock
+from orca.errors import ConflictError, NotFoundError
+from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus
+from orca.model.backup import BACKUP_FORMAT, VolumeContents
+from orca.model.ids import AllocationId, NodeId, ProjectName, display_name
+from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.storage import volumes_of
+from orca.version import VERSION
+
+if TYPE_CHECKING:
+    from orca.backup import Sink
+
+_STDERR_BYTES_MAX: Final = 2_000
+
+
+Exec = Callable[[AllocationId, ExecRequest], AbstractAsyncContextManager[ExecSession]]
+
+
+class VolumeData(Protocol):
+    """The named volumes of one runtime on this node."""
+
+    async def has(self, project: ProjectName, volume: str) -> bool:
+        """Return whether the volume exists."""
+        ...
+
+    async def fingerprint(self, project: ProjectName, volume: str) -> str:
+        """Return the identity of the engine or directory that holds the volume; empty if it is missing."""
+        ...
+
+    async def create(self, project: ProjectName, volume: str) -> None:
+        """Create the volume unless it exists."""
+        ...
+
+    def read(self, project: ProjectName, volume: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Stream the volume as a tar archive with its files under `volume/`."""
+        ...
+
+    async def write(self, project: ProjectName, volume: str, pieces: AsyncIterator[bytes], *, overwrite: bool) -> None:
+        """Replace the contents with a compressed tar archive. Raises ConflictError if files would be lost."""
+        ...
+
+
+class VolumeBackups:
+    """Locates volumes in the cluster, and backs up and restores those on this node."""
+
+    def __init__(
+        self,
+        identity: Identity,
+        clock: Clock,
+        replica: Log,
+        statuses: Callable[[], Mapping[AllocationId, AllocationStatus]],
+        open_exec: Exec,
+        volumes: Mapping[RuntimeKind, VolumeData],
+        binds: VolumeData | None = None,
+    ) -> None:
+        self._cluster, self._node = identity.cluster, identity.node
+        self._name = identity.name
+        self._clock = clock
+        self._replica = replica
+        self._statuses = statuses
+        self._open_exec = open_exec
+        self._volumes = volumes
+        self._binds = binds
+        self.restores = RestoreLocks()
+
+    def home(self, project: ProjectName, volume: str, on: str | None) -> NodeId:
+        """Return the node that has the volume; `on` selects one if several have a volume of that name.
+
+        Raises NotFoundError if no service has written to it, ConflictError if the node is ambiguous.
+        """
+        state = self._replica.state
+        record = state.volumes.get(f"{project}/{volume}")
+        homes = [] if record is None else [home.node for home in record.homes]
+        homes += [
+            one.node for one in state.allocations.values() if _mounts(state.spec_of(one), project, volume, one.slot)
+        ]
+        names = {node: state.nodes[node].name for node in sorted(set(homes)) if node in state.nodes}
+        if not names and record is not None and record.lost:
+            raise NotFoundError(
+                f"volume {volume} was lost with its node", hint="restore it with `orca backup restore FILE`"
+            )
+        if not names:
+            known = sorted(one.partition("/")[2] for one in state.volumes if one.startswith(f"{project}/"))
+            raise NotFoundError(
+                f"volume {volume[:80]!r} not found in project {project}; available volumes: "
+                f"{', '.join(known) or 'none'}"
+            )
+        found = [node for node, name in names.items() if on in {None, name, str(node)}]
+        if not found:
+            raise NotFoundError(
+                f"volume {volume} is not on {on}; it is on {', '.join(names.values())}",
+                hint="if that node is permanently gone, remove it first with `orca nodes rm NODE --force`",
+            )
+        if len(found) > 1:
+            several = ", ".join(names.values())
+            raise ConflictError(
+                f"volume {volume} exists on several nodes: {several}", hint="choose one with `--on NODE`"
+            )
+        return found[0]
+
+    def restore_target(self, project: ProjectName, volume: str, on: str | None) -> NodeId:
+        """Return the node to restore to: any node for a lost volume, else its `home`."""
+        state = self._replica.state
+        record = state.volumes.get(f"{project}/{volume}")
+        if record is None or not record.lost:
+            return self.home(project, volume, on)
+        return restore_target(state, record, on, self._node)
+
+    def host_path(self, project: ProjectName, volume: str) -> str:
+        """Return the source of a bind mount; empty for any other volume."""
+        record = self._replica.state.volumes.get(f"{project}/{volume}")
+        return "" if record is None else record.path
+
+    async def save(
+        self, project: ProjectName, volume: str, *, is_live: bool, before: str
+    ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Stream the volume, encrypted to the recovery key. The shell command `before` first runs in a replica.
+
+        Raises ConflictError without a recovery key, or if replicas may write to it (unless `is_live` or `before`).
+        """
+        state = self._replica.state
+        if not state.settings.backup_recipient:
+            raise ConflictError(
+                "cannot create a backup: the cluster has no recovery key",
+                hint="create one with `orca backup key --new` and store it outside the cluster",
+            )
+        data = await self._data(project, volume)
+        self.restores.check_free(project, volume)
+        writers = self._writers(project, volume)
+        if before:
+            await self._run(before, volume, writers)
+        elif writers and not is_live:
+            raise ConflictError(
+                f"{_names(writers)} may write to volume {volume} during the backup, which would make it inconsistent",
+                hint=(
+                    f"run `orca stop {display_name(writers[0].service)}` first, use --before COMMAND to write a dump "
+                    "into the volume, or use --live if files are never modified in place"
+                ),
+            )
+        about = VolumeContents(
+            format=BACKUP_FORMAT,
+            release=VERSION,
+            cluster=self._cluster,
+            volume=f"{project}/{volume}",
+            node=self._name,
+            made_at_ms=self._clock.wall(),
+        )
+        return _encrypted(
+            data.read(project, self.host_path(project, volume) or volume), state.settings.backup_recipient, about
+        )
+
+    async def restore(
+        self, project: ProjectName, volume: str, pieces: AsyncIterator[bytes], *, overwrite: bool
+    ) -> None:
+        """Restore a backup into the volume. Replicas placed in the meantime wait for it.
+
+        Raises ConflictError if a replica or another restore uses the volume, or if files would be lost.
+        """
+        record = self._replica.state.volumes.get(f"{project}/{volume}")
+        replaces = None if record is None else replaced_node(record, self._node)
+        source = self.host_path(project, volume) or volume
+        data = await self._data(project, volume, may_be_missing=record is not None)
+        users = self._users(project, volume)
+        if users:
+            raise ConflictError(
+                f"volume {volume} is in use by {_names(users)}",
+                hint=f"run `orca stop {display_name(users[0].service)}` first",
+            )
+        with self.restores.lock(project, volume):
+            if not await data.has(project, source):
+                await data.create(project, source)
+            await data.write(project, source, pieces, overwrite=overwrite)
+            if record is not None and replaces is not None:
+                fingerprint = await data.fingerprint(project, source)
+                command = ConfirmVolume(
+                    at_ms=self._clock.wall(),
+                    volume=record.id,
+                    node=self._node,
+                    fingerprint=fingerprint,
+                    replaces=replaces,
+                )
+                raise_if_rejected(await self._replica.propose(command))
+
+    async def _data(self, project: ProjectName, volume: str, *, may_be_missing: bool = False) -> VolumeData:
+        """Return the storage of the runtime that has the volume, preferring that of the services that mount it."""
+        if self.host_path(project, volume):
+            if self._binds is None:
+                raise ConflictError(f"backups of bind mounts need Docker, which is disabled on {self._name}")
+            return self._binds
+        specs = (one.spec for one in self._replica.state.services.values())
+        used = [
+            spec.runtime
+            for spec in specs
+            if any(_mounts(spec, project, volume, slot) for slot in range(max(1, spec.replicas)))
+        ]
+        usable = [self._volumes[kind] for kind in used if kind in self._volumes]
+        if may_be_missing and usable:
+            return usable[0]
+        for data in (*usable, *self._volumes.values()):
+            if await data.has(project, volume):
+                return data
+        raise NotFoundError(
+            f"volume {volume} of project {project} not found on this node",
+            hint="a volume can be restored to a node that has the runtime of a deployed service that mounts it",
+        )
+
+    def _users(self, project: ProjectName, volume: str) -> list[Allocation]:
+        """Return this node's allocations that mount the volume and have not terminated."""
+        state, statuses = self._replica.state, self._statuses()
+        return [
+            one
+            for one in state.allocation_table.of_node(self._node).values()
+            if _mounts(state.spec_of(one), project, volume, one.slot)
+            and not (one.id in statuses and statuses[one.id].phase in TERMINAL_PHASES)
+        ]
+
+    def _writers(self, project: ProjectName, volume: str) -> list[Allocation]:
+        state = self._replica.state
+        return [
+            one
+            for one in self._users(project, volume)
+            if _mounts(state.spec_of(one), project, volume, one.slot, to_write=True)
+        ]
+
+    async def _run(self, command: str, volume: str, writers: list[Allocation]) -> None:
+        if not writers:
+            raise ConflictError(
+                f"cannot run {command[:80]!r}: no running replica on this node mounts volume {volume} read-write"
+            )
+        said = b""
+        async with self._open_exec(writers[0].id, ExecRequest(command=("sh", "-c", command))) as session:
+            while (piece := await session.receive()) is not None:
+                if piece[0] is LogStream.STDERR:
+                    said = (said + piece[1])[-_STDERR_BYTES_MAX:]
+            code = await session.exit_code()
+        if code:
+            last = said.decode(errors="replace").strip().rpartition("\n")[2]
+            raise ConflictError(
+                f"backup aborted: {command[:80]!r} exited with code {code} in {_names(writers[:1])}: "
+                f"{last or 'no output'}"
+            )
+
+
+@asynccontextmanager
+async def _encrypted(
+    files: AbstractAsyncContextManager[AsyncIterator[bytes]], recipient: str, about: VolumeContents
+) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async with files as tar, stream_from_thread(partial(_write, recipient, about, tar)) as pieces:
+        yield pieces
+
+
+def _write(recipient: str, about: VolumeContents, tar: AsyncIterator[bytes], sink: "Sink") -> None:
+    from orca.backup import write_volume
+
+    write_volume(sink, recipient, about, iterate_in_thread(tar))
+
+
+def _mounts(spec: ServiceSpec, project: ProjectName, volume: str, slot: int, *, to_write: bool = False) -> bool:
+    return spec.project == project and any(
+        one.name == volume and not (to_write and one.mount.read_only) for one in volumes_of(spec, slot)
+    )
+
+
+def _names(copies: list[Allocation]) -> str:
+    return ", ".join(f"{display_name(one.service)}.{one.slot + 1}" for one in copies)

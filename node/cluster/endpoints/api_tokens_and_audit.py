@@ -1,0 +1,94 @@
+"""API tokens and the audit log: `/v1/api-tokens` and `/v1/audit`."""
+
+from dataclasses import dataclass
+
+from node.api.audit_reader import AuditLog
+from node.api.permissions import ADMIN, Permission, Scope
+from node.api.query_param_types import AuditQuery, ReadQuery, RevokeQuery
+from node.api.routing import WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.token_management import ApiTokens
+from node.core.state_freshness import StateReader
+from orca.errors import (
+    ConflictError,
+    NotFoundError,
+)
+from orca.http import Response
+from orca.model.ids import LogIndex, TokenId
+from orca.model.token_audit_view import ApiTokensReply, ApiTokenView, AuditReply, CreateApiTokenRequest
+from orca.model.units import WallMs
+
+
+@dataclass(frozen=True)
+class ApiTokenEndpoints:
+    """Endpoints that manage API tokens and read the audit log."""
+
+    tokens: ApiTokens
+    audit: AuditLog
+    reader: StateReader
+
+    @route(
+        "POST",
+        "/v1/api-tokens",
+        Permission(ADMIN, Scope.CLUSTER, action="create_api_token"),
+        summary="Create an API token from the hash of its secret",
+        tag="access",
+        reply=ApiTokenView,
+        status=201,
+        body=BodyKind.JSON,
+        request=CreateApiTokenRequest,
+        errors=(ConflictError, *WRITE_ERRORS),
+    )
+    async def create_api_token(self, call: Call[NoQuery, CreateApiTokenRequest]) -> ApiTokenView:
+        """The client keeps the secret; the cluster stores only its hash."""
+        call.subject = f"token {call.body.id}"
+        return await self.tokens.create(call.body, by=call.author)
+
+    @route(
+        "GET",
+        "/v1/api-tokens",
+        Permission(ADMIN, Scope.CLUSTER),
+        summary="List API tokens, without their secrets",
+        tag="access",
+        reply=ApiTokensReply,
+        query=ReadQuery,
+    )
+    async def list_api_tokens(self, call: Call[ReadQuery, NoBody]) -> ApiTokensReply:
+        return ApiTokensReply(observation=self.reader.observation(), tokens=self.tokens.views())
+
+    @route(
+        "DELETE",
+        "/v1/api-tokens/{id}",
+        Permission(ADMIN, Scope.CLUSTER, action="revoke_api_token"),
+        summary="Revoke an API token; its open streams close within seconds",
+        tag="access",
+        status=204,
+        query=RevokeQuery,
+        errors=(NotFoundError, *WRITE_ERRORS),
+        variables={"id": "the token ID"},
+        reply_media="",
+    )
+    async def revoke_api_token(self, call: Call[RevokeQuery, NoBody]) -> Response:
+        token = TokenId(call.path["id"])
+        await self.tokens.revoke(token, request_id=call.query.request_id, by=call.author)
+        return Response(status=204)
+
+    @route(
+        "GET",
+        "/v1/audit",
+        Permission(ADMIN, Scope.CLUSTER),
+        summary="List audit records: actor, action, origin and outcome",
+        tag="access",
+        reply=AuditReply,
+        query=AuditQuery,
+    )
+    async def list_audit(self, call: Call[AuditQuery, NoBody]) -> AuditReply:
+        """Return the retained records of changes and denied requests."""
+        query = call.query
+        records = await self.audit.page(
+            limit=query.limit,
+            before=None if query.before is None else LogIndex(query.before),
+            since_ms=None if query.since_ms is None else WallMs(query.since_ms),
+            actor=query.actor,
+            subject=query.subject,
+        )
+        return AuditReply(observation=self.reader.observation(), records=records)

@@ -1,0 +1,119 @@
+"""Volume backup and restore: `/v1/volumes`. Backups are encrypted; the client decrypts them for a restore."""
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta
+
+from node.api.permissions import DEPLOYER, Permission, Scope
+from node.api.routing import WRITE_ERRORS, BodyKind, Call, NoBody, check_content_type, route
+from node.cluster.backup.volumes import VolumeBackups
+from node.core.state_freshness import StateReader
+from orca.client.volumes import PACKED, TRANSFER_TIMEOUT_S
+from orca.errors import (
+    ConflictError,
+    ForbiddenError,
+    NodeUnreachableError,
+    NotFoundError,
+    RuntimeFailedError,
+    RuntimeUnavailableError,
+)
+from orca.http import StreamResponse
+from orca.model.backup import VolumeRestored
+from orca.model.ids import NodeId, ProjectName
+
+MEDIA: Final = "application/octet-stream"
+VOLUME_BYTES_MAX: Final = 2**50
+_On = Annotated[str | None, Meta(description="the node's name or ID, if several have a volume of that name")]
+
+
+class SaveQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Query parameters of `POST /v1/volumes/{project}/{name}/backup`."""
+
+    on: _On = None
+    live: Annotated[bool, Meta(description="back up even if replicas may write to the volume")] = False
+    before: Annotated[str, Meta(description="a shell command to run first in a replica that mounts the volume")] = ""
+
+
+class RestoreQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Query parameters of `PUT /v1/volumes/{project}/{name}`."""
+
+    on: _On = None
+    overwrite: Annotated[bool, Meta(description="replace the volume's existing contents")] = False
+
+
+_VARIABLES: Final = {"project": "the volume's project", "name": "the volume's name, as used in the project's mounts"}
+_ERRORS: Final = (NotFoundError, ConflictError, RuntimeFailedError, RuntimeUnavailableError, NodeUnreachableError)
+
+
+@dataclass(frozen=True)
+class VolumeEndpoints:
+    """Endpoints that back up and restore volumes, forwarding to the node that has the volume."""
+
+    volumes: VolumeBackups
+    reader: StateReader
+
+    @route(
+        "POST",
+        "/v1/volumes/{project}/{name}/backup",
+        Permission(DEPLOYER, Scope.PATH, action="save_volume", is_audited_here=True),
+        summary="Download a volume backup as an age file encrypted to the recovery key",
+        tag="backups",
+        variables=_VARIABLES,
+        query=SaveQuery,
+        reply_media=MEDIA,
+        errors=_ERRORS,
+    )
+    async def save_volume(self, call: Call[SaveQuery, NoBody]) -> StreamResponse:
+        project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
+        home = self.volumes.home(project, volume, query.on)
+        content: AbstractAsyncContextManager[AsyncIterator[bytes]]
+        if self._is_remote(call, home):
+            content = _remote_backup(call, home)
+        else:
+            content = await self.volumes.save(project, volume, is_live=query.live, before=query.before)
+        return StreamResponse(headers=(("content-type", MEDIA), ("cache-control", "no-store")), content=content)
+
+    @route(
+        "PUT",
+        "/v1/volumes/{project}/{name}",
+        Permission(DEPLOYER, Scope.PATH, action="restore_volume", is_audited_here=True),
+        summary="Restore a volume from a decrypted backup",
+        tag="backups",
+        variables=_VARIABLES,
+        query=RestoreQuery,
+        reply=VolumeRestored,
+        body=BodyKind.RAW,
+        body_media=(PACKED,),
+        errors=tuple(dict.fromkeys((*_ERRORS, *WRITE_ERRORS))),
+    )
+    async def restore_volume(self, call: Call[RestoreQuery, NoBody]) -> VolumeRestored:
+        check_content_type(call.request, (PACKED,))
+        project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
+        if call.caller.projects and (path := self.volumes.host_path(project, volume)):
+            raise ForbiddenError(f"a project-scoped token cannot restore to the host path {path}")
+        home = self.volumes.restore_target(project, volume, query.on)
+        pieces = call.request.chunks(VOLUME_BYTES_MAX)
+        if self._is_remote(call, home):
+            assert call.far is not None, "checked by _is_remote"
+            async with call.far.client(home, call.caller, answer_s=TRANSFER_TIMEOUT_S) as client:
+                return await client.about_volumes.restore(project, volume, pieces, on=home, overwrite=query.overwrite)
+        await self.volumes.restore(project, volume, pieces, overwrite=query.overwrite)
+        return VolumeRestored(volume=f"{project}/{volume}", node=home)
+
+    def _is_remote(self, call: Call[SaveQuery, NoBody] | Call[RestoreQuery, NoBody], home: NodeId) -> bool:
+        return call.far is not None and home != self.reader.observation().observer
+
+
+@asynccontextmanager
+async def _remote_backup(call: Call[SaveQuery, NoBody], home: NodeId) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    assert call.far is not None, "checked by the caller"
+    project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
+    async with (
+        call.far.client(home, call.caller, answer_s=TRANSFER_TIMEOUT_S) as client,
+        client.about_volumes.save(project, volume, on=home, is_live=query.live, before=query.before) as pieces,
+    ):
+        yield pieces

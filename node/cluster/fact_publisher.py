@@ -1,0 +1,89 @@
+"""Keep the facts that this node publishes about itself: runtimes, GPUs, API address, and whether it accepts work."""
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import msgspec
+import structlog
+
+from node.core.event_identity import Record
+from node.core.observed_state_watch import WatchedObservedTable
+from orca.model.event import EventKind, Severity
+from orca.model.gpu import GpuFacts
+from orca.model.node import NodeFacts, RuntimeState
+from orca.model.spec import RuntimeKind
+
+_log = structlog.get_logger("orca.node")
+
+
+class LocalNode:
+    """`publish` gossips the facts; `changed` is called when they changed in the observed state."""
+
+    def __init__(
+        self,
+        facts: NodeFacts,
+        observed: WatchedObservedTable,
+        record: Record,
+        publish: Callable[[NodeFacts], None],
+        changed: Callable[[], None],
+    ) -> None:
+        self.facts = facts
+        self._observed = observed
+        self._record = record
+        self._publish = publish
+        self._changed = changed
+        self._is_store_full = False
+        self._runtimes = {one.kind: one for one in facts.runtimes}
+        self._expected: frozenset[RuntimeKind] = frozenset()
+        observed.put_node(facts)
+
+    def update(self, **changes: Any) -> None:
+        """Publish the facts with `changes`."""
+        self.facts = msgspec.structs.replace(self.facts, **changes)
+        self._publish(self.facts)
+        if self._observed.put_node(self.facts):
+            self._changed()
+
+    def removed(self, reason: str) -> None:
+        """Stop accepting work because the cluster removed this node. Running replicas are kept."""
+        self.update(accepts_work=False, refusal=reason)
+        self._record(EventKind.NODE_REMOVED, reason, Severity.ERROR)
+
+    def store_failed(self, reason: str) -> None:
+        """Stop accepting work until a write succeeds again."""
+        if not self._is_store_full:  # report once: a leader sends entries several times a second
+            _log.error("failed to write to the store", reason=reason)
+            self._is_store_full = True
+            self.update(accepts_work=False, refusal=f"its store rejects writes: {reason}")
+            self._record(EventKind.STORE_FULL, reason, Severity.ERROR)
+
+    def store_succeeded(self) -> None:
+        """Accept work again after `store_failed`."""
+        if self._is_store_full:
+            self._is_store_full = False
+            self.update(accepts_work=True, refusal="")
+
+    def set_gpus(self, gpus: tuple[GpuFacts, ...]) -> None:
+        """Publish the host's GPUs."""
+        if gpus != self.facts.gpus:
+            self.update(gpus=gpus)
+
+    def expect_runtimes(self, kinds: Iterable[RuntimeKind]) -> None:
+        """Publish no runtime until all of `kinds` have reported: a scheduler takes a partial list as complete."""
+        self._expected = frozenset(kinds)
+
+    def set_runtime(self, new: RuntimeState) -> None:
+        """Publish the state of a runtime, and record an event if its availability changed."""
+        old = self._runtimes.pop(new.kind, None)
+        self._runtimes[new.kind] = new
+        if self._expected <= self._runtimes.keys():
+            self.update(runtimes=tuple(self._runtimes.values()))
+        if old is not None and old.is_available == new.is_available:
+            return
+        name = new.kind.value
+        if new.is_available:
+            self._record(EventKind.RUNTIME_UP, f"{name} {new.version} is available", subject=name)
+        else:
+            self._record(
+                EventKind.RUNTIME_DOWN, f"{name} is not available: {new.reason}", Severity.WARNING, subject=name
+            )

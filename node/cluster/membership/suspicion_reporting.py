@@ -1,0 +1,45 @@
+"""Report lasting suspicions of members, and count how often this node is suspected. No I/O."""
+
+from collections import deque
+from collections.abc import Iterable
+from typing import Final
+
+from node.core.event_identity import EventDraft, Wording
+from orca.model.event import EventKind, Severity
+from orca.model.member_view import MemberState, MemberView
+from orca.model.units import Instant
+
+LASTING_MS: Final = 10_000
+"""Most suspicions end sooner; reporting those would announce every failure twice."""
+REFUTES_WINDOW_S: Final = 600.0
+
+
+class SuspicionFilter:
+    """Inspects the member list every few seconds. Several nodes record its events; see `node.core.event_identity`."""
+
+    def __init__(self) -> None:
+        self._reported: set[str] = set()
+        self._refutes: deque[tuple[Instant, int]] = deque()
+
+    def new_events(self, members: Iterable[MemberView]) -> list[EventDraft]:
+        """Return events for members that have been suspect for long, and for those that recovered."""
+        found = []
+        before, self._reported = self._reported, set()
+        for one in members:
+            who = f"{one.name} ({one.address})"
+            if one.state is MemberState.SUSPECT and (who in before or one.state_age_ms >= LASTING_MS):
+                self._reported.add(who)
+                if who not in before:
+                    kind, text = EventKind.MEMBER_SUSPECTED, f"{who} is suspected to have failed"
+                    found.append(EventDraft(kind=kind, message=text, severity=Severity.WARNING, subject=one.name))
+            elif one.state is MemberState.ALIVE and who in before:
+                cleared = Wording(f"{who} is no longer suspected", f"{who} is suspected no more")
+                found.append(EventDraft(kind=EventKind.MEMBER_REFUTED, message=cleared, subject=one.name))
+        return found
+
+    def recent_refutes(self, total: int, now: Instant) -> int:
+        """Return how many suspicions this node refuted within `REFUTES_WINDOW_S`; `total` counts from its start."""
+        self._refutes.append((now, total))
+        while now - self._refutes[0][0] > REFUTES_WINDOW_S:
+            self._refutes.popleft()
+        return total - self._refutes[0][1]

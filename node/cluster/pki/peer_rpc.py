@@ -1,0 +1,170 @@
+"""PKI requests between nodes over the mesh: certificate renewal, gossip keys and leaving the cluster."""
+
+import random
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager
+from typing import Final, TypeVar
+
+import structlog
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.state.commands import LeaveNode
+from node.cluster.pki.certificate_issuer import Issuer
+from node.cluster.pki.messages import (
+    ErrorResponse,
+    GossipKeys,
+    KeysRequest,
+    LeaveRequest,
+    Left,
+    Message,
+    Renewed,
+    RenewRequest,
+    Seat,
+    SeatRequest,
+    decode_message,
+    encode_message,
+    error_of,
+    error_response,
+)
+from node.cluster.replication.voter_controller import VoterController
+from node.core.request_to_command import raise_if_rejected
+from node.mesh.driver import Mesh
+from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.stream_purpose import Purpose
+from orca.clock_rng_ids import Clock, IdSource
+from orca.errors import NodeUnreachableError, NotAvailableError, NotLeaderError, OrcaError, PeerProtocolError
+from orca.model.ids import NodeId, RequestId
+
+T = TypeVar("T", bound=Message)
+_log = structlog.get_logger("orca.trust")
+CALL_TIMEOUT_S: Final = 15.0
+REQUESTS_MAX: Final = 4
+"""Requests per stream; no client needs more."""
+
+
+class PkiRpc:
+    """RPC server and client. The mesh has already authenticated each caller as a cluster node."""
+
+    def __init__(  # noqa: PLR0913 - injected dependencies
+        self,
+        node: NodeId,
+        mesh: Mesh,
+        replica: ReplicaDriver,
+        issuer: Issuer,
+        group: VoterController,
+        clock: Clock,
+        ids: IdSource,
+        *,
+        gossip_keys: Callable[[], GossipKeys],
+        others: Callable[[], Iterable[NodeId]],
+    ) -> None:
+        self._node = node
+        self._mesh = mesh
+        self._replica = replica
+        self._issuer = issuer
+        self._group = group
+        self._clock = clock
+        self._ids = ids
+        self._gossip_keys = gossip_keys
+        self._others = others
+
+    # ------------------------------------------------------------------------------ server
+
+    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
+        """Serve one stream from `peer`."""
+        for _ in range(REQUESTS_MAX):
+            batch = await frames.receive_some()
+            for payload in batch:
+                try:
+                    answer = await self._handle(peer, decode_message(payload))
+                except OrcaError as error:
+                    answer = error_response(error)
+                await frames.send((encode_message(answer),))
+            if not batch:
+                return
+
+    async def _handle(self, peer: NodeId, request: Message) -> Message:
+        match request:
+            case RenewRequest(csr=csr):
+                return Renewed(certificate=await self._issuer.renew(peer, csr))
+            case KeysRequest():
+                return self._gossip_keys()
+            case SeatRequest():
+                return Seat(is_seated=self.release_voter(peer))
+            case LeaveRequest(is_forced=is_forced):
+                await self.remove_leaving_node(peer, is_forced=is_forced)
+                return Left()
+            case _:
+                raise PeerProtocolError(f"{peer} sent a PKI message that is not valid on the mesh")
+
+    def release_voter(self, node: NodeId) -> bool:
+        """Start replacing `node`, which is about to leave, and return whether it is still in the Raft group.
+
+        Raises NotLeaderError unless this node leads.
+        """
+        if not self._replica.is_leader:
+            raise NotLeaderError("only the leader can replace a voter; try again")
+        self._group.mark_leaving(node)
+        return node in self._replica.raft.membership.members
+
+    async def remove_leaving_node(self, node: NodeId, *, is_forced: bool) -> None:
+        """Remove `node` from the cluster. Raises ConflictError while it is still needed."""
+        outcome = await self._replica.propose(
+            LeaveNode(
+                request_id=RequestId(self._ids.fresh()),
+                at_ms=self._clock.wall(),
+                actor=f"node:{node}",
+                node=node,
+                is_forced=is_forced,
+            )
+        )
+        raise_if_rejected(outcome)
+
+    # ------------------------------------------------------------------------------ client
+
+    async def renew(self, csr: bytes) -> bytes:
+        """Request a certificate from any member that can sign. Raises NotAvailableError if none does."""
+        answer, _ = await self._call_any(RenewRequest(csr=csr), Renewed)
+        return answer.certificate
+
+    async def gossip_keys(self, version: int) -> GossipKeys:
+        """Fetch the gossip keys from a peer that has at least `version`."""
+        found, peer = await self._call_any(KeysRequest(), GossipKeys, fits=lambda keys: keys.version >= version)
+        _log.info("fetched gossip keys from peer", peer=peer, version=found.version)
+        return found
+
+    async def call(self, peer: NodeId, request: Message, kind: type[T]) -> T:
+        """Send a request to `peer` and return the response. Raises its rejection or NodeUnreachableError."""
+        with trio.move_on_after(CALL_TIMEOUT_S):
+            async with self._connected(peer) as frames:
+                await frames.send((encode_message(request),))
+                answer = decode_message(await frames.receive())
+            if isinstance(answer, ErrorResponse):
+                raise error_of(answer)
+            if not isinstance(answer, kind):
+                raise PeerProtocolError(f"expected {kind.__name__} from {peer}; install the same release on both nodes")
+            return answer
+        raise NodeUnreachableError(f"{peer} did not respond within {CALL_TIMEOUT_S:g} s")
+
+    @asynccontextmanager
+    async def _connected(self, peer: NodeId) -> AsyncIterator[FrameStream]:
+        async with self._mesh.connect(peer, Purpose.TRUST) as frames:
+            yield frames
+
+    async def _call_any(
+        self, request: Message, kind: type[T], fits: Callable[[T], bool] = lambda _: True
+    ) -> tuple[T, NodeId]:
+        peers = [peer for peer in self._others() if peer != self._node]
+        random.shuffle(peers)
+        reasons = []
+        for peer in peers:
+            try:
+                answer = await self.call(peer, request, kind)
+            except OrcaError as error:
+                reasons.append(f"{peer}: {error.message}")
+                continue
+            if fits(answer):
+                return answer, peer
+            reasons.append(f"{peer}: has no newer version")
+        raise NotAvailableError("no other node could serve the request: " + ("; ".join(reasons[:5]) or "none is alive"))

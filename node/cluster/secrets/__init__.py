@@ -1,0 +1,25 @@
+"""Store secrets encrypted, and decrypt them for the replicas that use them.
+
+**Plaintext** exists only in the request that sets a value, in the process of a node whose replica uses it, and in that
+replica's environment (which Docker stores and shows to anyone with engine access) or private in-memory file. The Raft
+log, snapshots and API responses hold ciphertext or nothing. `orca logs` shows a replica's output unmodified; alerts and
+probe results redact the values (`SecretValues.redactor`).
+
+**Encryption** is AES-256-GCM with the cluster's data key, bound to the secret's ID so that ciphertexts cannot be
+swapped (`Vault`). The data key is wrapped for each member. A worker has no key: it requests values from a member over
+the mesh and gets only those that its replicas or the ingress need (`SecretSharing`). Secrets set on a worker are
+forwarded to a member for encryption.
+
+**Values are read when a replica starts.** Changing a secret creates a new revision of every service that uses it, which
+rolls out according to its deploy section; until then, replicas keep their old values. Ingress certificates are
+independent of replicas and apply immediately on every node. A replica whose secrets are unavailable does not start: it
+reports the reason and retries.
+"""
+
+from node.cluster.secrets.api_operations import SecretControl
+from node.cluster.secrets.encryption_interface import Vault
+from node.cluster.secrets.peer_rpc import SecretSharing
+from node.cluster.secrets.resolver import SecretValues
+from node.cluster.secrets.setup import Secrets
+
+__all__ = ["SecretControl", "SecretSharing", "SecretValues", "Secrets", "Vault"]

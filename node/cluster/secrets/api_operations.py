@@ -1,0 +1,149 @@
+"""Secret operations of the API. No response contains a value."""
+
+import hmac
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from consensus.driver import ReplicaDriver
+from consensus.state.cluster import ClusterState, Outcome
+from consensus.state.commands import Command, DeleteSecrets, EncryptedEntry, PutSecrets
+from consensus.state.handlers.services import users_of
+from node.cluster.secrets.encryption_interface import Vault
+from node.cluster.secrets.key_rotation import KeyRotation
+from node.core import request_to_command
+from orca.clock_rng_ids import Clock
+from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError, OrcaError, PayloadTooLargeError
+from orca.model.core_api_view import ServiceChange
+from orca.model.ids import NodeId, ProjectName, RequestId, SecretId
+from orca.model.roles_and_ca_states import Author
+from orca.model.secret_view import SecretView
+from orca.model.secrets import SECRET_BYTES_MAX, SECRET_NAME, is_internal, split_secret_id
+
+VALUES_MAX: Final = 500
+"""Secrets per request; keeps the command well below its size limit."""
+
+
+class SecretControl:
+    """Sets, removes and lists secrets."""
+
+    def __init__(
+        self,
+        replica: ReplicaDriver,
+        vault: Vault,
+        clock: Clock,
+        rotation: KeyRotation,
+        *,
+        sealers: Callable[[], tuple[NodeId, ...]] = tuple,
+    ) -> None:
+        self.sealers = sealers
+        """Returns the live nodes that can encrypt if this node cannot; otherwise none."""
+        self._rotation = rotation
+        self._replica = replica
+        self._vault = vault
+        self._clock = clock
+
+    @property
+    def _state(self) -> ClusterState:
+        return self._replica.state
+
+    def list(self, project: ProjectName | None = None) -> tuple[SecretView, ...]:
+        """List all secrets, or those of `project`, sorted by ID."""
+        return tuple(
+            SecretView(
+                id=one.id,
+                version=one.version,
+                created_at_ms=one.created_at_ms,
+                updated_at_ms=one.updated_at_ms,
+                updated_by=one.updated_by,
+                users=tuple(users_of(self._state, one.id)),
+            )
+            for one in sorted(self._state.secrets.values(), key=lambda one: one.id)
+            if not is_internal(one.id) and (project is None or split_secret_id(one.id)[0] == project)
+        )
+
+    async def set(
+        self, values: Mapping[SecretId, bytes], *, request_id: RequestId, by: Author
+    ) -> tuple[tuple[SecretId, ...], tuple[ServiceChange, ...]]:
+        """Encrypt and store `values` atomically. Return the changed secrets and the services that are redeployed.
+
+        Unchanged values are skipped. Raises InvalidRequestError for an invalid secret, NotAvailableError without the
+        data key or a quorum.
+        """
+        _check(values)
+        return await self.store(values, request_id=request_id, by=by)
+
+    async def store(
+        self, values: Mapping[SecretId, bytes], *, request_id: RequestId, by: Author
+    ) -> tuple[tuple[SecretId, ...], tuple[ServiceChange, ...]]:
+        """Like `set`, but also for the cluster's own secrets: the caller has checked the IDs."""
+        changed = {secret: value for secret, value in values.items() if not self._has(secret, value)}
+        if not changed:
+            return (), ()
+        entries = []
+        for secret, value in sorted(changed.items()):
+            key_version, ciphertext = self._vault.seal(secret, value)
+            entries.append(EncryptedEntry(secret=secret, key_version=key_version, ciphertext=ciphertext))
+        command = PutSecrets(
+            request_id=request_id, at_ms=self._clock.wall(), actor=by.actor, origin=by.origin, entries=tuple(entries)
+        )
+        return tuple(sorted(changed)), (await self._propose(command)).changes
+
+    def value(self, secret: SecretId) -> bytes | None:
+        """Return the value of `secret` for local validation; None if it is missing or cannot be decrypted here."""
+        record = self._state.secrets.get(secret)
+        try:
+            return None if record is None else self._vault.open(secret, record.key_version, record.ciphertext)
+        except NotAvailableError:
+            return None
+
+    async def remove(self, secrets: tuple[SecretId, ...], *, request_id: RequestId, by: Author) -> None:
+        """Delete secrets atomically. Raises NotFoundError, or ConflictError if a service uses one."""
+        for secret in filter(is_internal, secrets):
+            raise NotFoundError(f"secret {secret} not found")
+        await self.delete(secrets, request_id=request_id, by=by)
+
+    async def delete(self, secrets: tuple[SecretId, ...], *, request_id: RequestId, by: Author) -> None:
+        """Like `remove`, but also for the cluster's own secrets."""
+        await self._propose(
+            DeleteSecrets(
+                request_id=request_id, at_ms=self._clock.wall(), actor=by.actor, origin=by.origin, secrets=secrets
+            )
+        )
+
+    async def rotate(self, *, by: Author) -> tuple[int, int]:
+        """Rotate the data key; return its version and the number of re-encrypted secrets. See `KeyRotation`."""
+        return await self._rotation.run(by)
+
+    async def _propose(self, command: Command) -> Outcome:
+        outcome = await self._replica.propose(command)
+        request_to_command.raise_if_rejected(outcome)
+        return outcome
+
+    def _has(self, secret: SecretId, value: bytes) -> bool:
+        record = self._state.secrets.get(secret)
+        if record is None:
+            return False
+        try:
+            present = self._vault.open(secret, record.key_version, record.ciphertext)
+        except OrcaError:
+            return False  # cannot compare, so overwrite it
+        return hmac.compare_digest(present, value)
+
+
+def _check(values: Mapping[SecretId, bytes]) -> None:
+    if not values:
+        raise InvalidRequestError("no secrets given: `values` needs at least one")
+    if len(values) > VALUES_MAX:
+        raise InvalidRequestError(f"too many secrets in one request: {len(values)}, the limit is {VALUES_MAX}")
+    for secret, value in values.items():
+        project, slash, name = secret.partition("/")
+        if not slash or not SECRET_NAME.fullmatch(name) or (project and not SECRET_NAME.fullmatch(project)):
+            raise InvalidRequestError(
+                f"invalid secret ID {secret[:200]!r}",
+                hint=(
+                    "use PROJECT/NAME, or /NAME for a cluster-wide secret; names may contain letters, digits, '_', "
+                    "'.', '-'"
+                ),
+            )
+        if len(value) > SECRET_BYTES_MAX:
+            raise PayloadTooLargeError(f"the value of {secret} has {len(value)} bytes; the limit is {SECRET_BYTES_MAX}")

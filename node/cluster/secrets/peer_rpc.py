@@ -1,0 +1,175 @@
+"""Serve secrets to nodes without the data key. A worker gets only the values that it needs."""
+
+import random
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+
+from consensus.state.cluster import ClusterState
+from node.cluster.secrets.resolver import SecretFetcher, SecretValues
+from node.mesh.driver import Mesh
+from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.message_decoder import reader
+from node.mesh.stream_purpose import Purpose
+from orca.errors import (
+    ErrorBody,
+    ForbiddenError,
+    NotAvailableError,
+    OrcaError,
+    PeerProtocolError,
+    from_body,
+    to_body,
+)
+from orca.model.allocation import DesiredStatus
+from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId
+from orca.model.image_pin import image_of
+from orca.model.image_reference import parse_reference
+from orca.model.registry_credentials import split_login_secret
+from orca.model.secrets import certificate_secret, find_secret, ingress_secrets_of, secrets_of
+from orca.model.spec import ServiceSpec
+
+_log = structlog.get_logger("orca.secrets")
+RESPONSE_TIMEOUT_S: Final = 5.0
+SECRETS_MAX: Final = 2_000
+
+
+class SecretRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """Requests `secrets` for the sender's `allocation`, or for the ingress of `service`."""
+
+    allocation: AllocationId = AllocationId("")
+    service: ServiceId = ServiceId("")
+    secrets: tuple[SecretId, ...]
+
+
+class SecretResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """All requested values, or an error."""
+
+    values: dict[SecretId, bytes] = {}
+    error: ErrorBody | None = None
+
+    def __repr__(self) -> str:
+        return f"SecretAnswer(values of {sorted(self.values)}, error={self.error})"
+
+
+read_request: Final = reader(msgspec.msgpack.Decoder(SecretRequest), "secret request")
+read_response: Final = reader(msgspec.msgpack.Decoder(SecretResponse), "secret response", is_secret=True)
+
+
+def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) -> None:
+    """Raise ForbiddenError unless the allocation is assigned to `peer` and its spec uses the secrets. No I/O.
+
+    Every node serves every domain, so any node may read ingress, ACME certificate and webhook secrets.
+    """
+    if request.service:
+        record = state.services.get(request.service)
+        spec = None if record is None else record.spec
+        _check_used(state, peer, request, spec, () if spec is None else ingress_secrets_of(spec))
+        return
+    if not request.allocation:
+        foreign = set(request.secrets) - {certificate_secret(domain) for domain in state.orders}
+        foreign -= {secret for hook in state.webhooks.values() for secret in (hook.secret, hook.credentials) if secret}
+        foreign = {secret for secret in foreign if not _may_use_login(state, peer, secret)}
+        if foreign:
+            raise ForbiddenError(f"{peer} may not read {min(foreign)}: it is not a certificate or webhook secret")
+        return
+    allocation = state.allocations.get(request.allocation)
+    if allocation is None or allocation.node != peer or allocation.desired is not DesiredStatus.RUNNING:
+        raise ForbiddenError(f"{peer} may not read the secrets of {request.allocation}: it is not assigned to run it")
+    own = state.spec_of(allocation)
+    _check_used(state, peer, request, own, secrets_of(own))
+
+
+def _may_use_login(state: ClusterState, peer: NodeId, secret: SecretId) -> bool:
+    """Allow cluster-wide registry logins for any node, and a project's for nodes assigned an image that needs it."""
+    login = split_login_secret(secret)
+    if login is None:
+        return False
+    own = (
+        state.spec_of(one)
+        for one in state.allocation_table.of_node(peer).values()
+        if one.desired is DesiredStatus.RUNNING
+    )
+    needed = ((parse_reference(image_of(spec)).registry, spec.project) for spec in own if image_of(spec))
+    return login[1] is None or any(login == one for one in needed)
+
+
+def _check_used(
+    state: ClusterState, peer: NodeId, request: SecretRequest, spec: ServiceSpec | None, names: tuple[str, ...]
+) -> None:
+    """Raise ForbiddenError unless every requested secret is among `names`, resolved in the project of `spec`."""
+    exists = state.secrets.__contains__
+    used = set() if spec is None else {find_secret(spec.project, name, exists) for name in names}
+    foreign = [secret for secret in request.secrets if secret not in used]
+    if foreign:
+        user = request.service if spec is None else spec.id
+        raise ForbiddenError(f"{peer} may not read the secret {foreign[0]}: {user} does not use it")
+
+
+class SecretSharing(SecretFetcher):
+    """Secret RPC server and client. `members` returns the other live nodes that have the data key."""
+
+    def __init__(
+        self,
+        state: Callable[[], ClusterState],
+        mesh: Mesh,
+        *,
+        members: Callable[[], Iterable[NodeId]],
+        values: Callable[[], SecretValues] | None = None,
+    ) -> None:
+        self._state = state
+        self._mesh = mesh
+        self._members = members
+        self._values = values
+
+    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
+        """Serve one request from `peer`, which the mesh has authenticated."""
+        request = read_request(await frames.receive(), peer)
+        try:
+            answer = SecretResponse(values=self._open(peer, request))
+        except OrcaError as error:
+            _log.warning("denied secrets to peer", peer=peer, reason=error.message)
+            answer = SecretResponse(error=to_body(error))
+        with trio.move_on_after(RESPONSE_TIMEOUT_S):
+            await frames.send((msgspec.msgpack.encode(answer),))
+
+    def _open(self, peer: NodeId, request: SecretRequest) -> dict[SecretId, bytes]:
+        assert self._values is not None, "only a node with `values` serves secrets"
+        if len(request.secrets) > SECRETS_MAX:
+            raise ForbiddenError(f"too many secrets in one request: {len(request.secrets)}, the limit is {SECRETS_MAX}")
+        authorize_peer(self._state(), peer, request)
+        return {secret: self._values().open(secret) for secret in request.secrets}
+
+    async def ask(self, allocation: AllocationId, secrets: tuple[SecretId, ...]) -> Mapping[SecretId, bytes]:
+        """Fetch `secrets` from the first member that serves them all. Raises NotAvailableError."""
+        return await self._fetch_from_any(SecretRequest(allocation=allocation, secrets=secrets))
+
+    async def ask_for_ingress(self, service: ServiceId, secrets: tuple[SecretId, ...]) -> Mapping[SecretId, bytes]:
+        """Fetch the secrets that the ingress needs for `service`."""
+        return await self._fetch_from_any(SecretRequest(service=service, secrets=secrets))
+
+    async def _fetch_from_any(self, asked: SecretRequest) -> Mapping[SecretId, bytes]:
+        reasons = []
+        request, secrets = msgspec.msgpack.encode(asked), asked.secrets
+        for node in sorted(self._members(), key=lambda _node: random.random()):
+            try:
+                return await self._fetch_from(node, request, secrets)
+            except OrcaError as error:
+                reasons.append(f"{node}: {error.message}")
+        raise NotAvailableError("; ".join(reasons) or "no other node with the data key is alive")
+
+    async def _fetch_from(
+        self, node: NodeId, request: bytes, secrets: tuple[SecretId, ...]
+    ) -> Mapping[SecretId, bytes]:
+        with trio.move_on_after(RESPONSE_TIMEOUT_S):
+            async with self._mesh.connect(node, Purpose.SECRETS) as frames:
+                await frames.send((request,))
+                answer = read_response(await frames.receive(), node)
+            if answer.error is not None:
+                raise from_body(answer.error)
+            if not set(secrets) <= set(answer.values):
+                raise PeerProtocolError(f"{node} returned only some of the secrets")
+            return answer.values
+        raise NotAvailableError(f"no response within {RESPONSE_TIMEOUT_S:g} s")

@@ -1,0 +1,149 @@
+"""Resolve the secret values of a replica, decrypting locally or fetching them from a member."""
+
+import contextlib
+from collections.abc import Callable, Mapping
+from typing import Final, Protocol
+
+import trio
+
+from consensus.state.cluster import ClusterState
+from node.cluster.secrets.encryption_interface import Vault
+from node.core.redaction import Redact, without_secrets
+from orca.errors import NotAvailableError, OrcaError
+from orca.model.ids import AllocationId, SecretId, ServiceId, split_service_id
+from orca.model.secrets import find_secret, missing_secret, referenced_secrets, secrets_of, split_secret_id
+from orca.model.spec import ServiceSpec
+
+_CACHE_MAX: Final = 256
+_RECALL_S: Final = 1.0
+WITHHELD: Final = "[withheld: cannot redact secrets on this node]"
+
+
+class SecretFetcher(Protocol):
+    """Fetches secret values from another node."""
+
+    async def ask(self, allocation: AllocationId, secrets: tuple[SecretId, ...]) -> Mapping[SecretId, bytes]:
+        """Return all of `secrets` for a local allocation. Raises NotAvailableError."""
+        ...
+
+    async def ask_for_ingress(self, service: ServiceId, secrets: tuple[SecretId, ...]) -> Mapping[SecretId, bytes]:
+        """Return the secrets that the ingress needs for `service`."""
+        ...
+
+
+class SecretValues:
+    """Resolves the secrets that local replicas reference. `state` returns the current cluster state."""
+
+    def __init__(self, state: Callable[[], ClusterState], vault: Vault, peers: SecretFetcher) -> None:
+        self._state = state
+        self._vault = vault
+        self._peers = peers
+        self._of_ingress: dict[SecretId, tuple[int, bytes]] = {}
+        self._given: dict[AllocationId, set[str]] = {}
+
+    async def of(self, allocation: AllocationId, spec: ServiceSpec) -> dict[str, bytes]:
+        """Return the value of every secret in `spec`, keyed by the name that the spec uses.
+
+        Raises NotAvailableError for the first secret that is missing, cannot be decrypted, or is binary but used in an
+        environment variable.
+        """
+        ids = {name: self._find(spec, name) for name in secrets_of(spec)}
+        if not ids:
+            return {}
+        wanted = tuple(dict.fromkeys(ids.values()))
+        try:
+            opened: Mapping[SecretId, bytes] = {secret: self.open(secret) for secret in wanted}
+        except NotAvailableError as own:
+            try:
+                opened = await self._peers.ask(allocation, wanted)
+            except OrcaError as error:
+                raise NotAvailableError(f"{own.message}; fetching from other nodes failed: {error.message}") from error
+        for name, value in spec.env.items():
+            for reference in referenced_secrets(value):
+                _check_text(ids[reference], opened[ids[reference]], name)
+        self._given.setdefault(allocation, set()).update(one.decode(errors="replace") for one in opened.values())
+        return {name: opened[secret] for name, secret in ids.items()}
+
+    async def redactor(self, allocation: AllocationId) -> Redact:
+        """Return a function that redacts every value given to the allocation, including outdated ones.
+
+        For an allocation that predates this process, current values are used; without them, all text is withheld.
+        """
+        state = self._state()
+        copy = state.allocations.get(allocation)
+        if copy is not None and allocation not in self._given:
+            with trio.move_on_after(_RECALL_S), contextlib.suppress(OrcaError):
+                if not await self.of(allocation, state.spec_of(copy)):
+                    return lambda text: text
+        values = tuple(self._given.get(allocation, ()))
+        return lambda text: without_secrets(text, values) if values else WITHHELD
+
+    def forget(self, allocation: AllocationId) -> None:
+        """Forget the values of a removed allocation."""
+        self._given.pop(allocation, None)
+
+    async def of_ingress(self, service: ServiceId, secrets: tuple[SecretId, ...]) -> tuple[bytes, ...]:
+        """Return the values of `secrets` for the ingress of `service`. Raises NotAvailableError."""
+        try:
+            return tuple(self.open(secret) for secret in secrets)
+        except NotAvailableError:
+            opened = await self._peers.ask_for_ingress(service, secrets)
+        return tuple(opened[secret] for secret in secrets)
+
+    async def named_by_ingress(self, service: ServiceId, name: str) -> bytes:
+        """Return the secret that the ingress of `service` references as `name`, cached by version.
+
+        Raises NotAvailableError.
+        """
+        record = self._state().services.get(service)
+        if record is None:
+            raise NotAvailableError(f"{service} no longer exists")
+        secret = self._find(record.spec, name)
+        version = self._state().secrets[secret].version
+        kept = self._of_ingress.get(secret)
+        if kept is None or kept[0] != version:
+            value = (await self.of_ingress(service, (secret,)))[0]
+            if len(self._of_ingress) >= _CACHE_MAX:
+                self._of_ingress.clear()
+            kept = self._of_ingress[secret] = (version, value)
+        return kept[1]
+
+    async def of_own(self, secret: SecretId) -> bytes:
+        """Return an ACME certificate, webhook secret or registry login. Raises NotAvailableError."""
+        try:
+            return self.open(secret)
+        except NotAvailableError:
+            return (await self._peers.ask_for_ingress(ServiceId(""), (secret,)))[secret]
+
+    def readable_by(self, service: ServiceId | None) -> tuple[str, ...]:
+        """Return the values that replicas of `service` may read, decoded as text. Raises NotAvailableError."""
+        if service is None:
+            return ()
+        projects = {None, split_service_id(service)[0]}
+        found = [self.open(one) for one in self._state().secrets if split_secret_id(one)[0] in projects]
+        return tuple(value.decode(errors="ignore") for value in found)
+
+    def _find(self, spec: ServiceSpec, name: str) -> SecretId:
+        found = find_secret(spec.project, name, self._state().secrets.__contains__)
+        if found is None:
+            raise NotAvailableError(missing_secret(spec, name))
+        return found
+
+    def open(self, secret: SecretId) -> bytes:
+        """Decrypt `secret` locally. Raises NotAvailableError."""
+        record = self._state().secrets.get(secret)
+        if record is None:
+            raise NotAvailableError(f"the secret {secret} does not exist")
+        return self._vault.open(secret, record.key_version, record.ciphertext)
+
+
+def _check_text(secret: SecretId, value: bytes, variable: str) -> None:
+    try:
+        is_text = "\0" not in value.decode()
+    except UnicodeDecodeError:
+        is_text = False
+    if not is_text:
+        raise NotAvailableError(
+            f"the secret {secret} is not text and cannot be used in the variable {variable}; mount it as a file: "
+            f'files = {{ "/run/secrets/{variable.lower()}" = {{ secret = "…" }} }}'
+        )

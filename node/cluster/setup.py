@@ -1,0 +1,291 @@
+"""Build and connect gossip, the mesh, Raft, PKI and secrets: the services that all other features use."""
+
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.replica import Replica
+from consensus.state.commands import AdmitNode
+from consensus.state.commands.base import SCHEMA
+from consensus.subgroup import SubgroupConfig
+from node.api.audit_reader import AuditLog
+from node.api.peer_client import PeerClients
+from node.api.routing import routes_of
+from node.api.token_management import ApiTokens
+from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints
+from node.cluster.endpoints.join_tokens_and_ca import TrustEndpoints
+from node.cluster.endpoints.members_and_gossip import GossipEndpoints
+from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
+from node.cluster.endpoints.quorum import QuorumEndpoints
+from node.cluster.endpoints.secrets import SecretEndpoints
+from node.cluster.fact_publisher import LocalNode
+from node.cluster.membership import Membership
+from node.cluster.membership.fact_transport import FactTransport
+from node.cluster.membership.host_probe import probe_departed_hosts
+from node.cluster.membership.peer_facts import PeerFacts
+from node.cluster.node_admin_and_placement import NodeAdmin
+from node.cluster.pki.local_node_removal import Removal
+from node.cluster.pki.setup import LocalTrust, StartupTrust, Trust
+from node.cluster.registration import register_node
+from node.cluster.replication.blob_sharing import BlobSharing
+from node.cluster.replication.quorum_api_operations import Quorum
+from node.cluster.replication.quorum_recovery import QuorumRecovery
+from node.cluster.replication.raft_event_dispatch import StateChanges
+from node.cluster.replication.raft_transport import RaftTransport
+from node.cluster.replication.state_feed import StateFeed
+from node.cluster.replication.state_staleness import Freshness
+from node.cluster.replication.voter_controller import VoterController
+from node.cluster.secrets import Secrets
+from node.core import request_to_command
+from node.core.callback_hooks import Hook
+from node.core.listen_addresses import join_host_port
+from node.core.proposer import Proposer
+from node.core.state_freshness import StateReader
+from node.feature import Feature, NodeContext
+from node.mesh.driver import Handler, Mesh, MeshAddress, StreamHandler
+from node.mesh.stream_purpose import Purpose
+from node.store.discarded_raft_log_export import LogArchiver
+from node.store.raft_log_store import FileLogStore
+from orca.model.ids import NodeId
+from orca.model.node import NodeAddresses, NodeFacts
+from orca.version import VERSION
+
+
+class ClusterServices:
+    """These components depend on each other in cycles, which the lambdas resolve. `stop` shuts the node down."""
+
+    def __init__(
+        self, context: NodeContext, log: FileLogStore, started: StartupTrust, facts: NodeFacts, stop: Callable[[], None]
+    ) -> None:
+        self._context = context
+        node, clock, ids = context.identity.node, context.clock, context.ids
+        self.addresses = NodeAddresses()
+        self.changes = StateChanges(context.observed)
+        self.peer_facts = PeerFacts(context.observed)
+        self.on_peers = Hook[[]]()
+        """Other nodes reported something that may change routes."""
+        local = LocalTrust(started, clock, lambda: self.replica.state, lambda: self.trust.controller.is_current())
+        self.membership: Membership = self._build_membership(local)
+        self.mesh = Mesh(node, context.rng(), address_of=self.membership.mesh_address, credentials=local.credentials)
+        self._carrier = FactTransport(self.mesh.connect, context.rng())
+        self._transport = RaftTransport(self.mesh, lambda peer, message: self.replica.receive(peer, message))
+        self.replica: ReplicaDriver = self._build_replica(log)
+        self.local_node = LocalNode(facts, context.observed, context.record, self.membership.tell_node, self._replan)
+        self.feed = StateFeed(
+            self.replica,
+            self.mesh.connect,
+            clock,
+            Freshness(clock.now()),
+            others=self._feed_sources,
+            regrouped=self.changes.regrouped,
+        )
+        self.proposer = Proposer(self.replica, clock, ids)
+        self.reader = StateReader(node, clock, self.replica, self.feed.age_s)
+        self.peers = PeerClients(self.reader, self.membership.members, self._connect_api)
+        self.blob_sharing = BlobSharing(context.blobs, self.mesh, others=self.other_nodes)
+        self._voters, self._recovery = self._build_quorum(log)
+        self.quorum = Quorum(self._voters, self._recovery)
+        self.trust: Trust = Trust(
+            local,
+            self.replica,
+            self.mesh,
+            self.membership,
+            self._voters,
+            clock=clock,
+            ids=ids,
+            others=self.other_nodes,
+            fed_age_s=self.feed.fed_age_s,
+            decided=self.changes.decided,
+        )
+        self.removal = Removal(self.local_node.removed)
+        self._trust_service = self.trust.control(
+            self.removal, self.reader.observation, lambda: self.addresses.mesh, stop
+        )
+        self.secrets = Secrets(self.replica, self.mesh, local.data_keys, clock, ids, others=self.other_nodes)
+        self.tokens = ApiTokens(self.proposer)
+        self.audit = AuditLog(self.replica)
+        self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
+        self.mesh.removed.subscribe(self.removal.mark_removed)
+        self.peer_facts.changed.subscribe(self._peers_changed)
+        self.changes.on_stored.subscribe(self.local_node.store_succeeded)
+        self.changes.on_store_error.subscribe(self.local_node.store_failed)
+        self.changes.on_newer_epoch.subscribe(self._recovery.outranked)
+
+    @property
+    def has_left(self) -> bool:
+        """Whether `orca leave` has succeeded on this node."""
+        return self._trust_service.has_left
+
+    def feature(self) -> Feature:
+        """Return the routes, mesh handlers and tasks."""
+        return Feature(
+            routes=routes_of(
+                GossipEndpoints(self.membership, self.reader),
+                QuorumEndpoints(self.quorum, self.reader),
+                TrustEndpoints(self._trust_service, self.reader),
+                NodeAdminEndpoints(self.admin),
+                SecretEndpoints(self.secrets.control, self.proposer, self.reader),
+                ApiTokenEndpoints(self.tokens, self.audit, self.reader),
+            ),
+            mesh_handlers={
+                Purpose.INTENT: self.feed.serve,
+                Purpose.CONTENT: self.blob_sharing.serve,
+                Purpose.STANDING: self._recovery.serve,
+                Purpose.TRUST: self.trust.service.serve,
+                Purpose.SECRETS: self.secrets.sharing.serve,
+                Purpose.FACTS: self.membership.serve_facts,
+            },
+            early_tasks={
+                "node certificates": self.trust.controller.run,
+                "data key rotation": self.secrets.keeper.run,
+                "voter selection": self._voters.run,
+                "quorum recovery": self._recovery.run,
+                "epoch comparison": self._recovery.compare_epochs,
+                "state feed": self.feed.follow,
+                "host probes": partial(probe_departed_hosts, self._context.observed, self.membership.mesh_address),
+            },
+            tasks={
+                "node registration": self._register,
+                "blob collection": partial(
+                    self._context.blobs.run_garbage_collection,
+                    lambda: request_to_command.referenced_blobs(self.replica.state),
+                ),
+            },
+        )
+
+    async def start_network(
+        self, nursery: trio.Nursery, handlers: Mapping[Purpose, Handler], streams: Mapping[Purpose, StreamHandler]
+    ) -> None:
+        """Start the mesh and gossip, which Raft needs to find its peers."""
+        config = self._context.config
+        run_mesh = partial(
+            self.mesh.run,
+            handlers,
+            config.gossip.host,
+            config.mesh_port and config.mesh_port + config.port_offset,
+            stream_handlers={Purpose.RAFT: self._transport.serve, **streams},
+            join=self.trust.join_server.serve,
+            unreachable=self.replica.unreachable,
+        )
+        mesh = MeshAddress(config.gossip.advertise, (await nursery.start(run_mesh)).port)
+        await nursery.start(self._carrier.run)
+        gossip_port = config.gossip.port and config.gossip.port + config.port_offset
+        gossip = await nursery.start(self.membership.run, gossip_port, mesh)
+        self.addresses = NodeAddresses(
+            mesh=join_host_port(mesh.host, mesh.port), gossip="" if self.membership.is_delegated else str(gossip)
+        )
+
+    def go_live(self) -> None:
+        """Publish this node and act on the state, now that the log is replayed."""
+        self.membership.tell_node(self.local_node.facts)
+        self.changes.go_live()
+
+    def other_nodes(self) -> list[NodeId]:
+        """Return the live nodes of the cluster, without this one."""
+        seen = self.membership.sightings().values()
+        alive = [one.node for one in seen if one.is_alive and one.node != self._context.identity.node]
+        if alive or self.replica.state.nodes:
+            return alive
+        return [peer.node for peer in self.trust.started.own.peers]  # gossip knows no one yet
+
+    def _feed_sources(self) -> list[NodeId]:
+        """Fall back to all nodes when gossip knows none: its key may have changed while this node was down."""
+        return self.other_nodes() or [node for node in self.replica.state.nodes if node != self._context.identity.node]
+
+    def _connect_api(self, node: NodeId, subject: bytes) -> AbstractAsyncContextManager[trio.abc.Stream]:
+        return self.mesh.connect_stream(node, Purpose.API, subject=subject)
+
+    def _peers_changed(self) -> None:
+        if self.changes.is_live:
+            self.on_peers()
+        self._replan()
+
+    def _replan(self) -> None:
+        if self.changes.is_live:
+            self.replica.observed_state_changed()
+
+    async def _register(self) -> None:
+        """Bootstrap the cluster, or update this node's record; retried until it is committed."""
+        await self.trust.bootstrap(self._registration())
+        await register_node(self.replica, self._registration)
+
+    def _registration(self) -> AdmitNode:
+        identity, at_ms = self._context.identity, self._context.clock.wall()
+        return AdmitNode(
+            node=identity.node,
+            name=identity.name,
+            addresses=self.addresses,
+            schema=SCHEMA,
+            release=VERSION,
+            at_ms=at_ms,
+        )
+
+    def _build_membership(self, trust: LocalTrust) -> Membership:
+        context = self._context
+        return Membership(
+            context.config.gossip_offset,
+            context.identity,
+            context.clock,
+            context.environment,
+            self.peer_facts,
+            context.record,
+            zone=context.config.labels.get("zone", ""),
+            seeds=trust.started.seeds,
+            belongs=trust.belongs,
+            removed_at=trust.removed_at,
+            address_of=trust.address_of,
+            send_frame=lambda node, frame: self._carrier.send(node, frame),
+            key_ledger=lambda: self.trust.controller.gossip,
+            members_changed=self.changes.decided.notify,
+        )
+
+    def _build_replica(self, log: FileLogStore) -> ReplicaDriver:
+        """Build the Raft replica. The first node of a cluster starts as its only voter."""
+        context, node = self._context, self._context.identity.node
+        machine = Replica(
+            node,
+            frozenset({node}) if context.identity.is_founder else frozenset(),
+            log.load(),
+            context.rng(),
+            context.ids,
+            log_entries_kept=context.config.store.log_entries_kept,
+            changes_max=context.config.scheduler.allocations_per_plan,
+        )
+        return ReplicaDriver(
+            machine,
+            context.clock,
+            write=log.save,
+            load=log.load_again,
+            beliefs=context.observed.view,
+            listener=self.changes,
+            transport=self._transport,
+        )
+
+    def _build_quorum(self, log: FileLogStore) -> tuple[VoterController, QuorumRecovery]:
+        context, settings = self._context, self._context.config.cluster
+        voters = VoterController(
+            context.identity.node,
+            context.clock,
+            self.replica,
+            seen=self.membership.sightings,
+            facts=lambda: context.observed.nodes,
+            record=context.record,
+            config=SubgroupConfig(wanted=settings.voters, replace_after_s=settings.voter_replace_after_s),
+            changed=self.changes.decided,
+        )
+        discarded = LogArchiver(log, context.data_path)
+        recovery = QuorumRecovery(
+            self.replica,
+            self.mesh,
+            context.clock,
+            context.rng(),
+            context.ids,
+            alive=self.other_nodes,
+            set_aside=lambda: discarded.set_aside(context.clock.wall()),
+            record=context.record,
+            changed=self.changes.decided,
+        )
+        return voters, recovery

@@ -1,0 +1,58 @@
+"""Listen and advertise addresses of this node."""
+
+import socket
+from ipaddress import ip_address
+
+import msgspec
+import psutil
+
+from orca.config import NodeConfig
+
+
+def with_addresses(config: NodeConfig, *, reached_by: str = "") -> NodeConfig:
+    """Return `config` with the listen and advertise addresses for gossip and the mesh filled in.
+
+    `reached_by` is the local address of an earlier connection to a peer, if any. The fallbacks are the address of the
+    default route, then the first non-loopback address, then 127.0.0.1.
+    """
+    host = config.gossip.host or config.listen
+    advertise = config.gossip.advertise or config.advertise
+    if not advertise:
+        advertise = reached_by or outgoing_address() if ip_address(host).is_unspecified else host
+    gossip = msgspec.structs.replace(config.gossip, host=host, advertise=advertise)
+    return msgspec.structs.replace(config, gossip=gossip)
+
+
+def outgoing_address() -> str:
+    """Return the local address that peers are most likely to reach."""
+    for family, far in ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1")):
+        try:
+            with socket.socket(family, socket.SOCK_DGRAM) as probe:
+                probe.connect((far, 9))  # sends nothing: the kernel only looks up the route
+                return str(probe.getsockname()[0])
+        except OSError:
+            continue
+    for found in psutil.net_if_addrs().values():
+        for one in found:
+            if one.family is socket.AF_INET and not ip_address(one.address).is_loopback:
+                return one.address
+    return "127.0.0.1"
+
+
+def join_host_port(host: str, port: int) -> str:
+    """Return `host:port`, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def split_host_port(text: str, default_port: int = 0) -> tuple[str, int] | None:
+    """Split `host:port`, `[v6]:port` or a bare host; return None if `text` is none of these."""
+    if text.startswith("["):
+        host, _, rest = text[1:].partition("]")
+        port = rest.removeprefix(":") if rest else str(default_port)
+    elif text.count(":") == 1:
+        host, _, port = text.partition(":")
+    else:
+        host, port = text, str(default_port)
+    if not host or not port.isdecimal() or int(port) > 65535:
+        return None
+    return host, int(port)

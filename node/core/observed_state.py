@@ -1,0 +1,103 @@
+"""Observed state: the live nodes and the status of each replica, as this node sees them. No I/O.
+
+Each status has a single writer, the replica's own node. Gossip delivers a node's updates in order, even across its
+restarts, so the last update received is the newest and conflicts cannot occur. In a single-node cluster every status is
+local.
+"""
+
+from collections.abc import Callable
+
+from consensus.scheduler.observed_state import ObservedState
+from orca.model.allocation import AllocationStatus
+from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.node import NodeFacts
+from orca.model.units import WallMs
+
+
+class ObservedTable:
+    """The latest node facts and replica statuses, with a counter of user-visible changes.
+
+    `wall` supplies the time at which a node's departure is recorded.
+    """
+
+    def __init__(self, wall: Callable[[], WallMs] = lambda: WallMs(0)) -> None:
+        self._wall = wall
+        self._departed: dict[NodeId, WallMs] = {}
+        self._host_responses: dict[NodeId, WallMs] = {}
+        self._versions: dict[ServiceId, int] = {}
+        self._nodes: dict[NodeId, NodeFacts] = {}
+        self._statuses: dict[AllocationId, AllocationStatus] = {}
+        self._changes = 0
+
+    @property
+    def statuses(self) -> dict[AllocationId, AllocationStatus]:
+        """The latest status of each replica. Do not modify."""
+        return self._statuses
+
+    @property
+    def nodes(self) -> dict[NodeId, NodeFacts]:
+        """The nodes considered alive. Do not modify."""
+        return self._nodes
+
+    @property
+    def departed(self) -> dict[NodeId, WallMs]:
+        """The time at which each formerly live node departed. Do not modify."""
+        return self._departed
+
+    def view(self) -> ObservedState:
+        """Return the scheduler's view of the observed state."""
+        return ObservedState(
+            nodes=self._nodes,
+            statuses=self._statuses,
+            departed=self._departed,
+            host_responses=self._host_responses,
+            status_versions=self._versions,
+        )
+
+    def put_status(self, status: AllocationStatus) -> bool:
+        """Store a replica's status; return False if it is unchanged."""
+        if self._statuses.get(status.allocation) == status:
+            return False
+        self._statuses[status.allocation] = status
+        self._count(status.service)
+        self.bump()
+        return True
+
+    def drop_status(self, allocation: AllocationId) -> None:
+        """Forget a replica that was deleted from the cluster state."""
+        gone = self._statuses.pop(allocation, None)
+        if gone is not None:
+            self._count(gone.service)
+            self.bump()
+
+    def put_node(self, facts: NodeFacts) -> bool:
+        """Store the facts that a node reports; return False if they are unchanged."""
+        if self._nodes.get(facts.id) == facts:
+            return False
+        self._nodes[facts.id] = facts
+        self._departed.pop(facts.id, None)
+        self._host_responses.pop(facts.id, None)
+        self.bump()
+        return True
+
+    def drop_node(self, node: NodeId) -> None:
+        """Mark a node as no longer alive."""
+        if self._nodes.pop(node, None) is not None:
+            self._departed[node] = self._wall()
+            self.bump()
+
+    def host_responded(self, node: NodeId) -> None:
+        """Record that the host of a departed node is still running."""
+        self._host_responses[node] = self._wall()
+
+    def _count(self, service: ServiceId) -> None:
+        self._versions[service] = self._versions.get(service, 0) + 1
+
+    def bump(self) -> None:
+        """Count a user-visible change."""
+        self._changes += 1
+
+    @property
+    def changes(self) -> int:
+        """The number of user-visible changes so far."""
+        return self._changes

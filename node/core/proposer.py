@@ -1,0 +1,62 @@
+"""Stamp commands with their request ID, time and author, and commit them to the Raft log."""
+
+from typing import Final, Protocol, TypedDict
+
+from consensus.state.cluster import ClusterState, Outcome
+from consensus.state.commands import Command
+from node.core.request_to_command import raise_if_rejected
+from orca.clock_rng_ids import Clock, IdSource
+from orca.model.ids import RequestId
+from orca.model.roles_and_ca_states import Author
+from orca.model.units import WallMs
+
+CRON_ACTOR: Final = "schedule"
+"""The actor of the commands that start and remove scheduled runs."""
+
+
+class Log(Protocol):
+    """The part of a Raft replica that reads state and proposes commands."""
+
+    @property
+    def state(self) -> ClusterState:
+        """The applied state."""
+
+    async def propose(self, command: Command) -> Outcome:
+        """Return once `command` is committed and applied."""
+
+
+class Stamp(TypedDict):
+    """The fields that every audited command has."""
+
+    request_id: RequestId
+    at_ms: WallMs
+    actor: str
+    origin: str
+
+
+class Proposer:
+    """Commits changes on behalf of users: `await proposer.commit(SetQuota(**proposer.stamp(by, request_id), ...))`."""
+
+    def __init__(self, log: Log, clock: Clock, ids: IdSource) -> None:
+        self._log = log
+        self.clock = clock
+        self._ids = ids
+
+    @property
+    def state(self) -> ClusterState:
+        """The applied state."""
+        return self._log.state
+
+    def request_id(self, given: RequestId | None = None) -> RequestId:
+        """Return the caller's request ID, or a new one."""
+        return RequestId(self._ids.fresh()) if given is None else given
+
+    def stamp(self, by: Author, request_id: RequestId | None = None) -> Stamp:
+        """Return the common fields of a command that `by` requests now."""
+        return Stamp(request_id=self.request_id(request_id), at_ms=self.clock.wall(), actor=by.actor, origin=by.origin)
+
+    async def commit(self, command: Command) -> Outcome:
+        """Return once `command` is applied. Raises the error with which the state machine rejects it."""
+        outcome = await self._log.propose(command)
+        raise_if_rejected(outcome)
+        return outcome

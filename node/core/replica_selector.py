@@ -1,0 +1,36 @@
+"""Select replicas by service, allocation ID or project. No I/O."""
+
+import msgspec
+
+from orca.model.allocation import Allocation
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, split_service_id
+
+
+class ReplicaSelector(msgspec.Struct, frozen=True, kw_only=True):
+    """A filter on replicas. An unset field matches everything."""
+
+    service: ServiceId | None = None
+    allocation: AllocationId | None = None
+    projects: tuple[ProjectName, ...] = ()
+
+    def matches(self, copy: Allocation) -> bool:
+        """Return whether `copy` matches."""
+        return (
+            (self.allocation is None or copy.id == self.allocation)
+            and (self.service is None or copy.service == self.service)
+            and self.allows_service(copy.service)
+        )
+
+    def allows_service(self, service: ServiceId) -> bool:
+        """Return whether `service` is in one of the selected projects."""
+        return not self.projects or split_service_id(service)[0] in self.projects
+
+
+class PlacedReplica(msgspec.Struct, frozen=True, kw_only=True):
+    """A replica and its assigned node. `is_started` is true once it has been seen running."""
+
+    allocation: AllocationId
+    service: ServiceId
+    slot: int
+    node: NodeId
+    is_started: bool

@@ -1,0 +1,316 @@
+"""Validate user requests and turn them into Raft commands.
+
+No I/O: the caller supplies times and IDs. A request rejected here changes nothing.
+"""
+
+import hashlib
+from collections.abc import Callable, Collection, Iterator
+
+import msgspec
+
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.planner import preview
+from consensus.scheduler.reconcile import Statuses
+from consensus.state.apply import is_up_to_date
+from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
+from consensus.state.commands import PutServices, RollbackService, SpecEntry
+from consensus.state.handlers.dependent_restarts import dependents_to_restart
+from consensus.state.handlers.deploy_jobs import AFTER, BEFORE, job_id
+from consensus.state.handlers.deploy_locks import lock_conflict
+from consensus.state.handlers.quotas import quota_violation
+from consensus.state.handlers.scaling import as_scaled
+from consensus.state.handlers.services import pruned_by, quota_changes_of_deploy
+from consensus.state.records import RevisionRecord
+from node.core.mount_summary import with_mounts
+from node.core.spec_diff import field_changes
+from orca.errors import (
+    ConflictError,
+    InvalidRequestError,
+    InvalidSpecError,
+    NotFoundError,
+    OrcaError,
+    Problem,
+    QuotaExceededError,
+    error_classes,
+)
+from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
+from orca.model.ids import BlobDigest, RequestId, SecretId, ServiceId, SpecRevision, display_name
+from orca.model.image_pin import UNBUILT, image_of, pin_of, with_image, without_alias, without_pin
+from orca.model.image_reference import parse_reference
+from orca.model.plan_view import PlacementPreview, ServicePlan
+from orca.model.roles_and_ca_states import Author
+from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secrets_of, split_secret_id
+from orca.model.spec import ServiceSpec, WasmModule, template_of
+from orca.model.units import WallMs
+from orca.specs.project_validation import check_services
+
+TEMPLATE_DIGITS = 16
+SERVICES_MAX = 1000
+
+
+def template_hash(spec: ServiceSpec) -> str:
+    """Return 16 hex digits that identify the parts of `spec` that a running replica depends on."""
+    return hashlib.sha256(template_of(spec)).hexdigest()[:TEMPLATE_DIGITS]
+
+
+def template_for(record: ServiceRecord | None, spec: ServiceSpec) -> str:
+    """Return the template hash that `spec` has in this service.
+
+    A revision that was pinned after its deploy keeps the hash that it had without the pin, and so does every spec
+    that asks for the same containers.
+    """
+    digest, own = pin_of(spec).digest, template_hash(spec)
+    revisions = () if record is None or not image_of(spec) else record.revisions
+    pinned = [(one.spec, one.template.partition("+")[0]) for one in reversed(revisions) if pin_of(one.spec).digest]
+    for other, template in pinned:
+        if pin_of(other).digest == digest and _pinned_template(other) == _pinned_template(spec):
+            return template
+    # An unresolved name may refer to a different image than the one its hash was later pinned to.
+    while not digest and any(own == template for _, template in pinned):
+        own = hashlib.sha256(own.encode()).hexdigest()[:TEMPLATE_DIGITS]
+    return own
+
+
+def _pinned_template(spec: ServiceSpec) -> bytes:
+    return template_of(with_image(spec, parse_reference(without_alias(image_of(spec))).name))
+
+
+def without_pins(request: DeployRequest) -> DeployRequest:
+    """Drop the pins that a client sent: they may be stale, or belong to another project's image."""
+    return msgspec.structs.replace(request, specs=tuple(map(without_pin, request.specs)))
+
+
+def require_service(state: ClusterState, service: ServiceId) -> ServiceRecord:
+    """Return the record of `service`. Raises NotFoundError, which lists the known services."""
+    record = state.services.get(service)
+    if record is None:
+        known = ", ".join(display_name(one) for one in sorted(state.services)[:10]) or "none"
+        raise NotFoundError(f"service {display_name(service)} not found; available: {known}")
+    return record
+
+
+def check_specs(
+    state: ClusterState,
+    specs: tuple[ServiceSpec, ...],
+    has_blob: Callable[[BlobDigest], bool],
+    secrets: Collection[SecretId] = (),
+) -> None:
+    """Raise InvalidSpecError with every problem that prevents deploying `specs`.
+
+    `secrets` are the secrets that will exist in addition to those in `state`.
+    """
+    if not specs:
+        raise InvalidRequestError("no services in the request: `specs` must contain at least one")
+    if len(specs) > SERVICES_MAX:
+        raise InvalidRequestError(f"too many services in the request: {len(specs)} (maximum {SERVICES_MAX})")
+    arriving = {spec.id for spec in specs}
+    others = [record.spec for name, record in state.services.items() if name not in arriving]
+    problems = (*check_services(specs, others), *_missing_secrets(state, specs, secrets))
+    if problems:
+        raise InvalidSpecError(
+            f"{len(problems)} problem{'s' if len(problems) > 1 else ''} in the service specs; nothing was changed",
+            problems=problems,
+        )
+    missing = [
+        f"{display_name(spec.id)}: {digest}" for spec in specs for digest in blobs_of(spec) if not has_blob(digest)
+    ]
+    if missing:
+        raise InvalidRequestError(
+            "blobs missing on this node: " + "; ".join(missing) + "; upload them first with PUT /v1/blobs/<digest>"
+        )
+
+
+def _missing_secrets(
+    state: ClusterState, specs: tuple[ServiceSpec, ...], secrets: Collection[SecretId]
+) -> Iterator[Problem]:
+    for index, spec in enumerate(specs):
+        for name in (*secrets_of(spec), *ingress_secrets_of(spec)):
+            if find_secret(spec.project, name, lambda one: one in state.secrets or one in secrets) is None:
+                known = ", ".join(sorted(split_secret_id(one)[1] for one in state.secrets if _is_for(one, spec))[:10])
+                yield Problem(
+                    key=f"services[{index}]",
+                    message=missing_secret(spec, name),
+                    allowed=known or "an existing secret",
+                )
+
+
+def _is_for(secret: SecretId, spec: ServiceSpec) -> bool:
+    return split_secret_id(secret)[0] in {None, spec.project}
+
+
+def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:
+    """Return the blobs that `spec` references."""
+    files = tuple(file.content for file in spec.files if file.content is not None)
+    files += tuple(mount.content for mount in spec.mounts if mount.content is not None)
+    return (spec.source.module, *files) if isinstance(spec.source, WasmModule) else files
+
+
+def referenced_blobs(state: ClusterState) -> frozenset[BlobDigest]:
+    """Return the blobs that retained revisions reference, including those of removed services."""
+    kept = [one.spec for record in state.services.values() for one in record.revisions]
+    kept += [one.spec for removed in state.removed.values() for one in removed.revisions]
+    return frozenset(digest for spec in kept for digest in blobs_of(spec))
+
+
+def check_locks(state: ClusterState, request: DeployRequest, now_ms: WallMs) -> None:
+    """Raise ConflictError if another user has locked a project of `request`. Call it before setting secrets."""
+    refused = lock_conflict(state, sorted({spec.project for spec in request.specs}), request.lock, now_ms)
+    if refused:
+        raise ConflictError(refused)
+
+
+def put_command(
+    request: DeployRequest, request_id: RequestId, by: Author, at_ms: WallMs, state: ClusterState | None = None
+) -> PutServices:
+    """Return the command that deploys `request` onto `state`."""
+    services = {} if state is None else state.services
+    entries = tuple(SpecEntry(spec=spec, template=template_for(services.get(spec.id), spec)) for spec in request.specs)
+    projects = tuple(sorted({spec.project for spec in request.specs})) if request.prune else ()
+    return PutServices(
+        request_id=request_id,
+        at_ms=at_ms,
+        actor=by.actor,
+        origin=by.origin,
+        entries=entries,
+        prune_projects=projects,
+        note=request.note,
+        lock=request.lock,
+    )
+
+
+def rollback_command(
+    record: ServiceRecord, request: RollbackRequest, request_id: RequestId, by: Author, at_ms: WallMs
+) -> RollbackService:
+    """Return the command for a rollback.
+
+    The default target is the newest earlier revision with a different spec. A restart also creates a revision, and
+    rolling back to that would change nothing.
+    """
+    to = request.revision
+    if to is None:
+        earlier = (one.revision for one in reversed(record.revisions[:-1]) if _differs(one, record.current))
+        to = next(earlier, None)
+        if to is None:
+            raise NotFoundError(f"{display_name(record.id)} has no earlier revision to roll back to")
+    return RollbackService(
+        request_id=request_id,
+        at_ms=at_ms,
+        actor=by.actor,
+        origin=by.origin,
+        service=record.id,
+        to=SpecRevision(to),
+    )
+
+
+def rollback_warnings(record: ServiceRecord, to: SpecRevision) -> tuple[str, ...]:
+    """Warn if a rollback cannot promise the image that the revision once ran."""
+    target = record.find(to)
+    if target is None or not image_of(target.spec) or pin_of(target.spec).digest:
+        return ()
+    what = f"revision {to} of {display_name(record.id)} has no pinned image"
+    return (f"{what}; it runs whatever {image_of(target.spec)} refers to now",)
+
+
+def _differs(one: RevisionRecord, other: RevisionRecord) -> bool:
+    """Return whether two revisions have different specs, ignoring a pin that only one of them has."""
+    digests = {pin_of(one.spec).digest, pin_of(other.spec).digest} - {""}
+    return len(digests) > 1 or without_pin(one.spec) != without_pin(other.spec)
+
+
+def plan_services(
+    state: ClusterState, fleet: NodeTable, request: DeployRequest, statuses: Statuses | None = None
+) -> tuple[ServicePlan, ...]:
+    """Plan a deploy of `request`. Each service consumes capacity in `fleet` before the next is planned."""
+    arriving = frozenset(spec.id for spec in request.specs)
+
+    def look(spec: ServiceSpec, copies: int) -> tuple[PlacementPreview, ...]:
+        return preview(state, fleet, spec, copies, statuses, arriving)
+
+    plans = [
+        with_mounts(state, _with_digest(_plan_one(state, fleet, spec, look), spec), spec) for spec in request.specs
+    ]
+    running = (one for one in request.specs if one.id in state.services and not state.services[one.id].is_stopped)
+    restarted = dependents_to_restart(running, {plan.service for plan in plans if plan.replaces_copies})
+    plans = [
+        msgspec.structs.replace(plan, action=ChangeAction.UPDATE, replaces_copies=True)
+        if plan.service in restarted
+        else plan
+        for plan in plans
+    ]
+    if request.prune:
+        plans += [
+            ServicePlan(service=name, action=ChangeAction.REMOVE, fields=field_changes(state.services[name].spec, None))
+            for name in sorted(_pruned(state, request))
+        ]
+    return tuple(plans)
+
+
+def _with_digest(plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
+    digest = pin_of(spec).digest
+    return plan if digest == UNBUILT else msgspec.structs.replace(plan, image_digest=digest)
+
+
+def _pruned(state: ClusterState, request: DeployRequest) -> list[ServiceId]:
+    return pruned_by(state, {spec.id for spec in request.specs}, {spec.project for spec in request.specs})
+
+
+def _plan_one(
+    state: ClusterState,
+    fleet: NodeTable,
+    spec: ServiceSpec,
+    look: Callable[[ServiceSpec, int], tuple[PlacementPreview, ...]],
+) -> ServicePlan:
+    record = state.services.get(spec.id)
+    spec = as_scaled(record, spec)
+    if record is None:
+        return ServicePlan(
+            service=spec.id,
+            action=ChangeAction.CREATE,
+            fields=field_changes(None, spec),
+            replaces_copies=False,
+            placements=look(spec, spec.replicas),
+            job_before=_job(spec, BEFORE),
+            job_after=_job(spec, AFTER),
+        )
+    if is_up_to_date(record, spec):
+        return ServicePlan(service=spec.id, action=ChangeAction.NOTHING)
+    is_other = record.current.template.partition("+")[0] != template_for(record, spec)
+    replaces = (is_other or record.rollout.state is RolloutState.FAILED) and not record.is_stopped
+    running = 0 if replaces else record.replicas
+    if replaces or spec.is_global:
+        fleet.vacate(spec.id)
+    return ServicePlan(
+        service=spec.id,
+        action=ChangeAction.UPDATE,
+        fields=field_changes(record.spec, spec),
+        replaces_copies=replaces,
+        placements=look(spec, max(0, spec.replicas - running)),
+        job_before=_job(spec, BEFORE) if replaces else None,
+        job_after=_job(spec, AFTER) if replaces else None,
+    )
+
+
+def _job(spec: ServiceSpec, when: str) -> ServiceId | None:
+    asked = spec.deploy.before if when == BEFORE else spec.deploy.after
+    return None if asked is None or not spec.replicas else job_id(spec, when)
+
+
+def quota_refused(state: ClusterState, request: DeployRequest) -> str:
+    """Return the reason why a quota rejects `request`, or an empty string."""
+    pruned = _pruned(state, request) if request.prune else ()
+    return quota_violation(state, quota_changes_of_deploy(state, request.specs, pruned))
+
+
+def check_quotas(state: ClusterState, request: DeployRequest) -> None:
+    """Raise QuotaExceededError if a quota rejects `request`. Call it before setting secrets."""
+    refused = quota_refused(state, request)
+    if refused:
+        raise QuotaExceededError(refused)
+
+
+def raise_if_rejected(outcome: Outcome) -> None:
+    """Raise the error in `outcome`, if any."""
+    if outcome.error:
+        error = error_classes().get(outcome.error, OrcaError)(outcome.message)
+        error.is_recorded = True  # by `apply`
+        raise error

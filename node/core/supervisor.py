@@ -1,0 +1,59 @@
+"""Supervise non-critical tasks: report unhandled exceptions and restart with backoff.
+
+Raft, the mesh, the reconciler and the API are not supervised: their failure stops the node.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
+
+import structlog
+import trio
+
+from node.core.event_identity import Record
+from orca.model.event import EventKind, Severity
+
+_log = structlog.get_logger("orca.node")
+PAUSE_MIN_S: Final = 1.0
+PAUSE_MAX_S: Final = 60.0
+"""The longest restart delay. A task that ran for longer than this restarts with the shortest delay again."""
+
+
+Tasks = Mapping[str, Callable[[], Awaitable[None]]]
+"""Task functions by display name."""
+
+
+def start_supervised(nursery: trio.Nursery, record: Record, parts: Tasks) -> None:
+    """Start each of `parts` in `nursery` under supervision."""
+    for part, run in parts.items():
+        nursery.start_soon(supervise, part, run, record)
+
+
+async def supervise(part: str, run: Callable[[], Awaitable[None]], record: Record) -> None:
+    """Call `run` until it returns or is cancelled, restarting it after each failure. `part` is its display name."""
+    pause_s = PAUSE_MIN_S
+    while True:
+        began, reasons = trio.current_time(), list[str]()
+        try:
+            await run()
+        except* Exception as group:  # noqa: BLE001 - no failure may stop the rest of the node
+            _log.exception("background task failed", part=part)
+            reasons += _reasons(group)
+        if not reasons:
+            return
+        if trio.current_time() - began > PAUSE_MAX_S:
+            pause_s = PAUSE_MIN_S
+        message = f"background task '{part}' crashed, restarting in {pause_s:g}s: {'; '.join(reasons)}"
+        record(EventKind.PART_FAILED, message, Severity.ERROR)
+        await trio.sleep(pause_s)
+        pause_s = min(pause_s * 2, PAUSE_MAX_S)
+
+
+def _reasons(group: BaseExceptionGroup[BaseException]) -> list[str]:
+    """Return a short description of each exception in `group`, flattening nested groups."""
+    found: list[str] = []
+    for error in group.exceptions:
+        if isinstance(error, BaseExceptionGroup):
+            found += _reasons(error)
+        else:
+            found.append(f"{type(error).__name__}: {error}"[:200])
+    return found

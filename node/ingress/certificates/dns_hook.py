@@ -1,0 +1,72 @@
+"""Run the operator's program that publishes DNS-01 challenge responses (RFC 8555 §8.4), which wildcards require.
+
+`COMMAND… add NAME VALUE` must return once the TXT record is publicly visible. `COMMAND… remove NAME VALUE` runs
+afterwards. On failure, its output is included in the event.
+"""
+
+import hashlib
+import subprocess
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from typing import Final
+
+import structlog
+import trio
+
+from node.ingress.acme import ChallengeResponse, OrderRejectedError
+from node.ingress.acme.jws_and_csr import base64url
+
+_log = structlog.get_logger("orca.proxy")
+CALL_S: Final = 150.0
+REMOVE_S: Final = 20.0
+"""Bounds how long the cleanup can delay a shutdown."""
+OUTPUT_CHARACTERS_MAX: Final = 400
+
+
+class DnsHook:
+    """The DNS hook. `command` is empty if none is configured."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        self._command = tuple(command)
+
+    @property
+    def is_configured(self) -> bool:
+        """Whether a DNS command is configured."""
+        return bool(self._command)
+
+    @asynccontextmanager
+    async def publisher(self) -> AsyncIterator[Callable[[ChallengeResponse], Awaitable[None]]]:
+        """Yield a function that publishes a challenge response. All records are removed on exit."""
+        records: list[tuple[str, str]] = []
+
+        async def show(proof: ChallengeResponse) -> None:
+            name = f"_acme-challenge.{proof.domain.removeprefix('*.')}"
+            record = (name, base64url(hashlib.sha256(proof.authorization.encode("ascii")).digest()))
+            records.append(record)
+            await self._call("add", *record)
+
+        try:
+            yield show
+        finally:
+            for record in records:
+                with trio.CancelScope(deadline=trio.current_time() + REMOVE_S, shield=True):
+                    try:
+                        await self._call("remove", *record)
+                    except OrderRejectedError as error:
+                        _log.warning("failed to remove ACME DNS record", name=record[0], reason=error.message)
+
+    async def _call(self, *words: str) -> None:
+        """Run the command. Raises OrderRejectedError with its output."""
+        command = [*self._command, *words]
+        try:
+            with trio.fail_after(CALL_S):
+                done = await trio.run_process(
+                    command, stdin=b"", capture_stdout=True, stderr=subprocess.STDOUT, check=False
+                )
+        except OSError as error:
+            raise OrderRejectedError(f"cannot start {command[0]} (acme.dns_command): {error}") from error
+        except trio.TooSlowError as error:
+            raise OrderRejectedError(f"{command[0]} (acme.dns_command) did not exit within {CALL_S:g} s") from error
+        if done.returncode:
+            said = done.stdout.decode(errors="replace").strip()[-OUTPUT_CHARACTERS_MAX:]
+            raise OrderRejectedError(f"{command[0]} (acme.dns_command) exited with code {done.returncode}: {said}")

@@ -1,0 +1,68 @@
+"""Decide which domains need a public certificate, when to order it, and what to advise on failure. No I/O."""
+
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from consensus.state.cluster import ClusterState
+from consensus.state.handlers.acme_orders import is_claimed
+from node.proxy.route_table import normalize_host
+from orca.model.ids import ServiceId
+from orca.model.units import WallMs
+
+RETRY_FIRST_S: Final = 120.0
+RETRY_GROWTH: Final = 3.0
+RETRY_MAX_S: Final = 12 * 3600.0
+"""Backoff is 2, 6, 18, 54 minutes, up to 12 hours: Let's Encrypt allows five failures per name and hour."""
+_ADVICE: Final = {
+    "dns": "point the domain at a node of this cluster",
+    "connection": "open port 80 on every node that the domain resolves to, and point it at no other hosts",
+    "unauthorized": "another server responded for the domain: point it only at nodes of this cluster",
+    "caa": "the domain's CAA record in DNS allows only other CAs: add this one",
+    "rateLimited": "use one wildcard certificate for many domains, or wait",
+    "rejectedIdentifier": "choose a domain that the CA accepts, or use the cluster's ingress CA",
+    "externalAccountRequired": "this CA requires an external account: `orca certs use --key-id ID --key-secret NAME`",
+}
+
+
+def public_domains(state: ClusterState) -> dict[str, ServiceId]:
+    """Return the domains that need a public certificate, with their services."""
+    found: dict[str, ServiceId] = {}
+    for service, record in state.services.items():
+        if record.spec.ingress.acme:
+            for route in record.spec.routes:
+                if route.domain is not None:
+                    found.setdefault(normalize_host(route.domain), service)
+    return found
+
+
+def due_domains(state: ClusterState, now_ms: WallMs, busy: Collection[str]) -> Iterator[str]:
+    """Yield the domains to order now, most overdue first, except `busy` ones and those already claimed."""
+    orders = state.orders
+    wanted = [domain for domain in public_domains(state) if domain not in busy]
+    for domain in sorted(wanted, key=lambda one: orders[one].next_at_ms if one in orders else 0):
+        order = orders.get(domain)
+        if order is None or (order.next_at_ms <= now_ms and not is_claimed(order, now_ms)):
+            yield domain
+
+
+def surplus_domains(state: ClusterState) -> tuple[str, ...]:
+    """Return the domains that have an order but are no longer served."""
+    wanted = public_domains(state)
+    return tuple(domain for domain in state.orders if domain not in wanted)
+
+
+def next_to_poll(state: ClusterState, last: str) -> str | None:
+    """Return the domain after `last` whose renewal information to poll, round-robin; None if there is none."""
+    issued = sorted(domain for domain, order in state.orders.items() if order.until_ms is not None)
+    return next((domain for domain in issued if domain > last), issued[0] if issued else None)
+
+
+def retry_after_s(failures: int, chance: float, asked_s: float) -> float:
+    """Return the backoff after `failures` consecutive failures (from 1), at least the CA's `asked_s`."""
+    pause_s = min(RETRY_MAX_S, RETRY_FIRST_S * RETRY_GROWTH ** min(failures - 1, 10))
+    return max(asked_s, pause_s * (0.8 + chance * 0.4))
+
+
+def advice_on(kind: str) -> str:
+    """Return a hint for the ACME error type `kind` (RFC 8555 §6.7); empty if there is none."""
+    return _ADVICE.get(kind, "")

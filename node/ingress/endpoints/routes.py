@@ -1,0 +1,29 @@
+"""`GET /v1/routes`: this node's routing table, with reasons."""
+
+from dataclasses import dataclass
+
+from node.api.permissions import VIEWER, Permission, Scope
+from node.api.routing import Call, NoBody, NoQuery, route
+from node.core.state_freshness import StateReader
+from node.ingress.route_publisher import RoutePublisher
+from orca.model.route_view import RoutesReply
+
+
+@dataclass(frozen=True)
+class RouteEndpoints:
+    """The endpoint that lists this node's routes."""
+
+    publisher: RoutePublisher
+    reader: StateReader
+
+    @route(
+        "GET",
+        "/v1/routes",
+        Permission(VIEWER, Scope.LIST),
+        summary="List this node's routes, their replicas, and why any replica gets no traffic",
+        tag="services",
+        reply=RoutesReply,
+    )
+    async def list_routes(self, call: Call[NoQuery, NoBody]) -> RoutesReply:
+        visible = tuple(one for one in self.publisher.views() if call.caller.can_access_service(one.service))
+        return RoutesReply(observation=self.reader.observation(), routes=visible)

@@ -1,0 +1,143 @@
+"""Build the proxy's routes from desired and observed state. No I/O."""
+
+from collections import Counter
+from collections.abc import Container, Mapping
+
+from consensus.scheduler.staged_rollout import traffic_weights
+from consensus.state.cluster import ClusterState, ServiceRecord
+from node.core.zones import zone_of
+from node.proxy.limits import WAKE_S
+from node.proxy.route_table import Preview, RoutedService, Target
+from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
+from orca.model.ids import AllocationId, NodeId
+from orca.model.ingress import Balance, CopyProtocol, HttpsMode
+from orca.model.node import NodeFacts
+from orca.model.spec import Protocol
+
+
+def is_served(record: ServiceRecord) -> bool:
+    """Return whether the ingress routes any traffic to the service."""
+    return bool(record.spec.routes or record.spec.ingress.tcp or record.spec.ingress.udp)
+
+
+def routed_services(
+    state: ClusterState,
+    statuses: Mapping[AllocationId, AllocationStatus],
+    own: NodeId,
+    alive: Mapping[NodeId, NodeFacts] | None = None,
+) -> tuple[RoutedService, ...]:
+    """Return every routed service with its ready, desired replicas, as reached from node `own`."""
+    routed = sorted(name for name, record in state.services.items() if is_served(record))
+    return tuple(routed_service(state, state.services[name], statuses, own, alive) for name in routed)
+
+
+def routed_service(
+    state: ClusterState,
+    record: ServiceRecord,
+    statuses: Mapping[AllocationId, AllocationStatus],
+    own: NodeId,
+    alive: Mapping[NodeId, NodeFacts] | None = None,
+    *,
+    reachable: Container[NodeId] = (),
+) -> RoutedService:
+    """Return the routes and targets of one routed service. `reachable` are the nodes with a working tunnel.
+
+    Replicas on nodes that are not `alive` (None: all are) are used only if the service has no others: failure detection
+    may be wrong, and a failed request is no worse than a rejected one. Replicas on a node that announced its shutdown
+    are treated the same if a tunnel reaches them, and are otherwise never used; requests may wait for it to return.
+
+    Replicas of an older revision serve alongside new ones until the scheduler stops them.
+    """
+    home = zone_of(state, alive, own)
+    datagram_ports = {one.port for one in record.spec.ingress.udp}
+    heard: list[Target] = []
+    silent: list[Target] = []
+    for allocation in state.allocation_table.of_service(record.id).values():
+        status = statuses.get(allocation.id)
+        if allocation.desired is DesiredStatus.RUNNING and status is not None and status.is_ready:
+            is_heard = alive is None or allocation.node == own or allocation.node in alive
+            address = direct_address(record, status, reachable)
+            if not (allocation.node == own or takes_requests(alive, allocation.node)):
+                if not address:
+                    continue
+                is_heard = False  # its host may be shutting down too
+            is_near = home != "" and zone_of(state, alive, allocation.node) == home
+            distance = 0 if allocation.node == own else 1 if is_near else 2
+            speaks_http2 = record.spec.ingress.protocol is CopyProtocol.H2C
+            found = _targets(allocation, status, own, address, distance=distance, speaks_http2=speaks_http2)
+            wanted = [one for one in found if one.protocol is Protocol.TCP or one.port in datagram_ports]
+            (heard if is_heard else silent).extend(wanted)
+    return _routed(record, heard or silent)
+
+
+def direct_address(record: ServiceRecord, status: AllocationStatus, reachable: Container[NodeId]) -> str:
+    """Return the address at which another node's container is reached through the tunnel; empty if there is none."""
+    # On several networks, a server may listen only on the address that its probes use.
+    is_listening = len(record.spec.networks) == 1 or all(one.host == status.address for one in status.endpoints)
+    return status.address if status.node in reachable and is_listening else ""
+
+
+def takes_requests(alive: Mapping[NodeId, NodeFacts] | None, node: NodeId) -> bool:
+    """Return whether `node` has not announced that its replicas are unreachable."""
+    facts = None if alive is None else alive.get(node)
+    return facts is None or facts.takes_requests
+
+
+def _targets(
+    allocation: Allocation, status: AllocationStatus, own: NodeId, address: str, *, distance: int, speaks_http2: bool
+) -> list[Target]:
+    node = None if status.node == own else status.node
+    return [
+        Target(
+            allocation=status.allocation,
+            revision=allocation.revision,
+            node=node,
+            port=one.port,
+            host=address or one.host,
+            is_direct=bool(address),
+            host_port=one.host_port,
+            speaks_http2=speaks_http2,
+            distance=distance,
+            protocol=one.protocol,
+        )
+        for one in status.endpoints
+    ]
+
+
+def _routed(record: ServiceRecord, targets: list[Target]) -> RoutedService:
+    header = record.spec.ingress.preview_header
+    return RoutedService(
+        service=record.id,
+        routes=record.spec.routes,
+        main_port=record.spec.main_port,
+        targets=tuple(targets),
+        weights=traffic_weights(record, Counter(one.revision for one in targets)),
+        drain_timeout_s=record.spec.drain_timeout_s,
+        queue_timeout_s=_queue_timeout_s(record),
+        queue_max=record.spec.ingress.queue_max,
+        to_https=record.spec.ingress.https is HttpsMode.REDIRECT or record.spec.ingress.passes_tls,
+        rules=record.spec.ingress.rules,
+        tcp=record.spec.ingress.tcp,
+        udp=record.spec.ingress.udp,
+        passes_tls=record.spec.ingress.passes_tls,
+        proxy_protocol=record.spec.ingress.proxy_protocol,
+        preview=Preview(header, record.current.revision) if header and record.is_staged else None,
+        slow_start_s=record.spec.ingress.slow_start_s,
+        copy_max=record.spec.ingress.copy_max,
+        has_breaker=record.spec.ingress.has_breaker,
+        is_even=record.spec.ingress.balance is Balance.EVEN,
+        maintenance=None if record.maintenance is None else record.maintenance.message,
+        pages=record.spec.ingress.pages,
+        may_sleep=_may_sleep(record),
+    )
+
+
+def _may_sleep(record: ServiceRecord) -> bool:
+    return record.spec.scale is not None and record.spec.scale.may_sleep
+
+
+def _queue_timeout_s(record: ServiceRecord) -> float:
+    """Return how long a request waits for a replica; long enough to wake a service that scaled to zero."""
+    if not (record.replicas or record.sleeps):
+        return 0.0
+    return max(record.spec.ingress.queue_timeout_s, WAKE_S if _may_sleep(record) else 0.0)

@@ -1,0 +1,78 @@
+"""Keep the proxy's route table in sync with desired and observed state."""
+
+from collections.abc import Callable
+
+from node.core.observed_state_watch import WatchedObservedTable
+from node.core.proposer import Log
+from node.ingress.incremental_route_builder import RouteCache
+from node.ingress.route_builder import direct_address, is_served
+from node.ingress.route_views import route_views
+from node.proxy.server import ProxyServer
+from orca.model.allocation import DesiredStatus
+from orca.model.ids import AllocationId, NodeId
+from orca.model.route_view import RouteView
+
+
+class RoutePublisher:
+    """Rebuilds only the routes whose inputs changed. `reachable` returns the nodes with a working tunnel."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        replica: Log,
+        observed: WatchedObservedTable,
+        proxy: ProxyServer,
+        reachable: Callable[[], frozenset[NodeId]],
+    ) -> None:
+        self._reachable = reachable
+        self._node = node
+        self._replica = replica
+        self._observed = observed
+        self._proxy = proxy
+        self._routing = RouteCache(node)
+
+    def publish(self) -> None:
+        """Give the proxy the current routes."""
+        table = self._routing.changed(self._replica.state, self._observed, self._reachable())
+        if table is not None:
+            self._proxy.set_table(table)
+
+    async def follow_tunnels(self) -> None:
+        """Switch between the tunnel and the mesh as tunnels come and go."""
+        while True:
+            reachable = self._reachable()
+            self.publish()
+            while self._reachable() == reachable:
+                await self._observed.wait_change(self._observed.changes)
+
+    def is_direct(self, allocation: AllocationId) -> bool:
+        """Return whether a replica is meant to keep running, and is reached without its node's daemon."""
+        state, status = self._replica.state, self._observed.statuses.get(allocation)
+        placed = state.allocations.get(allocation)
+        if placed is None or placed.desired is not DesiredStatus.RUNNING or status is None:
+            return False
+        return bool(direct_address(state.services[placed.service], status, self._reachable()))
+
+    def outlives_daemon(self, allocation: AllocationId) -> bool:
+        """Return whether a replica stays in the routes while its daemon is down, because no other node has one."""
+        if not self.is_direct(allocation):
+            return False
+        placed = self._replica.state.allocations[allocation]
+        return all(one.node == placed.node for one in self._routing.targets_of(placed.service))
+
+    def route_webhooks(self, port: int) -> None:
+        """Send webhook calls to this loopback port."""
+        self._routing.calls_port = port
+        self.publish()
+
+    def views(self) -> tuple[RouteView, ...]:
+        """Return the routes as the API shows them."""
+        observed = self._observed
+        return route_views(self._replica.state, observed.statuses, self._node, observed.nodes, self._proxy.ejected())
+
+    def local_targets(self) -> tuple[AllocationId, ...]:
+        """Return the replicas on this node that may receive requests."""
+        state = self._replica.state
+        served = {name for name, record in state.services.items() if is_served(record)}
+        local = state.allocation_table.of_node(self._node).values()
+        return tuple(one.id for one in local if one.desired is DesiredStatus.RUNNING and one.service in served)

@@ -1,0 +1,134 @@
+"""Build the ingress feature: routes, certificates and draining, around the proxy."""
+
+from functools import partial
+
+import structlog
+import trio
+
+from node.api.routing import routes_of
+from node.cluster.setup import ClusterServices
+from node.feature import Feature, NodeContext
+from node.ingress.certificates import Certificates
+from node.ingress.certificates.acme_api_operations import CertificateService
+from node.ingress.endpoints.certificates import CertificateEndpoints
+from node.ingress.endpoints.routes import RouteEndpoints
+from node.ingress.route_publisher import RoutePublisher
+from node.mesh.stream_purpose import Purpose
+from node.network.setup import Network
+from node.proxy.cluster_drain import ClusterDrain
+from node.proxy.ingress_startup import open_port, open_udp_port
+from node.proxy.rate_gossip import RateReporter
+from node.proxy.server import ProxyServer
+from orca.model.allocation import Allocation, DesiredStatus
+from orca.model.event import EventKind, Severity
+from orca.model.ids import AllocationId, ServiceId, display_name
+
+_log = structlog.get_logger("orca.node")
+
+
+class Ingress:
+    """Connects the proxy to the cluster."""
+
+    def __init__(self, context: NodeContext, cluster: ClusterServices, proxy: ProxyServer, network: Network) -> None:
+        self._context = context
+        self._cluster = cluster
+        self._proxy = proxy
+        replica, mesh, secrets = cluster.replica, cluster.mesh, cluster.secrets.values
+        self.routes = RoutePublisher(
+            context.identity.node, replica, context.observed, proxy, lambda: network.tunnels.reachable
+        )
+        self.addresses_changed = network.addresses_changed
+        self.address_of = network.address_of
+        self._network = network
+        self.cluster_drain = ClusterDrain(
+            mesh, self._wait_unrouted, self._drain_local, others=cluster.other_nodes, intent=replica
+        )
+        self._certificates = Certificates(
+            replica,
+            mesh,
+            cluster.trust.data_keys,
+            context.clock,
+            context.ids,
+            others=cluster.other_nodes,
+            secrets=secrets,
+            tell=context.record,
+            proofs=proxy.acme_challenges,
+            dns_command=context.config.acme.dns_command,
+            show=proxy.set_certificates,
+            decided=cluster.changes.decided,
+        )
+        proxy.set_remote_dialer(network.remote.dial)
+        proxy.set_port_openers(
+            partial(open_port, context.config), partial(open_udp_port, context.config), self._port_failed
+        )
+        proxy.set_breaker_callback(self._breaker_changed)
+        proxy.set_secret_reader(secrets.named_by_ingress)
+        cluster.peer_facts.on_rates.subscribe(proxy.demand.update_peer)
+        cluster.on_peers.subscribe(self.routes.publish)
+
+    def feature(self) -> Feature:
+        """Return the routes, mesh handlers and tasks."""
+        cluster, certificates = self._cluster, self._certificates
+        return Feature(
+            routes=routes_of(
+                RouteEndpoints(self.routes, cluster.reader),
+                CertificateEndpoints(CertificateService(cluster.proposer, cluster.reader)),
+            ),
+            mesh_handlers={
+                Purpose.FAREWELL: self.cluster_drain.serve,
+                Purpose.CERTIFICATES: certificates.signer.serve,
+                Purpose.PROOFS: certificates.proving.serve,
+            },
+            early_tasks={
+                "ingress certificates": certificates.keeper.run,
+                "ACME orders": certificates.orders.run,
+            },
+            tasks={
+                "direct routes": self.routes.follow_tunnels,
+                "rate gossip": RateReporter(self._proxy.demand, cluster.membership.tell_rates, cluster.other_nodes).run,
+            },
+        )
+
+    def publish_routes(self) -> None:
+        """Give the proxy the current routes."""
+        self.routes.publish()
+
+    async def drain(self, allocation: Allocation, timeout_s: float) -> None:
+        """Wait until no node has a request in flight to the replica, or for `timeout_s`."""
+        self.routes.publish()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.cluster_drain.drain_all, allocation.id, timeout_s)
+            cut_off = await self._drain_local(allocation.id, timeout_s)
+        if cut_off:
+            name = f"{display_name(allocation.service)}.{allocation.slot + 1}"
+            _log.warning("drain timed out with requests in flight", copy=name, requests=cut_off)
+
+    async def _wait_unrouted(self, allocation: AllocationId) -> None:
+        if not self.routes.outlives_daemon(allocation):
+            await self._proxy.wait_unrouted(allocation)
+
+    async def _drain_local(self, allocation: AllocationId, timeout_s: float) -> int:
+        """Drain this node's traffic to a replica on any node; return the number of requests that were cut off."""
+        if self.routes.is_direct(allocation):
+            return 0  # its daemon is stopping, which open connections do not depend on
+        placed = self._cluster.replica.state.allocations.get(allocation)
+        # A peer that only restarts its daemon must not wait for database connections that never end.
+        is_stopping = (
+            placed is None or placed.node == self._context.identity.node or placed.desired is DesiredStatus.STOPPED
+        )
+        async with trio.open_nursery() as nursery:
+            if self._network.discovery is not None and is_stopping:
+                nursery.start_soon(self._network.discovery.drain, allocation, timeout_s)
+            cut_off = await self._proxy.drain(allocation, timeout_s)
+        return cut_off  # noqa: RET504 - after the nursery has ended
+
+    def _port_failed(self, reason: str) -> None:
+        self._context.record(EventKind.PORT_REFUSED, reason, Severity.WARNING)
+
+    def _breaker_changed(self, service: ServiceId, is_open: bool) -> None:
+        name = display_name(service)
+        if is_open:
+            message = f"circuit breaker of {name} opened: all replicas fail, so this node responds with 503"
+            self._context.record(EventKind.BREAKER_OPENED, message, Severity.WARNING, service)
+        else:
+            self._context.record(EventKind.BREAKER_CLOSED, f"circuit breaker of {name} closed", Severity.INFO, service)

@@ -1,0 +1,42 @@
+"""The purposes of mesh streams and their priorities. No I/O."""
+
+import enum
+from typing import Final
+
+from node.mesh.session.framing import Priority
+
+
+class Purpose(enum.Enum):
+    """The service that a stream is opened for; it selects the peer's handler."""
+
+    RAFT = "raft"
+    INTENT = "intent"
+    CONTENT = "content"
+    IMAGE = "image"
+    PINNED_IMAGE = "pinned_image"
+    STANDING = "standing"
+    API = "api"
+    TUNNEL = "tunnel"
+    TRUST = "trust"
+    SECRETS = "secrets"
+    DOCTOR = "doctor"
+    FACTS = "facts"
+    FAREWELL = "farewell"
+    LEASES = "leases"
+    CERTIFICATES = "certificates"
+    PROOFS = "proofs"
+    STORAGE = "storage"
+
+    @property
+    def priority(self) -> Priority:
+        """The scheduling priority of streams with this purpose."""
+        return _PRIORITIES.get(self, Priority.INTERACTIVE)
+
+
+_PRIORITIES: Final = {
+    Purpose.RAFT: Priority.URGENT,
+    Purpose.LEASES: Priority.URGENT,
+    Purpose.CONTENT: Priority.BULK,
+    Purpose.IMAGE: Priority.BULK,
+    Purpose.PINNED_IMAGE: Priority.BULK,
+}

@@ -1,0 +1,142 @@
+"""Build this node's doctor report and the list of peers to probe."""
+
+import shutil
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from pathlib import Path
+
+import msgspec
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.state.cluster import ClusterState
+from gossip.driver import split_host_port
+from gossip.swim_and_serf_messages import Address
+from node.cluster.membership import Membership
+from node.cluster.pki.tls_credentials import NodeCredentials
+from node.core.listen_addresses import join_host_port
+from node.mesh.driver import Mesh, MeshAddress
+from node.monitoring.doctor.driver import Doctor, ProbeTarget
+from node.store.lmdb_environment import Environment
+from orca.clock_rng_ids import Clock
+from orca.config import GOSSIP_PORT
+from orca.model.doctor import DiskView, NodeReport, TunnelReport
+from orca.model.ids import NodeId
+from orca.model.member_view import MemberView
+from orca.model.node import NodeFacts
+from orca.model.units import WallMs
+from orca.version import VERSION
+
+
+class ReportBuilder:
+    """Builds a fresh report per request. `facts` returns the current facts; `engine_root` is Docker's data root.
+
+    `names_problem` returns the reason why service discovery is limited to this host, if it is.
+    """
+
+    def __init__(
+        self,
+        environment: Environment,
+        data_path: Path,
+        credentials: NodeCredentials,
+        membership: Membership,
+        *,
+        facts: Callable[[], NodeFacts],
+        engine_root: Callable[[], Awaitable[str]] | None = None,
+        names_problem: Callable[[], str] = str,
+    ) -> None:
+        self._environment = environment
+        self._data_path = data_path
+        self._credentials = credentials
+        self._facts = facts
+        self._membership = membership
+        self._engine_root = engine_root
+        self._names_problem = names_problem
+
+    async def make(self) -> NodeReport:
+        """Return the report, without links."""
+        root = "" if self._engine_root is None else await self._engine_root()
+        return await trio.to_thread.run_sync(self._make, root)
+
+    def _make(self, engine_root: str) -> NodeReport:
+        facts, usage = self._facts(), self._environment.usage()
+        life = self._credentials.lifetime()
+        return NodeReport(
+            node=facts.id,
+            name=facts.name,
+            version=VERSION,
+            at_ms=WallMs(0),
+            runtimes=facts.runtimes,
+            disks=tuple(disks_of(str(self._data_path), engine_root)),
+            store_bytes=usage.used_bytes,
+            store_bytes_max=usage.limit_bytes,
+            certificate_starts_at_ms=life.not_before_ms,
+            certificate_ends_at_ms=life.not_after_ms,
+            is_gossip_sealed=self._membership.is_delegated or self._membership.is_sealed,
+            names_problem=self._names_problem(),
+        )
+
+
+def disks_of(*paths: str) -> Iterator[DiskView]:
+    """Yield each distinct disk that holds one of `paths`, skipping inaccessible paths. Blocks."""
+    seen: list[int] = []
+    for path in filter(None, paths):
+        try:
+            device, disk = Path(path).stat().st_dev, shutil.disk_usage(path)
+        except OSError:
+            continue
+        if device not in seen:
+            seen.append(device)
+            yield DiskView(path=path, free_bytes=disk.free, total_bytes=disk.total)
+
+
+def probe_targets(
+    own: NodeId,
+    state: ClusterState,
+    members: Iterable[MemberView],
+    mesh_address: Callable[[NodeId], MeshAddress | None],
+) -> list[ProbeTarget]:
+    """Return every other node of the cluster, alive or not."""
+    seen = {one.id: one for one in members if one.id is not None}
+    found = []
+    for node, record in sorted(state.nodes.items()):
+        if node == own:
+            continue
+        member, mesh = seen.get(node), mesh_address(node)
+        text = record.addresses.gossip if member is None else member.address
+        found.append(
+            ProbeTarget(
+                node=node,
+                name=record.name,
+                gossip=Address(*split_host_port(text, GOSSIP_PORT)) if text else None,
+                mesh="" if mesh is None else join_host_port(mesh.host, mesh.port),
+                heard_age_ms=None if member is None else _heard_age_ms(member),
+            )
+        )
+    return found
+
+
+def make_doctor(
+    mesh: Mesh,
+    clock: Clock,
+    replica: ReplicaDriver,
+    membership: Membership,
+    own: ReportBuilder,
+    tunnel: Callable[[], Awaitable[TunnelReport]],
+) -> Doctor:
+    """Create this node's doctor."""
+
+    def ways() -> list[ProbeTarget]:
+        found = probe_targets(mesh.node, replica.state, membership.members(), membership.mesh_address)
+        if not membership.is_delegated:
+            return found
+        return [msgspec.structs.replace(way, gossip=None) for way in found]
+
+    async def report() -> NodeReport:
+        return msgspec.structs.replace(await own.make(), tunnel=await tunnel())
+
+    return Doctor(mesh, clock, ways=ways, codec=membership.codec, own=report)
+
+
+def _heard_age_ms(member: MemberView) -> int | None:
+    """Return the time since `member` was last seen; for one that is no longer probed, since it departed."""
+    return member.state_age_ms if member.heard_age_ms is None and member.state.is_gone else member.heard_age_ms

@@ -1,0 +1,1 @@
+"""API routes for events, time series, Prometheus metrics and `orca doctor`."""

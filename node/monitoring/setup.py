@@ -1,0 +1,158 @@
+"""Build the monitoring feature: events, time series, Prometheus metrics, OTLP export and the doctor."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+
+import trio
+
+from consensus.replica import AppliedCommand
+from node.api.routing import routes_of
+from node.cluster.setup import ClusterServices
+from node.feature import Counters, Feature, NodeContext
+from node.mesh.stream_purpose import Purpose
+from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
+from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
+from node.monitoring.endpoints.events import EventEndpoints
+from node.monitoring.endpoints.timeseries import SeriesEndpoints
+from node.monitoring.event_log_reader import LocalEvents
+from node.monitoring.event_queries import EventQueries
+from node.monitoring.otlp.exporter import make_telemetry
+from node.monitoring.prometheus.command_counters import CommandCounters
+from node.monitoring.prometheus.snapshot import Snapshot, Sources, TokenFailureCounts, take_snapshot
+from node.monitoring.raft_command_events import events_of
+from node.monitoring.timeseries.metric_sources import HostMetrics, LocalReplicaSource, Measure, NodeMetrics, PeerClocks
+from node.monitoring.timeseries.queries import SeriesQueries
+from node.monitoring.timeseries.reader import SeriesReader
+from node.monitoring.timeseries.recorder import MetricsCollector
+from node.monitoring.timeseries.store import SeriesStore
+from node.network.setup import Network
+from node.proxy.server import ProxyServer
+from node.runtime.gpu.driver import GpuWatch
+from orca.model.doctor import DoctorReply
+from orca.model.member_view import GossipReply, NodesReply
+from orca.version import VERSION
+
+
+@dataclass(frozen=True, kw_only=True)
+class Monitored:
+    """The inputs that monitoring reads from other features."""
+
+    proxy: ProxyServer
+    gpus: GpuWatch
+    measure_replicas: Measure
+    backup_overdue_s: Callable[[], float | None]
+    engine_root: Callable[[], Awaitable[str]] | None
+    network: Network
+    token_guard: TokenFailureCounts
+    counters: Callable[[], Counters]
+
+
+class Monitoring:
+    """`events` and `series` query all nodes."""
+
+    def __init__(self, context: NodeContext, cluster: ClusterServices, monitored: Monitored) -> None:
+        self._context = context
+        self._cluster = cluster
+        self._monitored = monitored
+        identity, clock, replica, credentials = (
+            context.identity,
+            context.clock,
+            cluster.replica,
+            cluster.trust.credentials,
+        )
+        self.events = EventQueries(LocalEvents(context.events, replica, cluster.reader), cluster.peers, cluster.reader)
+        store = SeriesStore(context.environment)
+        host = HostMetrics(context.data_path, context.environment, credentials, clock, monitored.gpus.metrics)
+        self._recorder = MetricsCollector(
+            identity.name,
+            clock,
+            store,
+            context.events,
+            NodeMetrics(host, cluster, monitored.backup_overdue_s, context.record, clock),
+            LocalReplicaSource(identity.node, replica, monitored.measure_replicas),
+            monitored.proxy,
+            peer_offset_s=PeerClocks(cluster.peers, clock).offset_s,
+            own_rules=lambda: replica.state.own_rules,
+        )
+        self.series = SeriesQueries(
+            identity.name, SeriesReader(self._recorder.recorder, store), cluster.peers, cluster.reader
+        )
+        self.telemetry = make_telemetry(
+            context.config.telemetry, identity, clock, context.rng(), self._snapshot, replica, monitored.proxy
+        )
+        network = monitored.network
+        report = ReportBuilder(
+            context.environment,
+            context.data_path,
+            credentials,
+            cluster.membership,
+            facts=lambda: cluster.local_node.facts,
+            engine_root=monitored.engine_root,
+            names_problem=lambda: "" if network.discovery is None else network.discovery.problem,
+        )
+        self._doctor = make_doctor(cluster.mesh, clock, replica, cluster.membership, report, network.tunnels.diagnose)
+        self._commands = CommandCounters()
+        cluster.changes.on_commands.subscribe(self._record_commands)
+
+    def feature(self) -> Feature:
+        """Return the routes, mesh handlers, tasks and counters."""
+        return Feature(
+            routes=routes_of(
+                EventEndpoints(self.events),
+                SeriesEndpoints(self.series),
+                DiagnosticsEndpoints(self._scrape, self._examine),
+            ),
+            mesh_handlers={Purpose.DOCTOR: self._doctor.serve},
+            tasks={"time series": self._recorder.run, "telemetry": self.telemetry.run},
+            counters={
+                "events": self._context.events.counts,
+                "cluster_commands": self._commands.commands,
+                "cluster_scheduled_copies": self._commands.copies,
+                "cluster_lease_changes": self._commands.leases,
+                "cluster_alert_notices": self._commands.notices,
+                "cluster_cron_runs": self._commands.runs,
+            },
+        )
+
+    def _record_commands(self, commands: list[AppliedCommand]) -> None:
+        for command in commands:
+            self._commands.count(command)
+            for draft in events_of(self._cluster.replica.state, command):
+                self._context.record.add(draft)
+
+    async def _examine(self) -> DoctorReply:
+        voters = frozenset(self._cluster.replica.raft.membership.voters)
+        return await self._doctor.examine(self._cluster.reader.observation(), voters)
+
+    async def _scrape(self) -> tuple[bytes, str]:
+        return await trio.to_thread.run_sync(_expose, await self._snapshot())
+
+    async def _snapshot(self) -> Snapshot:
+        cluster, monitored = self._cluster, self._monitored
+        membership, observe = cluster.membership, cluster.reader.observation
+        sources = Sources(
+            version=VERSION,
+            name=self._context.identity.name,
+            replica=cluster.replica,
+            beliefs=self._context.observed,
+            quorum=lambda: cluster.quorum.describe(observe()),
+            members=lambda: NodesReply(
+                observation=observe(), members=membership.members(), health_score=membership.health_score
+            ),
+            gossip=lambda: membership.describe(partial(GossipReply, observation=observe())),
+            proxy=monitored.proxy.stats,
+            traffic=monitored.proxy.services,
+            mesh=cluster.mesh,
+            environment=self._context.environment,
+            gpus=lambda: monitored.gpus.readings,
+            guards={"api": monitored.token_guard, "join": cluster.trust.join_server.attempts},
+            counts=monitored.counters(),
+        )
+        return await take_snapshot(sources)
+
+
+def _expose(snapshot: Snapshot) -> tuple[bytes, str]:
+    from node.monitoring.prometheus import exposition  # loaded by the first scrape
+
+    return exposition.expose(snapshot), exposition.MEDIA

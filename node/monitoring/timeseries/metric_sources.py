@@ -1,0 +1,167 @@
+"""The sources of a node's metrics: the host, the cluster, replicas and peer clocks."""
+
+import os
+import shutil
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+import psutil
+import trio
+
+from consensus.driver import ReplicaDriver
+from node.api.caller import Caller
+from node.api.peer_client import PeerClients
+from node.cluster.membership.suspicion_reporting import SuspicionFilter
+from node.cluster.pki.tls_credentials import NodeCredentials
+from node.cluster.setup import ClusterServices
+from node.store.event_recorder import EventRecorder
+from node.store.lmdb_environment import Environment
+from orca.clock_rng_ids import Clock
+from orca.errors import OrcaError
+from orca.model.allocation import Allocation
+from orca.model.core_api_view import StatsView
+from orca.model.ids import NodeId
+from orca.model.member_view import GossipReply
+from orca.model.roles_and_ca_states import ApiRole
+
+PEER_TIMEOUT_S = 5.0
+CLUSTER_REFRESH_TURNS = 5
+
+Measure = Callable[[Sequence[Allocation]], Awaitable[tuple[StatsView, ...]]]
+
+
+class HostMetrics:
+    """Metrics of this host and of the node's store."""
+
+    def __init__(
+        self,
+        data_path: Path,
+        environment: Environment,
+        credentials: NodeCredentials,
+        clock: Clock,
+        gpus: Callable[[], Mapping[str, float]],
+    ) -> None:
+        self._gpus = gpus
+        self._data_path = data_path
+        self._environment = environment
+        self._credentials = credentials
+        self._clock = clock
+        psutil.cpu_percent(None)  # start the first measurement interval
+
+    def quick(self) -> Mapping[str, float]:
+        """Return CPU and memory usage, and the latest GPU readings."""
+        memory = psutil.virtual_memory()
+        return {
+            "node_cpu_share": psutil.cpu_percent(None) / 100,
+            "node_memory_bytes": float(memory.total - memory.available),
+            "node_memory_share": 1.0 - memory.available / memory.total,
+            **self._gpus(),
+        }
+
+    def slow(self) -> Mapping[str, float]:
+        """Return the disk, inode, store and certificate metrics."""
+        disk, inodes = shutil.disk_usage(self._data_path), os.statvfs(self._data_path)
+        usage, life = self._environment.usage(), self._credentials.lifetime()
+        found = {
+            "disk_free_share": disk.free / disk.total if disk.total else 1.0,
+            "store_share": usage.used_bytes / usage.limit_bytes,
+        }
+        if inodes.f_files:
+            found["inode_free_share"] = inodes.f_favail / inodes.f_files
+        if life.not_before_ms is not None and life.not_after_ms is not None:
+            left_ms = life.not_after_ms - self._clock.wall()
+            found["certificate_left_share"] = left_ms / max(1, life.not_after_ms - life.not_before_ms)
+        return found
+
+
+class NodeMetrics:
+    """Host metrics plus cluster health: spare voters, overdue backups and gossip.
+
+    It also records an event for each member that stays suspect for long.
+    """
+
+    def __init__(
+        self,
+        computer: HostMetrics,
+        cluster: ClusterServices,
+        overdue_s: Callable[[], float | None],
+        recorder: EventRecorder,
+        clock: Clock,
+    ) -> None:
+        self._recorder = recorder
+        self._clock = clock
+        self._doubts = SuspicionFilter()
+        self._host = computer
+        self._cluster = cluster
+        self._backup_overdue_s = overdue_s
+        self._turns = count()
+        self._known: dict[str, float] = {}
+
+    def quick(self) -> Mapping[str, float]:
+        """Return the metrics, refreshing the cluster's on every fifth call: hundreds of members take a millisecond."""
+        if next(self._turns) % CLUSTER_REFRESH_TURNS == 0:
+            spare = self._cluster.quorum.failure_tolerance()
+            self._known = self._gossip_metrics()
+            if spare is not None:
+                self._known["voters_to_spare"] = float(spare)
+            overdue_s = self._backup_overdue_s()
+            if overdue_s is not None:
+                self._known["backup_overdue_s"] = overdue_s
+        return {**self._host.quick(), **self._known}
+
+    def _gossip_metrics(self) -> dict[str, float]:
+        membership = self._cluster.membership
+        for draft in self._doubts.new_events(membership.members()):
+            self._recorder.add(draft)
+        gossip = membership.describe(partial(GossipReply, observation=self._cluster.reader.observation()))
+        refutes = self._doubts.recent_refutes(gossip.counts.get("refutes", 0), self._clock.now())
+        return {"gossip_score": float(gossip.health_score), "gossip_refutes": float(refutes)}
+
+    def slow(self) -> Mapping[str, float]:
+        """Return the host's slow metrics."""
+        return self._host.slow()
+
+
+class LocalReplicaSource:
+    """The replicas on this node."""
+
+    def __init__(self, node: NodeId, replica: ReplicaDriver, measure: Measure) -> None:
+        self._node = node
+        self._replica = replica
+        self._measure = measure
+
+    def own(self) -> Sequence[Allocation]:
+        """Return the allocations assigned to this node."""
+        return list(self._replica.state.allocation_table.of_node(self._node).values())
+
+    async def measure(self, copies: Sequence[Allocation]) -> tuple[StatsView, ...]:
+        """Return the current resource usage of `copies`."""
+        return await self._measure(copies)
+
+
+class PeerClocks:
+    """Compares this node's clock with each peer's in turn."""
+
+    def __init__(self, peers: PeerClients, clock: Clock) -> None:
+        self._peers = peers
+        self._clock = clock
+        self._turns = count()
+        self._caller = Caller(actor="figures", origin="local", role=ApiRole.VIEWER)
+
+    async def offset_s(self) -> tuple[NodeId, float] | None:
+        """Return how far the next peer's clock is ahead, accurate to half the round-trip time."""
+        others = self._peers.others()
+        if not others:
+            return None
+        node = others[next(self._turns) % len(others)]
+        try:
+            with trio.fail_after(PEER_TIMEOUT_S):
+                async with self._peers.client(node, self._caller) as client:
+                    began_ms = self._clock.wall()
+                    reply = await client.quorum()
+                    ended_ms = self._clock.wall()
+        except (OrcaError, trio.TooSlowError):
+            return None
+        return node, (reply.observation.at_ms - (began_ms + ended_ms) / 2) / 1000

@@ -1,0 +1,246 @@
+"""Sample metrics every second, store them every minute, and record threshold events."""
+
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from typing import Final, Protocol
+
+import structlog
+import trio
+
+from node.monitoring.timeseries.aggregation import Minute, Recorder
+from node.monitoring.timeseries.custom_alert_rules import CustomRules
+from node.monitoring.timeseries.request_rates import STEP_S, TrafficMetrics
+from node.monitoring.timeseries.series_names import NODE, read_subject, replica_subject, service_subject
+from node.monitoring.timeseries.store import SeriesStore
+from node.monitoring.timeseries.thresholds import Exceeded, ThresholdMonitor, threshold_message
+from node.proxy.request_metrics import ServiceTraffic
+from node.store.event_log import EventLog
+from orca.clock_rng_ids import Clock
+from orca.errors import OrcaError
+from orca.model.allocation import Allocation
+from orca.model.core_api_view import StatsView
+from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX, OwnRule
+from orca.model.event import EventKind, Severity
+from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.units import Instant
+
+POLL_S: Final = 5.0
+"""Each poll of a container costs a few milliseconds; polling every second would dominate an idle node's CPU use."""
+POLLS_PER_S: Final = 10
+DISKS_S: Final = 10
+"""Disks and certificates change slowly, and reading them may block."""
+PEER_S: Final = 60.0
+PEERS_KEPT: Final = 10
+_log = structlog.get_logger("orca.figures")
+
+
+class ReplicaSource(Protocol):
+    """The replicas on this node."""
+
+    def own(self) -> Sequence[Allocation]:
+        """Return this node's replicas."""
+        ...
+
+    async def measure(self, copies: Sequence[Allocation]) -> tuple[StatsView, ...]:
+        """Return the current resource usage of `copies`."""
+        ...
+
+
+class Proxy(Protocol):
+    """The proxy's counters."""
+
+    def services(self) -> Mapping[ServiceId, ServiceTraffic]:
+        """Return the responses of each service since startup."""
+        ...
+
+    def queues(self) -> Mapping[ServiceId, float]:
+        """Return the fraction of each non-empty request queue that is in use."""
+        ...
+
+    def take_active_services(self) -> Collection[ServiceId]:
+        """Return the scale-to-zero services that were used since the last call."""
+        ...
+
+
+class NodeSource(Protocol):
+    """Host metrics."""
+
+    def quick(self) -> Mapping[str, float]:
+        """Return the metrics that are cheap to read."""
+        ...
+
+    def slow(self) -> Mapping[str, float]:
+        """Return the disk and certificate metrics. Blocks."""
+        ...
+
+
+class MetricsCollector:
+    """Collects one node's metrics. `peer_offset_s` returns how far a peer's clock is ahead, or None if unknown."""
+
+    def __init__(  # noqa: PLR0913 - the sources and sinks of metrics
+        self,
+        name: str,
+        clock: Clock,
+        store: SeriesStore,
+        events: EventLog,
+        source: NodeSource,
+        copies: ReplicaSource,
+        proxy: Proxy,
+        *,
+        peer_offset_s: Callable[[], Awaitable[tuple[NodeId, float] | None]],
+        own_rules: Callable[[], Mapping[str, OwnRule]] = dict,
+    ) -> None:
+        self._name = name
+        self._clock = clock
+        self._store = store
+        self._events = events
+        self._source = source
+        self._copies = copies
+        self._proxy = proxy
+        self._peer_offset_s = peer_offset_s
+        self.recorder = Recorder()
+        self._watch = ThresholdMonitor()
+        self._custom_rules = own_rules
+        self._own = CustomRules(name)
+        self._traffic = TrafficMetrics()
+        self._shares: dict[ServiceId, tuple[float, float]] = {}
+        self._slow: Mapping[str, float] = {}
+        self._used: dict[AllocationId, StatsView] = {}
+        self._offsets: dict[NodeId, float] = {}
+        self._has_room = True
+
+    async def run(self) -> None:
+        """Collect metrics until cancelled."""
+        cases = await trio.to_thread.run_sync(self._store.load_open)
+        self._own.adopt(self._custom_rules(), self._watch)
+        self._watch.restore(cases, self._clock.now())
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._poll_replicas)
+            nursery.start_soon(self._poll_disks)
+            nursery.start_soon(self._poll_peers)
+            await self._sample_loop(nursery)
+
+    async def _sample_loop(self, nursery: trio.Nursery) -> None:
+        turn = 0
+        while True:
+            await trio.sleep(1.0 - self._clock.wall() / 1000 % 1.0)
+            if turn % STEP_S == 0:
+                self._shares = self._traffic.shares(self._proxy.services())
+            turn += 1
+            over, has_changed = self.tick()
+            if has_changed:
+                nursery.start_soon(self._store_breaches)
+            if over is not None:
+                nursery.start_soon(self._store_minute, over)
+
+    def tick(self) -> tuple[Minute | None, bool]:
+        """Sample this second. Return the minute that it completes, and whether a threshold event was recorded."""
+        values, watched = self._values()
+        over = self.recorder.record(self._clock.wall() // 1000, values)
+        return over, self._check_thresholds(watched, self._clock.now())
+
+    def _values(self) -> tuple[dict[str, float], dict[str, dict[str, float]]]:
+        own = {**self._source.quick(), **self._slow}
+        if self._offsets:
+            own["clock_offset_s"] = abs(_median(self._offsets.values()))
+        values = {f"{figure} {NODE}": value for figure, value in own.items()}
+        watched = {figure: {NODE: value} for figure, value in own.items()}
+        memory = watched["memory_share"] = {}
+        cores, amounts = watched.setdefault("cpu_milli", {}), watched.setdefault("memory_bytes", {})
+        for one in self._used.values():
+            if one.problem:
+                continue
+            subject = replica_subject(one.service, one.slot, one.allocation)
+            values[f"cpu_milli {subject}"] = cores[subject] = one.cpu_milli
+            values[f"memory_bytes {subject}"] = amounts[subject] = one.memory_bytes
+            if one.memory_bytes_max:
+                memory[subject] = one.memory_bytes / one.memory_bytes_max
+        answers = watched.setdefault("answers_per_s", {})
+        for service, rate in self._traffic.rates(self._proxy.services()).items():
+            subject = service_subject(service)
+            values[f"answers_per_s {subject}"] = answers[subject] = rate
+        errors, latency = watched.setdefault("error_share", {}), watched.setdefault("latency_p95_s", {})
+        for service, (share, bound_s) in self._shares.items():
+            subject = service_subject(service)
+            errors[subject] = values[f"error_share {subject}"] = share
+            latency[subject] = values[f"latency_p95_s {subject}"] = bound_s
+        values |= {f"in_use {service_subject(service)}": 1.0 for service in self._proxy.take_active_services()}
+        queues = watched["queue_share"] = {}
+        for service, share in self._proxy.queues().items():
+            queues[service_subject(service)] = share
+        return values, watched
+
+    def _check_thresholds(self, watched: Mapping[str, Mapping[str, float]], now: Instant) -> bool:
+        changes = self._own.adopt(self._custom_rules(), self._watch)
+        changes += self._watch.step({**watched, **self._own.values(watched)}, now)
+        for change in changes:
+            subject = read_subject(change.subject)
+            is_worse = isinstance(change, Exceeded)
+            severity = change.severity if isinstance(change, Exceeded) else Severity.INFO
+            is_own = change.figure.startswith(CUSTOM_RULE_PREFIX)
+            message = self._own.message(change, subject) if is_own else threshold_message(change, subject, self._name)
+            self._events.append(
+                EventKind.FIGURE_EXCEEDED if is_worse else EventKind.FIGURE_SETTLED,
+                message,
+                at_ms=self._clock.wall(),
+                severity=severity,
+                service=subject.service,
+                allocation=subject.allocation,
+                figure=change.figure,
+            )
+            (_log.warning if is_worse else _log.info)(message)
+        return bool(changes)
+
+    async def _store_breaches(self) -> None:
+        try:
+            await trio.to_thread.run_sync(self._store.save_open, self._watch.open, abandon_on_cancel=True)
+        except OrcaError as error:
+            _log.info("failed to store active threshold breaches", reason=error.message)
+
+    async def _store_minute(self, minute: Minute) -> None:
+        try:
+            has_room = await trio.to_thread.run_sync(self._store.write, minute, abandon_on_cancel=True)
+        except OrcaError as error:
+            _log.info("failed to store metrics", reason=error.message)
+            return
+        if has_room is not self._has_room:
+            self._has_room = has_room
+            _log.warning("storing metrics again" if has_room else "not storing metrics: the store is nearly full")
+
+    async def _poll_replicas(self) -> None:
+        while True:
+            began = trio.current_time()
+            copies = self._copies.own()
+            known = {one.id for one in copies}
+            self._used = {name: one for name, one in self._used.items() if name in known}
+            for first in range(0, len(copies), POLLS_PER_S):
+                for one in await self._copies.measure(copies[first : first + POLLS_PER_S]):
+                    self._used[one.allocation] = one
+                if first + POLLS_PER_S < len(copies):
+                    await trio.sleep(1)
+            await trio.sleep(max(1.0, POLL_S - (trio.current_time() - began)))
+
+    async def _poll_disks(self) -> None:
+        while True:
+            try:
+                self._slow = await trio.to_thread.run_sync(self._source.slow, abandon_on_cancel=True)
+            except (OrcaError, OSError) as error:
+                self._slow = {}
+                _log.info("failed to read disk metrics", reason=str(error))
+            await trio.sleep(DISKS_S)
+
+    async def _poll_peers(self) -> None:
+        while True:
+            await trio.sleep(PEER_S)
+            found = await self._peer_offset_s()
+            if found is not None:
+                self._offsets.pop(found[0], None)
+                self._offsets[found[0]] = found[1]
+                while len(self._offsets) > PEERS_KEPT:
+                    del self._offsets[next(iter(self._offsets))]
+
+
+def _median(values: Iterable[float]) -> float:
+    """Return the median, without importing `statistics`, which costs a megabyte."""
+    known = sorted(values)
+    half = len(known) // 2
+    return known[half] if len(known) % 2 else (known[half - 1] + known[half]) / 2

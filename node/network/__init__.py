@@ -1,0 +1,21 @@
+"""The cluster network: inside a container, `db` reaches a ready replica of `db` on any node.
+
+The daemon programs the network and the kernel carries it, so traffic does not depend on the daemon.
+
+* Each node claims subnets through Raft (`subnet_allocator`) and gives parts of them to its Docker networks. `tunnel`
+  routes them between hosts. Every running container has one cluster address (`replica_addresses`), which its status
+  tells the other nodes.
+* `dns` resolves a service's name to its virtual address (`service_addresses`), which never changes, so a client may
+  cache it forever. No port has to be declared.
+* `service_directory` turns the desired and observed state into a `forwarding_table`, and `iptables_sync` writes that to
+  `iptables`. The rules translate a virtual address to a ready replica (`backend_selection`), and let a container reach
+  only the replicas that share a network with it.
+* TCP connections that the kernel cannot forward are redirected to `tcp_relay`, which waits for a ready replica and
+  reaches it over the mesh. It also takes those that must be counted for scale-to-zero.
+
+`discovery_startup` starts DNS, the rules and the relay when a container first needs them. That takes root, `ip` and
+`iptables`. The rules stay when the daemon stops, unless the node has no containers. `cached_address_redirects` serves
+clients that cached a container's address before an upgrade.
+
+Several nodes on one host get separate ranges of virtual addresses, based on their `port_offset`.
+"""

@@ -1,0 +1,121 @@
+"""Serve DNS over UDP and TCP. The daemon and the standby both run this."""
+
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+import trio
+
+from node.network.dns import codec
+from node.network.dns.forwarder import Upstream, receive_message, send_message
+from node.network.dns.resolver import Resolver, Unresolved
+from node.network.dns.snapshot import Snapshot
+from node.network.dns.sockets import DnsSockets
+
+QUESTION_BYTES_MAX: Final = 4096
+WAITING_MAX: Final = 512
+CONNECTIONS_MAX: Final = 128
+CONNECTION_IDLE_S: Final = 10.0
+POLL_S: Final = 0.05
+FINISH_S: Final = 4.0
+"""Docker does not wait longer for a response."""
+
+
+class DnsServer:
+    """Responds from the current `snapshot`. A query waits up to `caller_wait_s` for its sender to appear there."""
+
+    def __init__(self, sockets: DnsSockets, snapshot: Callable[[], Snapshot], caller_wait_s: float = 0.0) -> None:
+        self._sockets = sockets
+        self._snapshot = snapshot
+        self._caller_wait_s = caller_wait_s
+        self._upstream = Upstream(sockets.udp.getsockname()[0])
+        self._cached = Resolver(Snapshot())
+        self._receiving = (trio.CancelScope(), trio.CancelScope())
+        self._is_finished = trio.Event()
+
+    async def serve(self) -> None:
+        """Serve until cancelled or finished."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._serve_udp)
+            nursery.start_soon(self._serve_tcp)
+        self._is_finished.set()
+
+    async def finish(self) -> None:
+        """Leave new queries to the next holder of the sockets, and wait for the responses to those received."""
+        for scope in self._receiving:
+            scope.cancel()
+        with trio.move_on_after(FINISH_S):
+            await self._is_finished.wait()
+
+    async def _serve_udp(self) -> None:
+        async with trio.open_nursery() as nursery:
+            with self._receiving[0]:
+                while True:
+                    packet, peer = await self._sockets.udp.recvfrom(QUESTION_BYTES_MAX)
+                    question = codec.read_question(packet)
+                    if question is None:
+                        continue
+                    response = None if self._needs_caller(question, peer[0]) else self._answer(question, peer[0])
+                    if response is None and len(nursery.child_tasks) < WAITING_MAX:
+                        nursery.start_soon(self._respond_later, question, packet, peer)
+                    else:
+                        await self._send(response or codec.pass_by(question), peer)
+
+    async def _respond_later(self, question: codec.Question, packet: bytes, peer: tuple[str, int]) -> None:
+        await self._send(await self._response(question, packet, peer[0]), peer)
+
+    async def _send(self, response: bytes, peer: tuple[str, int]) -> None:
+        with trio.move_on_after(FINISH_S) as scope, contextlib.suppress(OSError):  # the client is gone
+            scope.shield = True  # from `finish`
+            await self._sockets.udp.sendto(response, peer)
+
+    async def _serve_tcp(self) -> None:
+        async with trio.open_nursery() as nursery:
+            with self._receiving[1]:
+                while True:
+                    try:
+                        connection, peer = await self._sockets.tcp.accept()
+                    except OSError:  # out of descriptors, or the client is gone
+                        await trio.sleep(POLL_S)
+                        continue
+                    if len(nursery.child_tasks) < CONNECTIONS_MAX:
+                        nursery.start_soon(self._serve_connection, connection, peer[0])
+                    else:
+                        connection.close()
+
+    async def _serve_connection(self, connection: trio.socket.SocketType, client: str) -> None:
+        with connection, contextlib.suppress(OSError), trio.move_on_after(CONNECTION_IDLE_S) as idle:
+            while question := codec.read_question(packet := await receive_message(connection), is_tcp=True):
+                idle.deadline = trio.current_time() + CONNECTION_IDLE_S
+                await send_message(connection, await self._response(question, packet, client))
+
+    async def _response(self, question: codec.Question, packet: bytes, client: str) -> bytes:
+        """Build a response that may have to wait, for the identity of the sender or for the host's resolvers."""
+        with trio.move_on_after(self._caller_wait_s):
+            while self._needs_caller(question, client):  # noqa: ASYNC110 - `snapshot` has no event
+                await trio.sleep(POLL_S)
+        return (
+            self._answer(question, client)
+            or await self._upstream.forward(packet, is_tcp=question.is_tcp)
+            or codec.pass_by(question)
+        )
+
+    def _answer(self, question: codec.Question, client: str) -> bytes | None:
+        """Build the response; None if the host's resolvers have to."""
+        match self._resolver().resolve(question.name, client, is_about_host=question.is_about_host):
+            case Unresolved.FORWARD:
+                return None
+            case Unresolved.NEXT_SERVER:
+                return codec.pass_by(question)
+            case Unresolved.DENY:
+                return codec.answer(question, None)
+            case addresses:
+                return codec.answer(question, addresses)
+
+    def _needs_caller(self, question: codec.Question, client: str) -> bool:
+        return self._resolver().needs_caller(question.name, client)
+
+    def _resolver(self) -> Resolver:
+        if (snapshot := self._snapshot()) is not self._cached.snapshot:
+            self._cached = Resolver(snapshot)
+        return self._cached

@@ -1,0 +1,70 @@
+"""Keep a process ready that becomes the DNS standby when the daemon exits.
+
+Until then it is a shell, which needs a tenth of Python's memory, and which starts the release that is installed then.
+"""
+
+import contextlib
+import os
+import socket
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.network.dns.sockets import DnsSockets
+
+LOG_NAME: Final = "dns-standby.log"
+_SCRIPT: Final = '{ read -r line <&1 || exec "$@" > /dev/null; } &'
+"""Standard output is a socket to the daemon, because a background job gets no input. A line ends the shell."""
+_VARIABLES: Final = ("PATH", "HOME", "LD_LIBRARY_PATH", "PYTHONHOME")
+
+
+class StandbyLauncher:
+    """Controls the process that would serve the snapshot at `path`."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._lifeline: socket.socket | None = None
+
+    async def arm(self, sockets: DnsSockets) -> None:
+        """Start the process unless it is running. Raises OSError."""
+        if self._lifeline is not None:
+            with contextlib.suppress(BlockingIOError):
+                self._lifeline.recv(1, socket.MSG_DONTWAIT)  # returns only if the process was killed
+                self.release()
+        if self._lifeline is None:
+            self._lifeline = await trio.to_thread.run_sync(self._start, sockets.descriptors)
+
+    def dismiss(self) -> None:
+        """End the process."""
+        if self._lifeline is not None:
+            with contextlib.suppress(OSError):
+                self._lifeline.send(b"\n")
+        self.release()
+
+    def release(self) -> None:
+        """Let the process take over now."""
+        if self._lifeline is not None:
+            self._lifeline.close()
+        self._lifeline = None
+
+    def _start(self, descriptors: list[int]) -> socket.socket:
+        standby = [sys.executable, "-m", "node.network.dns.standby", str(self._path), *map(str, descriptors)]
+        search_path = filter(None, (str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")))
+        environment = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
+        ours, theirs = socket.socketpair()
+        with ours, theirs, self._path.with_name(LOG_NAME).open("ab") as log:
+            subprocess.run(  # noqa: S603 - our own program
+                ["/bin/sh", "-c", _SCRIPT, "orca-dns-standby", *standby],
+                stdin=subprocess.DEVNULL,
+                stdout=theirs.fileno(),
+                stderr=log,
+                pass_fds=descriptors,
+                cwd="/",
+                env={**environment, "PYTHONPATH": os.pathsep.join(search_path)},
+                start_new_session=True,
+                check=False,  # `arm` notices that it is missing
+            )
+            return ours.dup()

@@ -1,0 +1,133 @@
+"""Program the kernel with `ip` and `iptables`.
+
+Chains belong to a range of addresses and are replaced whole, so repeating a step, even after a crash, is harmless.
+"""
+
+import contextlib
+import os
+import re
+import shutil
+from collections.abc import Collection
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
+from typing import Final
+
+from node.network.forwarding_table import Inherited, Table
+from node.network.host_commands import run_command, succeeds
+from node.network.iptables.rules import Chains
+from orca.errors import RuntimeUnavailableError
+from orca.model.units import WallMs
+
+BRIDGE_FILTER: Final = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
+_RESTORE: Final = ["iptables-restore", "--wait", "--noflush"]
+
+
+class Kernel:
+    """The rules of this host for the range `own`, in which the node has the address `node`.
+
+    `tunnel` is the interface that leads to the rest of the `cluster` range.
+    """
+
+    def __init__(self, own: IPv4Network, node: IPv4Address, tunnel: str, cluster: IPv4Network) -> None:
+        self._cluster = cluster
+        self._relay_port = 0
+        self._own = own
+        self._node = node
+        self._chains = chains = Chains(own, node, tunnel)
+        self._hooks = (
+            ("filter", "INPUT", chains.input),
+            ("filter", "DOCKER-USER", chains.forward),  # Docker keeps it ahead of its own isolation rules
+            ("nat", "POSTROUTING", chains.source),
+            ("nat", "PREROUTING", chains.entry),
+            ("nat", "PREROUTING", chains.direct),
+        )
+
+    @staticmethod
+    def unsupported_reason() -> str:
+        """Return why this host cannot be programmed; empty if it can."""
+        if os.geteuid() != 0:
+            return "the node is not running as root"
+        missing = [program for program in ("ip", "iptables-restore", "iptables") if shutil.which(program) is None]
+        return f"{missing[0]} is not installed" if missing else ""
+
+    async def add_address(self) -> None:
+        """Add the node's address to the loopback interface. Raises RuntimeUnavailableError."""
+        await run_command(["ip", "address", "replace", f"{self._node}/32", "dev", "lo"])
+
+    async def inherited(self, now_ms: WallMs) -> Inherited:
+        """Return the state that the previous daemon left."""
+        listing = ""
+        for chain in (self._chains.entry, self._chains.local, self._chains.direct):
+            with contextlib.suppress(RuntimeUnavailableError):  # there is no such chain yet
+                listing += await run_command(_iptables("nat", "-S", chain))
+        return self._chains.inherited(listing, now_ms)
+
+    async def install(self, relay_port: int, upgraded_at_ms: WallMs) -> None:
+        """Create and attach the chains; rules for replicas are kept. Raises RuntimeUnavailableError."""
+        chains, self._relay_port = self._chains, relay_port
+        nat = (chains.local, chains.source, chains.direct)
+        for table, names in (("nat", nat), ("filter", (chains.forward, "DOCKER-USER"))):
+            for chain in names:
+                await succeeds(_iptables(table, "-N", chain))
+        await run_command(_RESTORE, chains.relay_rules(relay_port, upgraded_at_ms))
+        for table, hook, chain in self._hooks:
+            if not await succeeds(_iptables(table, "-C", hook, "-j", chain)):
+                await run_command(_iptables(table, "-I", hook, "-j", chain))
+
+    async def precede_docker(self) -> None:
+        """Keep Docker's rules from masquerading or dropping tunnel traffic. Raises RuntimeUnavailableError."""
+        chains = self._chains
+        await run_command(_RESTORE, chains.priority_rules())
+        # On a kernel without the raw table, Docker has no rules there either.
+        if not await succeeds(_iptables("raw", "-C", "PREROUTING", "-j", chains.raw)):
+            await succeeds(_RESTORE, chains.raw_rules())
+            await succeeds(_iptables("raw", "-I", "PREROUTING", "-j", chains.raw))
+
+    async def is_installed(self) -> bool:
+        """Return whether every chain is still attached."""
+        return all([await succeeds(_iptables(table, "-C", hook, "-j", chain)) for table, hook, chain in self._hooks])
+
+    async def forward(self, table: Table) -> None:
+        """Replace the rules for replicas. Raises RuntimeUnavailableError."""
+        filters_bridges = _filters_bridges()
+        await run_command(_RESTORE, self._chains.table_rules(table, self._relay_port, filters_bridges=filters_bridges))
+
+    async def clear_local(self) -> None:
+        """Remove the rules for replicas if possible, which leaves TCP to the relay."""
+        await succeeds(_iptables("nat", "-F", self._chains.local))
+
+    async def enable_hairpin(self, bridges: Collection[str]) -> None:
+        """Let `bridges` return a packet to its sender: a replica that calls its own service may be chosen itself."""
+        if not bridges:
+            return
+        links = await run_command(["ip", "-oneline", "-details", "link", "show", "type", "veth"])
+        ports = re.findall(r"^\d+: ([^@:]+).* master (\S+) .* hairpin off ", links, re.MULTILINE)
+        batch = "".join(
+            f"link set {port} type bridge_slave hairpin on\n" for port, bridge in ports if bridge in bridges
+        )
+        if batch:
+            await succeeds(["ip", "-force", "-batch", "-"], batch)  # a port may have disappeared with its container
+
+    async def add_route(self, namespace: str) -> None:
+        """Route cluster addresses to this host in a container. Newer engines give internal networks no gateway."""
+        routes = "".join(
+            f"route replace {one} via {self._node} dev eth0 onlink\n" for one in (self._own, self._cluster)
+        )
+        await succeeds(["nsenter", f"--net={namespace}", "ip", "-batch", "-"], routes)  # the container may have exited
+
+    async def uninstall(self) -> None:
+        """Remove the chains and the node's address, if they exist."""
+        for table, hook, chain in (*self._hooks, ("raw", "PREROUTING", self._chains.raw)):
+            for arguments in (["-D", hook, "-j", chain], ["-F", chain], ["-X", chain]):
+                await succeeds(_iptables(table, *arguments))
+        await self.clear_local()
+        await succeeds(_iptables("nat", "-X", self._chains.local))
+        await succeeds(["ip", "address", "del", f"{self._node}/32", "dev", "lo"])
+
+
+def _filters_bridges() -> bool:
+    return BRIDGE_FILTER.exists() and BRIDGE_FILTER.read_text().strip() == "1"
+
+
+def _iptables(table: str, *arguments: str) -> list[str]:
+    return ["iptables", "--wait", "-t", table, *arguments]

@@ -1,0 +1,199 @@
+"""Keep the kernel's forwarding rules in sync with the replicas of the cluster."""
+
+import contextlib
+from typing import Final
+
+import structlog
+import trio
+
+from node.core.callback_hooks import Hook
+from node.core.observed_state_watch import WatchedObservedTable
+from node.network.cached_address_redirects import redirect
+from node.network.conntrack import Flow, delete_flows, list_flows
+from node.network.container_lookup_interface import LocalContainers
+from node.network.forwarding_table import Container, Table
+from node.network.iptables.commands import Kernel
+from node.network.service_directory import Attachments, Directory
+from node.network.tunnel.controller import Tunnels
+from orca.clock_rng_ids import Clock
+from orca.errors import RuntimeUnavailableError
+from orca.model.ids import AllocationId
+
+_log = structlog.get_logger("orca.names")
+ADOPTION_S: Final = 10.0
+"""The previous daemon's rules stay until its containers are adopted, but no longer than this."""
+BATCH_S: Final = 0.02
+BUSY_SHARE_MAX: Final = 0.2
+"""The share of the time that may go into recomputing the table during a large deploy."""
+VERIFY_S: Final = 10.0
+"""Interval between checks that a firewall reload has not removed the rules."""
+RETRY_S: Final = 2.0
+DRAIN_POLL_S: Final = 0.2
+
+
+class Forwarding:
+    """Writes the table of `directory` to `kernel` whenever it changes.
+
+    `addresses_changed` is called when containers that are already running may have got a cluster address.
+    """
+
+    def __init__(
+        self,
+        directory: Directory,
+        neighbours: LocalContainers,
+        kernel: Kernel,
+        tunnels: Tunnels,
+        beliefs: WatchedObservedTable,
+        clock: Clock,
+    ) -> None:
+        self._directory = directory
+        self._neighbours = neighbours
+        self._kernel = kernel
+        self._observed = beliefs
+        self._clock = clock
+        self._written: Table | None = None
+        self._published: Table | None = None
+        self._writing = trio.Lock()
+        self._relay_port = 0
+        self._failure = ""
+        self._tunnels = tunnels
+        self._is_adopted = trio.Event()
+        self._is_installed = False
+        self._table_s = 0.0
+        self.addresses_changed = Hook[[]]()
+
+    def cluster_address(self, allocation: AllocationId) -> str:
+        """Return the address at which other hosts reach a running container; empty until the rules let them."""
+        if self._published is None or not self._published.subnets:
+            return ""
+        attachments = self._neighbours.attachments().get(allocation)
+        return self._directory.cluster_address(Container(allocation, attachments)) if attachments else ""
+
+    async def prepare_start(self) -> None:
+        """Write the rules for a new network before its first container sends anything."""
+        if not (self._is_installed and self._tunnels.reachable):
+            return
+        with trio.move_on_after(ADOPTION_S):
+            await self._is_adopted.wait()
+        if self._published is None or not self._bridges().keys() <= self._published.bridges:
+            await self._update()
+
+    async def install(self, relay_port: int) -> None:
+        """Take over from the previous daemon without interrupting traffic. Raises RuntimeUnavailableError."""
+        self._relay_port, self._written = relay_port, None
+        self._directory.inherit(await self._kernel.inherited(self._clock.wall()))
+        await self._kernel.install(relay_port, self._directory.upgraded_at_ms)
+        self._is_installed = True
+
+    async def run(self) -> None:
+        """Update the rules until cancelled."""
+        with trio.move_on_after(ADOPTION_S):
+            await self._tunnels.adopted.wait()
+            while self._directory.is_adopting():
+                await self._observed.wait_change(self._observed.changes)
+        self._is_adopted.set()
+        verify_at = trio.current_time() + VERIFY_S
+        while True:
+            seen = self._observed.changes
+            is_due = trio.current_time() >= verify_at
+            if not await self._update(verify=is_due):
+                await trio.sleep(RETRY_S)
+                continue
+            if is_due:
+                verify_at = trio.current_time() + VERIFY_S
+            await trio.sleep(max(BATCH_S, self._table_s / BUSY_SHARE_MAX))
+            with trio.move_on_at(verify_at):
+                await self._observed.wait_change(seen)
+
+    async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
+        """Send no new connection to a stopping replica, then give its open ones up to `timeout_s`."""
+        deadline = trio.current_time() + timeout_s
+        addresses = {self._directory.remote_address(allocation)} - {""}
+        if self._is_adopted.is_set():
+            await self._update()
+        containers = self._neighbours.attachments()
+        if allocation in containers:
+            replica = Container(allocation, containers[allocation])
+            addresses = set(replica.addresses.values())
+            await self._redirect_caching_clients(replica, containers)
+        if not addresses:
+            return
+        with trio.move_on_at(deadline), contextlib.suppress(OSError):  # `_move_flows` has reported it
+            # With no other replica to take over, waiting would only lengthen the outage.
+            while self._directory.has_substitute(allocation):
+                if not any(flow.is_open and flow.backend in addresses for flow in await self._flows()):
+                    return
+                await trio.sleep(DRAIN_POLL_S)
+
+    async def _redirect_caching_clients(self, replica: Container, containers: Attachments) -> None:
+        for client, service in self._directory.clients_caching(replica.allocation, containers):
+            try:
+                await redirect(client, replica, service)
+            except RuntimeUnavailableError as error:
+                _log.warning(
+                    "a client may have cached the address of a stopping replica; `orca restart` its service",
+                    client=client.allocation,
+                    reason=error.message,
+                )
+
+    def _bridges(self) -> dict[str, str]:
+        return self._neighbours.bridges(self._directory.local_specs())
+
+    def _table(self) -> Table:
+        began = trio.current_time()
+        containers, reachable = self._neighbours.attachments(), self._tunnels.reachable
+        table = self._directory.table(containers, self._bridges(), reachable, self._clock.wall())
+        self._table_s = trio.current_time() - began
+        return table
+
+    async def _update(self, *, verify: bool = False) -> bool:
+        """Write the current table and return whether that succeeded."""
+        async with self._writing:
+            try:
+                if verify and not await self._kernel.is_installed():
+                    self._written = None
+                    await self._kernel.install(self._relay_port, self._directory.upgraded_at_ms)
+                await self._write(self._table())
+                if verify and self._tunnels.reachable:
+                    await self._kernel.precede_docker()  # an engine that restarts inserts its rules again
+            except RuntimeUnavailableError as error:
+                if error.message != self._failure:
+                    _log.error("cannot update iptables; the daemon relays TCP", reason=error.message)
+                self._failure, self._written = error.message, None
+                await self._kernel.clear_local()
+                return False
+        self._failure = ""
+        return True
+
+    async def _write(self, table: Table) -> None:
+        if table == self._written:
+            return
+        previous, self._written = self._written, None
+        before = previous or Table()
+        await self._kernel.enable_hairpin({one.bridge for one in table.local_backends - before.local_backends})
+        for container in table.isolated:
+            if container not in before.isolated:
+                await self._kernel.add_route(container.attachments[0].namespace)
+        await self._kernel.forward(table)
+        if table.subnets and (table.bridges - before.bridges or not before.subnets):
+            await self._kernel.precede_docker()
+        self._published = table
+        if (table.subnets, table.mappings) != (before.subnets, before.mappings):
+            self.addresses_changed()
+        if previous is None or before.backends - table.backends:
+            await self._move_flows(table)
+        self._written = table
+
+    async def _move_flows(self, table: Table) -> None:
+        """Reset stale flows; a UDP socket that keeps sending would otherwise stay with a removed replica."""
+        valid = table.backends
+        node = str(self._directory.node_address)
+        try:
+            movable = [flow for flow in await self._flows() if flow.is_movable and flow.backend != node]
+            stale = [flow for flow in movable if (flow.service, flow.backend) not in valid]
+            await trio.to_thread.run_sync(delete_flows, stale)
+        except OSError as error:
+            _log.warning("cannot drain or move connections; load the module nf_conntrack_netlink", reason=str(error))
+
+    async def _flows(self) -> list[Flow]:
+        return await trio.to_thread.run_sync(list_flows, self._directory.range)

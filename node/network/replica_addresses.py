@@ -1,0 +1,65 @@
+"""The cluster addresses of replicas. No I/O."""
+
+import zlib
+from collections.abc import Collection, Mapping
+from ipaddress import IPv4Address, IPv4Network
+
+from consensus.state.records import NodeRecord
+from node.network.forwarding_table import AddressMapping, Container
+from node.network.subnet_plan import mapped_addresses
+from orca.model.allocation import AllocationStatus, Phase
+from orca.model.ids import AllocationId
+
+
+class LocalAddresses:
+    """Gives each container of this node one address that other hosts can route to.
+
+    It is the address on the network with the container's default route, so that responses return the way that
+    requests came. If that network is outside the node's subnets, the host translates a spare address to it.
+    """
+
+    def __init__(self, mapped: Mapping[AllocationId, str]) -> None:
+        self._mapped = dict(mapped)
+
+    def address_of(self, node: NodeRecord, container: Container) -> str:
+        """Return a container's cluster address; empty until it has been assigned one."""
+        return _routed_address(node, container) or self._mapped.get(container.allocation, "")
+
+    def assign(self, node: NodeRecord, containers: Collection[Container]) -> tuple[AddressMapping, ...]:
+        """Return the translations for `containers`. Each keeps its address for as long as it is among them."""
+        outside = {one.allocation: one for one in containers if not _routed_address(node, one)}
+        spare = mapped_addresses(node) if outside else []
+        self._mapped = {one: address for one, address in self._mapped.items() if one in outside and address in spare}
+        for allocation in sorted(outside.keys() - self._mapped.keys()):
+            taken = set(self._mapped.values())
+            if free := [one for one in spare if one not in taken]:
+                # Not the lowest: peers may still have a rule for the container that has just given that up.
+                self._mapped[allocation] = free[zlib.crc32(allocation.encode()) % len(free)]
+        return tuple(
+            AddressMapping(one, address, outside[one].attachments[0].address)
+            for one, address in sorted(self._mapped.items())
+        )
+
+
+def _routed_address(node: NodeRecord, container: Container) -> str:
+    own = container.attachments[0].address
+    return own if any(IPv4Address(own) in IPv4Network(one) for one in node.subnets) else ""
+
+
+class RemoteAddresses:
+    """Remembers the addresses of other nodes' replicas, which keep running while their daemon is down or starting."""
+
+    def __init__(self, known: Mapping[AllocationId, str]) -> None:
+        self._known = dict(known)
+
+    def address_of(self, allocation: AllocationId, status: AllocationStatus | None) -> str:
+        """Return a replica's last known address; empty if it has none or is no longer running."""
+        if status is not None and status.address:
+            self._known[allocation] = status.address
+        elif status is not None and status.phase not in {Phase.PENDING, Phase.RUNNING}:
+            self._known.pop(allocation, None)
+        return self._known.get(allocation, "")
+
+    def keep_only(self, allocations: Collection[AllocationId]) -> None:
+        """Forget all other replicas."""
+        self._known = {one: address for one, address in self._known.items() if one in allocations}

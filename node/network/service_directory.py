@@ -1,0 +1,291 @@
+"""Map virtual addresses to services, and services to the replicas that take connections. No I/O."""
+
+from collections.abc import Callable, Mapping, Sequence, Set
+from ipaddress import IPv4Address
+from typing import Final
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from node.core.observed_state import ObservedTable
+from node.core.zones import zone_of
+from node.network.backend_selection import (
+    Backend,
+    in_nearest_zone,
+    may_sleep,
+    order_backends,
+    ready_backends,
+    replica_weights,
+    taking_traffic,
+)
+from node.network.forwarding_table import Container, Inherited, RemoteContainer, ServiceRoute, Table
+from node.network.replica_addresses import LocalAddresses, RemoteAddresses
+from node.network.service_addresses import (
+    AddressBook,
+    range_of,
+)
+from node.network.subnet_plan import tunnel_address
+from node.runtime.network_attachment_types import Attachment
+from orca.clock_rng_ids import Rng
+from orca.model.allocation import Allocation, Phase
+from orca.model.connectivity import is_isolated, network_id
+from orca.model.ids import AllocationId, NodeId
+from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.units import WallMs
+
+STARTING_MS: Final = 20_000
+"""Period after a state change during which a replica is expected to become ready."""
+Attachments = Mapping[AllocationId, tuple[Attachment, ...]]
+
+
+class Directory:
+    """Node `own`'s live view of all services. Its `port_offset` selects the virtual address range."""
+
+    def __init__(
+        self, own: NodeId, port_offset: int, state: Callable[[], ClusterState], believed: ObservedTable, rng: Rng
+    ) -> None:
+        self.own = own
+        self._state = state
+        self._observed = believed
+        self._rng = rng
+        self.range = range_of(port_offset)
+        self._book = AddressBook(self.range)
+        self._inherited = Inherited()
+        self._local = LocalAddresses({})
+        self._remote = RemoteAddresses({})
+        self._serving: frozenset[AllocationId] = frozenset()
+
+    def inherit(self, inherited: Inherited) -> None:
+        """Continue from the previous daemon's state."""
+        self._inherited = inherited
+        self._book = AddressBook(self.range, inherited.reservations)
+        self._local = LocalAddresses(inherited.mapped)
+        self._remote = RemoteAddresses(inherited.replicas)
+        self._serving = frozenset(inherited.replicas)
+
+    @property
+    def upgraded_at_ms(self) -> WallMs:
+        """The time until which names resolved to container addresses on this host; 0 if they never did."""
+        return self._inherited.upgraded_at_ms
+
+    def is_adopting(self) -> bool:
+        """Return whether the inherited rules name a container that this daemon has not inspected yet."""
+        named = {*self._inherited.replicas, *self._inherited.clients, *self._inherited.mapped}
+        return any(
+            one in named and self._phase(one) is Phase.PENDING
+            for one in self._state().allocation_table.of_node(self.own)
+        )
+
+    @property
+    def node_address(self) -> IPv4Address:
+        """The address of this node's DNS server and relay."""
+        return self._book.node
+
+    def spec_of(self, allocation: AllocationId | None) -> ServiceSpec | None:
+        """Return the spec that an allocation's service has now."""
+        record = None if allocation is None else self.service_of(allocation)
+        return None if record is None else record.spec
+
+    def address_of(self, record: ServiceRecord) -> IPv4Address:
+        """Return the virtual address of a service."""
+        return self._book.address_of(self._state().services, record)
+
+    def service_at(self, address: IPv4Address) -> ServiceRecord | None:
+        """Return the service at a virtual address."""
+        return self._book.service_at(self._state().services, address)
+
+    def may_call(self, caller: AllocationId | None, record: ServiceRecord) -> bool:
+        """Return whether the service of allocation `caller` shares a network with `record`."""
+        calling = None if caller is None else self.service_of(caller)
+        if calling is None:
+            return False
+        theirs = {network_id(record.spec, network) for network in record.spec.networks}
+        return any(network_id(calling.spec, network) in theirs for network in calling.spec.networks)
+
+    def is_stopped(self, record: ServiceRecord) -> bool:
+        """Return whether the service was removed or is not meant to run."""
+        now = self._state().services.get(record.id)
+        return now is None or not (now.replicas or now.spec.is_global or now.sleeps)
+
+    def local_backends(self, record: ServiceRecord) -> list[Backend]:
+        """Return the replicas on this node that take traffic."""
+        return [copy for copy in taking_traffic(record, self._ready(record)) if copy.distance == 0]
+
+    def local_specs(self) -> list[ServiceSpec]:
+        """Return the specs of the services with a replica on this node."""
+        state = self._state()
+        names = {one.service for one in state.allocation_table.of_node(self.own).values()}
+        return [state.services[name].spec for name in sorted(names) if name in state.services]
+
+    def cluster_address(self, container: Container) -> str:
+        """Return the address at which other hosts reach a container of this node; empty if there is none."""
+        node = self._state().nodes.get(self.own)
+        return "" if node is None else self._local.address_of(node, container)
+
+    def remote_address(self, allocation: AllocationId) -> str:
+        """Return the last known cluster address of another node's replica; empty if there is none."""
+        return self._remote.address_of(allocation, self._observed.statuses.get(allocation))
+
+    def replica_at(self, address: IPv4Address) -> Allocation | None:
+        """Return the replica with a cluster address."""
+        wanted = str(address)
+        found = next((one for one in self._observed.statuses.values() if one.address == wanted), None)
+        return None if found is None else self._state().allocations.get(found.allocation)
+
+    def table(
+        self, containers: Attachments, bridges: Mapping[str, str], reachable: Set[NodeId], now_ms: WallMs
+    ) -> Table:
+        """Return the traffic that the kernel should forward now.
+
+        `bridges` has the network of each bridge on this host, and `reachable` are the nodes with a working tunnel.
+        """
+        state = self._state()
+        running = self._running(containers)
+        node = state.nodes.get(self.own)
+        if node is None or len(state.nodes) == 1 or not node.subnets:
+            node, reachable = None, frozenset()
+        own = {one.service for one in state.allocation_table.of_node(self.own).values()}
+        by_network: dict[str, list[str]] = {}
+        for bridge, network in bridges.items():
+            by_network.setdefault(network, []).append(bridge)
+        routes, starting, serving = [], [], set[AllocationId]()
+        for name, record in sorted(state.services.items()):
+            spec = record.spec
+            shared = [bridge for one in spec.networks for bridge in by_network.get(network_id(spec, one), ())]
+            if not (shared or name in own):
+                continue
+            ready = self._ready(record)
+            serving.update(one.allocation for one in ready)
+            route = self._route(record, ready, running, shared, reachable)
+            if route.local or route.remote or route.members or route.relayed:
+                routes.append(route)
+            if not ready and self._is_starting(record, reachable, now_ms):
+                starting.append(route.address)
+        self._serving = frozenset(serving)
+        self._remote.keep_only(state.allocations)
+        return Table(
+            services=tuple(routes),
+            starting=tuple(starting),
+            multihomed=tuple(one for one in running.values() if len(one.attachments) > 1),
+            isolated=tuple(
+                one for one in running.values() if (spec_now := self.spec_of(one.allocation)) and is_isolated(spec_now)
+            ),
+            reservations=self._book.reservations(state.services),
+            bridges=frozenset(bridges),
+            subnets=() if node is None else node.subnets,
+            tunnel_address="" if node is None else str(tunnel_address(node)),
+            mappings=() if node is None else self._local.assign(node, running.values()),
+        )
+
+    def _route(
+        self,
+        record: ServiceRecord,
+        ready: tuple[Backend, ...],
+        running: Mapping[AllocationId, Container],
+        bridges: list[str],
+        reachable: Set[NodeId],
+    ) -> ServiceRoute:
+        state = self._state()
+        members, relayed = {}, []
+        for one in state.allocation_table.of_service(record.id).values():
+            if one.node != self.own and (address := self.remote_address(one.id)):
+                if one.node in reachable:
+                    members[one.id] = address
+                else:
+                    relayed.append(address)
+        taking = taking_traffic(record, ready)
+        usable: Sequence[Backend] = [one for one in taking if one.allocation in running or one.allocation in members]
+        weights = replica_weights(record, usable)
+        # The kernel cannot give a revision its share if only the relay reaches it.
+        misses_revision = bool(replica_weights(record, taking)) and not weights
+        if not weights:
+            usable = in_nearest_zone(usable, has_zone=bool(zone_of(state, self._observed.nodes, self.own)))
+        local = tuple(running[one.allocation] for one in usable if one.allocation in running)
+        return ServiceRoute(
+            address=self.address_of(record),
+            bridges=tuple(sorted({*bridges, *(bridge for one in local for bridge in one.addresses)})),
+            local=local,
+            remote=tuple(
+                RemoteContainer(one.allocation, members[one.allocation]) for one in usable if one.allocation in members
+            ),
+            weights=weights,
+            relays_tcp=may_sleep(record) or misses_revision,
+            members=tuple(members.values()),
+            relayed=tuple(relayed),
+        )
+
+    def has_substitute(self, stopping: AllocationId) -> bool:
+        """Return whether another replica takes the traffic of the service of `stopping`."""
+        record = self.service_of(stopping)
+        return record is not None and bool(taking_traffic(record, self._ready(record)))
+
+    def clients_caching(self, replica: AllocationId, containers: Attachments) -> list[tuple[Container, IPv4Address]]:
+        """Return the containers that may have cached the address of `replica`, each with the address to use instead.
+
+        Replicas of the same service are left out: they address each other individually.
+        """
+        record = self.service_of(replica)
+        if record is None or self._state().allocations[replica].created_at_ms >= self.upgraded_at_ms:
+            return []
+        return [
+            (container, self.address_of(record))
+            for one, container in self._running(containers).items()
+            if (self._observed.statuses[one].started_at_ms or 0) < self.upgraded_at_ms
+            and self.service_of(one) is not record
+            and self.may_call(one, record)
+        ]
+
+    def candidates(self, record: ServiceRecord) -> list[Backend]:
+        """Return the replicas to try for one connection, in order."""
+        now = self._state().services.get(record.id, record)
+        return order_backends(now, self._ready(now), self._rng)
+
+    def _is_starting(self, record: ServiceRecord, reachable: Set[NodeId], now_ms: WallMs) -> bool:
+        """Return whether the kernel will probably soon reach a ready replica of a service that has none.
+
+        If the relay accepted its connections, those would depend on the daemon for as long as they last.
+        """
+        if record.spec.runtime is not RuntimeKind.DOCKER or self.is_stopped(record) or may_sleep(record):
+            return False
+        for one in self._state().allocation_table.of_service(record.id).values():
+            status = self._observed.statuses.get(one.id)
+            if status is None:
+                is_recent = one.node == self.own or now_ms - one.created_at_ms < STARTING_MS
+            else:
+                is_recent = status.restarts <= 1 and now_ms - status.since_ms < STARTING_MS
+            if is_recent and (one.node == self.own or one.node in reachable):
+                return True
+        return False
+
+    def service_of(self, allocation: AllocationId) -> ServiceRecord | None:
+        """Return the service of an allocation."""
+        placed = self._state().allocations.get(allocation)
+        return None if placed is None else self._state().services.get(placed.service)
+
+    def _phase(self, allocation: AllocationId) -> Phase:
+        status = self._observed.statuses.get(allocation)
+        return Phase.PENDING if status is None else status.phase
+
+    def _running(self, containers: Attachments) -> dict[AllocationId, Container]:
+        return {
+            one: Container(one, containers[one])
+            for one in self._state().allocation_table.of_node(self.own)
+            if one in containers and self._phase(one) in {Phase.RUNNING, Phase.STOPPING}
+        }
+
+    def _ready(self, record: ServiceRecord) -> tuple[Backend, ...]:
+        state, believed = self._state(), self._observed
+        placed = state.allocation_table.of_service(record.id).values()
+        presumed = {one.id for one in placed if self._is_presumed_ready(one)}
+        return ready_backends(state, record, believed.statuses, self.own, believed.nodes, presumed)
+
+    def _is_presumed_ready(self, allocation: Allocation) -> bool:
+        """A replica keeps its traffic across a restart of either daemon, until a probe fails or it restarts."""
+        is_own = allocation.node == self.own
+        if allocation.id not in (self._inherited.replicas if is_own else self._serving):
+            return False
+        status = self._observed.statuses.get(allocation.id)
+        if not (is_own or self.remote_address(allocation.id)):
+            return False
+        if status is None or status.phase is Phase.PENDING:
+            return not is_own
+        is_unchanged = status.ready_since_ms is not None and not status.reason and not status.restarts
+        return status.phase is Phase.RUNNING and is_unchanged

@@ -1,0 +1,118 @@
+"""Build the network feature: subnets, tunnels, service addresses and DNS."""
+
+from collections.abc import Collection
+from ipaddress import IPv4Network
+from typing import TYPE_CHECKING
+
+import structlog
+
+from node.cluster.setup import ClusterServices
+from node.core.callback_hooks import Hook
+from node.feature import Feature, NodeContext
+from node.network.discovery_startup import ServiceDiscovery
+from node.network.dns.daemon_and_standby_lifecycle import DnsService
+from node.network.dns.snapshot_builder import SnapshotBuilder
+from node.network.iptables.commands import Kernel
+from node.network.iptables_sync import Forwarding
+from node.network.service_directory import Directory
+from node.network.subnet_allocator import SubnetAllocator
+from node.network.tcp_relay import Relay
+from node.network.tunnel.controller import Tunnels
+from node.proxy.idle_tracking import ServiceActivity
+from node.proxy.mesh_tunnels import RemoteReplicas
+from orca.model.allocation import Endpoint
+from orca.model.event import EventKind, Severity
+from orca.model.ids import AllocationId, ServiceId, display_name
+from orca.model.spec import Protocol
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+_log = structlog.get_logger("orca.network")
+
+
+class Network:
+    """Connects replicas to each other. `discovery` is None on a node without Docker."""
+
+    def __init__(
+        self, context: NodeContext, cluster: ClusterServices, docker: "DockerRuntime | None", uses: ServiceActivity
+    ) -> None:
+        self._context = context
+        self._cluster = cluster
+        self._docker = docker
+        self._subnets = SubnetAllocator(
+            context.identity.node, IPv4Network(context.config.network.range), cluster.proposer
+        )
+        self.tunnels = Tunnels(context, cluster, self._subnets, None if docker is None else docker.firewall_backend)
+        self._kernel: Kernel | None = None
+        self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint)
+        self._forwarding: Forwarding | None = None
+        self.addresses_changed = Hook[[]]()
+        """Called when running replicas may have got a cluster address."""
+        self.discovery = None if docker is None else self._make_discovery(docker, uses)
+
+    def feature(self) -> Feature:
+        """Return the tasks."""
+        return Feature(
+            early_tasks={"tunnels": self.tunnels.run}
+            | ({} if self.discovery is None else {"service discovery": self.discovery.run})
+        )
+
+    async def uninstall(self) -> None:
+        """Remove the tunnel and all rules from this host, once the node has left and its tasks have stopped."""
+        await self.tunnels.remove()
+        if self._kernel is not None and not self._kernel.unsupported_reason():
+            await self._kernel.uninstall()
+
+    def address_of(self, allocation: AllocationId) -> str:
+        """Return the cluster address of a running container on this node; empty if it has none."""
+        return "" if self._forwarding is None else self._forwarding.cluster_address(allocation)
+
+    async def subnet_for(self, network: str, taken: Collection[str]) -> str | None:
+        """Return a subnet outside `taken` for a new Docker network; None to let the engine choose."""
+        return await self._subnets.subnet_for(network, taken)
+
+    async def prepare_start(self) -> None:
+        """Return once a container on the networks that exist now can reach other hosts."""
+        if self._forwarding is not None:
+            await self._forwarding.prepare_start()
+
+    def _make_discovery(self, docker: "DockerRuntime", uses: ServiceActivity) -> ServiceDiscovery:
+        context, replica, containers = self._context, self._cluster.replica, docker.neighbours
+        node = context.identity.node
+        directory = Directory(node, context.config.port_offset, lambda: replica.state, context.observed, context.rng())
+        kernel = self._kernel = Kernel(
+            directory.range, directory.node_address, self.tunnels.interface, self._subnets.whole
+        )
+        forwarding = Forwarding(directory, containers, kernel, self.tunnels, context.observed, context.clock)
+        forwarding.addresses_changed.subscribe(self.addresses_changed)
+        self._forwarding = forwarding
+        snapshots = SnapshotBuilder(node, lambda: replica.state, context.observed, directory, containers)
+        dns = DnsService(str(directory.node_address), context.data_path, snapshots, context.observed)
+        relay = Relay(directory, self.remote, containers, uses, self._relay_full)
+        discovery = ServiceDiscovery(dns, containers, relay, kernel, forwarding, self._has_left)
+        docker.name_by(discovery)
+        docker.join_network(self)
+        return discovery
+
+    def _relay_full(self, service: ServiceId) -> None:
+        message = f"the relay rejected a connection to {display_name(service)}, which has used up its share"
+        if self._cluster.replica.state.schema >= 2:  # older nodes cannot read this kind of event
+            self._context.record(EventKind.RELAY_FULL, message, Severity.WARNING, service)
+        else:
+            _log.warning(message)
+
+    def _has_left(self) -> bool:
+        own = self._cluster.trust.started.kept.own()
+        return own is not None and own.has_left
+
+    def _local_endpoint(self, allocation: AllocationId, port: int, protocol: Protocol) -> Endpoint | None:
+        """Return where a port of a replica on this node listens, whether or not its spec declares it."""
+        placed = self._cluster.replica.state.allocations.get(allocation)
+        status = self._context.observed.statuses.get(allocation)
+        if placed is not None and placed.node == self._context.identity.node and status is not None:
+            for one in status.endpoints:
+                if one.port == port and one.protocol is protocol:
+                    return one
+        host = None if self._docker is None else self._docker.neighbours.host(allocation)
+        return None if host is None else Endpoint(port=port, host=host, host_port=port, protocol=protocol)

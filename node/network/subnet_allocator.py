@@ -1,0 +1,91 @@
+"""Claim subnets through Raft, and hand out their parts to Docker networks."""
+
+import json
+from collections.abc import Collection
+from ipaddress import IPv4Network
+from typing import Final
+
+import structlog
+import trio
+
+from consensus.state.commands import ClaimSubnet
+from consensus.state.schema import explain_lag
+from node.core.proposer import Proposer
+from node.network.host_commands import run_command
+from node.network.subnet_plan import next_bridge_subnet, next_subnet
+from orca.errors import ConflictError, NotAvailableError, OrcaError
+from orca.model.ids import NodeId
+
+_log = structlog.get_logger("orca.network")
+CLAIM_S: Final = 5.0
+"""Without a quorum, a container starts on one of Docker's own subnets after this long."""
+_DEFAULT_ROUTE_PREFIX: Final = 7
+"""VPN clients replace the default route with a few very wide ones, which say nothing about the addresses in use."""
+
+
+async def host_routes(*, except_device: str = "") -> list[IPv4Network]:
+    """Return the destinations in the host's main routing table. Raises RuntimeUnavailableError."""
+    routes = json.loads(await run_command(["ip", "-4", "-json", "route", "show"]) or "[]")
+    unicast = (one for one in routes if "type" not in one)
+    listed = (one["dst"] for one in unicast if one["dst"] != "default" and one.get("dev") != except_device)
+    return [one for one in map(IPv4Network, listed) if one.prefixlen > _DEFAULT_ROUTE_PREFIX]
+
+
+class SubnetAllocator:
+    """The subnets of node `own` within the range `whole`. `problem` is the reason why the last claim failed."""
+
+    def __init__(self, own: NodeId, whole: IPv4Network, proposer: Proposer) -> None:
+        self._own = own
+        self.whole = whole
+        self._proposer = proposer
+        self._claiming = trio.Lock()
+        self.problem = ""
+
+    async def ensure_subnet(self) -> bool:
+        """Claim this node's first subnet unless it has one; return whether it has one now."""
+        async with self._claiming:
+            record = self._proposer.state.nodes.get(self._own)
+            return record is not None and (bool(record.subnets) or await self._claim())
+
+    async def subnet_for(self, network: str, taken: Collection[str]) -> str | None:
+        """Return a subnet outside `taken` for a new Docker network; None to let Docker choose."""
+        used = [IPv4Network(one, strict=False) for one in taken if ":" not in one]
+        async with self._claiming:
+            while (record := self._proposer.state.nodes.get(self._own)) is not None:
+                if (found := next_bridge_subnet(record, network, used)) is not None:
+                    return str(found)
+                if not await self._claim():
+                    break
+        return None
+
+    async def _claim(self) -> bool:
+        problem = "the cluster did not confirm a subnet in time"
+        with trio.move_on_after(CLAIM_S):
+            try:
+                await self._commit_free_subnet()
+                problem = ""
+            except OrcaError as error:
+                problem = error.message
+        if problem and problem != self.problem:
+            _log.warning("cannot claim a subnet of the cluster network", reason=problem)
+        self.problem = problem
+        return not problem
+
+    async def _commit_free_subnet(self) -> None:
+        proposer = self._proposer
+        while proposer.state.schema < ClaimSubnet.since:
+            if lag := explain_lag(proposer.state, ClaimSubnet.since):
+                raise NotAvailableError(f"the cluster is partly upgraded; {lag}")
+            await trio.sleep(0.05)  # the leader is about to raise the schema
+        avoided = await host_routes()
+        while (subnet := next_subnet(self.whole, self._own, proposer.state.nodes.values(), avoided)) is not None:
+            try:
+                await proposer.commit(ClaimSubnet(node=self._own, subnet=str(subnet), at_ms=proposer.clock.wall()))
+            except ConflictError:
+                avoided.append(subnet)
+            else:
+                return
+        raise NotAvailableError(
+            f"all of {self.whole} is claimed by other nodes or overlaps this host's routes (`ip route`); set "
+            "network.range in cluster.toml on all nodes to a larger or unused range"
+        )

@@ -1,0 +1,48 @@
+"""The address plan of the cluster network. No I/O.
+
+A node claims subnets of the cluster's range as it needs them, and divides each among its Docker networks. The first
+part of its first subnet is reserved: for the node itself, and for containers whose own address is outside the range.
+"""
+
+import hashlib
+from collections.abc import Collection, Iterable, Iterator
+from ipaddress import IPv4Address, IPv4Network
+from typing import Final
+
+from consensus.state.records import NodeRecord
+from orca.config import SUBNET_PREFIX
+
+BRIDGE_PREFIX: Final = 24
+
+
+def tunnel_address(node: NodeRecord) -> IPv4Address | None:
+    """Return the address of the node itself in the cluster network; None until it has a subnet."""
+    return IPv4Network(node.subnets[0]).network_address + 1 if node.subnets else None
+
+
+def mapped_addresses(node: NodeRecord) -> list[str]:
+    """Return the addresses that the node translates to containers on networks outside the range."""
+    own = tunnel_address(node)
+    return [] if own is None else [str(own + step) for step in range(1, 2 ** (32 - BRIDGE_PREFIX) - 2)]
+
+
+def next_subnet(
+    whole: IPv4Network, node: str, nodes: Iterable[NodeRecord], routes: Collection[IPv4Network]
+) -> IPv4Network | None:
+    """Return a subnet of `whole` that no node has claimed and that the host has no route to."""
+    taken = [*routes, *(IPv4Network(one) for record in nodes for one in record.subnets)]
+    return next(_free(list(whole.subnets(new_prefix=SUBNET_PREFIX)), node, taken), None)
+
+
+def next_bridge_subnet(node: NodeRecord, network: str, taken: Collection[IPv4Network]) -> IPv4Network | None:
+    """Return a part of the node's subnets for the Docker network called `network`."""
+    parts = [part for one in node.subnets for part in IPv4Network(one).subnets(new_prefix=BRIDGE_PREFIX)]
+    return next(_free(parts[1:], network, taken), None)
+
+
+def _free(candidates: list[IPv4Network], name: str, taken: Collection[IPv4Network]) -> Iterator[IPv4Network]:
+    """Start at a hash of `name`, so that concurrent claims rarely collide and addresses are rarely reused."""
+    start = int.from_bytes(hashlib.blake2b(name.encode(), digest_size=8).digest()) % max(1, len(candidates))
+    for candidate in candidates[start:] + candidates[:start]:
+        if not any(candidate.overlaps(one) for one in taken):
+            yield candidate

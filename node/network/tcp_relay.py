@@ -1,0 +1,154 @@
+"""Relay containers' TCP connections to the replicas that the kernel cannot forward them to."""
+
+import math
+import socket
+import struct
+from collections.abc import Callable
+from ipaddress import IPv4Address
+from typing import Final
+
+import structlog
+import trio
+
+from consensus.state.cluster import ServiceRecord
+from node.network.backend_selection import Backend
+from node.network.container_lookup_interface import LocalContainers
+from node.network.relay_limits import RelayLimits
+from node.network.service_directory import Directory
+from node.proxy.idle_tracking import ServiceActivity
+from node.proxy.limits import WAKE_S
+from node.proxy.mesh_tunnels import RemoteReplicas, pass_bytes
+from orca.errors import OrcaError
+from orca.model.ids import AllocationId, NodeId, ServiceId
+
+_log = structlog.get_logger("orca.names")
+SO_ORIGINAL_DST: Final = 80
+"""Socket option for a connection's destination before NAT (linux/netfilter_ipv4.h)."""
+WAIT_S: Final = 10.0
+"""Time to wait for a ready replica while a service starts or moves."""
+POLL_S: Final = 0.2
+ATTEMPTS_MAX: Final = 3
+CONNECT_S: Final = 5.0
+CONNECTIONS_MAX: Final = 8192
+"""Including those that wait for a replica."""
+REPORT_INTERVAL_S: Final = 60.0
+_RESET: Final = struct.pack("ii", 1, 0)
+
+
+class Relay:
+    """The TCP relay. `uses` tracks which services are being called; `on_full` reports a rejected connection."""
+
+    def __init__(
+        self,
+        directory: Directory,
+        remote: RemoteReplicas,
+        neighbours: LocalContainers,
+        uses: ServiceActivity,
+        on_full: Callable[[ServiceId], None],
+    ) -> None:
+        self._uses = uses
+        self._on_full = on_full
+        self._limits = RelayLimits(directory.own)
+        self._reported: dict[ServiceId, float] = {}
+        self._directory = directory
+        self._remote = remote
+        self._neighbours = neighbours
+        self._limiter = trio.CapacityLimiter(CONNECTIONS_MAX)
+        self._targets: dict[trio.SocketStream, AllocationId] = {}
+
+    async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
+        """Give the connections to a replica that is being replaced up to `timeout_s` to finish."""
+        with trio.move_on_after(timeout_s):
+            while allocation in self._targets.values() and self._directory.has_substitute(allocation):  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
+
+    async def serve(self, listener: trio.SocketListener) -> None:
+        """Accept connections until cancelled."""
+        await trio.serve_listeners(self._handle, [listener])
+
+    async def _handle(self, near: trio.SocketStream) -> None:
+        """Relay one connection. If it cannot be served, reset it as a closed port would."""
+        is_clean = False
+        try:
+            self._limiter.acquire_on_behalf_of_nowait(near)
+            try:
+                is_clean = await self._relay(near)
+            finally:
+                self._limiter.release_on_behalf_of(near)
+        except (OSError, OrcaError, trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            _log.debug("relayed connection closed", reason=str(error))
+        except Exception:  # noqa: BLE001 - one failed connection must not close the others
+            _log.exception("relayed connection failed")
+        finally:
+            if not is_clean:
+                near.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+            near.socket.close()
+
+    async def _relay(self, near: trio.SocketStream) -> bool:
+        """Authorize and relay a connection. Return whether it closed cleanly."""
+        caller = near.socket.getpeername()[0]
+        address, port = original_destination(near.socket)
+        replica = None if address in self._directory.range else self._directory.replica_at(address)
+        record = self._directory.service_at(address) if replica is None else self._directory.service_of(replica.id)
+        if record is None or not self._directory.may_call(await self._neighbours.caller(caller), record):
+            return False
+        near.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        near.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        self._uses.begin(id(near), record.id)
+        try:
+            if replica is not None:
+                targets = [(replica.node, replica.id)]
+            else:
+                targets = [(one.node, one.allocation) for one in await self._wait_for_backends(record)]
+            for node, allocation in targets[:ATTEMPTS_MAX]:
+                if not self._limits.acquire(node, record.id):
+                    self._report_full(record.id)
+                    continue
+                self._targets[near] = allocation
+                try:
+                    if await self._relay_to(near, node, allocation, port):
+                        return True
+                finally:
+                    self._limits.release(node, record.id)
+            return False
+        finally:
+            self._targets.pop(near, None)
+            self._uses.end(id(near))
+
+    def _report_full(self, service: ServiceId) -> None:
+        now = trio.current_time()
+        if now >= self._reported.get(service, -math.inf) + REPORT_INTERVAL_S:
+            self._reported[service] = now
+            self._on_full(service)
+
+    async def _wait_for_backends(self, record: ServiceRecord) -> list[Backend]:
+        """Wait for ready replicas. Return none on timeout or if the service is stopped."""
+        with trio.move_on_after(WAIT_S if not record.sleeps else WAKE_S):
+            while True:
+                found = self._directory.candidates(record)
+                if found or self._directory.is_stopped(record):
+                    return found
+                self._uses.wanted(record.id)
+                await trio.sleep(POLL_S)
+        return []
+
+    async def _relay_to(self, near: trio.SocketStream, node: NodeId, allocation: AllocationId, port: int) -> bool:
+        """Relay `near` to a replica; False if it is unreachable. Raises trio.BrokenResourceError once connected."""
+        is_open = False
+        try:
+            async with self._remote.connect(node, allocation, port) as far:
+                is_open = True
+                await pass_bytes(near, far)
+        except (OrcaError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            if is_open:
+                raise
+            _log.debug("failed to connect to replica", allocation=allocation, reason=str(error.__cause__ or error))
+            return False
+        return True
+
+
+def original_destination(line: trio.socket.SocketType) -> tuple[IPv4Address, int]:
+    """Return a connection's original address and port. Raises OSError if it was not redirected."""
+    found = line.getsockopt(socket.SOL_IP, SO_ORIGINAL_DST, 16)
+    port, address = struct.unpack_from("!2xH4s", found)
+    return IPv4Address(address), port

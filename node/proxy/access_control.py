@@ -1,0 +1,249 @@
+"""Per-route access control: address lists, rate limits, concurrency limits, basic auth and forward auth.
+
+Checks run in that order, cheapest first. Rate limits are approximately cluster-wide (`cluster_rate_limit`); concurrent
+requests and failed logins are counted per node. A check that cannot be performed fails closed.
+"""
+
+import ssl
+from collections.abc import Awaitable, Callable
+from typing import Final
+from urllib.parse import SplitResult, urlsplit
+
+import structlog
+import trio
+
+from node.proxy.basic_auth import PasswordChecker
+from node.proxy.cluster_rate_limit import ClusterRates
+from node.proxy.errors import MAINTENANCE, RejectedRequestError
+from node.proxy.header_forwarding_rules import FORWARDING_HEADERS, HOP_BY_HOP, without
+from node.proxy.header_parser import Field, RequestHead
+from node.proxy.rate_limit import RateLimiter, client_key
+from node.proxy.route_policy import RoutePolicy, redirect_url
+from orca.client.tls import tls_connector
+from orca.clock_rng_ids import Clock
+from orca.errors import OrcaError
+from orca.http import HttpClient, HttpReply, tcp_connector
+from orca.model.ids import ServiceId
+from orca.model.route_rules import AskSpec, RateSpec
+
+_log = structlog.get_logger(__name__)
+ReadSecret = Callable[[ServiceId, str], Awaitable[bytes]]
+"""Reads a secret named in a service's ingress. Raises OrcaError."""
+
+_FAILED_LOGIN_RATE: Final = RateSpec(requests=10, per_s=60.0)
+"""Failed logins allowed per client: enough for a user, but only 14,400 guesses a day."""
+_MAINTENANCE_S: Final = 60.0
+_AUTH_TIMEOUT_S: Final = 5.0
+_AUTH_RESPONSE_BYTES_MAX: Final = 64 * 1024
+_AUTH_CLIENTS_MAX: Final = 64
+_NOT_SENT_TO_AUTH: Final = (
+    HOP_BY_HOP | FORWARDING_HEADERS | {b"host", b"expect", b"x-forwarded-method", b"x-forwarded-uri"}
+)
+
+
+class Admission:
+    """An admitted request; `fields` are the headers from forward auth. Call `release` when it finishes."""
+
+    def __init__(self, leave: Callable[[], None] = lambda: None) -> None:
+        self.fields: tuple[Field, ...] = ()
+        self.cut: frozenset[bytes] = frozenset()
+        self.release = leave
+
+
+class AccessControl:
+    """Access control state for all routes of one proxy; `read_secret` supplies the password files."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.read_secret: ReadSecret = _no_secret
+        self._clock = clock
+        self.demand = ClusterRates()
+        """Request rates exchanged with other nodes."""
+        self._rates = RateLimiter(demand=self.demand)
+        self._failed_logins = RateLimiter()
+        self._in_flight: dict[tuple[str, str], int] = {}
+        self._passwords = PasswordChecker()
+        self._auth_clients: dict[tuple[str, str], HttpClient] = {}
+        self._tls: ssl.SSLContext | None = None
+        """Context with the system trust store, created for the first HTTPS auth service."""
+
+    async def admit(
+        self, care: RoutePolicy, service: ServiceId, head: RequestHead, *, client: str, scheme: str, target: str
+    ) -> Admission:
+        """Run all checks on a request; `target` is the request target as the service would see it.
+
+        Raises RejectedRequestError: 308, 307, 401, 403, 413, 429 or 503.
+        """
+        rules = care.rules
+        visit = self.admit_local(care, client=client, has_body=head.has_body, length=head.length, target=target)
+        try:
+            if rules.users is not None:
+                await self._check_password(rules.users, service, head, client_key(client))
+            if rules.ask is not None:
+                await self._forward_auth(rules.ask, head, visit, client=client, scheme=scheme)
+        except BaseException:
+            visit.release()
+            raise
+        return visit
+
+    def admit_local(self, care: RoutePolicy, *, client: str, has_body: bool, length: int, target: str) -> Admission:
+        """Run the checks that need no I/O. Raises RejectedRequestError: 308, 307, 403, 413, 429 or 503."""
+        rules, may_go_on = care.rules, not has_body
+        if not care.admits(client):
+            raise RejectedRequestError(403, may_keep_alive=may_go_on)
+        if care.redirect is not None:
+            status = 308 if care.redirect.is_permanent else 307
+            place = redirect_url(care.redirect, target)
+            raise RejectedRequestError(status, "This address has moved.", may_keep_alive=may_go_on, location=place)
+        if care.maintenance is not None:
+            reason = care.maintenance or "This service is under maintenance. Please try again later."
+            raise RejectedRequestError(
+                503, reason, may_keep_alive=may_go_on, retry_after_s=_MAINTENANCE_S, kind=MAINTENANCE
+            )
+        for key, rate in _rates_of(care, client):
+            self._limit(self._rates, key, rate, may_go_on=may_go_on)
+        if rules.body_bytes_max is not None and length > rules.body_bytes_max:
+            raise RejectedRequestError(413)
+        return self._count(care.scope, client_key(client), rules.client_max, may_go_on=may_go_on)
+
+    def would_admit(self, care: RoutePolicy, client: str, length: int) -> bool:
+        """Return whether a plain request with a `length`-byte body would be admitted, ignoring address lists.
+
+        Counts nothing, because the fast path may still hand the request to the slow path.
+        """
+        rules = care.rules
+        if not care.is_plain or (rules.body_bytes_max is not None and length > rules.body_bytes_max):
+            return False
+        if (
+            rules.client_max is not None
+            and self._in_flight.get((care.scope, client_key(client)), 0) >= rules.client_max
+        ):
+            return False
+        return all(not self._rates.early_s(key, rate, self._clock.now()) for key, rate in _rates_of(care, client))
+
+    def count(self, care: RoutePolicy, client: str) -> Admission | None:
+        """Count a request for which `would_admit` is true; return None if nothing needs releasing afterwards."""
+        for key, rate in _rates_of(care, client):
+            self._rates.take(key, rate, self._clock.now())
+        most = care.rules.client_max
+        return None if most is None else self._count(care.scope, client_key(client), most, may_go_on=False)
+
+    async def aclose(self) -> None:
+        """Close the connections to auth services."""
+        for client in self._auth_clients.values():
+            await client.aclose()
+        self._auth_clients.clear()
+
+    def _limit(self, limiter: RateLimiter, key: tuple[str, str], rate: RateSpec, *, may_go_on: bool) -> None:
+        early_s = limiter.take(key, rate, self._clock.now())
+        if early_s:
+            raise RejectedRequestError(429, may_keep_alive=may_go_on, retry_after_s=early_s)
+
+    def _count(self, scope: str, who: str, most: int | None, *, may_go_on: bool) -> Admission:
+        if most is None:
+            return Admission()
+        key = (scope, who)
+        if self._in_flight.get(key, 0) >= most:
+            raise RejectedRequestError(429, may_keep_alive=may_go_on, retry_after_s=1.0)
+        self._in_flight[key] = self._in_flight.get(key, 0) + 1
+
+        def leave() -> None:
+            left = self._in_flight.pop(key) - 1
+            if left:
+                self._in_flight[key] = left
+
+        return Admission(leave)
+
+    async def _check_password(self, secret: str, service: ServiceId, head: RequestHead, who: str) -> None:
+        authorization = head.first(b"authorization")
+        challenge = (b"WWW-Authenticate", b'Basic realm="restricted", charset="UTF-8"')
+        refusal = RejectedRequestError(401, may_keep_alive=not head.has_body, fields=(challenge,))
+        if not authorization:
+            raise refusal
+        try:
+            users = await self.read_secret(service, secret)
+        except OrcaError as error:
+            _log.warning("passwords_unreadable", service=service, reason=error.message)
+            raise RejectedRequestError(503, "Authentication is temporarily unavailable.") from error
+        if self._passwords.is_cached(authorization, users):
+            return
+        self._limit(self._failed_logins, (service, who), _FAILED_LOGIN_RATE, may_go_on=not head.has_body)
+        try:
+            is_right = await self._passwords.check(authorization, users)
+        except OSError as error:
+            _log.warning("passwords_unchecked", service=service, reason=str(error))
+            raise RejectedRequestError(503, "Authentication is temporarily unavailable.") from error
+        if not is_right:
+            raise refusal
+
+    async def _forward_auth(
+        self, ask: AskSpec, head: RequestHead, visit: Admission, *, client: str, scheme: str
+    ) -> None:
+        """Ask the auth service at `ask.url`; any non-2xx response is returned to the client."""
+        parts = urlsplit(ask.url)
+        path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        fields = without(head.fields, (*_NOT_SENT_TO_AUTH, *head.listed))
+        fields += [
+            (b"X-Forwarded-Method", head.method),
+            (b"X-Forwarded-Proto", scheme.encode("ascii")),
+            (b"X-Forwarded-Host", head.host.encode("ascii")),
+            (b"X-Forwarded-Uri", head.target.encode("ascii")),
+            (b"X-Forwarded-For", client.encode("ascii")),
+        ]
+        try:
+            judge = await self._client_for(parts)
+            reply = await judge.request(
+                "GET",
+                path,
+                headers=tuple((name.decode("ascii"), value.decode("latin-1")) for name, value in fields),
+                timeout_s=_AUTH_TIMEOUT_S,
+                body_bytes_max=_AUTH_RESPONSE_BYTES_MAX,
+            )
+        except (OSError, trio.BrokenResourceError, trio.TooSlowError, OrcaError) as error:
+            _log.warning("permission_unasked", url=ask.url, reason=str(error) or type(error).__name__)
+            raise RejectedRequestError(503, "Authorization is temporarily unavailable.") from error
+        if not 200 <= reply.status < 300:
+            raise _denial_response(reply, may_go_on=not head.has_body)
+        wanted = frozenset(name.encode("ascii") for name in ask.headers)
+        visit.cut = wanted
+        visit.fields = tuple(
+            (name.encode("ascii"), value.encode("latin-1"))
+            for name, value in reply.headers
+            if name.encode("ascii") in wanted
+        )
+
+    async def _client_for(self, url: SplitResult) -> HttpClient:
+        is_secure = url.scheme == "https"
+        if is_secure and self._tls is None:
+            self._tls = await trio.to_thread.run_sync(ssl.create_default_context)
+        place = (url.scheme, url.netloc)
+        found = self._auth_clients.get(place)
+        if found is None:
+            host = url.hostname or ""
+            connect = tcp_connector(host, url.port or (443 if is_secure else 80), timeout_s=_AUTH_TIMEOUT_S)
+            if self._tls is not None and is_secure:
+                connect = tls_connector(connect, self._tls, host)
+            found = self._auth_clients[place] = HttpClient(connect, host=url.netloc, idle_connections_max=16)
+            if len(self._auth_clients) > _AUTH_CLIENTS_MAX:
+                await self._auth_clients.pop(next(iter(self._auth_clients))).aclose()
+        return found
+
+
+def _rates_of(care: RoutePolicy, client: str) -> list[tuple[tuple[str, str], RateSpec]]:
+    """Return the rate limits that apply to `client`, each with its key."""
+    rules = care.rules
+    found = [] if rules.rate is None else [((care.scope, client_key(client)), rules.rate)]
+    return found if rules.total_rate is None else [*found, ((care.scope, ""), rules.total_rate)]
+
+
+def _denial_response(reply: HttpReply, *, may_go_on: bool) -> RejectedRequestError:
+    """Convert the auth service's denial, usually a login page, into the client's response."""
+    status = reply.status if 300 <= reply.status < 600 and reply.status != 304 else 403
+    passed = ("location", "set-cookie", "www-authenticate")
+    fields = tuple((n.encode("ascii"), v.encode("latin-1")) for n, v in reply.headers if n in passed)
+    kind = reply.header("content-type")
+    page = (kind.encode("latin-1"), reply.body) if kind and reply.body else None
+    return RejectedRequestError(status, may_keep_alive=may_go_on, fields=fields, page=page)
+
+
+async def _no_secret(service: ServiceId, name: str) -> bytes:
+    raise RejectedRequestError(503, "Authentication is temporarily unavailable.")

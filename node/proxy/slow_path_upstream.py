@@ -1,0 +1,491 @@
+"""The slow path's upstream side: forward one request and relay its response."""
+
+import math
+from collections.abc import Mapping, Sequence
+
+import h11
+import trio
+
+from node.core.trace_spans import ActiveSpan
+from node.proxy.access_control import Admission
+from node.proxy.body_framing import BodyReader, encode_chunk, last_chunk, make_reader
+from node.proxy.buffered_socket import BufferedSocket
+from node.proxy.byte_relay import run_tunnel
+from node.proxy.compression import Gzip, accepts_gzip, compressed_fields, is_compressible
+from node.proxy.errors import BadBodyError, BadHeadError, ClientGoneError, RejectedRequestError, UpstreamLostError
+from node.proxy.fast_path_upstream import Handover
+from node.proxy.header_forwarding_rules import (
+    is_replayable,
+    is_requested_upgrade,
+    may_reuse_after,
+    request_fields,
+    request_trailers,
+    response_fields,
+    without,
+)
+from node.proxy.header_parser import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
+from node.proxy.route_policy import RoutePolicy, cookie_in
+from node.proxy.route_table import Route, Target
+from node.proxy.shared_state import ProxyState
+from orca.model.ids import AllocationId, ServiceId
+
+_CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
+
+
+class Exchange:
+    """Forwards one request; created by a connection and run once.
+
+    `judge` is the client's h11 connection, which has parsed the request and serializes the response heads.
+    `has_responded` is set just before the final response starts; after that, a failure can only abort it.
+    """
+
+    def __init__(
+        self,
+        traffic: ProxyState,
+        client: BufferedSocket,
+        judge: h11.Connection,
+        head: RequestHead,
+        *,
+        peer: str,
+        request_id: bytes,
+    ) -> None:
+        self.has_responded = False
+        self.span: ActiveSpan | None = None
+        """Set if the request is traced; the upstream sees it as the parent span."""
+        self.handover: Handover | None = None
+        """Set if the fast path has already sent the request."""
+        self.drawn: Target | None = None
+        """Set if the fast path chose a target but had no connection to it."""
+        self._traffic = traffic
+        self._limits = traffic.limits
+        self._client = client
+        self._client_h11 = judge
+        self._head = head
+        self.origin = traffic.origin_of(head.fields, peer, client.socket)
+        self._request_id = request_id
+        self._body: BodyReader = make_reader(head.framing, head.length)
+        self._keep_alive = head.wants_keep_alive
+        self._is_uploaded = False
+        self._upload_failure: RejectedRequestError | ClientGoneError | None = None
+        self._head_scope = trio.CancelScope()
+        self._watch_scope = trio.CancelScope()
+        self._queue_deadline = math.inf
+        self._has_waited = False
+        self._since = traffic.clock.now()
+        self.route: Route | None = None
+        self.service = ServiceId("")
+        """The target service; empty until the request is routed."""
+        self.pages: Mapping[str, str] = {}
+        """The service's custom error pages."""
+        self.copy = AllocationId("")
+        """The replica that was tried last."""
+        self.status = self.sent = 0
+        """The response status (0 if none) and the body bytes sent to the client."""
+        self._policy: RoutePolicy | None = None
+        self._admission = Admission()
+        self._cookie = b""
+        self._gzip: Gzip | None = None
+        self._received = 0
+        self._body_bytes_max = math.inf
+        self._response_timeout_s = traffic.limits.response_timeout_s
+
+    @property
+    def is_request_read(self) -> bool:
+        """Whether the request body has been fully read."""
+        return self._body.is_over
+
+    async def run(self) -> bool:
+        """Try targets until one responds, and return whether the client connection can be reused.
+
+        Waits for a table change while no replica is ready or all refuse connections. Raises RejectedRequestError (404,
+        503 or a malformed body), UpstreamLostError and ClientGoneError.
+        """
+        proof = None if self.handover else self._traffic.acme_challenges.file(self._head.path)
+        if proof is not None:
+            raise RejectedRequestError(200, may_keep_alive=not self._head.has_body, page=(b"text/plain", proof))
+        tried: list[AllocationId] = []
+        failure: UpstreamLostError | None = None
+        while len(tried) < self._limits.attempts_max:
+            begun = self.handover
+            route = begun.route if begun else self._traffic.route_for(self._head)
+            self.route, self.service, self.pages = route, route.service, route.pages
+            if begun:
+                self._adopt_policy(route.care, begun.visit)
+            elif route.to_https or route.care is not None:
+                await self._admit(route)
+            target = begun.target if begun else self._choose(route, tried)
+            if target is None:
+                if not await self._wait_for_replica(route, has_tried=bool(tried)):
+                    break
+                tried.clear()
+                continue
+            if failure is not None and not self._traffic.may_retry(is_unsent=failure.is_unsent):
+                break
+            tried.append(target.allocation)
+            self.copy = target.allocation
+            with self._traffic.serving(target.allocation) as scope:
+                try:
+                    return await self._try_target(route, target)
+                except UpstreamLostError as error:
+                    failure = error
+            self._traffic.record_upstream_error(
+                target.allocation, has_refused=failure is not None and failure.is_unsent
+            )
+            if scope.cancelled_caught:
+                raise UpstreamLostError("upstream was drained")
+            assert failure is not None, "attempt ended without a response or an error"
+            if not failure.is_unsent and not (failure.is_silent and is_replayable(self._head)):
+                break
+        if failure is None:
+            raise RejectedRequestError(503, may_keep_alive=not self._head.has_body)
+        raise failure
+
+    async def _admit(self, route: Route) -> None:
+        """Apply the route's redirects and access control; a retry is not checked again.
+
+        Raises RejectedRequestError if the request is redirected or denied.
+        """
+        if route.to_https and not self.origin.is_secure:
+            place = self._traffic.https_url(self._head)
+            if place is not None:
+                raise RejectedRequestError(308, may_keep_alive=not self._head.has_body, location=place)
+        if route.care is None or self._policy is not None:
+            return
+        care = self._policy = route.care
+        visit = await self._traffic.access_control.admit(
+            care,
+            route.service,
+            self._head,
+            client=self.origin.client,
+            scheme="https" if self.origin.is_secure else "http",
+            target=route.forwarded_target(self._head.target),
+        )
+        self._adopt_policy(care, visit)
+
+    def _adopt_policy(self, care: RoutePolicy | None, visit: Admission | None) -> None:
+        """Adopt the policy of the route that admitted the request."""
+        if visit is not None:
+            self._admission = visit
+        if care is None:
+            return
+        self._policy, rules = care, care.rules
+        if rules.sticky is not None:
+            self._cookie = cookie_in(self._head.all(b"cookie"), rules.sticky)
+        if rules.body_bytes_max is not None:
+            self._body_bytes_max = rules.body_bytes_max
+        if rules.timeout_s is not None:
+            self._response_timeout_s = rules.timeout_s
+
+    def release(self) -> None:
+        """Release the request's concurrency slot."""
+        self._admission.release()
+
+    def _choose(self, route: Route, tried: Sequence[AllocationId]) -> Target | None:
+        drawn, self.drawn = self.drawn, None
+        return self._traffic.choose(route, tried, self._cookie, has_waited=self._has_waited, drawn=drawn)
+
+    async def _wait_for_replica(self, route: Route, *, has_tried: bool) -> bool:
+        """Wait for a replica that can take the request; return False on timeout.
+
+        If replicas are ready but none was tried, all are at their concurrency limit. Replicas that refuse connections
+        have usually just died, so a new table is expected shortly. Raises RejectedRequestError if the circuit breaker
+        is open, and ClientGoneError if the client disconnects.
+        """
+        if shut_s := self._traffic.breaker_open_s(route):
+            raise RejectedRequestError(503, may_keep_alive=not self._head.has_body, retry_after_s=shut_s)
+        patience_s = min(route.queue_timeout_s, self._limits.refused_patience_s if has_tried else math.inf)
+        self._queue_deadline = min(self._queue_deadline, trio.current_time() + route.queue_timeout_s)
+        deadline = min(self._queue_deadline, trio.current_time() + patience_s)
+        has_copy = has_left = False
+
+        async def watch() -> None:
+            nonlocal has_left
+            await self._client.wait_reset()
+            has_left = True
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            for_room = bool(route.targets) and not has_tried
+            has_copy = await self._traffic.wait_for_replica(self._head, route, deadline, for_room=for_room)
+            nursery.cancel_scope.cancel()
+        if has_left:
+            raise self._client.reset_error()
+        self._has_waited = has_copy
+        return has_copy
+
+    async def _try_target(self, route: Route, target: Target) -> bool:
+        wire = self.handover.wire if self.handover else self._traffic.pool.take(target)
+        if wire is not None:
+            try:
+                return await self._round_trip(wire, route, target)
+            except UpstreamLostError as error:
+                # A pooled connection can die at any time, even if the target is healthy.
+                if not (wire.was_kept and error.is_silent and is_replayable(self._head)):
+                    raise
+                self._traffic.counters.retries += 1
+        wire = await self._traffic.pool.connect(target)
+        return await self._round_trip(wire, route, target)
+
+    async def _round_trip(self, wire: BufferedSocket, route: Route, target: Target) -> bool:
+        """Send the request over `wire` and relay the response, then pool or close `wire`."""
+        try:
+            is_reusable = await self._send_and_relay(wire, route, target)
+        except BaseException:
+            wire.reset()
+            raise
+        finally:
+            wire.partner = None
+        if is_reusable:
+            self._traffic.pool.put(target, wire)
+        else:
+            wire.close()
+        return self._keep_alive and self.is_request_read
+
+    async def _send_and_relay(self, wire: BufferedSocket, route: Route, target: Target) -> bool:
+        pilot = h11.Connection(h11.CLIENT)
+        self._head_scope, self._watch_scope = trio.CancelScope(), trio.CancelScope()
+        payload = self._request_bytes(pilot, route, target)
+        begun, self.handover = self.handover, None
+        if begun is not None:
+            self._buffered_body()  # already sent with the head
+            return await self._send_then_relay(wire, pilot, begun.unsent, begun.waited_s)
+        if self._head.expects_continue and self._head.has_body:
+            await wire.send(payload)
+            early = await self._await_continue(wire, pilot)
+            if early is not None:
+                self._keep_alive = False
+                return await self._relay_response(wire, early)
+            payload = b""
+        if self._head.has_body:
+            payload += self._buffered_body()
+        if not self._head.has_body or self._is_uploaded:
+            return await self._send_then_relay(wire, pilot, payload)
+        return await self._stream_both_ways(wire, pilot, payload)
+
+    def _request_bytes(self, pilot: h11.Connection, route: Route, target: Target) -> bytes:
+        address = f"[{target.host}]" if ":" in target.host else target.host
+        is_stripped = route.strip_path and self._head.target != "*"
+        fields = request_fields(
+            self._head,
+            self.origin,
+            request_id=self._request_id,
+            prefix=route.prefix if is_stripped else "",
+            host=f"{address}:{target.host_port}",
+        )
+        if self._policy is not None:
+            if self._admission.cut:
+                fields = [*without(fields, self._admission.cut), *self._admission.fields]
+            if self._policy.request_changes is not None:
+                fields = self._policy.request_changes.apply(fields)
+        if self.span is not None:
+            fields = self.span.propagate(fields)
+        forwarded = route.forwarded_target(self._head.target)
+        return pilot.send(h11.Request(method=self._head.method, target=forwarded, headers=fields))
+
+    def _buffered_body(self) -> bytes:
+        """Return the buffered part of the body, framed. For most requests this is the whole body."""
+        payload = self._take_upload()
+        if self._body.is_over:
+            self._is_uploaded = True
+            if self._head.framing is Framing.CHUNKED:
+                payload += self._last_chunk()
+        return payload
+
+    def _last_chunk(self) -> bytes:
+        """Encode the final chunk; trailers cannot reintroduce a header that the policy removed."""
+        changes = None if self._policy is None else self._policy.request_changes
+        cut = (*self._admission.cut, *(() if changes is None else changes.cut))
+        return last_chunk(without(request_trailers(self._head, self._body.trailers), cut))
+
+    def _take_upload(self) -> bytes:
+        try:
+            piece = self._body.take(self._client.buffer)
+        except BadBodyError as error:
+            raise RejectedRequestError(400, "The request body is malformed.") from error
+        self._received += len(piece)
+        if self._received > self._body_bytes_max:
+            raise RejectedRequestError(413)
+        return encode_chunk(piece) if piece and self._head.framing is Framing.CHUNKED else piece
+
+    async def _await_continue(self, wire: BufferedSocket, pilot: h11.Connection) -> ResponseHead | None:
+        """Wait for 100 Continue; return the upstream's final response if it declines the body."""
+        answer = None
+        with trio.move_on_after(self._limits.continue_timeout_s):
+            answer = await self._read_response_head(wire, pilot, stop_at_continue=True)
+            if answer is not None:
+                return answer
+        await self._client.send(_CONTINUE)
+        return None
+
+    async def _send_then_relay(
+        self, wire: BufferedSocket, pilot: h11.Connection, payload: bytes, waited_s: float = 0.0
+    ) -> bool:
+        self._is_uploaded = True
+        send_failure: UpstreamLostError | None = None
+        try:
+            await wire.send(payload)
+        except UpstreamLostError as error:
+            # The upstream may have responded before it stopped reading.
+            send_failure = error
+        self._head_scope.deadline = trio.current_time() + self._response_timeout_s - waited_s
+        wire.partner = self._client  # not read again until the response is sent
+        answer = await self._wait_for_response(wire, pilot)
+        return await self._relay_response(wire, answer) and send_failure is None
+
+    async def _stream_both_ways(self, wire: BufferedSocket, pilot: h11.Connection, payload: bytes) -> bool:
+        """Upload the request body while relaying the response."""
+        failure: UpstreamLostError | ClientGoneError | RejectedRequestError | None = None
+        is_reusable = False
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._upload, wire, payload, nursery.cancel_scope)
+            try:
+                is_reusable = await self._relay_response(wire, await self._wait_for_response(wire, pilot))
+            except (UpstreamLostError, ClientGoneError, RejectedRequestError) as error:
+                failure = error
+            nursery.cancel_scope.cancel()
+        if self._upload_failure is not None:
+            raise self._upload_failure
+        if failure is not None:
+            raise failure
+        return is_reusable and self._is_uploaded
+
+    async def _upload(self, wire: BufferedSocket, payload: bytes, exchange_scope: trio.CancelScope) -> None:
+        try:
+            if payload:
+                await wire.send(payload)
+            while not self._body.is_over:
+                piece = self._take_upload()
+                if piece:
+                    await wire.send(piece)
+                elif not self._body.is_over and not await self._client.fill():
+                    self._upload_failure = ClientGoneError("client disconnected during the request body")
+                    break
+            else:
+                if self._head.framing is Framing.CHUNKED:
+                    await wire.send(self._last_chunk())
+                self._is_uploaded = True
+        except UpstreamLostError:
+            pass  # The upstream may have responded before it stopped reading, so wait for a response.
+        except RejectedRequestError as error:
+            self._upload_failure = error
+        except ClientGoneError as error:
+            self._upload_failure = RejectedRequestError(408) if error.is_timeout else error
+        self._head_scope.deadline = trio.current_time() + self._response_timeout_s
+        if self._upload_failure is None:
+            with self._watch_scope:
+                await self._client.wait_reset()
+                self._upload_failure = ClientGoneError("client reset the connection")
+        if self._upload_failure is not None:
+            exchange_scope.cancel()
+
+    async def _wait_for_response(self, wire: BufferedSocket, pilot: h11.Connection) -> ResponseHead:
+        answer = None
+        with self._head_scope:
+            answer = await self._read_response_head(wire, pilot)
+        if answer is None:
+            raise UpstreamLostError(f"no response within {self._response_timeout_s:g} s", is_timeout=True)
+        return answer
+
+    async def _read_response_head(
+        self, wire: BufferedSocket, pilot: h11.Connection, *, stop_at_continue: bool = False
+    ) -> ResponseHead | None:
+        """Read the final head or a 101, relaying interim ones. With `stop_at_continue`, return None on a 100."""
+        for _ in range(self._limits.interim_max):
+            try:
+                raw = await wire.read_head(HeadScanner(self._limits.head_bytes_max))
+                answer = parse_response_head(raw, self._head.method)
+                pilot.receive_data(raw)
+                pilot.next_event()
+            except BadHeadError as error:
+                raise UpstreamLostError(f"malformed upstream response: {error.reason}") from error
+            except h11.RemoteProtocolError as error:
+                raise UpstreamLostError(f"malformed upstream response: {error}") from error
+            except UpstreamLostError as error:
+                raise UpstreamLostError(
+                    error.reason, is_timeout=error.is_timeout, is_silent=not wire.has_received
+                ) from error
+            if answer.status == 101 and not is_requested_upgrade(answer, self._head):
+                raise UpstreamLostError("upstream switched to a protocol that was not requested")
+            if answer.status >= 200 or answer.status == 101:
+                return answer
+            if answer.status == 100 and stop_at_continue:
+                return None
+            await self._pass_interim(answer)
+        raise UpstreamLostError("upstream sent too many interim responses")
+
+    async def _pass_interim(self, answer: ResponseHead) -> None:
+        if answer.status != 100 and self._head.minor == 1:
+            fields = response_fields(answer, self._head, request_id=self._request_id)
+            interim = h11.InformationalResponse(status_code=answer.status, headers=fields, reason=answer.reason)
+            # The response deadline must not interrupt a partly sent interim response.
+            with trio.CancelScope(shield=True):
+                await self._client.send(self._client_h11.send(interim))
+
+    async def _relay_response(self, wire: BufferedSocket, answer: ResponseHead) -> bool:
+        """Send `answer` and its body to the client; return whether `wire` can be reused."""
+        fields = response_fields(answer, self._head, request_id=self._request_id)
+        if self._policy is not None:
+            fields = self._apply_response_policy(self._policy, answer, fields)
+        self.has_responded = True
+        self.status = answer.status
+        assert self.route is not None, "response without a route"
+        self._traffic.record_response(self.route, self.copy, answer.status, self._traffic.clock.now() - self._since)
+        if answer.status == 101:
+            switch = h11.InformationalResponse(status_code=101, headers=fields, reason=answer.reason)
+            await self._client.send(self._client_h11.send(switch))
+            self._keep_alive = False
+            # The tunnel reads from the client from now on.
+            wire.partner = None
+            self._watch_scope.cancel()
+            if not await run_tunnel(self._client, wire, self._limits.tunnel_idle_timeout_s):
+                self._client.reset()
+                raise ClientGoneError("tunnel was interrupted")
+            return False
+        self._keep_alive = self._keep_alive and not self._traffic.shutting_down.is_set()
+        if not self._keep_alive:
+            fields.append((b"Connection", b"close"))
+        response = h11.Response(status_code=answer.status, headers=fields, reason=answer.reason)
+        await self._relay_body(wire, answer, self._client_h11.send(response))
+        return answer.is_keep_alive and not wire.buffer and may_reuse_after(self._head)
+
+    def _apply_response_policy(self, care: RoutePolicy, answer: ResponseHead, fields: list[Field]) -> list[Field]:
+        """Apply the route's policy to the response headers and add the sticky cookie."""
+        if care.rules.compress and is_compressible(answer.status, answer.fields, answer.length):
+            if accepts_gzip(self._head.all(b"accept-encoding"), self._head.method, self._head.minor):
+                self._gzip = Gzip()
+            fields = compressed_fields(fields, is_pressed=self._gzip is not None)
+        fields = care.response_fields(fields, is_secure=self.origin.is_secure)
+        cookie = care.cookie_for(self.copy, self._cookie, is_secure=self.origin.is_secure)
+        return fields if cookie is None else [*fields, cookie]
+
+    async def _relay_body(self, wire: BufferedSocket, answer: ResponseHead, pending: bytes) -> None:
+        body, gzip = make_reader(answer.framing, answer.length), self._gzip
+        is_encoded = self._head.minor == 1 and answer.framing in (Framing.CHUNKED, Framing.UNTIL_CLOSE)
+        is_encoded = is_encoded or gzip is not None
+        while True:
+            try:
+                piece = body.take(wire.buffer)
+                if not piece and not body.is_over:
+                    # Flush pending output before waiting for more.
+                    if gzip is not None and (held := gzip.flush()):
+                        pending += encode_chunk(held)
+                    if pending:
+                        await self._client.send(pending)
+                        pending = b""
+                    if not await wire.fill():
+                        body.on_end_of_stream()
+            except BadBodyError as error:
+                raise UpstreamLostError(f"truncated upstream response: {error}") from error
+            if gzip is not None:
+                piece = (gzip.add(piece) if piece else b"") + (gzip.end() if body.is_over else b"")
+            if piece:
+                self.sent += len(piece)
+                pending += encode_chunk(piece) if is_encoded else piece
+            if body.is_over:
+                break
+            if piece:
+                await self._client.send(pending)
+                pending = b""
+        end = last_chunk(body.trailers if self._head.accepts_trailers else []) if is_encoded else b""
+        await self._client.send(pending + end)

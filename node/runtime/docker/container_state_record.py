@@ -1,0 +1,38 @@
+"""Cached state of this node's containers, updated by engine events. No I/O."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+import trio
+
+from node.runtime.interface import Workload
+from node.runtime.network_attachment_types import Attachment
+from orca.model.ids import AllocationId
+
+
+@dataclass(eq=False)
+class Record:
+    """The cached state of one container.
+
+    `workload` is kept until the first successful start, to recreate the container if the engine has no init binary.
+    `is_ending` means that Orca is stopping it. `addresses` holds its known addresses. `changed` is set on the next
+    event. `is_displaced` means that it is stopping because it has lost a shared namespace.
+    """
+
+    allocation: AllocationId
+    container: str
+    networks: tuple[str, ...]
+    labels: Mapping[str, str] = field(default_factory=dict)
+    is_displaced: bool = False
+    is_running: bool = False
+    is_removed: bool = False
+    is_ending: bool = False
+    is_oom_killed: bool = False
+    workload: Workload | None = None
+    addresses: dict[str, Attachment] = field(default_factory=dict)
+    changed: trio.Event = field(default_factory=trio.Event)
+
+    def notify(self) -> None:
+        """Wake the tasks waiting for a change."""
+        self.changed.set()
+        self.changed = trio.Event()

@@ -1,0 +1,96 @@
+"""Docker's names and request fields for the networks of a spec. No I/O."""
+
+import hashlib
+from typing import Any, Final
+
+import msgspec
+
+from node.runtime.interface import DnsConfig
+from orca.model.connectivity import (
+    aliases_in,
+    attachment_of,
+    definition_of,
+    host_names,
+    is_isolated,
+    network_of,
+    options_of,
+    replica_names,
+)
+from orca.model.ids import ProjectName
+from orca.model.job_derivation import is_run
+from orca.model.network_options import PLAIN_NETWORK, NetworkDefinition
+from orca.model.spec import ServiceSpec, canonical
+
+_SERVERS_MAX: Final = 3
+
+
+def network_name(project: ProjectName, network: str, definition: NetworkDefinition = PLAIN_NETWORK) -> str:
+    """Return the Docker name of a network. Docker cannot change a network, so other settings give another name."""
+    if definition == PLAIN_NETWORK:
+        return f"orca-{project}-{network}"
+    digest = hashlib.sha256(msgspec.json.encode(canonical(definition), order="sorted")).hexdigest()
+    return definition.name or f"orca-{project}-{network}-{digest[:8]}"
+
+
+def docker_networks(spec: ServiceSpec) -> dict[str, str]:
+    """Return the spec's networks by their Docker names, in order."""
+    return {network_name(spec.project, one, definition_of(spec, one)): one for one in spec.networks}
+
+
+def network_fields(definition: NetworkDefinition) -> dict[str, Any]:
+    """Return the SDK's arguments for creating a network, apart from its name and labels."""
+    pools = [
+        {"Subnet": one.subnet, "IPRange": one.ip_range, "Gateway": one.gateway, "AuxiliaryAddresses": one.aux_addresses}
+        for one in definition.pools
+    ]
+    return {
+        "driver": definition.driver or "bridge",
+        "options": definition.driver_opts,
+        "internal": definition.internal,
+        "enable_ipv6": definition.enable_ipv6,
+        "ipam": {"Driver": definition.ipam_driver or "default", "Config": pools, "Options": definition.ipam_options},
+    }
+
+
+def endpoint_body(spec: ServiceSpec, network: str, slot: int) -> dict[str, Any]:
+    """Return a replica's settings in `network`. Docker resolves these names when service discovery does not."""
+    attachment = attachment_of(spec, network)
+    implied = () if is_run(spec) else (*host_names(spec), *replica_names(spec, slot))
+    addresses = {
+        "IPv4Address": attachment.ipv4_address,
+        "IPv6Address": attachment.ipv6_address,
+        "LinkLocalIPs": list(attachment.link_local_ips),
+    }
+    body = {
+        "Aliases": list(dict.fromkeys((str(spec.name), *aliases_in(spec, network), *implied))),
+        "Links": link_list(spec),
+        "IPAMConfig": {key: value for key, value in addresses.items() if value},
+        "MacAddress": attachment.mac_address,
+        "DriverOpts": attachment.driver_opts,
+    }
+    return {key: value for key, value in body.items() if value}
+
+
+def link_list(spec: ServiceSpec) -> list[str]:
+    """Return the spec's links as `target:alias`."""
+    return [f"{target}:{alias}" for alias, target in network_of(spec).links.items()]
+
+
+def resolver_body(resolving: DnsConfig | None, spec: ServiceSpec) -> dict[str, Any]:
+    """Return the DNS fields of a host configuration: this node first, then the spec's settings or the host's.
+
+    Short names are tried in the networks' search domains first. Not so on internal networks, where a new container may
+    have no route to this node yet: there Docker resolves local containers and passes on the other names.
+    """
+    if resolving is None:
+        return {}
+    options = options_of(spec)
+    if is_isolated(spec):
+        return {"Dns": [resolving.servers[0], *options.dns][:_SERVERS_MAX]}
+    own, hosts = resolving.domains[: len(spec.networks)], resolving.domains[len(spec.networks) :]
+    has_ndots = any(one.startswith("ndots:") for one in options.dns_opt)
+    return {
+        "Dns": [resolving.servers[0], *(options.dns or resolving.servers[1:])][:_SERVERS_MAX],
+        "DnsSearch": [*own, *(one for one in options.dns_search or hosts if one != ".")],
+        "DnsOptions": [*(() if has_ndots else ("ndots:1",)), *options.dns_opt],
+    }

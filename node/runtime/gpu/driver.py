@@ -1,0 +1,113 @@
+"""Poll the host's GPUs from a worker thread."""
+
+from collections.abc import Callable, Iterable, Mapping
+from importlib import import_module
+from pathlib import Path
+from typing import Final, TypeVar
+
+import structlog
+import trio
+
+from node.runtime.gpu.fault_messages import fault_message
+from node.runtime.gpu.nvml import GpuFault, GpuReading, GpuSession, Nvml
+from orca.model.event import EventKind, Severity
+from orca.model.gpu import GpuFacts
+
+T = TypeVar("T")
+READ_S: Final = 5.0
+RETRY_S: Final = 60.0
+CALL_TIMEOUT_S: Final = 10.0
+"""A call that takes longer is considered hung, and its thread is abandoned."""
+DRIVER: Final = (Path("/proc/driver/nvidia/version"), Path("/dev/dxg"))
+"""One of these paths exists if the NVIDIA driver is installed, on Linux or WSL."""
+_log = structlog.get_logger("orca.gpu")
+
+
+def find_nvml(places: Iterable[Path] = DRIVER) -> Nvml | None:
+    """Import and return `pynvml`, or return None without importing it if there is no driver."""
+    if not any(place.exists() for place in places):
+        return None
+    try:
+        found: Nvml = import_module("pynvml")
+    except ImportError:
+        _log.warning("GPUs found but pynvml is missing; install orca[gpu]")
+        return None
+    return found
+
+
+class GpuWatch:
+    """Keeps the latest `readings`, reporting devices to `found` and faults to `record`.
+
+    Polls every `every_s` seconds, and retries `again_s` seconds after a driver error.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        find: Callable[[], Nvml | None],
+        found: Callable[[tuple[GpuFacts, ...]], None],
+        record: Callable[[EventKind, str, Severity], None],
+        *,
+        every_s: float = READ_S,
+        again_s: float = RETRY_S,
+    ) -> None:
+        self._every_s = every_s
+        self._again_s = again_s
+        self._name = name
+        self._find = find
+        self._found = found
+        self._record = record
+        self.readings: tuple[GpuReading, ...] = ()
+
+    async def run(self) -> None:
+        """Poll until cancelled; return immediately if the node has no GPUs."""
+        nvml = self._find()
+        while nvml is not None:
+            try:
+                await self._follow(nvml)
+            except (nvml.NVMLError, AttributeError, OSError, ValueError) as error:
+                _log.warning("failed to query GPUs", reason=str(error))
+            except trio.TooSlowError:
+                _log.warning("GPU driver is not responding")
+            self.readings = ()
+            await trio.sleep(self._again_s)
+
+    async def _follow(self, nvml: Nvml) -> None:
+        session = await _in_thread(lambda: GpuSession(nvml))
+        while True:
+            self.readings, faults = await _in_thread(lambda: (session.read(), session.faults()))
+            self._found(tuple(one.facts for one in self.readings))
+            for fault in faults:
+                self._report_fault(fault)
+            await trio.sleep(self._every_s)
+
+    def _report_fault(self, fault: GpuFault) -> None:
+        self._record(EventKind.GPU_FAULT, fault_message(self._name, fault), Severity.ERROR)
+
+    def metrics(self) -> Mapping[str, float]:
+        """Return metrics over all devices: mean utilization, highest memory use and temperature, and total power."""
+        found: dict[str, float] = {}
+        for figure, join, values in (
+            ("gpu_busy_share", _mean, [one.share for one in self.readings]),
+            ("gpu_memory_share", max, [_fullness(one) for one in self.readings]),
+            ("gpu_heat_share", max, [one.heat_share for one in self.readings]),
+            ("gpu_celsius", max, [one.celsius for one in self.readings]),
+            ("gpu_watts", sum, [one.watts for one in self.readings]),
+        ):
+            known = [value for value in values if value is not None]
+            if known:
+                found[figure] = join(known)
+        return found
+
+
+async def _in_thread(ask: Callable[[], T]) -> T:
+    with trio.fail_after(CALL_TIMEOUT_S):
+        return await trio.to_thread.run_sync(ask, abandon_on_cancel=True)
+
+
+def _mean(values: list[float]) -> float:
+    return sum(values) / len(values)
+
+
+def _fullness(one: GpuReading) -> float | None:
+    return None if one.used_bytes is None or not one.facts.memory_bytes else one.used_bytes / one.facts.memory_bytes

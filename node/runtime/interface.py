@@ -1,0 +1,276 @@
+"""The runtime interface, which all drivers implement and one contract suite tests (`tests/contracts`).
+
+The reconciler makes the decisions; a runtime executes them and reports the actual state, never the requested one. Calls
+identify an allocation, not a container. Any call may be cancelled, and the next `list_instances` reports the state that
+it left behind.
+
+Errors come from `orca.errors`: `RuntimeUnavailableError` if the engine does not respond in time; `ImageNotFoundError`,
+`ModuleInvalidError`, `PortTakenError` or `RuntimeFailedError` if it rejects a request; and `InstanceNotFoundError` for
+an unknown allocation.
+
+`create` and `remove` are idempotent. `start` on a running instance and `stop` on an exited one do nothing. Containers
+outlive the node's process and are listed again after a restart; Wasm instances are not.
+"""
+
+import enum
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol, TypeAlias
+
+import msgspec
+import trio
+
+from orca.model.allocation import Endpoint, PrepareProgress
+from orca.model.ids import AllocationId, ClusterId, LeaseEpoch, NodeId, ServiceId, SpecRevision
+from orca.model.node import RuntimeState
+from orca.model.secrets import fill_environment
+from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.units import WallMs
+
+
+class Workload(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a runtime needs to create one replica.
+
+    `template` is stored with the instance to detect replicas of an older spec. `files_dir` is the local directory that
+    already holds the spec's `files`, named by index, or empty if there are none. `secrets` holds the plaintext values,
+    which never appear in the spec. `fence` is a singleton's fencing token, greater than that of any earlier replica.
+    `gpus` are device UUIDs.
+    """
+
+    allocation: AllocationId
+    service: ServiceId
+    revision: SpecRevision
+    template: str
+    slot: int
+    cluster: ClusterId
+    node: NodeId
+    spec: ServiceSpec
+    files_dir: str = ""
+    secrets: dict[str, bytes] = {}
+    fence: LeaseEpoch | None = None
+    gpus: tuple[str, ...] = ()
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The replica's environment: the spec's variables with secrets filled in, plus its identity."""
+        return {
+            **fill_environment(self.spec, self.secrets),
+            "ORCA_SERVICE": str(self.service),
+            "ORCA_ALLOCATION": str(self.allocation),
+            "ORCA_SLOT": str(self.slot + 1),
+            "ORCA_NODE": str(self.node),
+            **({} if self.fence is None else {"ORCA_FENCE": str(self.fence)}),
+            **({"NVIDIA_VISIBLE_DEVICES": ",".join(self.gpus)} if self.gpus else {}),
+        }
+
+    def __repr__(self) -> str:
+        return f"Workload({self.service}.{self.slot + 1} {self.allocation}, revision {self.revision})"
+
+
+class DnsConfig(msgspec.Struct, frozen=True):
+    """An instance's DNS configuration: name servers and search domains."""
+
+    servers: tuple[str, ...]
+    domains: tuple[str, ...]
+
+
+class InstanceState(enum.Enum):
+    """The lifecycle state of an instance."""
+
+    CREATED = "created"
+    RUNNING = "running"
+    EXITED = "exited"
+
+
+class Instance(msgspec.Struct, frozen=True, kw_only=True):
+    """An instance as reported by the runtime.
+
+    `exit_code` is set once it has exited; death by signal N gives 128 + N. `detail` is the runtime's explanation of the
+    exit, such as "out of memory" or a trap message. `fence` is the workload's fencing token.
+    """
+
+    allocation: AllocationId
+    service: ServiceId
+    revision: SpecRevision
+    template: str
+    state: InstanceState
+    started_at_ms: WallMs | None = None
+    exit_code: int | None = None
+    is_oom_killed: bool = False
+    detail: str = ""
+    fence: LeaseEpoch | None = None
+
+
+class InstanceStarted(msgspec.Struct, frozen=True, kw_only=True):
+    """The workload started."""
+
+    allocation: AllocationId
+
+
+class InstanceExited(msgspec.Struct, frozen=True, kw_only=True):
+    """The workload exited, was stopped or was killed."""
+
+    allocation: AllocationId
+    exit_code: int
+    is_oom_killed: bool = False
+    detail: str = ""
+
+
+class InstanceRemoved(msgspec.Struct, frozen=True, kw_only=True):
+    """The instance was removed; only its volumes remain."""
+
+    allocation: AllocationId
+
+
+class RuntimeStateChanged(msgspec.Struct, frozen=True, kw_only=True):
+    """The runtime became available or unavailable.
+
+    Events may have been missed while it was unavailable, so list the instances again.
+    """
+
+    state: RuntimeState
+
+
+RuntimeEvent: TypeAlias = InstanceStarted | InstanceExited | InstanceRemoved | RuntimeStateChanged
+Publish: TypeAlias = Callable[[RuntimeEvent], None]
+"""Receives one event; must not block or raise."""
+Progress: TypeAlias = Callable[[PrepareProgress], None]
+
+
+class LogStream(enum.Enum):
+    """The output stream that a line came from."""
+
+    STDOUT = "stdout"
+    STDERR = "stderr"
+
+
+class LogLine(msgspec.Struct, frozen=True, kw_only=True):
+    """One line of output without its line ending; invalid UTF-8 is replaced.
+
+    Lines longer than 16 KiB are split.
+    """
+
+    at_ms: WallMs
+    stream: LogStream
+    text: str
+
+
+class InstanceStats(msgspec.Struct, frozen=True, kw_only=True):
+    """An instance's resource usage. `cpu_ns` and the network counters are cumulative since its start.
+
+    `memory_bytes_max` is its limit, or 0 if it has none.
+    """
+
+    allocation: AllocationId
+    at_ms: WallMs
+    cpu_ns: int
+    memory_bytes: int
+    memory_bytes_max: int = 0
+    received_bytes: int = 0
+    sent_bytes: int = 0
+    processes: int = 0
+
+
+class ExecRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """A command to run inside an instance; `tty` merges stdout and stderr."""
+
+    command: tuple[str, ...]
+    tty: bool = False
+    stdin: bool = False
+    user: str | None = None
+    env: dict[str, str] = {}
+    rows: int = 24
+    columns: int = 80
+
+
+class ExecSession(Protocol):
+    """A command running inside an instance."""
+
+    async def send(self, chunk: bytes) -> None:
+        """Write `chunk` to stdin."""
+        ...
+
+    async def close_stdin(self) -> None:
+        """Close stdin."""
+        ...
+
+    async def receive(self) -> tuple[LogStream, bytes] | None:
+        """Return the next chunk of output, or None at the end."""
+        ...
+
+    async def resize(self, rows: int, columns: int) -> None:
+        """Resize the terminal, if there is one."""
+        ...
+
+    async def exit_code(self) -> int:
+        """Return the exit code; call it after `receive` has returned None."""
+        ...
+
+
+class Runtime(Protocol):
+    """A workload driver: Docker, Wasm or the fake used in tests."""
+
+    kind: RuntimeKind
+
+    async def run(self, publish: Publish, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Run until cancelled, holding the resources that other calls need and publishing events.
+
+        Calls `started()` after the first `RuntimeStateChanged`, within 5 s even if the engine is absent or hung.
+        """
+        ...
+
+    def state(self) -> RuntimeState:
+        """Return the availability last published in `RuntimeStateChanged`."""
+        ...
+
+    async def prepare(self, workload: Workload, progress: Progress) -> None:
+        """Pull the image or compile the module, as needed by `create`. Idempotent."""
+        ...
+
+    async def create(self, workload: Workload) -> None:
+        """Create the instance without starting it."""
+        ...
+
+    async def start(self, allocation: AllocationId) -> None:
+        """Start the instance, or restart it if it has exited."""
+        ...
+
+    async def stop(self, allocation: AllocationId, timeout_s: float) -> None:
+        """Stop the instance gracefully, kill it after `timeout_s`, and return once it has exited."""
+        ...
+
+    async def remove(self, allocation: AllocationId) -> None:
+        """Remove the instance, killing it if necessary. Named volumes are kept."""
+        ...
+
+    async def list_instances(self) -> tuple[Instance, ...]:
+        """Return all instances of this cluster and node, in any state."""
+        ...
+
+    async def status(self, allocation: AllocationId) -> Instance:
+        """Return the status of one instance."""
+        ...
+
+    async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
+        """Return the local address of each port in the spec; empty unless the instance is running."""
+        ...
+
+    def logs(
+        self, allocation: AllocationId, *, follow: bool = False, tail: int | None = None, since_ms: WallMs | None = None
+    ) -> AbstractAsyncContextManager[AsyncIterator[LogLine]]:
+        """Stream the last `tail` lines (None: all) after `since_ms`, oldest first.
+
+        With `follow`, continues across restarts until the instance is removed or the caller exits the context.
+        """
+        ...
+
+    def exec(self, allocation: AllocationId, request: ExecRequest) -> AbstractAsyncContextManager[ExecSession]:
+        """Run a command in the instance; exiting the context closes the session.
+
+        Raises `InvalidRequestError` if the runtime does not support exec (Wasm).
+        """
+        ...
+
+    async def stats(self, allocation: AllocationId) -> InstanceStats:
+        """Return the instance's current resource usage."""
+        ...

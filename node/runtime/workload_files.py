@@ -1,0 +1,135 @@
+"""Write a spec's files to the host, where a runtime can bind-mount them into replicas.
+
+If any file of a replica is a secret, all its files go on an in-memory file system. They do not survive a reboot, and
+neither do the replicas that mount them.
+"""
+
+import os
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from orca.errors import NotAvailableError
+from orca.model.ids import AllocationId, BlobDigest, LeaseEpoch
+from orca.model.spec import FileSpec, ServiceSpec
+
+_IN_MEMORY = frozenset({"tmpfs", "ramfs"})
+
+
+def memory_places(environ: Mapping[str, str], uid: int) -> tuple[Path, ...]:
+    """Return the candidate in-memory directories for user `uid`, best first."""
+    own = environ.get("XDG_RUNTIME_DIR")
+    places = [Path("/run")] if uid == 0 else [Path(own)] if own else []
+    return (*places, Path("/dev/shm"))  # noqa: S108 - a 0700 directory is created in it
+
+
+def is_in_memory(path: Path, mounts: str) -> bool:
+    """Return whether `path` (absolute and resolved) is on a tmpfs, given the contents of /proc/mounts."""
+    best, kind = "", ""
+    for line in mounts.splitlines():
+        fields = line.split(" ")
+        if len(fields) < 3:
+            continue
+        point = fields[1].replace("\\040", " ")
+        is_below = point == "/" or str(path) == point or str(path).startswith(f"{point}/")
+        if is_below and len(point) >= len(best):
+            best, kind = point, fields[2]
+    return kind in _IN_MEMORY
+
+
+def memory_place(places: Sequence[Path]) -> Path | None:
+    """Return the first of `places` that is writable and in memory."""
+    mounts = Path("/proc/mounts").read_text()
+    return next(
+        (one for one in places if one.is_dir() and os.access(one, os.W_OK) and is_in_memory(one.resolve(), mounts)),
+        None,
+    )
+
+
+class WorkloadFiles:
+    """One directory per replica, with one file per `FileSpec`, named by its index.
+
+    Files go under `root`. Replicas with secrets use the first in-memory directory in `memory` instead, under `name`,
+    which must be unique on this host. All methods block, so call them from a worker thread.
+    """
+
+    def __init__(
+        self, root: Path, blob_path: Callable[[BlobDigest], Path], *, name: str, memory: Sequence[Path]
+    ) -> None:
+        self._root = root
+        self._blob_path = blob_path
+        self._name = name
+        self._memory = memory
+
+    def write(
+        self,
+        allocation: AllocationId,
+        spec: ServiceSpec,
+        secrets: Mapping[str, bytes],
+        fence: LeaseEpoch | None = None,
+    ) -> str:
+        """Write the files of `spec` and return their directory, or empty if there are none. Idempotent.
+
+        `secrets` holds the value of each secret that the files name. Without a `fence`, the fence file is empty and the
+        replica is not started. Raises NotAvailableError on a read or write error, or if secrets have no tmpfs.
+        """
+        if not spec.files:
+            return ""
+        has_secrets = any(file.secret is not None for file in spec.files)
+        directory = (self._memory_root() if has_secrets else self._root) / allocation
+        for index, file in enumerate(spec.files):
+            content = self._content(file, secrets, fence)
+            try:
+                for folder in (directory.parent.parent, directory.parent, directory) if has_secrets else (directory,):
+                    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+                _put(directory / str(index), content, file.mode & 0o777)
+            except OSError as error:
+                raise NotAvailableError(f"cannot write {file.target} for {spec.id}: {error}") from error
+        return str(directory)
+
+    def _content(self, file: FileSpec, secrets: Mapping[str, bytes], fence: LeaseEpoch | None) -> bytes:
+        if file.is_fence:
+            return b"" if fence is None else f"{fence}\n".encode()
+        if file.secret is not None:
+            return secrets[file.secret]
+        assert file.content is not None, "a file has a content, a secret or a fence"
+        try:
+            return self._blob_path(file.content).read_bytes()
+        except OSError as error:
+            raise NotAvailableError(f"cannot read the content of {file.target} ({file.content}): {error}") from error
+
+    def _memory_root(self) -> Path:
+        place = memory_place(self._memory)
+        if place is not None:
+            return place / "orca" / self._name
+        places = " or ".join(map(str, self._memory))
+        raise NotAvailableError(
+            f"secret files must be kept in memory, but none of {places} is a writable tmpfs; mount one there, or "
+            "pass the secret with `env`"
+        )
+
+    def remove(self, allocation: AllocationId) -> None:
+        """Delete a replica's files, if it has any."""
+        for root in (self._root, *(place / "orca" / self._name for place in self._memory)):
+            shutil.rmtree(root / allocation, ignore_errors=True)
+
+
+def _put(path: Path, content: bytes, mode: int) -> None:
+    # A running replica's bind mount follows the inode, so leave a correct file alone.
+    # Replace a wrong one atomically, so that a partial file is never mounted.
+    if _holds(path, content):
+        path.chmod(mode)
+        return
+    fresh = path.with_name(f"{path.name}.new")
+    fresh.unlink(missing_ok=True)
+    fresh.touch(mode=0o600)
+    fresh.write_bytes(content)
+    fresh.chmod(mode)
+    fresh.replace(path)
+
+
+def _holds(path: Path, content: bytes) -> bool:
+    try:
+        return path.read_bytes() == content
+    except OSError:
+        return False  # missing or unreadable

@@ -1,0 +1,1 @@
+"""API routes for services, deploys, locks, quotas, git pushes and webhooks."""

@@ -1,0 +1,240 @@
+"""Deploy and plan, and upload what a deploy needs: `/v1/deploys`, `/v1/plan`, `/v1/blobs`, `/v1/builds`."""
+
+import contextlib
+import re
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+import trio
+
+from node.api.caller import Caller
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.query_param_types import BuildQuery, SpecsQuery
+from node.api.routing import (
+    BLOB_BYTES_MAX,
+    BUILD_BYTES_MAX,
+    JSON,
+    JSON_BYTES_MAX,
+    WRITE_ERRORS,
+    BodyKind,
+    Call,
+    NoBody,
+    NoQuery,
+    check_content_type,
+    decode_json,
+    route,
+)
+from node.api.streaming_responses import NDJSON, error_line, lines_response
+from node.cluster.endpoints.secrets import check_secrets
+from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
+from node.services.host_access_policy import check_confined
+from node.services.operations import ServiceOperations
+from node.workloads.endpoints.registries import RegistryEndpoints
+from node.workloads.images.deploy_pinning import Deployer
+from orca.errors import (
+    ConflictError,
+    InvalidRequestError,
+    InvalidSpecError,
+    NotFoundError,
+    OrcaError,
+    PayloadTooLargeError,
+    QuotaExceededError,
+    RuntimeFailedError,
+    RuntimeUnavailableError,
+    StoreFullError,
+    UnsupportedMediaTypeError,
+)
+from orca.http import Response, StreamResponse
+from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
+from orca.model.ids import BlobDigest, ProjectName, display_name
+from orca.model.plan_view import PlanReply
+
+if TYPE_CHECKING:
+    from orca.specs.text_loader import LoadedFile
+TOML: Final = "application/toml"
+YAML: Final = "application/yaml"
+SPECS_MEDIA: Final = (JSON, TOML, YAML)
+_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
+_Errors = tuple[type[OrcaError], ...]
+_SPECS: Final[_Errors] = (InvalidSpecError, ConflictError, QuotaExceededError, *WRITE_ERRORS)
+
+
+@dataclass(frozen=True)
+class DeployEndpoints:
+    """Routes that deploy, plan, upload blobs and build images."""
+
+    operations: ServiceOperations
+    registries: RegistryEndpoints
+
+    @route(
+        "POST",
+        "/v1/deploys",
+        Permission(DEPLOYER, Scope.SPECS, action="put_services"),
+        summary="Deploy services atomically; responds once committed, before the rollout",
+        tag="deploys",
+        reply=ChangeReply,
+        status=202,
+        query=SpecsQuery,
+        body=BodyKind.RAW,
+        request=DeployRequest,
+        body_media=SPECS_MEDIA,
+        errors=_SPECS,
+    )
+    async def deploy(self, call: Call[SpecsQuery, NoBody]) -> ChangeReply:
+        """Blobs embedded in a service file are stored before its specs."""
+        request, blobs = await _read_specs(call)
+        call.subject = ", ".join(display_name(spec.id) for spec in request.specs[:5])
+        _check_projects(call.caller, request)
+        for digest, content in blobs.items():
+            if not self.operations.has_blob(digest):
+                await self.operations.put_blob(digest, _Once(content))
+        deployer = Deployer(call.caller.projects, partial(self.registries.store_login, call))
+        return await self.operations.deploy(request, by=call.author, deployer=deployer)
+
+    @route(
+        "POST",
+        "/v1/plan",
+        Permission(VIEWER, Scope.SPECS),
+        summary="Preview a deploy without changing anything",
+        tag="deploys",
+        reply=PlanReply,
+        query=SpecsQuery,
+        body=BodyKind.RAW,
+        request=DeployRequest,
+        body_media=SPECS_MEDIA,
+        errors=_SPECS,
+    )
+    async def plan(self, call: Call[SpecsQuery, NoBody]) -> PlanReply:
+        request, _ = await _read_specs(call)
+        _check_projects(call.caller, request)
+        return await self.operations.plan(request, deployer=Deployer(call.caller.projects))
+
+    @route(
+        "PUT",
+        "/v1/blobs/{digest}",
+        Permission(DEPLOYER, action="put_blob"),
+        summary="Upload a blob under its digest",
+        tag="deploys",
+        status=201,
+        body=BodyKind.RAW,
+        body_media=("application/octet-stream",),
+        body_bytes_max=BLOB_BYTES_MAX,
+        errors=(PayloadTooLargeError, StoreFullError),
+        variables={"digest": "`sha256:` and 64 hex digits"},
+        reply_media="",
+        other_statuses={200: "The blob already existed"},
+    )
+    async def put_blob(self, call: Call[NoQuery, NoBody]) -> Response:
+        is_new = await self.operations.put_blob(_digest(call), call.request.chunks(BLOB_BYTES_MAX))
+        return Response(status=201 if is_new else 200)
+
+    @route(
+        "HEAD",
+        "/v1/blobs/{digest}",
+        Permission(DEPLOYER),
+        summary="Check whether the node has a blob",
+        tag="deploys",
+        errors=(NotFoundError,),
+        variables={"digest": "`sha256:` and 64 hex digits"},
+        reply_media="",
+    )
+    async def find_blob(self, call: Call[NoQuery, NoBody]) -> Response:
+        digest = _digest(call)
+        if not self.operations.has_blob(digest):
+            raise NotFoundError(f"blob {digest} not found on this node")
+        return Response()
+
+    @route(
+        "POST",
+        "/v1/builds",
+        Permission(DEPLOYER, Scope.SPECS, action="build_image", is_audited_here=True),
+        summary="Build an image from a tar archive; the last line contains `image` or `error`",
+        tag="deploys",
+        reply_media=NDJSON,
+        query=BuildQuery,
+        body=BodyKind.RAW,
+        body_media=BUILD_MEDIA_TYPES,
+        body_bytes_max=BUILD_BYTES_MAX,
+        errors=(RuntimeFailedError, RuntimeUnavailableError, PayloadTooLargeError, UnsupportedMediaTypeError),
+    )
+    async def build_image(self, call: Call[BuildQuery, NoBody]) -> StreamResponse:
+        """Stream the build output, then the image name or the error."""
+        order, tar = await read_build_request(call)
+        return lines_response(self._build(tar, order))
+
+    @contextlib.asynccontextmanager
+    async def _build(self, tar: AsyncIterator[bytes], order: ImageBuild) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        async with (
+            self.operations.build(tar, order) as lines,
+            aclosing(_build_lines(lines, order.tag)) as pieces,
+        ):
+            yield pieces
+
+
+async def _build_lines(lines: AsyncIterator[str], tag: str) -> AsyncGenerator[bytes, None]:
+    try:
+        async for line in lines:
+            yield msgspec.json.encode({"line": line}) + b"\n"
+    except OrcaError as error:
+        yield error_line(error)
+    else:
+        yield msgspec.json.encode({"image": tag}) + b"\n"
+
+
+def _digest(call: Call[Any, Any]) -> BlobDigest:
+    text = call.path["digest"]
+    if _DIGEST.fullmatch(text) is None:
+        raise InvalidRequestError(f"invalid digest {text[:80]!r}: must be sha256: followed by 64 lower-case hex digits")
+    return BlobDigest(text)
+
+
+async def _read_specs(call: Call[SpecsQuery, NoBody]) -> tuple[DeployRequest, dict[BlobDigest, bytes]]:
+    """Parse the specs from a JSON body or a service file."""
+    media = check_content_type(call.request, SPECS_MEDIA)
+    content = await call.request.read(JSON_BYTES_MAX)
+    if media == JSON:
+        if call.query.project is not None:
+            raise InvalidRequestError(
+                "query parameter 'project' applies only to TOML and YAML; in JSON each spec names its project"
+            )
+        return await decode_json(content, DeployRequest), {}
+    filename = "service.toml" if media == TOML else "compose.yaml"
+    loaded = await trio.to_thread.run_sync(partial(_load, content, filename, call.query.project))
+    if loaded.builds:
+        raise InvalidRequestError(
+            "the file builds images, but the request does not include their build contexts",
+            hint="use `orca deploy`, or build with POST /v1/builds first and reference the image in the file",
+        )
+    return DeployRequest(specs=loaded.specs, secrets=loaded.secrets), loaded.blobs
+
+
+def _load(content: bytes, filename: str, project: ProjectName | None) -> "LoadedFile":
+    from orca.specs.text_loader import load_text  # imported lazily: the parsers take 2.5 MB that most nodes never need
+
+    return load_text(content, filename=filename, project=project)
+
+
+def _check_projects(caller: Caller, request: DeployRequest) -> None:
+    """Reject the whole deploy if any part reaches another project, directly or through host access."""
+    for project in dict.fromkeys(spec.project for spec in request.specs):
+        caller.check_project(project)
+    for spec in request.specs:
+        check_confined(caller, spec)
+    check_secrets(caller, request.secrets)
+
+
+class _Once(AsyncIterator[bytes]):
+    """An iterator that yields one chunk."""
+
+    def __init__(self, content: bytes) -> None:
+        self._content: bytes | None = content
+
+    async def __anext__(self) -> bytes:
+        content, self._content = self._content, None
+        if content is None:
+            raise StopAsyncIteration
+        return content

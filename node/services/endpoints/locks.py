@@ -1,0 +1,71 @@
+"""Deploy locks: `/v1/locks`."""
+
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.query_param_types import ReleaseQuery
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.services.deploy_locks import Locks
+from orca.errors import (
+    ConflictError,
+    InvalidRequestError,
+)
+from orca.model.ids import ProjectName
+from orca.model.lock_view import LockRequest, LocksReply
+
+_PROJECT: Final = {"project": "Project whose deploys are locked"}
+
+
+@dataclass(frozen=True)
+class LockEndpoints:
+    """Routes that manage deploy locks."""
+
+    locks: Locks
+
+    @route(
+        "GET",
+        "/v1/locks",
+        Permission(VIEWER, Scope.LIST),
+        summary="List deploy locks",
+        tag="deploys",
+        reply=LocksReply,
+    )
+    async def list_locks(self, call: Call[NoQuery, NoBody]) -> LocksReply:
+        reply = self.locks.list()
+        return msgspec.structs.replace(
+            reply, locks=tuple(one for one in reply.locks if call.caller.can_access(one.project))
+        )
+
+    @route(
+        "POST",
+        "/v1/locks",
+        Permission(DEPLOYER, Scope.SPECS, action="acquire_lock"),
+        summary="Lock projects against deploys that lack the lock ID",
+        tag="deploys",
+        reply=LocksReply,
+        body=BodyKind.JSON,
+        request=LockRequest,
+        errors=(ConflictError, InvalidRequestError, *WRITE_ERRORS),
+    )
+    async def acquire(self, call: Call[NoQuery, LockRequest]) -> LocksReply:
+        for project in call.body.projects:
+            call.caller.check_project(project)
+        return await self.locks.acquire(call.body, by=call.author)
+
+    @route(
+        "DELETE",
+        "/v1/locks/{project}",
+        Permission(DEPLOYER, Scope.PATH, action="release_lock"),
+        summary="Release a project's deploy lock",
+        tag="deploys",
+        reply=LocksReply,
+        query=ReleaseQuery,
+        errors=CHANGE_ERRORS,
+        variables=_PROJECT,
+    )
+    async def release(self, call: Call[ReleaseQuery, NoBody]) -> LocksReply:
+        query = call.query
+        return await self.locks.release(ProjectName(call.path["project"]), query.id, query.request_id, by=call.author)

@@ -1,0 +1,119 @@
+"""`GET /v1/ready`: wait until every live node routes to the ready replicas of some services.
+
+A replica becomes ready on its own node, and the others learn of it by gossip, usually within half a second. A client
+that has just deployed needs to know when every node serves the new replicas, so the node that it calls asks the others.
+This causes no traffic at other times.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import trio
+
+from node.api.caller import Caller
+from node.api.peer_client import PeerClients
+from node.api.permissions import VIEWER, Permission, Scope
+from node.api.query_param_types import READY_COPIES_MAX, ReadyQuery
+from node.api.routing import Call, NoBody, route
+from node.cluster.membership import Membership
+from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state_freshness import StateReader
+from node.services.queries import ServiceQueries
+from orca.errors import (
+    NodeUnreachableError,
+    NotFoundError,
+    OrcaError,
+)
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import NodeSilence, ReadyReply
+from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.member_view import MemberState
+
+GRACE_S: Final = 1.0
+"""Extra time for a node to respond that it does not know the replicas yet."""
+_LIVE_STATES: Final = frozenset({MemberState.ALIVE, MemberState.SUSPECT})
+
+
+@dataclass(frozen=True)
+class ReadinessEndpoints:
+    """The route that waits for readiness to propagate."""
+
+    queries: ServiceQueries
+    observed: WatchedObservedTable
+    membership: Membership
+    reader: StateReader
+
+    @route(
+        "GET",
+        "/v1/ready",
+        Permission(VIEWER, Scope.LIST),
+        summary="Wait until every live node routes to the ready replicas of the given services",
+        tag="services",
+        reply=ReadyReply,
+        query=ReadyQuery,
+    )
+    async def await_ready(self, call: Call[ReadyQuery, NoBody]) -> ReadyReply:
+        """Respond as soon as all nodes know the replicas, or at the timeout with the nodes that do not."""
+        query = call.query
+        if query.copy or call.far is None:
+            copies = query.copy or await self._ready_replicas(call.caller, query.service)
+            return ReadyReply(observation=self.reader.observation(), unknown=await self._wait_for(call, copies))
+        copies = await self._ready_replicas(call.caller, query.service)
+        silent = await self._ask_others(call, call.far, copies) if copies else []
+        return ReadyReply(observation=self.reader.observation(), silent=tuple(sorted(silent, key=lambda one: one.name)))
+
+    async def _ready_replicas(self, caller: Caller, services: Sequence[ServiceId]) -> tuple[AllocationId, ...]:
+        """Return the replicas that this node routes to."""
+        reply = await self.queries.services(only=tuple(services))
+        return tuple(
+            copy.id
+            for service in reply.services
+            if caller.can_access(service.project)
+            for copy in service.allocations
+            if copy.is_ready and copy.desired is DesiredStatus.RUNNING
+        )
+
+    async def _wait_for(self, call: Call[ReadyQuery, Any], copies: Sequence[AllocationId]) -> tuple[AllocationId, ...]:
+        """Return the `copies` that this node has not seen ready by the timeout."""
+        missing = tuple(copies)
+        with trio.move_on_after(call.query.within_ms / 1000):
+            while True:
+                seen = self.observed.changes
+                known = frozenset(await self._ready_replicas(call.caller, call.query.service))
+                missing = tuple(copy for copy in copies if copy not in known)
+                if not missing:
+                    break
+                await self.observed.wait_change(seen)
+        return missing
+
+    async def _ask_others(
+        self, call: Call[ReadyQuery, Any], far: PeerClients, copies: Sequence[AllocationId]
+    ) -> list[NodeSilence]:
+        """Return the live nodes that do not confirm `copies` in time."""
+        query, within_s = call.query, call.query.within_ms / 1000
+        silent: list[NodeSilence] = []
+
+        async def ask(node: NodeId) -> None:
+            try:
+                with trio.fail_after(within_s + GRACE_S):
+                    for start in range(0, len(copies), READY_COPIES_MAX):
+                        some = copies[start : start + READY_COPIES_MAX]
+                        async with far.client(node, call.caller) as client:
+                            reply = await client.ready(query.service, within_s=within_s, copies=some)
+                        if reply.unknown:
+                            raise NotFoundError(
+                                f"it has not yet seen {len(reply.unknown)} of the replicas become ready"
+                            )
+            except OrcaError as error:
+                silent.append(far.unreachable(node, error))
+            except trio.TooSlowError:
+                silent.append(
+                    far.unreachable(node, NodeUnreachableError(f"no response within {within_s + GRACE_S:g}s"))
+                )
+
+        async with trio.open_nursery() as nursery:
+            for member in self.membership.members():
+                if member.id is not None and not member.is_observer and member.state in _LIVE_STATES:
+                    nursery.start_soon(ask, member.id)
+        return silent

@@ -1,0 +1,220 @@
+"""Read and change services: `/v1/status`, `/v1/services` and `/v1/allocations`."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.query_param_types import AllocationsQuery, ReadQuery, RemoveQuery, ServicesQuery
+from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.cluster.membership import Membership
+from node.services.operations import ServiceOperations
+from node.services.queries import ServiceQueries
+from node.workloads.stale_status import known_nodes, mark_replicas, mark_services, seen_by
+from orca.errors import (
+    InvalidRequestError,
+    NotFoundError,
+    QuotaExceededError,
+)
+from orca.model.core_api_view import (
+    AllocationsReply,
+    ChangeReply,
+    ChangeRequest,
+    HistoryReply,
+    NodeView,
+    RollbackRequest,
+    ScaleRequest,
+    ServiceReply,
+    ServicesReply,
+    StatusReply,
+)
+from orca.model.ids import ProjectName, ServiceId, ServiceName, service_id
+from orca.model.options_for_older_nodes import for_released_client
+from orca.model.route_view import MaintenanceRequest
+
+_NAMED: Final[Mapping[str, str]] = {"project": "Project name", "name": "Service name"}
+_SERVICE: Final = "/v1/services/{project}/{name}"
+
+
+def _action(
+    name: str,
+    action: str,
+    summary: str,
+    request: type[msgspec.Struct] = ChangeRequest,
+    body: BodyKind = BodyKind.JSON_OR_EMPTY,
+) -> route:
+    """Declare `POST /v1/services/{project}/{name}/NAME`, which is audited as `action`."""
+    return route(
+        "POST",
+        f"{_SERVICE}/{name}",
+        Permission(DEPLOYER, Scope.PATH, action=action),
+        summary=summary,
+        tag="services",
+        reply=ChangeReply,
+        body=body,
+        request=request,
+        errors=(QuotaExceededError, *CHANGE_ERRORS),
+        variables=_NAMED,
+    )
+
+
+@dataclass(frozen=True)
+class ServiceEndpoints:
+    """Routes that read, scale, stop, roll back and remove services."""
+
+    queries: ServiceQueries
+    operations: ServiceOperations
+    membership: Membership
+
+    @route(
+        "GET",
+        "/v1/status",
+        Permission(VIEWER, Scope.LIST),
+        summary="Get an overview of nodes, services and the leader",
+        tag="cluster",
+        reply=StatusReply,
+        query=ReadQuery,
+    )
+    async def show_status(self, call: Call[ReadQuery, NoBody]) -> StatusReply:
+        reply = seen_by(call.caller, self.membership.members(), await self.queries.status())
+        return msgspec.structs.replace(
+            reply, locks=tuple(one for one in reply.locks if call.caller.can_access(one.project))
+        )
+
+    @route("GET", "/v1/node", Permission(VIEWER), summary="Get this node", tag="cluster", reply=NodeView)
+    async def show_node(self, call: Call[NoQuery, NoBody]) -> NodeView:
+        return self.queries.node()
+
+    @route(
+        "GET",
+        "/v1/services",
+        Permission(VIEWER, Scope.LIST),
+        summary="List services with their replicas",
+        tag="services",
+        reply=ServicesReply,
+        query=ServicesQuery,
+    )
+    async def list_services(self, call: Call[ServicesQuery, NoBody]) -> ServicesReply:
+        return seen_by(call.caller, self.membership.members(), await self.queries.services(call.query.project))
+
+    @route(
+        "GET",
+        _SERVICE,
+        Permission(VIEWER, Scope.PATH),
+        summary="Get a service with its replicas and spec",
+        tag="services",
+        reply=ServiceReply,
+        errors=(NotFoundError,),
+        variables=_NAMED,
+        query=ReadQuery,
+    )
+    async def show_service(self, call: Call[ReadQuery, NoBody]) -> ServiceReply:
+        reply = self.queries.service(_service(call))
+        (marked,) = mark_services((reply.service,), known_nodes(self.membership.members()))
+        # The client of 0.1.0 rejects a spec with unknown fields, which nearly every Compose service has. Unlike later
+        # clients and other HTTP libraries, it sends none of these headers.
+        is_strict = not any(map(call.request.header, ("user-agent", "accept", "accept-encoding")))
+        spec = for_released_client(reply.spec) if is_strict else reply.spec
+        return msgspec.structs.replace(reply, service=marked, spec=spec)
+
+    @route(
+        "GET",
+        f"{_SERVICE}/history",
+        Permission(VIEWER, Scope.PATH),
+        summary="List a service's revisions, newest first",
+        tag="services",
+        reply=HistoryReply,
+        errors=(NotFoundError,),
+        variables=_NAMED,
+        query=ReadQuery,
+    )
+    async def show_history(self, call: Call[ReadQuery, NoBody]) -> HistoryReply:
+        return self.queries.history(_service(call))
+
+    @route(
+        "GET",
+        "/v1/allocations",
+        Permission(VIEWER, Scope.LIST),
+        summary="List replicas by service and slot",
+        tag="allocations",
+        reply=AllocationsReply,
+        query=AllocationsQuery,
+        errors=(NotFoundError,),
+    )
+    async def list_allocations(self, call: Call[AllocationsQuery, NoBody]) -> AllocationsReply:
+        reply = await self.queries.allocations(call.query.service)
+        kept = tuple(one for one in reply.allocations if call.caller.can_access_service(one.service))
+        marked = mark_replicas(kept, known_nodes(self.membership.members()))
+        return msgspec.structs.replace(reply, allocations=marked)
+
+    @_action("scale", "scale_service", "Set the number of replicas", ScaleRequest, BodyKind.JSON)
+    async def scale(self, call: Call[NoQuery, ScaleRequest]) -> ChangeReply:
+        if call.body.replicas < 0:
+            raise InvalidRequestError(f"invalid replica count {call.body.replicas}: must be 0 or more")
+        return await self.operations.scale(_service(call), call.body, by=call.author)
+
+    @_action("stop", "stop_service", "Stop all replicas and keep the service")
+    async def stop(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.stop(_service(call), call.body, by=call.author)
+
+    @_action("start", "start_service", "Start a stopped service")
+    async def start(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.start(_service(call), call.body, by=call.author)
+
+    @_action("accept-empty", "accept_empty_volumes", "Give up lost volumes and start the service without their data")
+    async def accept_empty(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.accept_empty(_service(call), call.body, by=call.author)
+
+    @_action("restart", "restart_service", "Replace all replicas")
+    async def restart(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.restart(_service(call), call.body, by=call.author)
+
+    @_action("promote", "promote_service", "Promote a canary or blue-green revision")
+    async def promote(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.promote(_service(call), call.body, by=call.author)
+
+    @_action("pause", "pause_service", "Pause the rollout")
+    async def pause_rollout(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.pause(_service(call), call.body, by=call.author)
+
+    @_action("resume", "resume_service", "Resume a paused rollout")
+    async def resume_rollout(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.resume(_service(call), call.body, by=call.author)
+
+    @_action(
+        "maintenance/begin", "begin_maintenance", "Serve a maintenance page instead of the service", MaintenanceRequest
+    )
+    async def begin_maintenance(self, call: Call[NoQuery, MaintenanceRequest]) -> ChangeReply:
+        return await self.operations.begin_maintenance(_service(call), call.body, by=call.author)
+
+    @_action("maintenance/end", "end_maintenance", "End maintenance mode")
+    async def end_maintenance(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.end_maintenance(_service(call), call.body, by=call.author)
+
+    @_action("rollback", "rollback_service", "Roll back to an earlier revision", RollbackRequest)
+    async def rollback(self, call: Call[NoQuery, RollbackRequest]) -> ChangeReply:
+        return await self.operations.rollback(_service(call), call.body, by=call.author)
+
+    @route(
+        "DELETE",
+        _SERVICE,
+        Permission(DEPLOYER, Scope.PATH, action="remove_service"),
+        summary="Remove a service and its replicas",
+        tag="services",
+        reply=ChangeReply,
+        query=RemoveQuery,
+        errors=CHANGE_ERRORS,
+        variables=_NAMED,
+    )
+    async def remove(self, call: Call[RemoveQuery, NoBody]) -> ChangeReply:
+        request = ChangeRequest(request_id=call.query.request_id)
+        return await self.operations.remove(_service(call), request, by=call.author)
+
+
+def _service(call: Call[Any, Any]) -> ServiceId:
+    project, name = call.path["project"], call.path["name"]
+    if "/" in project or "/" in name:
+        raise InvalidRequestError(f"invalid service {project}/{name}: names cannot contain a slash")
+    return service_id(ProjectName(project), ServiceName(name))

@@ -1,0 +1,66 @@
+"""`GET /v1/watch`: stream services as they change."""
+
+from collections.abc import AsyncGenerator
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import trio
+
+from node.api.caller import Caller
+from node.api.permissions import VIEWER, Permission, Scope
+from node.api.query_param_types import WatchQuery
+from node.api.routing import Call, NoBody, route
+from node.api.streaming_responses import KEEP_ALIVE, SSE, sse_message, sse_response, wait_or_keep_alive
+from node.cluster.membership import Membership
+from node.core.observed_state_watch import WatchedObservedTable
+from node.services.queries import ServiceQueries
+from node.workloads.stale_status import seen_by, without_ages
+from orca.http import StreamResponse
+from orca.model.core_api_view import ServicesReply, ServiceView
+from orca.model.ids import ServiceId
+
+PAUSE_S: Final = 0.1
+"""Faster changes are coalesced, to at most about ten updates a second."""
+
+
+@dataclass(frozen=True)
+class WatchEndpoints:
+    """The route that streams service changes."""
+
+    queries: ServiceQueries
+    observed: WatchedObservedTable
+    membership: Membership
+
+    @route(
+        "GET",
+        "/v1/watch",
+        Permission(VIEWER, Scope.LIST),
+        summary="Stream services as they change",
+        tag="services",
+        reply=ServicesReply,
+        reply_media=SSE,
+        query=WatchQuery,
+    )
+    async def watch_services(self, call: Call[WatchQuery, NoBody]) -> StreamResponse:
+        """Services that do not exist are omitted from the stream."""
+        return sse_response(partial(self._services, call.caller, call.query.service))
+
+    async def _services(self, caller: Caller, only: tuple[ServiceId, ...]) -> AsyncGenerator[bytes, None]:
+        told: tuple[ServiceView, ...] | None = None
+        seen = self.observed.changes
+        said_at = trio.current_time()
+        while True:
+            reply = seen_by(caller, self.membership.members(), await self.queries.services(only=only))
+            shown = without_ages(reply.services)
+            if shown != told:
+                told = shown
+                yield sse_message("services", reply)
+                said_at = trio.current_time()
+            await trio.sleep(PAUSE_S)
+            changed = await wait_or_keep_alive(partial(self.observed.wait_change, seen), said_at)
+            if changed is None:
+                yield KEEP_ALIVE
+                said_at = trio.current_time()
+            else:
+                seen = changed

@@ -1,0 +1,123 @@
+"""Webhook management: `/v1/webhooks`. Git hosts call `node.services.git.webhook_listener` instead."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.query_param_types import EndQuery
+from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.cluster.endpoints.secrets import forward_to_member
+from node.cluster.secrets import SecretControl
+from node.core.proposer import Proposer
+from node.core.state_freshness import StateReader
+from node.services.git.webhook_management import WebhookService
+from orca.errors import (
+    InvalidRequestError,
+    NotFoundError,
+)
+from orca.model.ids import RequestId, WebhookId
+from orca.model.webhook_view import WebhookRequest, WebhooksReply, webhook_secret
+
+_WEBHOOK: Final = {"webhook": "Webhook name"}
+
+
+@dataclass(frozen=True)
+class WebhookEndpoints:
+    """Routes that manage git webhooks."""
+
+    webhooks: WebhookService
+    check_branch: Callable[[WebhookId], None]
+    secrets: SecretControl
+    proposer: Proposer
+    reader: StateReader
+
+    @route(
+        "GET",
+        "/v1/webhooks",
+        Permission(VIEWER, Scope.LIST),
+        summary="List webhooks, without their secrets",
+        tag="deploys",
+        reply=WebhooksReply,
+    )
+    async def list_webhooks(self, call: Call[NoQuery, NoBody]) -> WebhooksReply:
+        reply = self.webhooks.list()
+        return msgspec.structs.replace(
+            reply, webhooks=tuple(one for one in reply.webhooks if call.caller.can_access(one.project))
+        )
+
+    @route(
+        "PUT",
+        "/v1/webhooks/{webhook}",
+        Permission(DEPLOYER, Scope.SPECS, action="create_webhook"),
+        summary="Create a webhook that deploys a branch when it is pushed",
+        tag="deploys",
+        reply=WebhooksReply,
+        body=BodyKind.JSON,
+        request=WebhookRequest,
+        errors=(InvalidRequestError, *CHANGE_ERRORS),
+        variables=_WEBHOOK,
+    )
+    async def create_webhook(self, call: Call[NoQuery, WebhookRequest]) -> WebhooksReply:
+        """The secret is stored first, so a webhook never exists without one."""
+        request, webhook = call.body, WebhookId(call.path["webhook"])
+        call.caller.check_project(request.project)
+        self.webhooks.check(webhook, request, call.caller.can_access)
+        reply = await forward_to_member(
+            call, self.secrets, lambda member: member.about_webhooks.create(webhook, request)
+        )
+        if reply is not None:
+            return reply
+        request_id = self.proposer.request_id(request.request_id)
+        value = {webhook_secret(request.project, webhook): request.secret.encode()}
+        async with self.webhooks.creating:
+            await (
+                self.reader.catch_up()
+            )  # another node may just have created this name, whose secret this would overwrite
+            if self.webhooks.is_new(webhook, request):
+                await self.secrets.set(value, request_id=RequestId(f"{request_id}/secret"), by=call.author)
+            return await self.webhooks.create(webhook, request, call.caller.projects, by=call.author)
+
+    @route(
+        "POST",
+        "/v1/webhooks/{webhook}/run",
+        Permission(DEPLOYER, Scope.COPY, action="run_webhook", is_audited_here=True),
+        summary="Trigger a webhook: deploy its branch if it has changed",
+        tag="deploys",
+        status=202,
+        reply=WebhooksReply,
+        errors=(NotFoundError,),
+        variables=_WEBHOOK,
+    )
+    async def run_webhook(self, call: Call[NoQuery, NoBody]) -> WebhooksReply:
+        webhook = self._name(call)
+        self.check_branch(webhook)
+        reply = self.webhooks.list()
+        return msgspec.structs.replace(reply, webhooks=tuple(one for one in reply.webhooks if one.id == webhook))
+
+    @route(
+        "DELETE",
+        "/v1/webhooks/{webhook}",
+        Permission(DEPLOYER, Scope.COPY, action="remove_webhook"),
+        summary="Remove a webhook",
+        tag="deploys",
+        reply=WebhooksReply,
+        query=EndQuery,
+        errors=CHANGE_ERRORS,
+        variables=_WEBHOOK,
+    )
+    async def remove_webhook(self, call: Call[EndQuery, NoBody]) -> WebhooksReply:
+        """Also remove its secret."""
+        webhook = self._name(call)
+        request_id = self.proposer.request_id(call.query.request_id)
+        reply = await self.webhooks.remove(webhook, request_id, by=call.author)
+        secrets = tuple(webhook_secret(one.project, webhook) for one in reply.webhooks)
+        if secrets:
+            await self.secrets.remove(secrets, request_id=RequestId(f"{request_id}/secret"), by=call.author)
+        return reply
+
+    def _name(self, call: Call[Any, Any]) -> WebhookId:
+        """Return the webhook in the path, if it is in one of the caller's projects."""
+        return self.webhooks.find(WebhookId(call.path["webhook"]), call.caller.can_access).id

@@ -1,0 +1,107 @@
+"""Fetch the head of a branch from a git host and deploy it like a push."""
+
+import re
+import subprocess
+import sys
+from base64 import b64encode
+from typing import Final
+
+import trio
+
+from node.api.caller import Caller
+from node.services.git.git_runner import PROGRAM
+from node.services.git.push_receiver import PUSH_S, PushReceiver
+from orca.errors import DeployFailedError, InvalidRequestError, NotDeliveredError
+from orca.model.ids import ProjectName
+from orca.model.units import format_duration
+
+FETCH_S: Final = 300.0
+MESSAGE_CHARACTERS_MAX: Final = 500
+_FETCHED: Final = "refs/heads/fetched"
+_BRANCH: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_./-]{0,200}")
+_ADDRESS: Final = re.compile(r"https?://[!-?A-~]{1,900}")
+"""Printable ASCII without `@`."""
+
+
+def check_source(address: str, branch: str) -> None:
+    """Raise InvalidRequestError for an invalid source. Only HTTP(S) is allowed: other schemes reach local files."""
+    if _ADDRESS.fullmatch(address) is None:
+        raise InvalidRequestError(
+            f"invalid repository URL {address[:200]!r}: must be https://HOST/PATH in ASCII, without credentials",
+            hint="store the password or token in a secret and pass its name with --credentials",
+        )
+    if _BRANCH.fullmatch(branch) is None or ".." in branch:
+        raise InvalidRequestError(f"invalid branch name {branch[:80]!r}")
+
+
+class RemoteBranch:
+    """A branch on a git host. `name` is the local repository's name; `credentials` may be empty."""
+
+    def __init__(self, desk: PushReceiver, name: str, address: str, branch: str, credentials: str) -> None:
+        self._receiver = desk
+        self._name = name
+        self._address = address
+        self._branch = branch
+        self._credentials = credentials
+
+    async def fetch(self) -> str:
+        """Fetch the branch and return its head commit. Raises NotDeliveredError with git's message."""
+        environ = self._receiver.git.environ(
+            self._name, {"GIT_ALLOW_PROTOCOL": "http:https", **self._credentials_env()}
+        )
+        repository = str(await self._receiver.repository(self._name))
+        refs = f"+refs/heads/{self._branch}:{_FETCHED}"
+        words = ("--git-dir", repository, "fetch", "--quiet", "--depth=1", "--no-tags", "--", self._address, refs)
+        done: subprocess.CompletedProcess[bytes] | None = None
+        with trio.move_on_after(FETCH_S):
+            done = await trio.run_process(
+                self._receiver.git.command(*words), env=environ, capture_stderr=True, check=False
+            )
+        what = f"cannot fetch {self._branch} from {self._address}"
+        if done is None:
+            raise NotDeliveredError(f"{what}: timed out after {format_duration(FETCH_S)}")
+        if done.returncode:
+            said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise NotDeliveredError(f"{what}: {said[:MESSAGE_CHARACTERS_MAX]}")
+        command = self._receiver.git.command("--git-dir", repository, "rev-parse", _FETCHED)
+        return (await trio.run_process(command, env=environ, capture_stdout=True)).stdout.decode().strip()
+
+    def _credentials_env(self) -> dict[str, str]:
+        """Return the credentials as environment variables, because every local user can see command lines."""
+        if not self._credentials:
+            return {}
+        pair = self._credentials if ":" in self._credentials else f"oauth2:{self._credentials}"
+        return {
+            "GIT_CONFIG_COUNT": "1",
+            "GIT_CONFIG_KEY_0": "http.extraHeader",
+            "GIT_CONFIG_VALUE_0": f"Authorization: Basic {b64encode(pair.encode()).decode()}",
+        }
+
+    async def deploy(self, commit: str, project: ProjectName, caller: Caller, *, prune: bool) -> None:
+        """Deploy the fetched `commit` as if it were pushed. Raises DeployFailedError with the reason."""
+        repository = str(await self._receiver.repository(self._name))
+        done: subprocess.CompletedProcess[bytes] | None = None
+        async with self._receiver.workspace(project, caller) as (_, more):
+            options = {"GIT_PUSH_OPTION_COUNT": "1", "GIT_PUSH_OPTION_0": "prune"} if prune else {}
+            with trio.move_on_after(PUSH_S):
+                done = await trio.run_process(
+                    [sys.executable, "-P", "-m", PROGRAM],
+                    stdin=f"{commit} {commit} refs/heads/main\n".encode(),
+                    env=self._receiver.git.environ(self._name, {**more, **options, "GIT_DIR": repository}),
+                    capture_stdout=True,
+                    stderr=subprocess.STDOUT,
+                    check=False,
+                )
+        if done is None:
+            raise DeployFailedError(f"timed out after {format_duration(PUSH_S)}")
+        if done.returncode:
+            raise DeployFailedError(failure_reason(done.stdout.decode(errors="replace")))
+
+
+def failure_reason(said: str) -> str:
+    """Extract the reason from a failed deploy's output: everything from the first error, on one line."""
+    lines = [line.strip() for line in said.splitlines() if line.strip() and not line.startswith("hint: ")]
+    start = next((number for number, line in enumerate(lines) if line.startswith("error: ")), max(len(lines) - 1, 0))
+    return (
+        "; ".join(lines[start:]).removeprefix("error: ")[:MESSAGE_CHARACTERS_MAX] or "the deploy exited without output"
+    )

@@ -1,0 +1,87 @@
+"""Run the installed git with the environment, settings and hooks that pushes need."""
+
+import os
+import shutil
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from orca.errors import NotAvailableError
+
+PROGRAM: Final = "orca.cli.git_hook"
+_HOOKS: Final = {
+    "pre-receive": f'#!/bin/sh\nexec "$ORCA_PYTHON" -P -m {PROGRAM}\n',
+    # Keep the commit, so that the next push need not resend it, but delete its ref; see the package docstring.
+    "post-receive": """#!/bin/sh
+while read -r _ new ref; do
+  case $ref in refs/heads/*) git update-ref refs/deployed "$new" ;; esac
+  git update-ref -d "refs/namespaces/$GIT_NAMESPACE/$ref"
+done
+""",
+}
+
+
+class Git:
+    """Runs git on the repositories under `path`, which accept packs of up to `pack_bytes_max` bytes."""
+
+    def __init__(self, path: Path, pack_bytes_max: int) -> None:
+        self._path = path
+        self._hooks = path / "hooks"
+        self._settings = {
+            "core.hooksPath": str(self._hooks),
+            "gc.autoDetach": "false",  # leave no process running after the push
+            "gc.pruneExpire": "now",
+            "receive.advertisePushOptions": "true",
+            "receive.maxInputSize": str(pack_bytes_max),
+            "receive.shallowUpdate": "true",  # CI systems push from shallow clones
+        }
+
+    def command(self, *words: str) -> list[str]:
+        """Return the command line for git with these arguments. Raises NotAvailableError if git is missing."""
+        program = shutil.which("git")
+        if program is None:
+            raise NotAvailableError(
+                "cannot accept pushes: git is not installed on this node",
+                hint="install git on the node, or use `orca deploy`",
+            )
+        settings = [part for name, value in self._settings.items() for part in ("-c", f"{name}={value}")]
+        return [program, *settings, *words]
+
+    def environ(self, namespace: str, more: Mapping[str, str] | None = None) -> dict[str, str]:
+        """Return an environment that ignores the host's git configuration and confines refs to `namespace`."""
+        return {
+            "PATH": os.environ.get("PATH", os.defpath),
+            "LC_ALL": "C.UTF-8",
+            "GIT_ATTR_NOSYSTEM": "1",
+            "GIT_CONFIG_GLOBAL": os.devnull,
+            "GIT_CONFIG_NOSYSTEM": "1",
+            "GIT_NAMESPACE": namespace,
+            "GIT_TERMINAL_PROMPT": "0",
+            "ORCA_PYTHON": sys.executable,
+            "PYTHONUNBUFFERED": "1",
+            **(more or {}),
+        }
+
+    async def repository(self, name: str) -> Path:
+        """Return the bare repository `name`, creating it if necessary."""
+        repository = self._path / f"{name}.git"
+        await trio.to_thread.run_sync(self._write_hooks)
+        if not (repository / "HEAD").exists():
+            await trio.run_process(
+                self.command("init", "--quiet", "--bare", "--template=", "--initial-branch=main", str(repository)),
+                env=self.environ(name),
+                capture_stderr=True,
+            )
+        os.utime(repository)
+        return repository
+
+    def _write_hooks(self) -> None:
+        self._hooks.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for name, text in _HOOKS.items():
+            hook = self._hooks / name
+            if not hook.exists() or hook.read_text() != text:
+                hook.write_text(text)
+                hook.chmod(0o700)

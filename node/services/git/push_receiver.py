@@ -1,0 +1,208 @@
+"""Receive pushes: limit their concurrency, run `git receive-pack` and clean up."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from pathlib import Path
+from typing import Final, Protocol
+
+import trio
+
+from node.api.caller import Caller
+from node.services.git.git_runner import Git
+from node.services.git.pkt_line import fatal_error_packet
+from orca.clock_rng_ids import IdSource
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
+from orca.model.ids import ProjectName
+from orca.model.units import format_duration
+
+PUSHES_MAX: Final = 4
+PUSH_S: Final = 3600.0
+"""Timeout from the last byte of a push to the end of its deploy."""
+END_S: Final = 5.0
+CHUNK_BYTES: Final = 2**16
+STDERR_BYTES: Final = 2**12
+UNUSED_S: Final = 30 * 86_400.0
+"""A repository unused for this long is deleted, since its project may be gone."""
+_PROJECT: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
+_NO_NAMESPACE: Final = "none"
+
+
+class ServeAs(Protocol):
+    """Serves the API on a unix socket as a given caller; see `Api.serve_as`."""
+
+    async def __call__(
+        self, caller: Caller, path: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        """Serve until cancelled."""
+        ...
+
+
+class PushReceiver:
+    """Receives pushes into this node's repositories."""
+
+    def __init__(self, path: Path, ids: IdSource, serve_as: ServeAs, *, pack_bytes_max: int) -> None:
+        self._path = path
+        self._ids = ids
+        self._serve_as = serve_as
+        self.git = Git(path, pack_bytes_max)
+        self._busy: set[ProjectName] = set()
+        self._tidying = trio.Lock()
+        self._is_tidy = False
+        self.body_bytes_max = 2 * pack_bytes_max + 2**20
+        """Higher than git's own limit, so that git reports an oversized pack itself."""
+
+    async def advertise(self, project: ProjectName) -> bytes:
+        """Return git's ref advertisement. Raises the errors of `receive` early, where git displays them better."""
+        self._check(project)
+        repository = await self.repository(project)
+        done = await trio.run_process(
+            self.git.command("receive-pack", "--stateless-rpc", "--advertise-refs", str(repository)),
+            env=self.git.environ(_NO_NAMESPACE),
+            capture_stdout=True,
+            capture_stderr=True,
+        )
+        return done.stdout
+
+    @asynccontextmanager
+    async def receive(
+        self, project: ProjectName, caller: Caller, body: AsyncIterator[bytes]
+    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        """Pipe `body` to git and yield its output. Leaving the context aborts the push.
+
+        Raises InvalidRequestError, NotAvailableError, or ConflictError if a push to the project is in progress.
+        """
+        self._check(project)
+        with self._reserve(project):
+            repository = await self.repository(project)
+            await trio.to_thread.run_sync(_remove, repository.glob("objects/tmp_objdir-*"))  # left by an aborted push
+            command = self.git.command("receive-pack", "--stateless-rpc", str(repository))
+            async with self.workspace(project, caller) as (folder, more):
+                environ, said = self.git.environ(f"push-{self._ids.fresh()}", more), folder / "said"
+                async with _running(command, environ, said) as process:
+                    await _feed(process, body)
+                    async with aclosing(_output(process, said)) as pieces:
+                        yield pieces
+
+    def _check(self, project: ProjectName) -> None:
+        if _PROJECT.fullmatch(project) is None:
+            raise InvalidRequestError(
+                f"invalid project name {project[:80]!r}: must be up to 63 lower-case letters, digits and inner '-'"
+            )
+        if project in self._busy:
+            raise ConflictError(
+                f"a push to {project} is already in progress on this node", hint="wait for it to finish"
+            )
+        if len(self._busy) >= PUSHES_MAX:
+            raise NotAvailableError(f"too many concurrent pushes (maximum {PUSHES_MAX})", hint="retry in a moment")
+
+    async def repository(self, name: str) -> Path:
+        """Return the repository `name`. The first call after startup cleans up after earlier pushes."""
+        async with self._tidying:
+            if not self._is_tidy:
+                await trio.to_thread.run_sync(_tidy, self._path)
+                self._is_tidy = True
+        return await self.git.repository(name)
+
+    @contextmanager
+    def _reserve(self, project: ProjectName) -> Iterator[None]:
+        self._busy.add(project)
+        try:
+            yield
+        finally:
+            self._busy.discard(project)
+
+    @asynccontextmanager
+    async def workspace(
+        self, project: ProjectName, caller: Caller
+    ) -> AsyncGenerator[tuple[Path, dict[str, str]], None]:
+        """Yield a temporary directory with an API socket for one deploy, and the hook's environment."""
+        folder = Path(tempfile.mkdtemp(prefix="push-", dir=self._path))
+        try:
+            async with trio.open_nursery() as nursery:
+                socket = str(folder / "api.sock")
+                await nursery.start(self._serve_as, caller, socket)
+                yield folder, {"ORCA_NODE": f"unix:{socket}", "ORCA_PROJECT": project, "ORCA_FOLDER": str(folder)}
+                nursery.cancel_scope.cancel()
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(_remove, (folder,))
+
+
+def _tidy(path: Path) -> None:
+    """Remove the push directories left by a crash, and unused repositories."""
+    unused_since = time.time() - UNUSED_S
+    _remove((*path.glob("push-*"), *(one for one in path.glob("*.git") if one.stat().st_mtime < unused_since)))
+
+
+def _remove(folders: Iterable[Path]) -> None:
+    for folder in folders:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+@asynccontextmanager
+async def _running(command: list[str], environ: dict[str, str], said: Path) -> AsyncGenerator[trio.Process, None]:
+    """Run a process with stderr in `said`, and kill its process group on exit."""
+    with said.open("wb") as stderr:
+        process = await trio.lowlevel.open_process(
+            command,
+            env=environ,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            start_new_session=True,
+        )
+    try:
+        yield process
+    finally:
+        with trio.CancelScope(shield=True):
+            await _terminate(process)
+
+
+async def _terminate(process: trio.Process) -> None:
+    if process.returncode is not None:
+        return
+    for number in (signal.SIGTERM, signal.SIGKILL):  # on SIGTERM git removes unaccepted objects
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, number)
+        with trio.move_on_after(END_S):
+            await process.wait()
+
+
+async def _feed(process: trio.Process, body: AsyncIterator[bytes]) -> None:
+    """Pipe `body` to git. Drain it even if git stops reading: the client reads only after it has sent everything."""
+    assert process.stdin is not None, "opened with a pipe"
+    is_wanted = True
+    async for piece in body:
+        if is_wanted:
+            try:
+                await process.stdin.send_all(piece)
+            except trio.BrokenResourceError:
+                is_wanted = False
+    await process.stdin.aclose()
+
+
+async def _output(process: trio.Process, said: Path) -> AsyncGenerator[bytes, None]:
+    """Yield git's output, then the reason for a failure that git does not report itself."""
+    assert process.stdout is not None, "opened with a pipe"
+    deadline = trio.current_time() + PUSH_S
+    while True:
+        with trio.move_on_at(deadline) as scope:
+            piece = await process.stdout.receive_some(CHUNK_BYTES)
+        if scope.cancelled_caught:
+            yield fatal_error_packet(
+                f"the push timed out after {format_duration(PUSH_S)}; check the result with `orca status`"
+            )
+            return
+        if not piece:
+            break
+        yield bytes(piece)
+    if await process.wait():
+        words = (await trio.to_thread.run_sync(said.read_bytes))[-STDERR_BYTES:].decode(errors="replace").strip()
+        yield fatal_error_packet(words.rpartition("\n")[2] or f"git exited with code {process.returncode}")

@@ -1,0 +1,149 @@
+"""Validate and commit changes to webhooks."""
+
+from collections.abc import Callable
+
+import trio
+
+from consensus.state.commands import CreateWebhook, RemoveWebhook
+from consensus.state.records import WebhookRecord
+from node.core.proposer import Proposer
+from node.core.state_freshness import StateReader
+from node.services.git.fetch_and_deploy import check_source
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.ids import ProjectName, RequestId, SecretId, WebhookId
+from orca.model.roles_and_ca_states import Author
+from orca.model.secrets import find_secret
+from orca.model.webhook_view import (
+    CALL_PATH,
+    SECRET_CHARACTERS_MIN,
+    WEBHOOK_NAME,
+    WebhookRequest,
+    WebhooksReply,
+    WebhookView,
+    webhook_secret,
+)
+
+CanAccess = Callable[[ProjectName], bool]
+"""Returns whether the caller may access a project."""
+
+
+class WebhookService:
+    """Creates, lists and removes webhooks."""
+
+    def __init__(self, proposer: Proposer, reader: StateReader) -> None:
+        self._proposer = proposer
+        self._reader = reader
+        self.creating = trio.Lock()
+        """Held from `is_new` until `create` returns; the secret is set in between."""
+
+    def list(self) -> WebhooksReply:
+        """Return all webhooks, sorted by name."""
+        return self._reply(*(one for _, one in sorted(self._proposer.state.webhooks.items())))
+
+    def find(self, webhook: WebhookId, sees: CanAccess) -> WebhookRecord:
+        """Return a webhook. Raises NotFoundError, also for one in a project that the caller cannot access."""
+        seen = {name: one for name, one in self._proposer.state.webhooks.items() if sees(one.project)}
+        if webhook not in seen:
+            raise NotFoundError(f"webhook {webhook[:80]!r} not found; available: {', '.join(sorted(seen)) or 'none'}")
+        return seen[webhook]
+
+    def check(self, webhook: WebhookId, request: WebhookRequest, sees: CanAccess) -> None:
+        """Raise InvalidRequestError for an invalid webhook. Its domain must belong to one of the caller's projects."""
+        if WEBHOOK_NAME.fullmatch(webhook) is None:
+            raise InvalidRequestError(f"invalid webhook name {webhook[:80]!r}: must consist of a-z, 0-9 and inner '-'")
+        if len(request.secret) < SECRET_CHARACTERS_MIN:
+            raise InvalidRequestError(
+                f"the secret is too short: it must have at least {SECRET_CHARACTERS_MIN} characters"
+            )
+        check_source(request.repository, request.branch)
+        specs = [one.spec for one in self._proposer.state.services.values()]
+        served = {route.domain for spec in specs for route in spec.routes}
+        own = {route.domain for spec in specs if sees(spec.project) for route in spec.routes}
+        answering = request.domain if request.domain in served else f"*.{request.domain.partition('.')[2]}"
+        if answering not in own:
+            there = ", ".join(sorted(filter(None, own))) or "none"
+            raise InvalidRequestError(
+                f"none of your services has the domain {request.domain[:200]!r}; webhooks are served over HTTPS "
+                f"only on a service's domain: {there}"
+            )
+
+    def is_new(self, webhook: WebhookId, request: WebhookRequest) -> bool:
+        """Return whether to set the secret, which a retry must not. Raises ConflictError or NotFoundError."""
+        state = self._proposer.state
+        is_repeated = request.request_id in state.requests
+        known = state.webhooks.get(webhook)
+        if known is not None and not (is_repeated and known.project == request.project):
+            raise ConflictError(f"webhook {webhook} already exists")
+        self._credentials(request)
+        return not is_repeated
+
+    def _credentials(self, request: WebhookRequest) -> SecretId | None:
+        if request.credentials is None:
+            return None
+        found = find_secret(request.project, request.credentials, self._proposer.state.secrets.__contains__)
+        if found is None:
+            raise NotFoundError(
+                f"credentials secret {request.credentials[:80]!r} not found",
+                hint=f"orca secrets set {request.project}/{request.credentials}",
+            )
+        return found
+
+    async def create(
+        self, webhook: WebhookId, request: WebhookRequest, projects: tuple[ProjectName, ...], *, by: Author
+    ) -> WebhooksReply:
+        """Create a webhook whose secret exists. `projects` are the caller's. Raises ConflictError or NotFoundError."""
+        credentials = self._credentials(request)
+        command = CreateWebhook(
+            **self._proposer.stamp(by, request.request_id),
+            webhook=webhook,
+            project=request.project,
+            repository=request.repository,
+            branch=request.branch,
+            domain=request.domain,
+            secret=webhook_secret(request.project, webhook),
+            credentials=credentials,
+            projects=projects,
+            prune=request.prune,
+        )
+        await self._proposer.commit(command)
+        made = WebhookRecord(
+            id=webhook,
+            project=command.project,
+            repository=command.repository,
+            branch=command.branch,
+            domain=command.domain,
+            secret=command.secret,
+            created_at_ms=command.at_ms,
+            created_by=command.actor,
+            credentials=credentials,
+            prune=command.prune,
+        )
+        return self._reply(self._proposer.state.webhooks.get(webhook, made))
+
+    async def remove(self, webhook: WebhookId, request_id: RequestId | None, *, by: Author) -> WebhooksReply:
+        """Remove a webhook. Raises NotFoundError."""
+        known = self._proposer.state.webhooks.get(webhook)
+        command = RemoveWebhook(
+            **self._proposer.stamp(by, request_id),
+            webhook=webhook,
+        )
+        await self._proposer.commit(command)
+        return self._reply(*(() if known is None else (known,)))
+
+    def _reply(self, *webhooks: WebhookRecord) -> WebhooksReply:
+        return WebhooksReply(observation=self._reader.observation(), webhooks=tuple(map(_view, webhooks)))
+
+
+def _view(webhook: WebhookRecord) -> WebhookView:
+    return WebhookView(
+        id=webhook.id,
+        project=webhook.project,
+        repository=webhook.repository,
+        branch=webhook.branch,
+        address=f"https://{webhook.domain}{CALL_PATH}{webhook.id}",
+        created_at_ms=webhook.created_at_ms,
+        created_by=webhook.created_by,
+        credentials=webhook.credentials,
+        prune=webhook.prune,
+        commit=webhook.commit,
+    )

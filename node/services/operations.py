@@ -1,0 +1,251 @@
+"""Deploy and change services. Each change is one Raft command and returns once that is applied."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager
+
+import msgspec
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.state.commands import (
+    BeginMaintenance,
+    Command,
+    EndMaintenance,
+    PauseService,
+    PromoteService,
+    RemoveService,
+    RestartService,
+    ResumeService,
+    ScaleService,
+    StartService,
+    StopService,
+)
+from node.cluster.secrets import SecretControl
+from node.core import request_to_command
+from node.core.observed_state_watch import WatchedObservedTable
+from node.core.proposer import Proposer
+from node.core.state_freshness import StateReader
+from node.ingress.certificates.acme_api_operations import check_public
+from node.ingress.certificates.key_pair_validation import check_pairs
+from node.store.blobs import BlobStore
+from node.workloads.images.deploy_pinning import CLUSTER, Deployer
+from node.workloads.images.setup import ImageService
+from node.workloads.storage.api_operations import StorageService
+from node.workloads.storage.bind_planner import scale_warnings
+from orca.errors import InvalidRequestError, NotAvailableError
+from orca.model.core_api_view import (
+    ChangeReply,
+    ChangeRequest,
+    DeployRequest,
+    ImageBuild,
+    RollbackRequest,
+    ScaleRequest,
+)
+from orca.model.ids import (
+    BlobDigest,
+    RequestId,
+    SecretId,
+    ServiceId,
+)
+from orca.model.plan_view import PlanReply
+from orca.model.roles_and_ca_states import Author
+from orca.model.route_view import MaintenanceRequest
+
+REPLICAS_MAX = 10_000
+_Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService
+
+
+class ServiceOperations:
+    """Validates requests, resolves images and storage, and proposes the command."""
+
+    def __init__(  # noqa: PLR0913 - a deploy touches all of these
+        self,
+        replica: ReplicaDriver,
+        proposer: Proposer,
+        reader: StateReader,
+        beliefs: WatchedObservedTable,
+        *,
+        blobs: BlobStore,
+        secrets: SecretControl,
+        images: ImageService,
+        storage: StorageService,
+    ) -> None:
+        self._replica = replica
+        self._proposer = proposer
+        self._reader = reader
+        self._observed = beliefs
+        self._blobs = blobs
+        self._secrets = secrets
+        self._images = images
+        self._storage = storage
+
+    async def plan(self, request: DeployRequest, *, deployer: Deployer = CLUSTER) -> PlanReply:
+        """Return what `deploy` would do, without changing anything. Raises InvalidSpecError."""
+        request = request_to_command.without_pins(request)
+        request_to_command.check_specs(self._replica.state, request.specs, lambda _: True, request.secrets)
+        self._check_certificates(request)
+        request, warnings = await self._images.resolve(request, deployer, is_plan=True)
+        storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
+        request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
+        plans = request_to_command.plan_services(state, self._replica.fleet(), request, self._observed.statuses)
+        return PlanReply(
+            observation=self._reader.observation(),
+            services=plans,
+            refusal=request_to_command.quota_refused(state, request),
+            warnings=(*warnings, *storage.warnings, *(f"the deploy would fail: {one}" for one in storage.missing)),
+        )
+
+    async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
+        """Deploy all specs or none. Raises InvalidSpecError, ConflictError or NotAvailableError.
+
+        Secrets in the request are set first, and remain set if the specs are then rejected.
+        """
+        began_at, request = trio.current_time(), request_to_command.without_pins(request)
+        request_to_command.check_specs(self._replica.state, request.specs, self._blobs.has, request.secrets)
+        self._check_certificates(request)
+        request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
+        request, warnings = await self._images.resolve(request, deployer, is_plan=False)
+        storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
+        request = msgspec.structs.replace(request, specs=storage.specs)
+        request_to_command.check_quotas(self._replica.state, request)
+        await self._storage.reserve(storage)
+        request_id = self._proposer.request_id(request.request_id)
+        if request.secrets:
+            await self._secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
+        command = request_to_command.put_command(
+            request, request_id, by, self._proposer.clock.wall(), self._replica.state
+        )
+        reply = await self._change(command)
+        late = await self._images.complete(request, reply, began_at)
+        return _with_warnings(reply, (*warnings, *storage.warnings, *late))
+
+    def _check_certificates(self, request: DeployRequest) -> None:
+        """Raise InvalidSpecError for an unusable certificate, as far as this node can decrypt its secrets."""
+
+        def value_of(secret: SecretId) -> bytes | None:
+            if secret in request.secrets:
+                return request.secrets[secret] or None  # a plan has only the names
+            return self._secrets.value(secret)
+
+        check_public(self._replica.state, request.specs)
+        check_pairs(self._replica.state, request.specs, value_of, request.secrets, self._proposer.clock.wall())
+
+    async def scale(self, service: ServiceId, request: ScaleRequest, *, by: Author) -> ChangeReply:
+        """Set the number of replicas."""
+        if not 0 <= request.replicas <= REPLICAS_MAX:
+            raise InvalidRequestError(f"invalid replica count {request.replicas}: must be between 0 and {REPLICAS_MAX}")
+        record = self._replica.state.services.get(service)
+        warnings = () if record is None else scale_warnings(record.spec, record.spec.replicas, request.replicas)
+        reply = await self._change(
+            ScaleService(
+                **self._proposer.stamp(by, request.request_id),
+                service=service,
+                replicas=request.replicas,
+            )
+        )
+        return _with_warnings(reply, warnings)
+
+    async def stop(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Stop all replicas and keep the service."""
+        return await self._simple(StopService, service, request, by)
+
+    async def start(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Undo `stop`. Raises ConflictError while its data is lost."""
+        warnings = await self._storage.prepare_start(service)
+        return _with_warnings(await self._simple(StartService, service, request, by), warnings)
+
+    async def accept_empty(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Give up the lost volumes of a service and start it."""
+        spec = request_to_command.require_service(self._replica.state, service).spec
+        warnings = await self._storage.accept_empty(
+            spec, RequestId(f"{self._proposer.request_id(request.request_id)}/empty"), by
+        )
+        return _with_warnings(await self._simple(StartService, service, request, by), warnings)
+
+    async def restart(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Replace all replicas, following the service's deploy strategy."""
+        record = request_to_command.require_service(self._replica.state, service)
+        return await self._change(
+            RestartService(
+                **self._proposer.stamp(by, request.request_id),
+                service=service,
+                template=f"{request_to_command.template_for(record, record.spec)}+{self._proposer.request_id()}",
+            )
+        )
+
+    async def promote(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Promote a canary or blue-green revision."""
+        return await self._simple(PromoteService, service, request, by)
+
+    async def pause(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Pause the rollout."""
+        return await self._simple(PauseService, service, request, by)
+
+    async def resume(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Undo `pause`."""
+        return await self._simple(ResumeService, service, request, by)
+
+    async def begin_maintenance(self, service: ServiceId, request: MaintenanceRequest, *, by: Author) -> ChangeReply:
+        """Serve a maintenance page instead of the service."""
+        return await self._change(
+            BeginMaintenance(
+                **self._proposer.stamp(by, request.request_id),
+                service=service,
+                message=request.message,
+            )
+        )
+
+    async def end_maintenance(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Undo `begin_maintenance`."""
+        return await self._simple(EndMaintenance, service, request, by)
+
+    async def rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ChangeReply:
+        """Roll back to an earlier revision."""
+        record = request_to_command.require_service(self._replica.state, service)
+        request_id = self._proposer.request_id(request.request_id)
+        command = request_to_command.rollback_command(record, request, request_id, by, self._proposer.clock.wall())
+        reply = await self._change(command)
+        return msgspec.structs.replace(
+            reply, warnings=reply.warnings + request_to_command.rollback_warnings(record, command.to)
+        )
+
+    async def remove(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Remove the service and stop its replicas."""
+        return await self._simple(RemoveService, service, request, by)
+
+    async def put_blob(self, digest: BlobDigest, chunks: AsyncIterator[bytes]) -> bool:
+        """Store a blob under its digest; return whether it is new on this node."""
+        if self._blobs.has(digest):
+            async for _ in chunks:
+                pass
+            return False
+        await self._blobs.put(chunks, digest)
+        return True
+
+    def has_blob(self, digest: BlobDigest) -> bool:
+        """Return whether this node has the blob."""
+        return self._blobs.has(digest)
+
+    def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AbstractAsyncContextManager[AsyncIterator[str]]:
+        """Build an image on this node. Raises NotAvailableError without Docker."""
+        if self._images.builder is None:
+            raise NotAvailableError("cannot build images: Docker is disabled on this node")
+        return self._images.builder.build(tar, request)
+
+    async def _simple(
+        self, kind: Callable[..., _Simple], service: ServiceId, request: ChangeRequest, by: Author
+    ) -> ChangeReply:
+        return await self._change(
+            kind(
+                **self._proposer.stamp(by, request.request_id),
+                service=service,
+            )
+        )
+
+    async def _change(self, command: Command) -> ChangeReply:
+        outcome = await self._proposer.commit(command)
+        return ChangeReply(observation=self._reader.observation(), changes=outcome.changes)
+
+
+def _with_warnings(reply: ChangeReply, warnings: tuple[str, ...]) -> ChangeReply:
+    return msgspec.structs.replace(reply, warnings=(*reply.warnings, *warnings))

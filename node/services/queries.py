@@ -1,0 +1,102 @@
+"""Read services and allocations from this node's desired and observed state."""
+
+from collections.abc import Callable
+
+from consensus.driver import ReplicaDriver
+from consensus.state.cluster import ServiceRecord
+from node.core import request_to_command
+from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state_freshness import StateReader
+from node.services.batched_views import StateSnapshot
+from node.services.deploy_locks import Locks
+from node.services.views import node_views, revision_views, service_view
+from orca.model.core_api_view import (
+    AllocationsReply,
+    HistoryReply,
+    NodeView,
+    ServiceReply,
+    ServicesReply,
+    ServiceView,
+    StatusReply,
+)
+from orca.model.ids import (
+    ClusterId,
+    ProjectName,
+    ServiceId,
+)
+from orca.model.image_pin import without_pin
+
+
+class ServiceQueries:
+    """Local reads; every response carries its age. `describe_node` returns this node's own view."""
+
+    def __init__(
+        self,
+        cluster: ClusterId,
+        replica: ReplicaDriver,
+        beliefs: WatchedObservedTable,
+        reader: StateReader,
+        locks: Locks,
+        describe_node: Callable[[], NodeView],
+    ) -> None:
+        self._cluster = cluster
+        self._replica = replica
+        self._observed = beliefs
+        self._reader = reader
+        self._locks = locks
+        self._describe_node = describe_node
+
+    async def status(self) -> StatusReply:
+        """Return an overview of the cluster."""
+        leader = self._replica.leader
+        nodes = node_views(self._replica.state, self._describe_node(), self._observed.nodes, leader)
+        found = await self.services()
+        return StatusReply(
+            observation=found.observation,
+            cluster=self._cluster,
+            leader=leader,
+            nodes=nodes,
+            services=found.services,
+            locks=self._locks.list().locks,
+        )
+
+    def node(self) -> NodeView:
+        """Return this node's view of itself."""
+        return self._describe_node()
+
+    async def services(self, project: ProjectName | None = None, only: tuple[ServiceId, ...] = ()) -> ServicesReply:
+        """Return services sorted by ID: all, those of `project`, or those in `only` that exist."""
+        known = self._replica.state.services
+        chosen = [known[name] for name in sorted(set(only) or known) if name in known]
+        if project is not None:
+            chosen = [record for record in chosen if record.spec.project == project]
+        observation = self._reader.observation()
+        return ServicesReply(observation=observation, services=await self._snapshot().services(chosen))
+
+    def service(self, service: ServiceId) -> ServiceReply:
+        """Return one service. Raises NotFoundError."""
+        record = request_to_command.require_service(self._replica.state, service)
+        return ServiceReply(
+            observation=self._reader.observation(), service=self._view(record), spec=without_pin(record.spec)
+        )
+
+    def history(self, service: ServiceId) -> HistoryReply:
+        """Return the revisions of a service, newest first. Raises NotFoundError."""
+        record = request_to_command.require_service(self._replica.state, service)
+        return HistoryReply(observation=self._reader.observation(), service=service, revisions=revision_views(record))
+
+    async def allocations(self, service: ServiceId | None = None) -> AllocationsReply:
+        """Return allocations by service and slot, including those of removed services that are still stopping."""
+        state = self._replica.state
+        chosen = list(state.allocations.values()) if service is None else state.allocations_of(service)
+        if service is not None and not chosen:
+            request_to_command.require_service(state, service)
+        observation = self._reader.observation()
+        return AllocationsReply(observation=observation, allocations=await self._snapshot().allocations(chosen))
+
+    def _view(self, record: ServiceRecord) -> ServiceView:
+        blocked = self._replica.blocked.get(record.id, "")
+        return service_view(self._replica.state, record, self._observed.statuses, blocked)
+
+    def _snapshot(self) -> StateSnapshot:
+        return StateSnapshot(self._replica.state, self._observed.statuses, self._replica.blocked)

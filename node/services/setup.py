@@ -1,0 +1,103 @@
+"""Build the services feature: deploys, locks, quotas, git push, cron and autoscaling."""
+
+from collections.abc import Callable
+from functools import partial
+
+from node.api.routing import routes_of
+from node.cluster.setup import ClusterServices
+from node.core.event_retention_interface import NewRetention
+from node.feature import Feature, NodeContext
+from node.monitoring.event_feed import EventFeed
+from node.monitoring.setup import Monitoring
+from node.services.autoscaling.driver import Autoscaler, measure_with
+from node.services.autoscaling.scale_from_zero import ServiceWaker
+from node.services.cron.event_triggered_runs import EventListener
+from node.services.cron.scheduler import CronScheduler
+from node.services.deploy_locks import Locks
+from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.git_receive_pack import GitPushEndpoints
+from node.services.endpoints.locks import LockEndpoints
+from node.services.endpoints.quotas import QuotaEndpoints
+from node.services.endpoints.route_readiness import ReadinessEndpoints
+from node.services.endpoints.services import ServiceEndpoints
+from node.services.endpoints.watch import WatchEndpoints
+from node.services.endpoints.webhooks import WebhookEndpoints
+from node.services.git.push_receiver import PushReceiver, ServeAs
+from node.services.git.webhook_listener import WebhookListener
+from node.services.git.webhook_management import WebhookService
+from node.services.operations import ServiceOperations
+from node.services.queries import ServiceQueries
+from node.services.quotas import Quotas
+from node.workloads.setup import Workloads
+from orca.model.core_api_view import NodeView
+
+
+class Services:
+    """`serve_as` gives a git hook access to the API with the pusher's rights."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        cluster: ClusterServices,
+        workloads: Workloads,
+        monitoring: Monitoring,
+        *,
+        retention: NewRetention,
+        describe_node: Callable[[], NodeView],
+        serve_as: ServeAs,
+    ) -> None:
+        self._context = context
+        self._cluster = cluster
+        self._registries = workloads.registries
+        clock, replica, observed, decided = context.clock, cluster.replica, context.observed, cluster.changes.decided
+        self._locks = Locks(cluster.proposer, cluster.reader)
+        self.queries = ServiceQueries(
+            context.identity.cluster, replica, observed, cluster.reader, self._locks, describe_node
+        )
+        self.operations = ServiceOperations(
+            replica,
+            cluster.proposer,
+            cluster.reader,
+            observed,
+            blobs=context.blobs,
+            secrets=cluster.secrets.control,
+            images=workloads.images,
+            storage=workloads.storage,
+        )
+        self._pushes = PushReceiver(
+            context.data_path / "git", context.ids, serve_as, pack_bytes_max=context.config.api.push_bytes_max
+        )
+        self.webhook_listener = WebhookListener(
+            replica, clock, context.ids, self._pushes, value=cluster.secrets.values.of_own, record=context.record
+        )
+        self.scale_from_zero = ServiceWaker(replica, clock)
+        self._autoscaler = Autoscaler(
+            replica, clock, measure_with(monitoring.series), lambda: observed.statuses, cluster.other_nodes
+        )
+        self._cron = CronScheduler(clock, replica, lambda: observed.statuses, changed=decided)
+        new_feed = partial(EventFeed, monitoring.events, retention)
+        self._event_jobs = EventListener(clock, replica, lambda: observed.statuses, new_feed, changed=decided)
+
+    def feature(self) -> Feature:
+        """Return the routes and tasks."""
+        cluster, observed = self._cluster, self._context.observed
+        proposer, reader, membership = cluster.proposer, cluster.reader, cluster.membership
+        webhooks = WebhookService(proposer, reader)
+        return Feature(
+            routes=routes_of(
+                ServiceEndpoints(self.queries, self.operations, membership),
+                DeployEndpoints(self.operations, self._registries),
+                WatchEndpoints(self.queries, observed, membership),
+                ReadinessEndpoints(self.queries, observed, membership, reader),
+                LockEndpoints(self._locks),
+                QuotaEndpoints(Quotas(proposer, reader)),
+                GitPushEndpoints(self._pushes),
+                WebhookEndpoints(webhooks, self.webhook_listener.trigger, cluster.secrets.control, proposer, reader),
+            ),
+            early_tasks={"cron": self._cron.run},
+            tasks={
+                "event-triggered jobs": self._event_jobs.run,
+                "autoscaling": self._autoscaler.run,
+                "scale from zero": self.scale_from_zero.run,
+            },
+        )

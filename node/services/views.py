@@ -1,0 +1,185 @@
+"""Build API views from desired and observed state. No I/O."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.volume_queries import describe_losses
+from node.core.spec_diff import field_changes
+from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.core_api_view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
+from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ServiceId, singleton_lease
+from orca.model.image_pin import pin_of
+from orca.model.lock_and_lease_view import LeaseView
+from orca.model.node import NodeAvailability, NodeFacts
+from orca.model.spec import ServiceSpec, WasmModule
+
+Statuses = Mapping[AllocationId, AllocationStatus]
+
+
+def workload_name(spec: ServiceSpec) -> str:
+    """Return the display name of the image or module in `spec`."""
+    source = spec.source
+    if isinstance(source, WasmModule):
+        return source.name or source.module[:19]
+    return source.image
+
+
+def lease_view(state: ClusterState, service: ServiceId) -> LeaseView | None:
+    """Return the lease of a singleton, or None if it is not held or the service is not a singleton."""
+    held = state.leases.get(singleton_lease(service))
+    if held is None:
+        return None
+    name = state.nodes[held.node].name if held.node in state.nodes else str(held.node)
+    return LeaseView(allocation=AllocationId(held.holder), node=held.node, fence=held.epoch, node_name=name)
+
+
+def fence_of(state: ClusterState, allocation: Allocation) -> LeaseEpoch | None:
+    """Return the fencing token of the lease that `allocation` holds, if any."""
+    held = state.leases.get(singleton_lease(allocation.service)) if state.leases else None
+    return held.epoch if held is not None and held.holder == allocation.id else None
+
+
+def allocation_view(
+    allocation: Allocation, spec: ServiceSpec, status: AllocationStatus | None, fence: LeaseEpoch | None = None
+) -> AllocationView:
+    """Return the view of one replica: its desired state, and its observed status if there is one."""
+    decided = AllocationView(
+        id=allocation.id,
+        service=allocation.service,
+        slot=allocation.slot,
+        revision=allocation.revision,
+        node=allocation.node,
+        runtime=spec.runtime,
+        desired=allocation.desired,
+        phase=Phase.PENDING,
+        is_ready=False,
+        created_at_ms=allocation.created_at_ms,
+        fence=fence,
+    )
+    if status is None:
+        return decided
+    return AllocationView(
+        id=allocation.id,
+        service=allocation.service,
+        slot=allocation.slot,
+        revision=allocation.revision,
+        node=allocation.node,
+        runtime=spec.runtime,
+        desired=allocation.desired,
+        created_at_ms=allocation.created_at_ms,
+        phase=status.phase,
+        is_ready=status.is_ready,
+        reason=status.reason,
+        restarts=status.restarts,
+        exit_code=status.exit_code,
+        since_ms=status.since_ms,
+        started_at_ms=status.started_at_ms,
+        next_start_at_ms=status.next_start_at_ms,
+        endpoints=status.endpoints,
+        progress=status.progress,
+        health=status.health,
+        fence=fence,
+    )
+
+
+def service_view(
+    state: ClusterState,
+    record: ServiceRecord,
+    statuses: Statuses,
+    blocked: str,
+    placed: Iterable[Allocation] | None = None,
+) -> ServiceView:
+    """Return the view of a service and its replicas.
+
+    Pass its allocations as `placed` if they are already known, to avoid a scan of the whole cluster.
+    """
+    found = state.allocations_of(record.id) if placed is None else placed
+    in_order = sorted(found, key=lambda one: (one.slot, one.revision, one.id))
+    copies = tuple(
+        allocation_view(one, state.spec_of(one), statuses.get(one.id), fence_of(state, one)) for one in in_order
+    )
+    spec = record.spec
+    rollout = record.rollout
+    lost = describe_losses(state, spec)
+    blocked = lost or blocked  # only the leader knows other reasons
+    wanted = [one for one in copies if one.desired is DesiredStatus.RUNNING]
+    has_finished = spec.restart.may_finish and bool(wanted) and all(one.phase is Phase.COMPLETED for one in wanted)
+    is_job = spec.is_job or has_finished
+    return ServiceView(
+        id=record.id,
+        project=spec.project,
+        name=spec.name,
+        runtime=spec.runtime,
+        workload=workload_name(spec),
+        image_digest=pin_of(spec).digest,
+        image_volumes=pin_of(spec).volumes,
+        revision=record.current.revision,
+        replicas=record.replicas,
+        ready=sum(one.is_ready or (is_job and one.phase is Phase.COMPLETED) for one in wanted),
+        is_stopped=record.is_stopped,
+        is_job=is_job,
+        sleeps=record.sleeps,
+        earlier_revisions=tuple(one.revision for one in record.revisions[:-1]),
+        schedule=spec.schedule,
+        restarts=sum(one.restarts for one in wanted),
+        routes=spec.routes,
+        rollout=RolloutView(
+            revision=rollout.revision,
+            state=rollout.state,
+            started_at_ms=rollout.started_at_ms,
+            message=rollout.message or (blocked if rollout.state is RolloutState.PROGRESSING else ""),
+            ended_at_ms=rollout.ended_at_ms,
+            is_paused=rollout.is_paused,
+            is_way_back=rollout.is_way_back,
+            waits_for=rollout.waits_for,
+        ),
+        updated_at_ms=record.updated_at_ms,
+        allocations=copies,
+        blocked=blocked,
+        has_lost_data=bool(lost),
+        lease=lease_view(state, record.id),
+    )
+
+
+def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
+    """Return the retained revisions, newest first, each with its changes."""
+    views = []
+    before: ServiceSpec | None = None
+    for one in record.revisions:
+        views.append(
+            RevisionView(
+                revision=one.revision,
+                created_at_ms=one.at_ms,
+                cause=f"{one.cause}: {one.note}" if one.note else one.cause,
+                workload=workload_name(one.spec),
+                image_digest=pin_of(one.spec).digest,
+                replicas=one.spec.replicas,
+                is_current=one is record.current,
+                fields=() if before is None else field_changes(before, one.spec),
+            )
+        )
+        before = one.spec
+    return tuple(reversed(views))
+
+
+def node_views(
+    state: ClusterState, own: NodeView, alive: Mapping[NodeId, NodeFacts], leader: NodeId | None
+) -> tuple[NodeView, ...]:
+    """Return this node, then the other live nodes sorted by name."""
+    placed = Counter(one.node for one in state.allocations.values())
+    decided = {record.id: record.availability for record in state.nodes.values()}
+    others = [
+        NodeView(
+            facts=facts,
+            is_leader=facts.id == leader,
+            allocations=placed[facts.id],
+            availability=decided.get(facts.id, NodeAvailability.ACTIVE),
+        )
+        for facts in sorted(alive.values(), key=lambda facts: (facts.name, facts.id))
+        if facts.id != own.facts.id
+    ]
+    availability = decided.get(own.facts.id, NodeAvailability.ACTIVE)
+    return msgspec.structs.replace(own, availability=availability), *others

@@ -1,0 +1,60 @@
+"""Write events to the event log and to the process log."""
+
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from node.core.event_identity import EventDraft, Wording, shared_fingerprint
+from node.store.event_log import EventLog
+from orca.clock_rng_ids import Clock
+from orca.model.event import EventKind, Severity
+from orca.model.ids import ServiceId
+
+FINGERPRINT_SCHEMA: Final = 2
+"""Below this state schema the cluster may have nodes that identify an event by its message."""
+
+_log = structlog.get_logger("orca.node")
+
+
+class EventRecorder:
+    """Records events; `schema` returns the state schema in force."""
+
+    def __init__(self, events: EventLog, clock: Clock, schema: Callable[[], int]) -> None:
+        self._events = events
+        self._clock = clock
+        self._schema = schema
+
+    def __call__(
+        self,
+        kind: EventKind,
+        message: str | Wording,
+        severity: Severity = Severity.INFO,
+        service: ServiceId | None = None,
+        *,
+        subject: str = "",
+    ) -> None:
+        """Record an event about a node, a member or a whole service."""
+        self.add(EventDraft(kind=kind, message=message, severity=severity, service=service, subject=subject))
+
+    def add(self, draft: EventDraft) -> None:
+        """Record any event. Never blocks or fails."""
+        text = draft.message if isinstance(draft.message, Wording) else Wording(draft.message, draft.message)
+        message = text.message if self._schema() >= FINGERPRINT_SCHEMA else text.identity
+        self._events.append(
+            draft.kind,
+            message,
+            at_ms=self._clock.wall(),
+            severity=draft.severity,
+            service=draft.service,
+            allocation=draft.allocation,
+            revision=draft.revision,
+            exit_code=draft.exit_code,
+            log_index=draft.log_index,
+            subject=draft.subject,
+            actor=draft.actor,
+            is_out_of_memory=draft.is_out_of_memory,
+            fingerprint=shared_fingerprint(draft, text.identity),
+        )
+        log = {Severity.INFO: _log.info, Severity.WARNING: _log.warning, Severity.ERROR: _log.error}
+        log[draft.severity](text.message, kind=draft.kind.value)

@@ -1,0 +1,6 @@
+"""Run the replicas assigned to this node. `setup` connects the components.
+
+`runner` feeds assignments to the `reconciler`, which drives the runtimes; `health` probes the instances, and
+`singletons` and `disconnect` decide when they may run. `images`, `storage` and `start_preparation` prepare each start.
+`local_logs_exec` provides logs, stats and exec for local replicas; `cluster_logs_exec` extends them to all nodes.
+"""

@@ -1,0 +1,292 @@
+"""Logs, stats and exec for replicas on any node, merging local results with those of peers.
+
+An unresponsive node is reported in the response, with the age of its last contact; the other results are still
+returned.
+"""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+import trio
+
+from node.api.caller import Caller
+from node.api.peer_client import RESPONSE_TIMEOUT_S, PeerClients, describe_unreachable
+from node.api.query_param_types import LogsQuery, StatsQuery
+from node.core.observed_state_watch import WatchedObservedTable
+from node.core.redaction import Redact
+from node.core.replica_selector import PlacedReplica, ReplicaSelector
+from node.core.state_freshness import StateReader
+from node.runtime.interface import ExecRequest, ExecSession
+from node.workloads.local_logs_exec import LocalAllocations
+from node.workloads.log_merge import merge_logs
+from node.workloads.remote_exec import remote_exec
+from orca.errors import NotFoundError, OrcaError
+from orca.model.core_api_view import LogRecord, NodeSilence, StatsView
+from orca.model.ids import AllocationId, NodeId
+from orca.model.units import WallMs
+
+BUFFER: Final = 256
+RETRY_S: Final = 2.0
+_REDACTORS_MAX: Final = 1_000
+
+
+@dataclass(frozen=True)
+class ClusterReplicas:
+    """Reaches replicas on any node. `redactor` returns a function that removes a local replica's secrets from text."""
+
+    local: LocalAllocations
+    peers: PeerClients
+    observed: WatchedObservedTable
+    reader: StateReader
+    redactor: Callable[[AllocationId], Awaitable[Redact]]
+
+    def placed(self, selection: ReplicaSelector) -> tuple[PlacedReplica, ...]:
+        """Return the selected replicas. Raises NotFoundError for an unknown name."""
+        return self.local.placed(selection)
+
+    def by_other_node(self, placed: Sequence[PlacedReplica]) -> dict[NodeId, list[PlacedReplica]]:
+        """Group the remote replicas by node."""
+        own = self.reader.observation().observer
+        found: dict[NodeId, list[PlacedReplica]] = {}
+        for one in placed:
+            if one.node != own:
+                found.setdefault(one.node, []).append(one)
+        return found
+
+    @asynccontextmanager
+    async def logs(self, caller: Caller, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+        """Stream the logs of the selected replicas by time; with `follow`, live and including future replicas."""
+        selection = _selection(caller, query)
+        since_ms = None if query.since_ms is None else WallMs(query.since_ms)
+        others = self.by_other_node(self.local.placed(selection))
+        own = self.local.logs(selection, follow=query.follow, tail=query.tail, since_ms=since_ms)
+        if query.redacted:
+            own = self._redacted(own)
+        if not self.peers.can_forward(caller) or not (others or query.follow):
+            async with own as records:
+                yield records
+            return
+        gatherer = _LogGatherer(self, caller, query, selection, since_ms)
+        async with trio.open_nursery() as nursery:
+            if query.follow:
+                send, receive = trio.open_memory_channel[LogRecord](BUFFER)
+                nursery.start_soon(gatherer.follow, own, send)
+                yield receive
+            else:
+                readers = []
+                send, receive = trio.open_memory_channel[LogRecord](BUFFER)
+                readers.append(receive)
+                nursery.start_soon(gatherer.forward_local, own, send)
+                for node, placed in others.items():
+                    send, receive = trio.open_memory_channel[LogRecord](BUFFER)
+                    readers.append(receive)
+                    nursery.start_soon(gatherer.read, node, placed, send)
+                async with aclosing(merge_logs(readers)) as lines:
+                    yield lines
+            nursery.cancel_scope.cancel()
+
+    async def stats(self, caller: Caller, query: StatsQuery) -> tuple[StatsView, ...]:
+        """Return the resource usage of the selected replicas. Those on unresponsive nodes have a `problem`."""
+        selection = _selection(caller, query)
+        placed = self.local.placed(selection)
+        others = self.by_other_node(placed) if self.peers.can_forward(caller) else {}
+        found: dict[AllocationId, StatsView] = {}
+
+        async def own() -> None:
+            found.update({one.allocation: one for one in await self.local.stats(selection)})
+
+        async def other(far: PeerClients, node: NodeId) -> None:
+            try:
+                with trio.fail_after(RESPONSE_TIMEOUT_S):
+                    async with far.client(node, caller) as client:
+                        reply = await client.stats(service=query.service, allocation=query.allocation)
+            except (OrcaError, trio.TooSlowError) as error:
+                problem = describe_unreachable(far.unreachable(node, error))
+                missing = [_unknown(one, problem) for one in others[node] if one.is_started]
+                found.update({one.allocation: one for one in missing})
+            else:
+                found.update({one.allocation: one for one in reply.stats})
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(own)
+            for node in others:
+                nursery.start_soon(other, self.peers, node)
+        order = {one.allocation: number for number, one in enumerate(placed)}
+        return tuple(sorted(found.values(), key=lambda one: order.get(one.allocation, len(order))))
+
+    def exec(
+        self, caller: Caller, copy: PlacedReplica, request: ExecRequest
+    ) -> AbstractAsyncContextManager[ExecSession]:
+        """Run a command in a local or remote replica."""
+        is_own = copy.node == self.reader.observation().observer
+        if is_own or not self.peers.can_forward(caller):
+            return self.local.exec(copy.allocation, request)
+        return remote_exec(self.peers, copy.node, caller, copy.allocation, request)
+
+    @asynccontextmanager
+    async def _redacted(
+        self, own: AbstractAsyncContextManager[AsyncIterator[LogRecord]]
+    ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+        """Each node redacts its own replicas: only it knows their secrets, and a worker can decrypt no others."""
+
+        async def lines(records: AsyncIterator[LogRecord]) -> AsyncGenerator[LogRecord, None]:
+            known: dict[AllocationId, Redact] = {}
+            async for one in records:
+                if one.allocation not in known:
+                    if len(known) >= _REDACTORS_MAX:
+                        known.clear()
+                    known[one.allocation] = await self.redactor(one.allocation)
+                yield msgspec.structs.replace(one, text=known[one.allocation](one.text))
+
+        async with own as records, aclosing(lines(records)) as redacted:
+            yield redacted
+
+
+def _selection(caller: Caller, query: LogsQuery | StatsQuery) -> ReplicaSelector:
+    """Return the query's selection, limited to the caller's projects."""
+    return ReplicaSelector(service=query.service, allocation=query.allocation, projects=caller.projects)
+
+
+class _LogGatherer:
+    """Forwards log lines from several nodes into channels."""
+
+    def __init__(
+        self,
+        replicas: ClusterReplicas,
+        caller: Caller,
+        query: LogsQuery,
+        selection: ReplicaSelector,
+        since_ms: WallMs | None,
+    ) -> None:
+        self._replicas = replicas
+        self._caller = caller
+        self._query = query
+        self._peers = replicas.peers
+        self._selection = selection
+        self._since_ms = since_ms
+
+    async def forward_local(
+        self, own: AbstractAsyncContextManager[AsyncIterator[LogRecord]], send: trio.MemorySendChannel[LogRecord]
+    ) -> None:
+        """Forward the local logs, reporting a failure as a log line."""
+        async with send:
+            try:
+                async with own as records:
+                    async for record in records:
+                        await send.send(record)
+            except OrcaError as error:
+                node = self._replicas.reader.observation().observer
+                for one in self._replicas.placed(self._selection):
+                    if one.node == node:
+                        await send.send(self._line(one, f"cannot read the logs: {error.message}"))
+
+    async def read(
+        self, node: NodeId, placed: Sequence[PlacedReplica], send: trio.MemorySendChannel[LogRecord]
+    ) -> None:
+        """Forward the existing logs of `node`."""
+        async with send:
+            try:
+                async with (
+                    self._peers.client(node, self._caller) as client,
+                    client.logs(
+                        service=self._query.service,
+                        allocation=self._query.allocation,
+                        tail=self._query.tail,
+                        since_ms=self._since_ms,
+                        is_redacted=self._query.redacted,
+                    ) as records,
+                ):
+                    while True:
+                        with trio.fail_after(RESPONSE_TIMEOUT_S):
+                            record = await anext(records, None)
+                        if record is None:
+                            return
+                        await send.send(record)
+            except (OrcaError, trio.TooSlowError) as error:
+                await self._report_unreachable(self._peers.unreachable(node, error), placed, send)
+
+    async def follow(
+        self, own: AbstractAsyncContextManager[AsyncIterator[LogRecord]], send: trio.MemorySendChannel[LogRecord]
+    ) -> None:
+        """Follow the logs of all nodes, including nodes that get a replica later."""
+        followed: dict[NodeId, None] = {}
+        async with trio.open_nursery() as nursery, send:
+            nursery.start_soon(self.forward_local, own, send.clone())
+            while True:
+                count = self._replicas.observed.changes
+                try:
+                    others = self._replicas.by_other_node(self._replicas.placed(self._selection))
+                except NotFoundError:
+                    return  # the service was removed; open streams continue until their replicas stop
+                for node in others:
+                    if node not in followed:
+                        followed[node] = None
+                        nursery.start_soon(self._follow_node, node, followed, send.clone())
+                await self._replicas.observed.wait_change(count)
+
+    async def _follow_node(
+        self, node: NodeId, followed: dict[NodeId, None], send: trio.MemorySendChannel[LogRecord]
+    ) -> None:
+        """Follow the logs of `node`, reconnecting until it has no selected replica left."""
+        tail, since_ms = self._query.tail, self._since_ms
+        is_silent = False
+        async with send:
+            while True:
+                began_ms = self._replicas.reader.observation().at_ms
+                try:
+                    async with (
+                        self._peers.client(node, self._caller) as client,
+                        client.logs(
+                            service=self._query.service,
+                            allocation=self._query.allocation,
+                            follow=True,
+                            tail=tail,
+                            since_ms=since_ms,
+                            is_redacted=self._query.redacted,
+                        ) as records,
+                    ):
+                        tail, since_ms = None, since_ms if tail is None else WallMs(began_ms)
+                        async for record in records:
+                            is_silent = False
+                            since_ms = WallMs(record.at_ms + 1)  # avoid duplicates after a reconnect
+                            await send.send(record)
+                    placed = self._placed_on(node)
+                except OrcaError as error:
+                    placed = self._placed_on(node)
+                    if placed and not is_silent:
+                        is_silent = True
+                        await self._report_unreachable(self._peers.unreachable(node, error), placed, send)
+                if not placed:
+                    del followed[node]
+                    return
+                await trio.sleep(RETRY_S)
+
+    def _placed_on(self, node: NodeId) -> list[PlacedReplica]:
+        try:
+            return [one for one in self._replicas.placed(self._selection) if one.node == node]
+        except NotFoundError:
+            return []
+
+    async def _report_unreachable(
+        self, silence: NodeSilence, placed: Sequence[PlacedReplica], send: trio.MemorySendChannel[LogRecord]
+    ) -> None:
+        for one in placed:
+            await send.send(self._line(one, f"logs unavailable: {describe_unreachable(silence)}"))
+
+    def _line(self, copy: PlacedReplica, text: str) -> LogRecord:
+        return LogRecord(
+            service=copy.service,
+            allocation=copy.allocation,
+            slot=copy.slot,
+            at_ms=self._replicas.reader.observation().at_ms,
+            stream="orca",
+            text=text,
+        )
+
+
+def _unknown(copy: PlacedReplica, problem: str) -> StatsView:
+    nothing = StatsView(allocation=copy.allocation, service=copy.service, slot=copy.slot, cpu_milli=0, memory_bytes=0)
+    return msgspec.structs.replace(nothing, problem=problem)

@@ -1,0 +1,1 @@
+"""API endpoints for logs, stats, exec, port forwarding and registry logins."""

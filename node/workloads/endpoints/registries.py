@@ -1,0 +1,102 @@
+"""Registry logins: `/v1/registries`. No response contains credentials."""
+
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from node.api.caller import Caller
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.query_param_types import RegistryLogoutQuery
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.cluster.endpoints.secrets import forward_to_member
+from node.cluster.secrets import SecretControl
+from node.core.proposer import Proposer
+from node.core.state_freshness import StateReader
+from node.workloads.images.registry_logins import RegistryLogins
+from orca.errors import (
+    ForbiddenError,
+    InvalidRequestError,
+)
+from orca.model.ids import ProjectName
+from orca.model.image_reference import registry_name
+from orca.model.registry_view import RegistriesReply, RegistryLoginRequest
+
+_REGISTRY: Final = {"registry": "the registry, as `HOST` or `HOST:PORT`"}
+
+
+@dataclass(frozen=True)
+class RegistryEndpoints:
+    """Endpoints that list, store and remove registry logins."""
+
+    registries: RegistryLogins
+    secrets: SecretControl
+    proposer: Proposer
+    reader: StateReader
+
+    @route(
+        "GET",
+        "/v1/registries",
+        Permission(VIEWER, Scope.LIST),
+        summary="List stored registry logins, without their credentials",
+        tag="secrets",
+        reply=RegistriesReply,
+    )
+    async def list_registry_logins(self, call: Call[Any, Any]) -> RegistriesReply:
+        logins = (one for one in self.registries.list() if one.project is None or call.caller.can_access(one.project))
+        return RegistriesReply(observation=self.reader.observation(), logins=tuple(logins))
+
+    @route(
+        "PUT",
+        "/v1/registries/{registry}",
+        Permission(DEPLOYER, Scope.SPECS, action="put_secrets"),
+        summary="Store credentials that every node uses to pull from a registry",
+        variables=_REGISTRY,
+        tag="secrets",
+        reply=RegistriesReply,
+        body=BodyKind.JSON,
+        request=RegistryLoginRequest,
+        errors=(InvalidRequestError, *WRITE_ERRORS),
+    )
+    async def registry_login(self, call: Call[NoQuery, RegistryLoginRequest]) -> RegistriesReply:
+        return await self.store_login(call, registry_name(call.path["registry"]), call.body)
+
+    @route(
+        "DELETE",
+        "/v1/registries/{registry}",
+        Permission(DEPLOYER, Scope.SPECS, action="delete_secrets"),
+        summary="Remove a stored registry login",
+        variables=_REGISTRY,
+        tag="secrets",
+        reply=RegistriesReply,
+        query=RegistryLogoutQuery,
+        errors=CHANGE_ERRORS,
+    )
+    async def registry_logout(self, call: Call[RegistryLogoutQuery, NoBody]) -> RegistriesReply:
+        _check_scope(call.caller, call.query.project)
+        registry, request_id = registry_name(call.path["registry"]), self.proposer.request_id(call.query.request_id)
+        await self.registries.logout(registry, call.query.project, request_id=request_id, by=call.author)
+        return await self.list_registry_logins(call)
+
+    async def store_login(self, call: Call[Any, Any], registry: str, request: RegistryLoginRequest) -> RegistriesReply:
+        """Store a login for the caller. A worker cannot encrypt it and forwards it to a member."""
+        _check_scope(call.caller, request.project)
+        request_id = self.proposer.request_id(request.request_id)
+        request = msgspec.structs.replace(request, request_id=request_id)
+        reply = await forward_to_member(
+            call, self.secrets, lambda member: member.about_registries.login(registry, request)
+        )
+        if reply is not None:
+            return reply
+        await self.registries.login(registry, request, request_id=request_id, by=call.author)
+        return await self.list_registry_logins(call)
+
+
+def _check_scope(caller: Caller, project: ProjectName | None) -> None:
+    if project is not None:
+        caller.check_project(project)
+    elif caller.projects:
+        raise ForbiddenError(
+            f"{caller.actor} is limited to {', '.join(caller.projects)} and cannot change a cluster-wide login",
+            hint=f"add --project {caller.projects[0]}",
+        )

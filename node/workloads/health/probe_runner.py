@@ -1,0 +1,405 @@
+"""Run HTTP, TCP and exec probes, with one task per watched allocation."""
+
+import math
+import os
+import re
+import typing
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Final, TypeAlias, assert_never
+
+import h11
+import msgspec
+import structlog
+import trio
+
+from node.core.redaction import Redact
+from node.core.wakeup import Wakeup
+from node.runtime.interface import ExecRequest, ExecSession, Runtime
+from node.workloads.health.machine import HealthMonitor, HealthTransition, ProbeKind
+from node.workloads.health.probe_selection import ProbeSet
+from orca.clock_rng_ids import Clock
+from orca.errors import OrcaError
+from orca.model.allocation import Endpoint
+from orca.model.ids import AllocationId
+from orca.model.spec import ExecCheck, HealthCheck, HttpCheck, ProbeSpec, Protocol, TcpCheck
+
+_log = structlog.get_logger("orca.health")
+
+_HEAD_BYTES_MAX: Final = 64 * 1024
+_OUTPUT_BYTES_MAX: Final = 4096
+_DETAIL_CHARACTERS_MAX: Final = 200
+_CONCURRENT_PROBES_MAX: Final = 64
+_EXEC_START_S: Final = 30.0
+"""Time that a runtime may take to start a probe's process and report its exit code."""
+_QUICK_EXEC_S: Final = 0.25
+"""Most probes have finished by then, which saves asking whether they have started."""
+_FIND_RETRY_S: Final = 1.0
+
+
+class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
+    """A probe result. `detail` describes it ("HTTP 503 from :8080/healthz")."""
+
+    ok: bool
+    detail: str
+
+
+class _ResultWithOutput(CheckResult, frozen=True, kw_only=True):
+    """A result that quotes the instance's output, which may contain secrets."""
+
+    words: str
+
+
+class ExecOutcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a command inside an instance. `output` is the tail of its output."""
+
+    exit_code: int
+    output: str = ""
+
+
+ExecCall: TypeAlias = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]
+"""Runs a command inside one instance; may raise OrcaError."""
+Redactor: TypeAlias = Callable[[], Awaitable[Redact]]
+"""Returns the redaction function of one instance; never raises."""
+FindProbes: TypeAlias = Callable[[], Awaitable[ProbeSet]]
+"""Returns the probes of one instance; may raise OrcaError, and is then called again."""
+PublishHealth: TypeAlias = Callable[[AllocationId, HealthTransition], None]
+"""Receives one transition; must not block or raise."""
+
+
+@typing.runtime_checkable
+class _StartsLater(typing.Protocol):
+    """An exec session that exists before its process does."""
+
+    async def wait_started(self) -> None: ...
+
+
+class _RuntimeExec:
+    """Runs commands in one instance.
+
+    As in Docker, the timeout counts from the start of the process. On a busy host, starting many probes at once takes
+    longer than their timeout; if that counted, they would all fail, retry together and keep the host busy.
+    """
+
+    def __init__(self, runtime: Runtime, allocation: AllocationId) -> None:
+        self._runtime = runtime
+        self._allocation = allocation
+
+    async def __call__(self, command: tuple[str, ...], timeout_s: float = math.inf) -> ExecOutcome:
+        """Raises trio.TooSlowError after `timeout_s`."""
+        text: str | OrcaError | None = None
+        async with self._runtime.exec(self._allocation, ExecRequest(command=command)) as session:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_cancel_after_start, session, timeout_s, nursery.cancel_scope)
+                try:
+                    text = await _read_output(session)
+                except OrcaError as error:
+                    text = error
+                nursery.cancel_scope.cancel()
+            if isinstance(text, str):
+                return ExecOutcome(exit_code=await session.exit_code(), output=text)
+        raise text or trio.TooSlowError
+
+
+async def _cancel_after_start(session: ExecSession, timeout_s: float, scope: trio.CancelScope) -> None:
+    if isinstance(session, _StartsLater):
+        await trio.sleep(_QUICK_EXEC_S)
+        await session.wait_started()
+    scope.deadline = trio.current_time() + timeout_s
+
+
+async def _read_output(session: ExecSession) -> str:
+    output, is_cut = bytearray(), False
+    while (received := await session.receive()) is not None:
+        output += received[1]
+        is_cut |= len(output) > _OUTPUT_BYTES_MAX
+        del output[:-_OUTPUT_BYTES_MAX]
+    text = output.decode("utf-8", "replace")
+    return re.sub(r"^\S+", "", text) if is_cut else text  # a truncated secret would escape redaction
+
+
+def exec_through(runtime: Runtime, allocation: AllocationId) -> ExecCall:
+    """Return an `ExecCall` that runs commands in `allocation` through `runtime`."""
+    return _RuntimeExec(runtime, allocation)
+
+
+async def run_check(
+    check: HealthCheck,
+    *,
+    endpoints: Sequence[Endpoint],
+    main_port: int | None,
+    timeout_s: float,
+    exec_: ExecCall | None,
+    redactor: Redactor | None = None,
+) -> CheckResult:
+    """Run one check for at most `timeout_s`. Never raises: every failure becomes a result."""
+    result = await _attempt(check, endpoints, main_port, timeout_s, exec_)
+    if not isinstance(result, _ResultWithOutput):
+        return result
+    # Redact before truncating, and before the text is gossiped or stored in an event.
+    words = result.words if redactor is None else (await redactor())(result.words)
+    return CheckResult(ok=result.ok, detail=f"{result.detail}: {words[:_DETAIL_CHARACTERS_MAX]}")
+
+
+async def _attempt(
+    check: HealthCheck, endpoints: Sequence[Endpoint], main_port: int | None, timeout_s: float, exec_: ExecCall | None
+) -> CheckResult:
+    subject = _subject(check, main_port)
+    limit_s = timeout_s
+    if isinstance(check, ExecCheck) and isinstance(exec_, _RuntimeExec):
+        exec_, limit_s = partial(exec_, timeout_s=timeout_s), timeout_s + _EXEC_START_S
+    try:
+        with trio.fail_after(limit_s):
+            return await _check(check, endpoints, main_port, exec_)
+    except trio.TooSlowError:
+        detail = f"{subject} did not respond within {timeout_s:g} s"
+    except OSError as error:
+        detail = f"{subject}: {_describe_os_error(error)}"
+    except trio.BrokenResourceError:
+        detail = f"{subject} closed the connection"
+    except h11.RemoteProtocolError as error:
+        return _ResultWithOutput(ok=False, detail=f"{subject} sent an invalid HTTP response", words=str(error))
+    except OrcaError as error:
+        detail = error.message
+    except Exception as error:  # noqa: BLE001 - a failing probe must not stop the monitoring
+        detail = f"{subject} failed: {type(error).__name__}: {error}"
+    return CheckResult(ok=False, detail=detail)
+
+
+async def _check(
+    check: HealthCheck, endpoints: Sequence[Endpoint], main_port: int | None, exec_: ExecCall | None
+) -> CheckResult:
+    match check:
+        case HttpCheck():
+            return await _check_http(check, endpoints, main_port)
+        case TcpCheck():
+            return await _check_tcp(check, endpoints, main_port)
+        case ExecCheck():
+            return await _check_exec(check, exec_)
+        case _:
+            assert_never(check)
+
+
+def _subject(check: HealthCheck, main_port: int | None) -> str:
+    match check:
+        case HttpCheck(path=path, port=port):
+            return f"GET :{port or main_port}{path}"
+        case TcpCheck(port=port):
+            return f"port {port or main_port}"
+        case ExecCheck(command=command):
+            return " ".join(command)[:_DETAIL_CHARACTERS_MAX]
+        case _:
+            assert_never(check)
+
+
+def _describe_os_error(error: OSError) -> str:
+    """Return the OS error message. trio's connection error has no errno, but its causes do."""
+    cause = error.__cause__
+    first = cause.exceptions[0] if isinstance(cause, BaseExceptionGroup) else error
+    return os.strerror(first.errno) if isinstance(first, OSError) and first.errno else str(error)
+
+
+def _find(endpoints: Sequence[Endpoint], port: int | None) -> Endpoint | None:
+    return next((one for one in endpoints if one.port == port and one.protocol is Protocol.TCP), None)
+
+
+def _no_endpoint(port: int | None) -> CheckResult:
+    if port is None:
+        return CheckResult(ok=False, detail="neither the check nor the service specifies a port")
+    return CheckResult(ok=False, detail=f"port {port} of the instance cannot be reached from its node")
+
+
+async def _check_tcp(check: TcpCheck, endpoints: Sequence[Endpoint], main_port: int | None) -> CheckResult:
+    port = check.port or main_port
+    endpoint = _find(endpoints, port)
+    if endpoint is None:
+        return _no_endpoint(port)
+    stream = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
+    stream.socket.close()
+    return CheckResult(ok=True, detail=f"port {port} accepts connections")
+
+
+async def _check_http(check: HttpCheck, endpoints: Sequence[Endpoint], main_port: int | None) -> CheckResult:
+    port = check.port or main_port
+    endpoint = _find(endpoints, port)
+    if endpoint is None:
+        return _no_endpoint(port)
+    # Many frameworks reject unknown Host names; nearly all accept "localhost".
+    headers = [("Host", check.host or "localhost"), ("User-Agent", "orca-health"), ("Accept", "*/*")]
+    pilot = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
+    try:
+        request = h11.Request(method="GET", target=check.path, headers=[*headers, ("Connection", "close")])
+    except h11.LocalProtocolError as error:
+        return CheckResult(ok=False, detail=f"GET :{port}{check.path} is not a valid request: {error}")
+    stream = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
+    try:
+        await stream.send_all(pilot.send(request) + pilot.send(h11.EndOfMessage()))
+        status = await _read_status(stream, pilot)
+    finally:
+        stream.socket.close()
+    return CheckResult(ok=200 <= status <= 399, detail=f"HTTP {status} from :{port}{check.path}")
+
+
+async def _read_status(stream: trio.SocketStream, pilot: h11.Connection) -> int:
+    """Return the status of the final response without reading its body."""
+    while True:
+        event = pilot.next_event()
+        if event is h11.NEED_DATA:
+            pilot.receive_data(await stream.receive_some(4096))
+        elif isinstance(event, h11.Response):
+            return event.status_code
+        elif not isinstance(event, h11.InformationalResponse):
+            raise h11.RemoteProtocolError("the connection closed without a response")
+
+
+async def _check_exec(check: ExecCheck, exec_: ExecCall | None) -> CheckResult:
+    if exec_ is None:
+        return CheckResult(ok=False, detail="this runtime cannot run commands inside an instance")
+    outcome = await exec_(check.command)
+    if outcome.exit_code == 0:
+        return CheckResult(ok=True, detail="exit code 0")
+    lines = outcome.output.strip().splitlines()
+    detail = f"exit code {outcome.exit_code}"
+    return (
+        _ResultWithOutput(ok=False, detail=detail, words=lines[-1]) if lines else CheckResult(ok=False, detail=detail)
+    )
+
+
+class _Watch(msgspec.Struct, frozen=True, kw_only=True):
+    """The probe configuration of one allocation."""
+
+    allocation: AllocationId
+    probes: ProbeSet | FindProbes
+    endpoints: Callable[[], Sequence[Endpoint]]
+    main_port: int | None
+    exec_: ExecCall | None
+    publish: PublishHealth
+    redactor: Redactor | None
+    scope: trio.CancelScope
+
+
+class HealthDriver:
+    """Probes allocations. `start` and `stop` do not block; transitions are delivered through `publish`."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._nursery: trio.Nursery | None = None
+        self._watches: dict[AllocationId, _Watch] = {}
+        self._limiter = trio.CapacityLimiter(_CONCURRENT_PROBES_MAX)
+        self.counts = Counter[tuple[str, ...]]()
+        """Probes by kind and result."""
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Host the probe tasks until cancelled."""
+        try:
+            async with trio.open_nursery() as nursery:
+                self._nursery = nursery
+                task_status.started()
+                await trio.sleep_forever()
+        finally:
+            self._nursery = None
+            self._watches.clear()
+
+    def start(
+        self,
+        allocation: AllocationId,
+        probes: ProbeSet | FindProbes,
+        *,
+        endpoints: Callable[[], Sequence[Endpoint]],
+        main_port: int | None,
+        exec_: ExecCall | None,
+        publish: PublishHealth,
+        redactor: Redactor | None = None,
+    ) -> None:
+        """Start probing a new run of `allocation`, replacing any earlier watch.
+
+        `endpoints` is called before every probe. Nothing is published before `start` returns. Requires `run`.
+        """
+        assert self._nursery is not None, "HealthDriver.start needs a running driver"
+        self.stop(allocation)
+        watch = _Watch(
+            allocation=allocation,
+            probes=probes,
+            endpoints=endpoints,
+            main_port=main_port,
+            exec_=exec_,
+            publish=publish,
+            redactor=redactor,
+            scope=trio.CancelScope(),
+        )
+        self._watches[allocation] = watch
+        self._nursery.start_soon(self._watch, watch, name=f"health of {allocation}")
+
+    def stop(self, allocation: AllocationId) -> None:
+        """Stop probing `allocation`; nothing more is published for it."""
+        watch = self._watches.pop(allocation, None)
+        if watch is not None:
+            watch.scope.cancel()
+
+    def watched(self) -> tuple[AllocationId, ...]:
+        """Return the watched allocations in start order. A failed instance stays until `stop`."""
+        return tuple(self._watches)
+
+    async def _watch(self, watch: _Watch) -> None:
+        with watch.scope:
+            probes = await self._find_probes(watch)
+            monitor = HealthMonitor(
+                probes.startup, probes.readiness, probes.liveness, self._clock.now(), probes.boot_s, probes.start_period
+            )
+            self._publish(watch, monitor.on_started())
+            answered = Wakeup()
+            async with trio.open_nursery() as nursery:
+                while not monitor.is_over():
+                    heard = answered.count
+                    for kind in monitor.due(self._clock.now()):
+                        nursery.start_soon(self._probe, watch, monitor, kind, _spec_of(probes, kind), answered)
+                    await answered.wait(heard, monitor.deadline() - self._clock.now())
+
+    async def _find_probes(self, watch: _Watch) -> ProbeSet:
+        if isinstance(watch.probes, ProbeSet):
+            return watch.probes
+        while True:
+            try:
+                return await watch.probes()
+            except OrcaError as error:
+                _log.debug(
+                    "cannot read the image's health check yet", allocation=watch.allocation, reason=error.message
+                )
+            await trio.sleep(_FIND_RETRY_S)
+
+    async def _probe(
+        self, watch: _Watch, monitor: HealthMonitor, kind: ProbeKind, spec: ProbeSpec, answered: Wakeup
+    ) -> None:
+        async with self._limiter:
+            result = await run_check(
+                spec.check,
+                endpoints=watch.endpoints(),
+                main_port=watch.main_port,
+                timeout_s=spec.timeout_s,
+                exec_=watch.exec_,
+                redactor=watch.redactor,
+            )
+        self.counts[kind.value, "passed" if result.ok else "failed"] += 1
+        now = self._clock.now()
+        self._publish(watch, monitor.on_result(kind, result.ok, result.detail, now) or monitor.explain(now))
+        answered.notify()
+
+    def _publish(self, watch: _Watch, transitions: Sequence[HealthTransition]) -> None:
+        for transition in transitions:
+            if self._watches.get(watch.allocation) is watch:
+                watch.publish(watch.allocation, transition)
+
+
+def _spec_of(probes: ProbeSet, kind: ProbeKind) -> ProbeSpec:
+    match kind:
+        case ProbeKind.STARTUP:
+            spec = probes.startup
+        case ProbeKind.READINESS:
+            spec = probes.readiness
+        case ProbeKind.LIVENESS:
+            spec = probes.liveness
+        case _:
+            assert_never(kind)
+    assert spec is not None, f"{kind} is due but has no probe"
+    return spec

@@ -1,0 +1,187 @@
+"""Build images on this node and record the source of each."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Collection
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from tempfile import TemporaryFile
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+import trio
+
+from consensus.driver import ReplicaDriver
+from node.runtime.image_identity import LocalImage
+from node.workloads.images.base_images_from_build_log import BuildInputs
+from node.workloads.images.build_permissions import check_name, check_no_downloads
+from node.workloads.images.pin_policy import is_image_id, needs_registry_consent
+from node.workloads.images.registry_logins import RegistryLogins
+from node.workloads.images.registry_manifest_client import fetch_pin
+from orca.errors import ForbiddenError, OrcaError, RuntimeFailedError
+from orca.image_build_fingerprint import BuildSource, chained_digest, read_source
+from orca.model.core_api_view import ImageBuild
+from orca.model.ids import ProjectName
+from orca.model.image_pin import ImagePin
+from orca.model.image_reference import parse_reference
+from orca.model.spec import ImageOrigin
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+BUILDS_KEPT: Final = 1000
+
+
+@dataclass
+class BuildRecord:
+    """The latest build of a name. A label would not do: it changes the image, and images built on it inherit it."""
+
+    origin: ImageOrigin
+    project: ProjectName | None = None
+    is_deployed: bool = False
+
+    def is_pending(self, fingerprint: str, project: ProjectName | None) -> bool:
+        """Return whether this build made that image for a deploy of `project` that has not been submitted yet."""
+        return not self.is_deployed and (self.origin.fingerprint, self.project) == (fingerprint, project)
+
+
+class ImageBuilder:
+    """Builds images from a stream of their context."""
+
+    def __init__(self, docker: "DockerRuntime", logins: RegistryLogins, replica: ReplicaDriver) -> None:
+        self._replica = replica
+        self._fingerprints: dict[str, str] = {}
+        self._docker = docker
+        self._logins = logins
+        self._records: dict[str, BuildRecord] = {}
+
+    def latest(self, image: str) -> BuildRecord | None:
+        """Return the last build of `image` since this node started."""
+        return self._records.get(parse_reference(image).name)
+
+    @asynccontextmanager
+    async def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AsyncIterator[AsyncIterator[str]]:
+        """Build `request` from `tar` and yield the engine's output by line; see `DockerRuntime.build`."""
+        with TemporaryFile(prefix="orca-build-") as spool:
+            async for chunk in tar:
+                await trio.to_thread.run_sync(spool.write, chunk)
+            spool.seek(0)
+            source = await trio.to_thread.run_sync(read_source, spool, request)
+            spool.seek(0)
+            request = await self._with_stored_logins(request, source)
+            notes = []
+            if request.is_confined:
+                await self._check_confined(request, source)
+                if request.options.cache_from:
+                    # An imported cache joins the engine's own, which every project trusts.
+                    notes.append("warning: cache_from is ignored for a token that is limited to projects")
+                    options = msgspec.structs.replace(request.options, cache_from=())
+                    request = msgspec.structs.replace(request, options=options)
+            before = await self._docker.inventory.ids()
+            async with (
+                self._docker.inventory.building(),
+                self._docker.build(spool, request) as lines,
+                aclosing(self._follow(notes, lines, request, source, before)) as followed,
+            ):
+                yield followed
+
+    async def _with_stored_logins(self, request: ImageBuild, source: BuildSource) -> ImageBuild:
+        """Add the project's or else the cluster's logins. A remote Dockerfile may name any registry."""
+        registries = {parse_reference(base).registry for base in (*source.bases, *request.options.cache_from)}
+        if request.options.url:
+            registries = {login.registry for login in self._logins.list()}
+        stored = {
+            name: one for name in registries for one in (await self._logins.credentials(name, request.project))[:1]
+        }
+        return msgspec.structs.replace(request, logins=stored | request.logins)
+
+    async def _check_confined(self, request: ImageBuild, source: BuildSource) -> None:
+        """Raise ForbiddenError if the build would replace or read an image that is not open to its project."""
+        assert request.project is not None, "a confined build has a project"
+        inventory, state = self._docker.inventory, self._replica.state
+        check_no_downloads(request.project, source)
+        for name in (request.tag, *request.options.tags):
+            present, record = await inventory.inspect(name), self.latest(name)
+            is_known = present is None or inventory.is_own_name(present, name)
+            is_own_build = record is not None and record.project == request.project
+            if present is not None and record is not None and record.origin.fingerprint == present.fingerprint:
+                is_known = is_own_build or (is_known and record.project is None)
+            check_name(state, request.project, name, None if present is None or is_known else present.fingerprint)
+        for name in source.bases:
+            if (found := await inventory.inspect(name)) is None:
+                continue
+            pin = ImagePin(digest=found.id, origin=ImageOrigin(fingerprint=found.fingerprint))
+            if needs_registry_consent(state, (request.project,), name, pin) and (
+                is_image_id(name) or not await self._registry_fingerprint(name, request, found.platform)
+            ):
+                raise ForbiddenError(
+                    f"project {request.project} has no access to base image {name}",
+                    hint=f"use an image from a registry: `orca registry login REGISTRY --project {request.project}`",
+                )
+
+    async def _follow(
+        self,
+        notes: list[str],
+        lines: AsyncIterator[str],
+        request: ImageBuild,
+        source: BuildSource,
+        before: Collection[str],
+    ) -> AsyncGenerator[str, None]:
+        for note in notes:
+            yield note
+        inputs = BuildInputs()
+        async for line in lines:
+            inputs.read(line)
+            yield line
+        await self._record(request, source, inputs, before)
+
+    async def _record(
+        self, request: ImageBuild, source: BuildSource, inputs: BuildInputs, before: Collection[str]
+    ) -> None:
+        inventory, tag = self._docker.inventory, request.tag
+        built = await inventory.inspect(tag)
+        if built is None:
+            raise RuntimeFailedError(f"Docker built image {tag}, but it was removed immediately; build it again")
+        for name in (tag, *request.options.tags):
+            await inventory.adopt(built, name, before)
+        names = inputs.bases or {parse_reference(name).name: "" for name in source.bases}
+        bases: dict[str, str] = {}
+        sources: list[str] = []
+        for name in (*names, *inputs.earlier_stages):
+            found, record = await inventory.inspect(name), self._records.get(name)
+            if found is not None and (found.id not in before or inventory.is_own_name(found, name)):
+                await inventory.adopt(found, name, before, needed_by=built.fingerprint)
+            if found is not None and record is not None and record.is_pending(found.fingerprint, request.project):
+                sources.append(record.origin.source)
+                bases |= record.origin.bases
+            elif name in names and (
+                identity := await self._identify(name, names[name], found, request, built.platform)
+            ):
+                bases[name] = identity
+        origin = ImageOrigin(fingerprint=built.fingerprint, source=chained_digest(source.digest, sources), bases=bases)
+        for name in (tag, *request.options.tags):
+            if len(self._records) >= BUILDS_KEPT:
+                del self._records[next(iter(self._records))]
+            self._records[parse_reference(name).name] = BuildRecord(origin, request.project)
+
+    async def _identify(
+        self, name: str, digest: str, found: LocalImage | None, request: ImageBuild, platform: str
+    ) -> str:
+        """Return the fingerprint of a base image. BuildKit keeps those that it pulls outside the engine's images."""
+        if found is not None and (digest in {"", found.id} or any(one.endswith(digest) for one in found.digests)):
+            return found.fingerprint
+        if not digest:
+            return ""
+        exact = f"{parse_reference(name).repository}@{digest}"
+        fingerprint = self._fingerprints.get(exact) or await self._registry_fingerprint(exact, request, platform)
+        if len(self._fingerprints) >= BUILDS_KEPT:
+            self._fingerprints.clear()
+        self._fingerprints[exact] = fingerprint
+        return fingerprint or digest
+
+    @staticmethod
+    async def _registry_fingerprint(image: str, request: ImageBuild, platform: str) -> str:
+        """Return the fingerprint of `image` in its registry; empty if the build's logins cannot get it."""
+        reference = parse_reference(image)
+        try:
+            return (await fetch_pin(reference, request.logins.get(reference.registry), platform)).fingerprint
+        except OrcaError:
+            return ""

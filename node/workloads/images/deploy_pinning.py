@@ -1,0 +1,289 @@
+"""Pin the images of a deploy or plan."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.state.cluster import ServiceRecord
+from node.core.request_to_command import template_hash
+from node.workloads.images import pin_policy
+from node.workloads.images.locate_in_cluster import ImageSearch
+from node.workloads.images.peer_rpc import FindImage, ImagePeers, InspectReplica
+from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict
+from node.workloads.images.tag_resolution import ImageLookup, query_of
+from node.workloads.images.wait_for_schema import POLL_S, wait_for_schema
+from orca.errors import ForbiddenError, ImageNotFoundError, OrcaError
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import DeployRequest
+from orca.model.ids import NodeId, ProjectName, display_name
+from orca.model.image_pin import (
+    UNBUILT,
+    ImagePin,
+    alias_of,
+    image_of,
+    pin_of,
+    short_digest,
+    with_image,
+    with_pin,
+    without_alias,
+)
+from orca.model.image_reference import parse_reference
+from orca.model.registry_view import RegistryLoginRequest
+from orca.model.spec import LIFECYCLE_PENDING, PullPolicy, ServiceSpec, without_lifecycle_options
+
+LATE_PIN_WAIT_S: Final = 4.0
+CONCURRENT_SERVICES_MAX: Final = 16
+
+
+@dataclass(frozen=True)
+class Deployer:
+    """The caller's permissions. Empty `projects` means all; `store_login` stores a login on its behalf."""
+
+    projects: tuple[ProjectName, ...] = ()
+    store_login: Callable[[str, RegistryLoginRequest], Awaitable[object]] | None = None
+
+
+CLUSTER: Final = Deployer()
+"""The deployer of changes that the cluster initiates."""
+
+
+class Resolution:
+    """Resolves one request, whose specs have no pins. A plan pulls and stores nothing."""
+
+    def __init__(
+        self,
+        replica: ReplicaDriver,
+        lookup: ImageLookup,
+        peers: ImagePeers,
+        request: DeployRequest,
+        deployer: Deployer,
+        *,
+        is_plan: bool,
+    ) -> None:
+        self.warnings: list[str] = []
+        self._replica = replica
+        self._lookup = lookup
+        self._peers = peers
+        self._request = request
+        self._deployer = deployer
+        self._is_plan = is_plan
+        self._builds = {parse_reference(name): source for name, source in request.builds.items() if is_plan}
+        self._search = ImageSearch(lookup, peers, request.logins, may_pull=not is_plan)
+
+    async def run(self) -> DeployRequest:
+        """Return the request with pinned specs. Raises ImageNotFoundError, ForbiddenError, RuntimeFailedError."""
+        specs = list(self._request.specs)
+        if not any(map(image_of, specs)):
+            return self._request
+        lag = await wait_for_schema(self._replica)
+        if problem := await self._lookup.wait_for_engine():
+            self.warnings.append(f"the images on this node were not checked for changes: {problem}")
+        errors: dict[int, OrcaError] = {}
+        limiter = trio.CapacityLimiter(CONCURRENT_SERVICES_MAX)
+
+        async def resolve(index: int, spec: ServiceSpec) -> None:
+            try:
+                async with limiter:
+                    specs[index] = await self._alias(spec) if lag else with_pin(spec, await self._pin(spec))
+            except OrcaError as error:
+                errors[index] = error
+
+        async with trio.open_nursery() as nursery:
+            for index, spec in enumerate(specs):
+                if image_of(spec):
+                    nursery.start_soon(resolve, index, spec)
+        if errors:
+            raise errors[min(errors)]
+        self.warnings.sort()
+        if lag:
+            self.warnings.append(
+                f"images are not pinned, and their VOLUME data is not protected, until every node is upgraded: {lag}"
+            )
+            if specs != (plain := list(map(without_lifecycle_options, specs))):
+                specs = plain
+                self.warnings.append(LIFECYCLE_PENDING)
+        elif not self._is_plan:
+            await self._store_logins()
+        return msgspec.structs.replace(self._request, specs=tuple(specs))
+
+    def _warn(self, spec: ServiceSpec, message: str) -> None:
+        self.warnings.append(f"{display_name(spec.id)}: {message}")
+
+    async def _pin(self, spec: ServiceSpec) -> ImagePin:
+        running = await self._await_late_pin(spec)
+        inherited = pin_policy.inherited_pin(self._replica.state, spec, keep_images=self._request.keep_images)
+        if inherited is not None and inherited.digest:
+            return inherited
+        previous = pin_policy.previous_of(self._replica.state, spec)
+        if parse_reference(image_of(spec)) in self._builds:
+            return await self._predict_build(spec, previous.pin)
+        pin = await self._choose(spec, previous, await self._find(spec, previous))
+        if pin_policy.needs_registry_consent(self._replica.state, self._deployer.projects, image_of(spec), pin):
+            pin = await self._with_consent(spec)
+        if pin.digest == previous.pin.digest and any(one and not pin_policy.is_same_image(one, pin) for one in running):
+            self._warn(
+                spec,
+                f"some replicas predate pinning and run an image other than {short_digest(pin.digest)}; `orca "
+                f"restart {display_name(spec.id)}` replaces them",
+            )
+        if pin.origin is None and (record := self._replica.state.services.get(spec.id)):
+            # Until a replica shows what the new image declares, its predecessor's data must stay attached.
+            pin = msgspec.structs.replace(pin, volumes=pin_of(record.spec).volumes)
+        return pin
+
+    async def _find(self, spec: ServiceSpec, previous: Previous) -> Candidate | None:
+        query = query_of(spec)
+        found = await self._search.find(query, previous)
+        if found is not None:
+            return found
+        problem = self._search.problems.get(query, "no node has it")
+        reference, record = parse_reference(query.image), self._replica.state.services.get(spec.id)
+        is_running = previous.pin.digest or (
+            record is not None and record.rollout.healthy and pin_policy.names_same_image(record.spec, query.image)
+        )
+        if query.pull is PullPolicy.ALWAYS and is_running and not reference.digest:
+            message = f"cannot check whether image {query.image} has changed: {problem}"
+            if not self._is_plan:
+                raise ImageNotFoundError(
+                    f"{display_name(spec.id)}: {message}; nothing was changed",
+                    hint=(
+                        f'check the registry and `orca registry login {reference.registry}`, or set pull = "missing" '
+                        "to keep the current image"
+                    ),
+                )
+            self._warn(spec, f"{message}; a deploy would fail")
+        elif not previous.pin.digest:
+            self._warn(spec, f"cannot resolve image {query.image} ({problem}); it is pinned once a replica runs")
+        return None
+
+    async def _choose(self, spec: ServiceSpec, previous: Previous, found: Candidate | None) -> ImagePin:
+        if found is None:
+            if not previous.pin.is_local or await self._is_available(spec, previous.pin):
+                return previous.pin
+            may_pull = query_of(spec).pull is not PullPolicy.NEVER
+            return self._replace_lost(
+                spec, previous.pin, await self._search.in_registry(query_of(spec)) if may_pull else None
+            )
+        verdict = pin_policy.compare(previous, found)
+        if verdict is Verdict.SAME:
+            is_better = found.evidence is Evidence.BUILD or previous.pin.origin is None
+            return msgspec.structs.replace(found.pin, digest=previous.pin.digest) if is_better else previous.pin
+        if verdict is Verdict.NEWER:
+            return found.pin
+        if verdict is Verdict.REBUILT:
+            return previous.pin if await self._is_available(spec, previous.pin) else found.pin
+        if previous.pin.is_local and not await self._is_available(spec, previous.pin):
+            return self._replace_lost(spec, previous.pin, found)
+        self._warn(
+            spec,
+            f"keeping the pinned image {short_digest(previous.pin.digest)}; on this node {image_of(spec)} is "
+            f"{short_digest(found.pin.digest)}, which is not newer. To run that image, deploy it under a new tag",
+        )
+        return previous.pin
+
+    def _replace_lost(self, spec: ServiceSpec, lost: ImagePin, found: Candidate | None) -> ImagePin:
+        remedy = f"using {short_digest(found.pin.digest)}" if found else f"build or load {image_of(spec)}, then deploy"
+        self._warn(spec, f"no live node has the pinned image {short_digest(lost.digest)}; {remedy}")
+        return found.pin if found else lost
+
+    async def _is_available(self, spec: ServiceSpec, pin: ImagePin) -> bool:
+        if await self._lookup.has(image_of(spec), pin):
+            return True
+        return bool(await self._peers.ask(self._peers.others(), FindImage(image=image_of(spec), pin=pin)))
+
+    async def _predict_build(self, spec: ServiceSpec, previous: ImagePin) -> ImagePin:
+        origin = previous.origin
+        is_unchanged = (
+            origin is not None
+            and origin.source != ""
+            and origin.source == self._builds[parse_reference(image_of(spec))]
+            and not await self._lookup.has_other_bases(origin)
+            and await self._is_available(spec, previous)
+        )
+        return previous if is_unchanged else ImagePin(digest=UNBUILT, volumes=previous.volumes)
+
+    async def _with_consent(self, spec: ServiceSpec) -> ImagePin:
+        query = query_of(spec)
+        found = None if pin_policy.is_image_id(query.image) else await self._search.in_registry(query)
+        if found is None:
+            raise ForbiddenError(
+                f"{display_name(spec.id)}: project {spec.project} has no access to image {query.image}",
+                hint=f"name an image in a registry, and run `orca registry login REGISTRY --project {spec.project}`",
+            )
+        return found.pin
+
+    async def _running_images(self, record: ServiceRecord) -> list[ImagePin | None]:
+        """Return the image of one replica on each node; None where it is unknown."""
+        placed = {
+            one.node: one.id
+            for one in self._replica.state.allocations_of(record.id)
+            if one.desired is DesiredStatus.RUNNING and one.template == record.current.template
+        }
+        alive, images = {self._peers.node, *self._peers.others()}, list[ImagePin | None]()
+
+        async def inspect(node: NodeId) -> None:
+            found = await self._peers.ask({node} & alive, InspectReplica(allocation=placed[node]))
+            images.append(found[0].pin if found else None)
+
+        async with trio.open_nursery() as nursery:
+            for node in placed:
+                nursery.start_soon(inspect, node)
+        return images
+
+    async def _await_late_pin(self, spec: ServiceSpec) -> list[ImagePin | None]:
+        """Return the images of replicas that were started without a pin, once their revision has one.
+
+        Without the wait, a deploy right after an upgrade would replace them.
+        """
+        record = self._replica.state.services.get(spec.id)
+        if record is None or (
+            pin_of(record.spec).digest and record.current.template.startswith(template_hash(record.spec))
+        ):
+            return []
+        running = await self._running_images(record)
+        with trio.move_on_after(LATE_PIN_WAIT_S if any(running) else 0):
+            while not pin_of(self._replica.state.services.get(spec.id, record).spec).digest:  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
+        return running
+
+    async def _alias(self, spec: ServiceSpec) -> ServiceSpec:
+        """Rename the image if it may have changed: nodes that predate pins compare and fetch images by name."""
+        image, state = image_of(spec), self._replica.state
+        reference, record = parse_reference(image), state.services.get(spec.id)
+        if reference in self._builds:
+            return with_pin(spec, ImagePin(digest=UNBUILT))
+        is_kept = pin_policy.inherited_pin(state, spec, keep_images=self._request.keep_images) is not None
+        if is_kept or reference.digest or without_alias(image) != image or pin_policy.is_image_id(image):
+            return spec
+        if record is not None and not pin_policy.names_same_image(record.spec, image):
+            record = None
+        found = await self._find(spec, Previous())
+        running = [] if record is None else await self._running_images(record)
+        if found is None or not pin_policy.needs_alias(found, query_of(spec).pull, record, running):
+            return spec if record is None else with_image(spec, image_of(record.spec))
+        alias = alias_of(reference.name, found.pin)
+        if found.pin.is_local and not self._is_plan:
+            engine = self._lookup.engine
+            if engine is None or (local := await engine.inventory.find(image, found.pin)) is None:
+                raise ImageNotFoundError(
+                    f"{display_name(spec.id)}: image {image} has changed on another node; nothing was changed",
+                    hint="until every node is upgraded, deploy through the node that has the new image",
+                )
+            await engine.inventory.name(local, alias)
+        return with_image(spec, alias)
+
+    async def _store_logins(self) -> None:
+        for (registry, project), credentials in sorted(self._search.logins.items()):
+            # A token that is limited to projects may pass on its own login, but not that of the node's user.
+            is_allowed = not self._deployer.projects or credentials == self._request.logins.get(registry)
+            if is_allowed and self._deployer.store_login is not None:
+                request = RegistryLoginRequest(credentials=credentials, project=project, verify=False)
+                await self._deployer.store_login(registry, request)
+                self.warnings.append(
+                    f"stored the Docker login for {registry} in the cluster, so that every node can pull the images "
+                    f"of project {project}; `orca registry logout {registry} --project {project}` removes it"
+                )

@@ -1,0 +1,173 @@
+"""Read an image's digest and configuration from its registry (OCI Distribution API), without pulling layers.
+
+The engine reports `VOLUME` paths only after a full pull, which a plan must not do and a deploy should not wait for.
+"""
+
+import hashlib
+import ipaddress
+import re
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+from urllib.parse import urlsplit
+
+import msgspec
+import trio
+
+from node.runtime.image_identity import declared_volumes, fingerprint
+from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError
+from orca.model.image_pin import ImagePin
+from orca.model.image_reference import DEFAULT_REGISTRY, ImageReference
+from orca.model.registry_credentials import RegistryCredentials
+from orca.model.spec import ImageOrigin
+
+T = TypeVar("T")
+TIMEOUT_S: Final = 6.0
+RESPONSE_BYTES_MAX: Final = 8 * 2**20
+_ACCEPT: Final = (
+    "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, "
+    "application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"
+)
+_PATH: Final = re.compile(r"[a-z0-9][\w.-]*(/[a-z0-9][\w.-]*)*")
+_VERSION: Final = re.compile(r"\w[\w.-]*|sha256:[0-9a-f]{64}")
+
+
+async def fetch_pin(reference: ImageReference, credentials: RegistryCredentials | None, platform: str) -> ImagePin:
+    """Resolve a name. For a manifest list, describe the image for `platform`, or else the first Linux image.
+
+    Raises ForbiddenError if access is denied, ImageNotFoundError, and NotAvailableError for any other failure.
+    """
+    _check_name(reference)
+    return await _run(reference.registry, credentials, lambda session: _read_pin(session, reference, platform))
+
+
+async def check_access(reference: ImageReference, credentials: RegistryCredentials | None) -> None:
+    """Raise like `fetch_pin` if a digest cannot be pulled. Uses HEAD, which does not count against pull limits."""
+    _check_name(reference)
+    path = f"{reference.path}/manifests/{reference.digest}"
+    await _run(reference.registry, credentials, lambda session: session.get(path, "HEAD"))
+
+
+def _check_name(reference: ImageReference) -> None:
+    if not _PATH.fullmatch(reference.path) or not _VERSION.fullmatch(reference.digest or reference.tag):
+        raise ImageNotFoundError(f"{reference.name} is not a valid image name")
+
+
+async def check_login(registry: str, credentials: RegistryCredentials) -> None:
+    """Raise ForbiddenError if the registry rejects `credentials`; otherwise raises like `fetch_pin`."""
+    await _run(registry, credentials, lambda session: session.get(""))
+
+
+async def _run(registry: str, credentials: RegistryCredentials | None, work: Callable[["_Session"], T]) -> T:
+    def blocking() -> T:
+        import requests  # only nodes that talk to a registry pay for the import
+
+        try:
+            with requests.Session() as http:
+                return work(_Session(http, registry, credentials))
+        except requests.RequestException as error:
+            raise NotAvailableError(f"cannot reach registry {registry} ({type(error).__name__})") from error
+        except (ValueError, LookupError, TypeError, AttributeError, msgspec.DecodeError) as error:
+            raise NotAvailableError(f"registry {registry} sent an invalid response") from error
+
+    with trio.move_on_after(TIMEOUT_S):
+        return await trio.to_thread.run_sync(blocking, abandon_on_cancel=True)
+    raise NotAvailableError(f"registry {registry} did not respond within {TIMEOUT_S:g} s")
+
+
+def _read_pin(session: "_Session", reference: ImageReference, platform: str) -> ImagePin:
+    def document(kind: str, version: str) -> tuple[str, Any]:
+        content = session.get(f"{reference.path}/{kind}/{version}")
+        digest = f"sha256:{hashlib.sha256(content).hexdigest()}"
+        if ":" in version and version != digest:
+            raise ValueError(f"the content does not match {version}")
+        return digest, msgspec.json.decode(content)
+
+    digest, manifest = document("manifests", reference.digest or reference.tag)
+    if "manifests" in manifest:
+        entries = [(_platform(one.get("platform") or {}), one["digest"]) for one in manifest["manifests"]]
+        best = min(entries, key=lambda one: (one[0] != platform, not one[0].startswith("linux/")))
+        _, manifest = document("manifests", best[1])
+    _, image = document("blobs", manifest["config"]["digest"])
+    config, layers = image.get("config") or {}, image["rootfs"].get("diff_ids") or ()
+    origin = ImageOrigin(fingerprint=fingerprint(_platform(image), layers, config))
+    return ImagePin(digest=digest, volumes=declared_volumes(config), origin=origin)
+
+
+def _platform(described: dict[str, Any]) -> str:
+    return f"{described.get('os')}/{described.get('architecture')}"
+
+
+def _is_loopback(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+class _Session:
+    """Requests to one registry. Like Docker, it uses plain HTTP only on loopback. Blocks."""
+
+    def __init__(self, http: Any, registry: str, credentials: RegistryCredentials | None) -> None:
+        self._http = http
+        self._registry = registry
+        self._credentials = credentials
+        self._url = f"https://{f'registry-1.{registry}' if registry == DEFAULT_REGISTRY else registry}/v2/"
+        self._headers = {"Accept": _ACCEPT}
+        http.trust_env = not _is_loopback(self._url)
+        http.auth = lambda request: request  # otherwise `requests` would use ~/.netrc
+
+    def get(self, path: str, method: str = "GET") -> bytes:
+        """Return a resource below `/v2/`, authenticating when challenged."""
+        import requests
+
+        try:
+            response = self._send(method, self._url + path, headers=self._headers)
+        except requests.exceptions.SSLError:
+            if not _is_loopback(self._url):
+                raise
+            self._url = self._url.replace("https:", "http:", 1)
+            response = self._send(method, self._url + path, headers=self._headers)
+        # A challenge after a redirect comes from another host, which must not get the credentials.
+        if response.status_code == 401 and not response.history:
+            response.close()
+            self._authenticate(response.headers.get("WWW-Authenticate", ""))
+            response = self._send(method, self._url + path, headers=self._headers)
+        return self._content(response)
+
+    def _authenticate(self, challenge: str) -> None:
+        login = self._credentials or RegistryCredentials()
+        basic = (login.username.encode(), login.password.encode()) if login.password else None
+        if not challenge.lower().startswith("bearer"):
+            self._http.auth = basic or self._http.auth
+            return
+        fields = dict(re.findall(r'(\w+)="([^"]*)"', challenge))
+        realm, query = fields["realm"], {key: fields[key] for key in ("service", "scope") if key in fields}
+        if not realm.startswith("https://") and not (_is_loopback(realm) and _is_loopback(self._url)):
+            raise NotAvailableError(f"registry {self._registry} asks for credentials over plain HTTP")
+        if login.identity_token:
+            grant = {"grant_type": "refresh_token", "refresh_token": login.identity_token, "client_id": "orca"}
+            response = self._send("POST", realm, data=query | grant)
+        else:
+            response = self._send("GET", realm, params=query, auth=basic)
+        granted = msgspec.json.decode(self._content(response))
+        self._headers["Authorization"] = f"Bearer {granted.get('token') or granted['access_token']}"
+
+    def _send(self, method: str, url: str, **options: Any) -> Any:
+        return self._http.request(method, url, timeout=TIMEOUT_S, stream=True, **options)
+
+    def _content(self, response: Any) -> bytes:
+        with response:
+            if response.status_code in {401, 403}:
+                how = "rejected the credentials" if self._credentials else "denied access without credentials"
+                raise ForbiddenError(f"registry {self._registry} {how}")
+            if response.status_code == 404:
+                raise ImageNotFoundError(f"not found in registry {self._registry}")
+            if response.status_code != 200:
+                raise NotAvailableError(f"registry {self._registry} responded with status {response.status_code}")
+            content = bytearray()
+            for chunk in response.iter_content(2**16):
+                content += chunk
+                if len(content) > RESPONSE_BYTES_MAX:
+                    raise ValueError("the response is too large")
+            return bytes(content)

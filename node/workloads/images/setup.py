@@ -1,0 +1,107 @@
+"""Wire the image components of a node together."""
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from consensus.driver import ReplicaDriver
+from consensus.state.commands import PinImage
+from node.cluster.secrets import Secrets
+from node.core.request_to_command import raise_if_rejected
+from node.core.supervisor import Tasks
+from node.core.wakeup import Wakeup
+from node.mesh.driver import Mesh
+from node.workloads.images.builder import ImageBuilder
+from node.workloads.images.deploy_pinning import Deployer, Resolution
+from node.workloads.images.garbage_collection import collect_images
+from node.workloads.images.late_pinning import pin_running_images
+from node.workloads.images.peer_rpc import ImagePeers
+from node.workloads.images.registry_logins import RegistryLogins
+from node.workloads.images.replication import ImageReplication
+from node.workloads.images.tag_resolution import ImageLookup
+from orca.clock_rng_ids import Clock
+from orca.model.core_api_view import ChangeAction, ChangeReply, DeployRequest
+from orca.model.ids import NodeId
+from orca.model.image_pin import image_of, pin_of, without_alias
+from orca.model.job_derivation import is_run
+from orca.model.node import NodeFacts
+from orca.model.spec import RuntimeKind
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+RESPONSE_BUDGET_S: Final = 22.0
+"""A deploy stops waiting for replication this long after it began: clients wait 30 s for a response."""
+
+
+def _with_docker(nodes: Iterable[NodeId], facts: Mapping[NodeId, NodeFacts]) -> list[NodeId]:
+    """Select the nodes with Docker, so that a deploy never waits for a node that cannot have images."""
+    return [
+        node for node in nodes if node in facts and any(one.kind is RuntimeKind.DOCKER for one in facts[node].runtimes)
+    ]
+
+
+class ImageService:
+    """The image components. `others` returns the other live nodes, `alive` the facts of all live nodes."""
+
+    def __init__(  # noqa: PLR0913 - a composition root
+        self,
+        node: NodeId,
+        clock: Clock,
+        replica: ReplicaDriver,
+        mesh: Mesh,
+        secrets: Secrets,
+        docker: "DockerRuntime | None",
+        *,
+        others: Callable[[], Iterable[NodeId]],
+        alive: Callable[[], Mapping[NodeId, NodeFacts]],
+    ) -> None:
+        self._node = node
+        self._clock = clock
+        self._replica = replica
+        self._docker = docker
+        self.logins = RegistryLogins(replica, secrets)
+        self.builder = None if docker is None else ImageBuilder(docker, self.logins, replica)
+        self._lookup = ImageLookup(node, docker, self.builder, self.logins)
+        self.peers = ImagePeers(node, replica, mesh, self._lookup, lambda: _with_docker(others(), alive()))
+        self._replication = ImageReplication(replica, self.peers, alive)
+        if docker is not None:
+            docker.images.use_cluster(self.peers.fetch, self.logins.credentials)
+
+    def tasks(self, changed: Wakeup, unused_kept_s: float) -> Tasks:
+        """Return the background tasks. `changed` is signalled when the state or the membership changes."""
+        if self._docker is None:
+            return {}
+        return {
+            "image pinning": partial(pin_running_images, self._node, self._replica, self._lookup, self._clock, changed),
+            "image replication": partial(self._replication.run, changed),
+            "image collection": partial(collect_images, self._replica, self._docker.inventory, unused_kept_s),
+        }
+
+    async def resolve(
+        self, request: DeployRequest, deployer: Deployer, *, is_plan: bool
+    ) -> tuple[DeployRequest, tuple[str, ...]]:
+        """Return `request` with pinned specs, and warnings for the user. Raises like `Resolution.run`."""
+        resolution = Resolution(self._replica, self._lookup, self.peers, request, deployer, is_plan=is_plan)
+        resolved = await resolution.run()
+        if not is_plan:
+            await self._update_origins(resolved)
+        return resolved, tuple(resolution.warnings)
+
+    async def _update_origins(self, request: DeployRequest) -> None:
+        """Update a pin in place if different source built the same image, so that the deploy creates no revision."""
+        for spec in request.specs:
+            record, pin = self._replica.state.services.get(spec.id), pin_of(spec)
+            if record is not None and pin.digest and (old := pin_of(record.spec)) != pin and old.digest == pin.digest:
+                command = PinImage(service=spec.id, template=record.current.template, pin=pin, at_ms=self._clock.wall())
+                raise_if_rejected(await self._replica.propose(command))
+
+    async def complete(self, request: DeployRequest, reply: ChangeReply, began_at: float) -> list[str]:
+        """Finish a committed deploy: wait until its local images are on a second node. Returns warnings."""
+        specs = [one for one in request.specs if image_of(one) and not is_run(one) and not request.keep_images]
+        for spec in specs:
+            self._lookup.mark_deployed(without_alias(image_of(spec)))
+        changed = {one.service for one in reply.changes if one.action is not ChangeAction.NOTHING}
+        return await self._replication.confirm(
+            (one for one in specs if one.id in changed), began_at + RESPONSE_BUDGET_S
+        )

@@ -1,0 +1,193 @@
+"""Resolve an image name on this node's engine and in its registry."""
+
+import enum
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+import trio
+
+from node.runtime.image_identity import LocalImage
+from node.workloads.images.builder import ImageBuilder
+from node.workloads.images.pin_policy import Candidate, Evidence
+from node.workloads.images.registry_logins import RegistryLogins
+from node.workloads.images.registry_manifest_client import check_access, fetch_pin
+from node.workloads.images.wait_for_schema import POLL_S
+from orca.client.docker_credentials import docker_credentials
+from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
+from orca.model.ids import AllocationId, NodeId, ProjectName
+from orca.model.image_pin import CONTENT_PREFIX, ImagePin, image_of
+from orca.model.image_reference import parse_reference
+from orca.model.registry_credentials import RegistryCredentials
+from orca.model.spec import ContainerImage, ImageOrigin, PullPolicy, ServiceSpec
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+ENGINE_PULL_S: Final = 8.0
+"""Pull timeout for learning the volumes of an image whose registry only the engine can reach."""
+ENGINE_WAIT_S: Final = 2.0
+DEFAULT_PLATFORM: Final = "linux/amd64"
+
+
+class Depth(enum.Enum):
+    """The level of detail to fetch from a registry."""
+
+    ACCESS = "access"
+    """Only check that a digest can be pulled."""
+    METADATA = "metadata"
+    PULL = "pull"
+    """Metadata, and the whole image if there is no other way to get that."""
+
+
+class ImageQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """An image name as a service of `project` uses it."""
+
+    image: str
+    pull: PullPolicy
+    project: ProjectName
+
+
+class RegistryResult(NamedTuple):
+    """`credentials` are set if the image needs a login that the cluster does not have."""
+
+    pin: ImagePin
+    credentials: RegistryCredentials | None = None
+
+
+def query_of(spec: ServiceSpec) -> ImageQuery:
+    """Return the query for a container service."""
+    assert isinstance(spec.source, ContainerImage), "a Wasm module has no image"
+    return ImageQuery(image=image_of(spec), pull=spec.source.pull, project=spec.project)
+
+
+class ImageLookup:
+    """Resolves image names. A node without a working engine has no local images, but can still query registries."""
+
+    def __init__(
+        self, node: NodeId, docker: "DockerRuntime | None", builder: ImageBuilder | None, logins: RegistryLogins
+    ) -> None:
+        self._node = node
+        self._docker = docker
+        self._builder = builder
+        self._logins = logins
+
+    @property
+    def engine(self) -> "DockerRuntime | None":
+        """The engine, if it is available."""
+        return self._docker if self._docker is not None and self._docker.state().is_available else None
+
+    async def wait_for_engine(self) -> str:
+        """Wait briefly for the engine to connect after startup. Return the reason if it is unavailable."""
+        with trio.move_on_after(ENGINE_WAIT_S):
+            while self._docker is not None and self.engine is None:  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
+        return "" if self._docker is None or self.engine else self._docker.state().reason
+
+    async def local(self, query: ImageQuery, previous: ImagePin) -> Candidate | None:
+        """Return the image that has the name on this node."""
+        engine = self.engine
+        if engine is None or (found := await engine.inventory.inspect(query.image)) is None:
+            return None
+        await engine.inventory.hold(found)
+        build = self._builder.latest(query.image) if self._builder else None
+        if build is not None and build.origin.fingerprint == found.fingerprint:
+            origin = msgspec.structs.replace(build.origin, node=self._node)
+            pin = ImagePin(digest=CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
+            evidence = Evidence.OWN_TAG if build.is_deployed else Evidence.BUILD
+            return Candidate(pin=pin, evidence=evidence, since_ms=found.created_at_ms)
+        pin = await self._pin(query, found)
+        if engine.inventory.is_own_name(found, query.image):
+            return Candidate(pin=pin, evidence=Evidence.OWN_TAG, since_ms=found.created_at_ms)
+        pinned = await engine.inventory.find(query.image, previous) if previous.digest else None
+        is_moved = pinned is not None and engine.inventory.is_own_name(pinned, query.image)
+        evidence = Evidence.MOVED_TAG if is_moved else Evidence.USER_TAG
+        return Candidate(pin=pin, evidence=evidence, since_ms=max(found.created_at_ms, found.tagged_at_ms))
+
+    def mark_deployed(self, image: str) -> None:
+        """Note that a deploy used the latest build of `image`; it no longer overrides other pins."""
+        if self._builder is not None and (build := self._builder.latest(image)):
+            build.is_deployed = True
+
+    async def running(self, query: ImageQuery, allocation: AllocationId) -> ImagePin | None:
+        """Return the image of a container on this node. Raises InstanceNotFoundError."""
+        found = await self.engine.running_image(allocation) if self.engine else None
+        return None if found is None else await self._pin(query, found)
+
+    async def has(self, image: str, pin: ImagePin) -> bool:
+        """Return whether this node has the pinned image."""
+        return self.engine is not None and await self.engine.inventory.find(image, pin) is not None
+
+    async def has_other_bases(self, origin: ImageOrigin) -> bool:
+        """Return whether a build on this node would use different base images than `origin` did."""
+        for name, fingerprint in origin.bases.items():
+            found = await self.engine.inventory.inspect(name) if self.engine else None
+            if found is not None and found.fingerprint != fingerprint:
+                return True
+        return False
+
+    async def _pin(self, query: ImageQuery, found: LocalImage) -> ImagePin:
+        reference = parse_reference(query.image)
+        known = (one.digest for one in map(parse_reference, found.digests) if one.repository == reference.repository)
+        digest = "" if query.pull is PullPolicy.NEVER else reference.digest or next(known, "")
+        if digest == found.id:
+            # The containerd store reports a digest for every image, even one that was never pushed.
+            try:
+                await self.registry(
+                    msgspec.structs.replace(query, image=f"{reference.repository}@{digest}"), depth=Depth.ACCESS
+                )
+            except OrcaError:
+                digest = ""
+        origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node)
+        return ImagePin(digest=digest or CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
+
+    async def registry(
+        self, query: ImageQuery, offered: RegistryCredentials | None = None, *, depth: Depth = Depth.METADATA
+    ) -> RegistryResult:
+        """Query the registry with the stored logins, anonymously, with `offered`, then with the node's `docker login`.
+
+        Raises ForbiddenError, ImageNotFoundError or NotAvailableError.
+        """
+        registry = parse_reference(query.image).registry
+        stored = await self._logins.credentials(registry, query.project)
+
+        async def attempts() -> AsyncGenerator[RegistryCredentials | None, None]:
+            for one in dict.fromkeys((*stored, None, offered)):
+                yield one
+            with suppress(NotAvailableError):  # the pull reports an unreadable configuration
+                if (own := await docker_credentials(registry)) not in (*stored, None, offered):
+                    yield own
+
+        errors: list[OrcaError] = []
+        async with aclosing(attempts()) as logins:
+            async for credentials in logins:
+                try:
+                    pin = await self._query_registry(query.image, credentials, depth=depth)
+                except (ForbiddenError, ImageNotFoundError) as error:
+                    errors.insert(0 if credentials else len(errors), error)
+                else:
+                    return RegistryResult(pin, None if credentials in stored else credentials)
+        raise errors[0]
+
+    async def _query_registry(self, image: str, credentials: RegistryCredentials | None, *, depth: Depth) -> ImagePin:
+        engine, reference = self.engine, parse_reference(image)
+        platform = await engine.movable_images.platform() if engine else DEFAULT_PLATFORM
+        try:
+            if depth is Depth.ACCESS:
+                await check_access(reference, credentials)
+                return ImagePin(digest=reference.digest)
+            return await fetch_pin(reference, credentials, platform)
+        except NotAvailableError:
+            if engine is None:
+                raise
+        # The engine has settings of its own: mirrors, proxies, private CAs and insecure registries.
+        pin = ImagePin(digest=await engine.images.registry_digest(image, credentials))
+        if depth is Depth.PULL and not await self.has(image, pin):
+            with trio.move_on_after(ENGINE_PULL_S), suppress(ImageNotFoundError):
+                logins = (credentials,) if credentials else ()
+                await engine.images.pull(f"{reference.repository}@{pin.digest}", logins, lambda _: None)
+        found = await engine.inventory.find(image, pin)
+        if found is None:
+            return pin
+        return ImagePin(digest=pin.digest, volumes=found.volumes, origin=ImageOrigin(fingerprint=found.fingerprint))

@@ -1,0 +1,29 @@
+"""Merge log streams by timestamp."""
+
+import heapq
+from collections.abc import AsyncGenerator
+
+import trio
+
+from orca.model.core_api_view import LogRecord
+
+
+async def merge_logs(readers: list[trio.MemoryReceiveChannel[LogRecord]]) -> AsyncGenerator[LogRecord, None]:
+    """Yield the lines of all `readers` by timestamp, preserving the order within each reader."""
+    heap: list[tuple[int, int, LogRecord]] = []
+    for number in range(len(readers)):
+        await _pull(readers, number, heap)
+    while heap:
+        _, number, record = heapq.heappop(heap)
+        yield record
+        await _pull(readers, number, heap)
+
+
+async def _pull(
+    readers: list[trio.MemoryReceiveChannel[LogRecord]], number: int, heap: list[tuple[int, int, LogRecord]]
+) -> None:
+    try:
+        record = await readers[number].receive()
+    except trio.EndOfChannel:
+        return
+    heapq.heappush(heap, (record.at_ms, number, record))

@@ -1,0 +1,140 @@
+"""Handle allocations that exit, disappear or fail to start."""
+
+from typing import Final, assert_never
+
+import msgspec
+
+from node.runtime.interface import InstanceExited, InstanceState
+from node.workloads.reconciler.backoff import backoff_s
+from node.workloads.reconciler.events_and_effects import Action
+from node.workloads.reconciler.exit_policy import ExitAction, depends_on_cause, describe_exit, exit_action
+from node.workloads.reconciler.replica_state import AllocationState
+from node.workloads.reconciler.replica_table import ReplicaTable
+from orca.clock_rng_ids import Rng
+from orca.config import ReconcilerConfig
+from orca.model.allocation import Phase
+from orca.model.event import EventKind, Severity
+from orca.model.spec import RestartPolicy
+from orca.model.units import Instant, WallMs, format_duration
+
+_UNHEALTHY_EXIT_CODE: Final = 1
+_REMOVED: Final = "its instance was removed outside Orca"
+
+
+class FailureHandler:
+    """Chooses between restart, completion and failure, and records the result in the replica table."""
+
+    def __init__(self, books: ReplicaTable, config: ReconcilerConfig, rng: Rng) -> None:
+        self._table = books
+        self._config = config
+        self._rng = rng
+
+    def on_exit(self, copy: AllocationState, exited: InstanceExited, *, is_interrupted: bool | None = None) -> None:
+        """Handle an exit. Unless the stop was requested, the restart policy applies.
+
+        If the policy needs `is_interrupted` and that is None, the exit is left for `Action.EXPLAIN_EXIT`.
+        """
+        if copy.instance is not None:
+            copy.instance = msgspec.structs.replace(
+                copy.instance,
+                state=InstanceState.EXITED,
+                exit_code=exited.exit_code,
+                is_oom_killed=exited.is_oom_killed,
+                detail=exited.detail,
+            )
+        self._table.stop_probes(copy)
+        if copy.must_end or copy.action is Action.STOP or copy.assignment is None or copy.is_over:
+            return
+        restart = copy.assignment.spec.restart
+        copy.is_exit_unexplained = is_interrupted is None and depends_on_cause(restart, exited.exit_code)
+        if copy.is_exit_unexplained:
+            self._table.report(copy, phase=Phase.STOPPING, is_ready=False, reason=describe_exit(exited))
+            return
+        copy.may_have_run = False
+        copy.restart_reason = ""
+        self._count_exit(copy)
+        why, is_oom = describe_exit(exited), exited.is_oom_killed
+        severity = Severity.INFO if exited.exit_code == 0 else Severity.WARNING
+        self._table.record_event(
+            copy,
+            EventKind.ALLOCATION_EXITED,
+            f"{copy.name} ended: {why}",
+            severity,
+            exited.exit_code,
+            is_out_of_memory=is_oom,
+        )
+        self._table.report(copy, is_ready=False, exit_code=exited.exit_code)
+        match exit_action(restart, exited.exit_code, copy.deaths, is_interrupted=bool(is_interrupted)):
+            case ExitAction.COMPLETE:
+                self._table.report(
+                    copy, phase=Phase.COMPLETED, is_ready=False, reason="", endpoints=(), next_start_at_ms=None
+                )
+                self._table.record_event(copy, EventKind.ALLOCATION_COMPLETED, f"{copy.name} completed")
+            case ExitAction.FAIL:
+                self._fail(copy, why, is_oom=is_oom)
+            case ExitAction.RESTART:
+                self.back_off(copy, why, EventKind.ALLOCATION_RESTARTING, is_oom=is_oom)
+            case other:
+                assert_never(other)
+
+    def on_removed(self, copy: AllocationState) -> None:
+        """Handle an instance that was removed externally."""
+        was_running = copy.is_running
+        copy.instance = None
+        copy.is_prepared = False
+        copy.may_have_run = False
+        copy.is_unsure = False
+        self._table.stop_probes(copy)
+        if not was_running or copy.must_end or copy.is_over or copy.assignment is None:
+            return
+        copy.restart_reason = ""
+        if copy.assignment.spec.restart.policy is RestartPolicy.NEVER:
+            # Its result is unknown, and it must not run twice.
+            self._fail(copy, _REMOVED)
+            return
+        self._count_exit(copy)
+        self.back_off(copy, _REMOVED, EventKind.ALLOCATION_RESTARTING)
+
+    def on_stopped(self, copy: AllocationState) -> None:
+        """Handle the completion of a requested stop."""
+        self._table.stop_probes(copy)
+        if copy.instance is not None:
+            copy.instance = msgspec.structs.replace(copy.instance, state=InstanceState.EXITED)
+        copy.may_have_run = False
+        if not copy.must_end and copy.assignment is not None and copy.restart_reason:
+            reason, copy.restart_reason = copy.restart_reason, ""
+            self._count_exit(copy)
+            # It was stopped for being unhealthy, so it counts as failed whatever its exit code.
+            if exit_action(copy.assignment.spec.restart, _UNHEALTHY_EXIT_CODE, copy.deaths) is ExitAction.FAIL:
+                self._fail(copy, reason)
+            else:
+                self.back_off(copy, reason, EventKind.ALLOCATION_RESTARTING)
+
+    def back_off(
+        self, copy: AllocationState, why: str, kind: EventKind, *, at_least_s: float = 0.0, is_oom: bool = False
+    ) -> None:
+        """Schedule a retry and report the reason and delay."""
+        assert copy.status is not None, f"{copy.id}: an orphan is not restarted"
+        delay_s = max(at_least_s, backoff_s(copy.deaths, self._config, self._rng))
+        self._table.report(
+            copy,
+            phase=Phase.BACKOFF,
+            is_ready=False,
+            reason=why,
+            restarts=copy.status.restarts + 1,
+            progress=None,
+            endpoints=(),
+            next_start_at_ms=WallMs(self._table.wall + int(delay_s * 1000)),
+        )
+        when = f"retrying in {format_duration(delay_s)}" if delay_s else "retrying now"
+        self._table.record_event(copy, kind, f"{copy.name}: {why}; {when}", Severity.WARNING, is_out_of_memory=is_oom)
+        copy.next_try_at = Instant(self._table.now + delay_s) if delay_s else None
+
+    def _count_exit(self, copy: AllocationState) -> None:
+        ran_s = self._table.now - copy.launched_at if copy.launched_at is not None else 0.0
+        copy.deaths = 1 if ran_s >= self._config.backoff_reset_s else copy.deaths + 1
+
+    def _fail(self, copy: AllocationState, why: str, *, is_oom: bool = False) -> None:
+        self._table.report(copy, phase=Phase.FAILED, is_ready=False, reason=why, endpoints=(), next_start_at_ms=None)
+        message = f"{copy.name} failed permanently: {why}"
+        self._table.record_event(copy, EventKind.ALLOCATION_FAILED, message, Severity.ERROR, is_out_of_memory=is_oom)

@@ -1,0 +1,132 @@
+"""The reconciler's allocations, and the time and effects of the current step."""
+
+from typing import Any
+
+import msgspec
+
+from node.workloads.reconciler.events_and_effects import (
+    Action,
+    Effect,
+    RecordEvent,
+    RunAction,
+    StartProbes,
+    StatusChanged,
+    StatusDropped,
+    StopProbes,
+)
+from node.workloads.reconciler.replica_state import AllocationState
+from node.workloads.reconciler.start_limiter import StartLimiter
+from orca.model.allocation import Endpoint
+from orca.model.event import EventKind, Severity
+from orca.model.ids import AllocationId
+from orca.model.units import Instant, WallMs
+
+ORPHAN_STOP_TIMEOUT_S = 10.0
+LONG_RUN_S = 10.0
+SHUTDOWN_WAIT_S = 3.0
+"""Time before a clean exit after a long run counts as final.
+
+A host that shuts down can signal containers behind the engine's back, moments before it stops the agent.
+"""
+
+
+class ReplicaTable:
+    """The table of allocations. Every externally visible change goes through it."""
+
+    def __init__(self, starts_max: int) -> None:
+        self.limiter = StartLimiter(starts_max)
+        self.allocations: dict[AllocationId, AllocationState] = {}
+        self.now = Instant(0.0)
+        self.wall = WallMs(0)
+        self.step = 0
+        self.effects: list[Effect] = []
+
+    def begin(self, now: Instant, wall: WallMs) -> None:
+        """Start a new step."""
+        self.now, self.wall, self.effects = now, wall, []
+        self.step += 1
+
+    def run_action(self, copy: AllocationState, action: Action) -> None:
+        """Issue `action` for an allocation that has none in flight."""
+        assert copy.action is None, f"{copy.name}: {action} issued while {copy.action} is in flight"
+        self.limiter.began(action)
+        copy.action = action
+        copy.next_try_at = None
+        timeout_s = ORPHAN_STOP_TIMEOUT_S
+        if copy.assignment is not None:
+            spec = copy.assignment.spec
+            timeout_s = spec.drain_timeout_s if action is Action.DRAIN else spec.stop_timeout_s
+            if action is Action.EXPLAIN_EXIT:
+                is_brief = copy.launched_at is not None and self.now - copy.launched_at < LONG_RUN_S
+                timeout_s = 0.0 if is_brief else SHUTDOWN_WAIT_S
+            if copy.is_permit_revoked and spec.singleton is not None:
+                timeout_s = min(timeout_s, spec.singleton.stop_s)
+        self.effects.append(
+            RunAction(
+                allocation=copy.id, kind=copy.kind, action=action, assignment=copy.assignment, timeout_s=timeout_s
+            )
+        )
+
+    def start_probes(self, copy: AllocationState, endpoints: tuple[Endpoint, ...]) -> None:
+        """Start probing the allocation."""
+        assert copy.assignment is not None, f"{copy.id}: an orphan is not probed"
+        self.stop_probes(copy)
+        copy.has_probes = True
+        self.effects.append(StartProbes(allocation=copy.id, spec=copy.assignment.spec, endpoints=endpoints))
+
+    def stop_probes(self, copy: AllocationState) -> None:
+        """Stop probing the allocation, if it is probed."""
+        if copy.has_probes:
+            copy.has_probes = False
+            self.effects.append(StopProbes(allocation=copy.id))
+
+    def publish(self, copy: AllocationState) -> None:
+        """Publish the allocation's current status."""
+        assert copy.status is not None, f"{copy.id}: an orphan has no status"
+        self.effects.append(StatusChanged(status=copy.status))
+
+    def drop(self, copy: AllocationState) -> None:
+        """Turn an allocation that left the cluster state into an orphan."""
+        copy.assignment = None
+        copy.status = None
+        copy.next_try_at = None
+        self.effects.append(StatusDropped(allocation=copy.id))
+
+    def record_event(
+        self,
+        copy: AllocationState,
+        kind: EventKind,
+        message: str,
+        severity: Severity = Severity.INFO,
+        exit_code: int | None = None,
+        *,
+        is_out_of_memory: bool = False,
+    ) -> None:
+        """Record an event about the allocation."""
+        self.effects.append(
+            RecordEvent(
+                kind=kind,
+                message=message,
+                assignment=copy.assignment,
+                severity=severity,
+                exit_code=exit_code,
+                is_out_of_memory=is_out_of_memory,
+            )
+        )
+
+    def report(self, copy: AllocationState, **changes: Any) -> None:
+        """Apply `changes` to the allocation's status and publish it if it changed."""
+        if copy.status is None:
+            return
+        changed = msgspec.structs.replace(copy.status, **changes)
+        if changed.health is not None and (changed.is_ready or not copy.has_probes):
+            changed = msgspec.structs.replace(changed, health=None)
+        if changed == copy.status and copy.status.version > 0:
+            return
+        moved = changed.phase is not copy.status.phase or changed.is_ready is not copy.status.is_ready
+        copy.status = msgspec.structs.replace(
+            changed,
+            version=copy.status.version + 1,
+            since_ms=self.wall if moved else copy.status.since_ms,
+        )
+        self.publish(copy)

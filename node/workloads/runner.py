@@ -1,0 +1,202 @@
+"""Run the replicas assigned to this node: connect the reconciler to state, probes, leases and traffic."""
+
+import typing
+from collections.abc import Mapping
+from typing import assert_never
+
+import msgspec
+
+from node.cluster.setup import ClusterServices
+from node.core.callback_hooks import Hook
+from node.core.event_identity import EventDraft
+from node.feature import NodeContext
+from node.runtime.docker.runtime import DockerRuntime
+from node.runtime.interface import Runtime, RuntimeEvent, RuntimeStateChanged, Workload
+from node.store.finished_jobs import FinishedJobs
+from node.workloads.disconnect.driver import DisconnectMonitor
+from node.workloads.disconnect.policy import merge_permits
+from node.workloads.finished_job_disk_writer import JobJournal
+from node.workloads.health.machine import HealthTransition
+from node.workloads.health.probe_runner import HealthDriver, exec_through
+from node.workloads.health.probe_selection import ProbeSet, probes_of
+from node.workloads.reconciler.driver import ReconcilerDriver
+from node.workloads.reconciler.events_and_effects import (
+    Assignment,
+    RecordEvent,
+    RuntimeReported,
+    StartProbes,
+    StatusChanged,
+    StatusDropped,
+    StopProbes,
+)
+from node.workloads.reconciler.machine import Reconciler
+from node.workloads.reconciler_adapter import AssignmentTracker, affects_routes, is_final, verdict_of
+from node.workloads.singletons.setup import make_singletons
+from node.workloads.start_preparation import WorkloadBuilder
+from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
+from orca.model.ids import AllocationId
+from orca.model.spec import RuntimeKind
+
+
+class Traffic(typing.Protocol):
+    """The subset of `node.ingress` that the runner needs."""
+
+    @property
+    def addresses_changed(self) -> Hook[[]]:
+        """Called when `address_of` may have changed for running replicas."""
+
+    def address_of(self, allocation: AllocationId) -> str:
+        """Return the cluster address of a running replica; empty if it has none."""
+
+    def publish_routes(self) -> None:
+        """Give the proxy the current routes."""
+
+    async def drain(self, allocation: Allocation, timeout_s: float) -> None:
+        """Wait until no node has a request in flight to the replica."""
+
+
+class ReplicaRunner:
+    """Implements `ReconcilerHost`. It only forwards; the state machines decide."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        cluster: ClusterServices,
+        runtimes: Mapping[RuntimeKind, Runtime],
+        builder: WorkloadBuilder,
+        traffic: Traffic,
+        docker: DockerRuntime | None = None,
+    ) -> None:
+        config, node, clock = context.config, context.identity.node, context.clock
+        self._observed = context.observed
+        self._record = context.record
+        self._cluster = cluster
+        self._runtimes = runtimes
+        self._docker = docker
+        self._builder = builder
+        self._traffic = traffic
+        self._assignments = AssignmentTracker(node)
+        jobs = FinishedJobs(context.environment)
+        finished = jobs.load()
+        for status in finished.values():
+            self._observed.put_status(status)  # final, so the reconciler never reports them again
+        self.journal = JobJournal(jobs, cluster.local_node)
+        self.health = HealthDriver(clock)
+        machine = Reconciler(node, config.reconciler, context.rng(), finished)
+        self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler)
+        self.singletons = make_singletons(
+            config, context.identity, context.data_path, cluster.replica, cluster.mesh, clock, self._assign
+        )
+        self.isolation = DisconnectMonitor(node, cluster.feed, changed=self._assign)
+        self._node = node
+        cluster.changes.on_state.subscribe(self._assign)
+        traffic.addresses_changed.subscribe(self._publish_addresses)
+
+    def perform(self, effect: StartProbes | StopProbes | StatusChanged | StatusDropped | RecordEvent) -> None:
+        """Carry out an effect of the reconciler that concerns other components."""
+        match effect:
+            case StartProbes():
+                self._start_probes(effect)
+            case StopProbes():
+                self.health.stop(effect.allocation)
+            case StatusChanged():
+                self._put_status(effect.status)
+                self.singletons.on_status(effect.status)
+            case StatusDropped():
+                self._observed.drop_status(effect.allocation)
+                self._cluster.membership.drop_status(effect.allocation)
+                self.journal.add(effect.allocation)
+                self._cluster.replica.observed_state_changed()
+            case RecordEvent():
+                self._record.add(_draft(effect))
+            case _:
+                assert_never(effect)
+
+    async def workload(self, assignment: Assignment) -> Workload:
+        """Prepare a start. Raises NotAvailableError."""
+        return await self._builder.build(assignment)
+
+    async def drain(self, assignment: Assignment, timeout_s: float) -> None:
+        """Prepare a stop."""
+        await self._traffic.drain(assignment.allocation, timeout_s)
+
+    async def was_interrupted(self, assignment: Assignment) -> bool:
+        """Ask the engine. Only a container can be stopped from outside."""
+        if self._docker is None or assignment.spec.runtime is not RuntimeKind.DOCKER:
+            return False
+        return await self._docker.exits.was_interrupted(assignment.allocation.id)
+
+    async def forget_files(self, allocation: AllocationId) -> None:
+        """Clean up after a removal."""
+        await self._builder.clean_up(allocation)
+
+    def on_runtime_event(self, event: RuntimeEvent) -> None:
+        """Pass an event of a runtime on to the reconciler."""
+        if isinstance(event, RuntimeStateChanged):
+            self._cluster.local_node.set_runtime(event.state)
+        self.reconciler.post(RuntimeReported(event=event))
+
+    def _assign(self) -> None:
+        if not self._cluster.changes.is_live:
+            return
+        state = self._cluster.replica.state
+        permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
+        changed = self._assignments.changed(state, permits)
+        if changed is not None:
+            self.reconciler.post(changed)
+        self._observed.bump()
+        self._traffic.publish_routes()
+
+    def _publish_addresses(self) -> None:
+        for status in [one for one in self._observed.statuses.values() if one.node == self._node]:
+            self._put_status(status)
+
+    def _put_status(self, status: AllocationStatus) -> None:
+        if status.phase in {Phase.RUNNING, Phase.STOPPING}:
+            status = msgspec.structs.replace(status, address=self._traffic.address_of(status.allocation))
+        before = self._observed.statuses.get(status.allocation)
+        if not self._observed.put_status(status):
+            return
+        self._cluster.membership.tell_status(status)
+        if is_final(status):
+            self.journal.add(status)
+        if affects_routes(before, status):
+            self._traffic.publish_routes()
+        self._cluster.replica.observed_state_changed()
+
+    def _start_probes(self, effect: StartProbes) -> None:
+        spec, endpoints = effect.spec, effect.endpoints
+
+        def where() -> tuple[Endpoint, ...]:
+            return endpoints
+
+        async def with_image() -> ProbeSet:
+            image = None if self._docker is None else await self._docker.running_image(effect.allocation)
+            return probes_of(spec, None if image is None else image.healthcheck)
+
+        self.health.start(
+            effect.allocation,
+            with_image if spec.healthcheck is not None and spec.runtime is RuntimeKind.DOCKER else probes_of(spec),
+            endpoints=where,
+            main_port=spec.main_port,
+            exec_=exec_through(self._runtimes[spec.runtime], effect.allocation),
+            publish=self._health_changed,
+            redactor=lambda: self._builder.secrets.redactor(effect.allocation),
+        )
+
+    def _health_changed(self, allocation: AllocationId, transition: HealthTransition) -> None:
+        self.reconciler.post(verdict_of(allocation, transition))
+
+
+def _draft(effect: RecordEvent) -> EventDraft:
+    allocation = None if effect.assignment is None else effect.assignment.allocation
+    return EventDraft(
+        kind=effect.kind,
+        message=effect.message,
+        severity=effect.severity,
+        service=None if allocation is None else allocation.service,
+        allocation=None if allocation is None else allocation.id,
+        revision=None if allocation is None else allocation.revision,
+        exit_code=effect.exit_code,
+        is_out_of_memory=effect.is_out_of_memory,
+    )

@@ -1,0 +1,52 @@
+"""Create the runtimes that the configuration enables."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from consensus.state.cluster import ClusterState
+from node.cluster.backup.volumes import VolumeData
+from node.feature import NodeContext
+from node.proxy.server import ProxyServer
+from node.runtime.interface import Runtime
+from node.runtime.wasm.driver import WasmRuntime
+from node.runtime.wasm.volume_backup import WasmVolumeData
+from orca.model.ids import ProjectName
+from orca.model.spec import RuntimeKind
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+
+class Runtimes:
+    """The runtimes and their volume storage, by kind. `docker` is None when it is disabled."""
+
+    def __init__(self, context: NodeContext, proxy: ProxyServer, state: Callable[[], ClusterState]) -> None:
+        cluster, node, path = context.identity.cluster, context.identity.node, context.data_path
+        wasm = WasmRuntime(
+            cluster,
+            node,
+            context.clock,
+            cache_dir=path / "wasm",
+            read_blob=context.blobs.path,
+            volumes_dir=path / "volumes",
+        )
+        proxy.set_in_process_replicas(wasm.in_process_replicas)
+        self.by_kind: dict[RuntimeKind, Runtime] = {RuntimeKind.WASM: wasm}
+        self.volumes: dict[RuntimeKind, VolumeData] = {RuntimeKind.WASM: WasmVolumeData(path / "volumes")}
+        self.docker: DockerRuntime | None = None
+        self.binds: VolumeData | None = None
+        if context.config.docker:
+            from node.runtime import docker  # slow to import
+
+            def engine_name(project: ProjectName, volume: str) -> str:
+                record = state().volumes.get(f"{project}/{volume}")
+                return "" if record is None else record.engine_name
+
+            # Spool to the data directory: the temporary directory may be in memory.
+            url = context.config.docker_url or None
+            self.docker = docker.DockerRuntime(
+                cluster, node, context.clock, base_url=url, spool_dir=path, engine_name=engine_name
+            )
+            self.by_kind[RuntimeKind.DOCKER] = self.docker
+            self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data
+            self.binds = self.docker.volume_data.of_binds()

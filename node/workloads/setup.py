@@ -1,0 +1,133 @@
+"""Build the workloads feature: local replicas with their images, storage, GPUs, logs and exec."""
+
+import os
+from functools import partial
+
+import trio
+
+from node.api.routing import routes_of
+from node.cluster.backup.restore_locks import RestoreLocks
+from node.cluster.replication.legacy_image_sharing import share_images
+from node.cluster.setup import ClusterServices
+from node.core.supervisor import Tasks
+from node.feature import Feature, NodeContext
+from node.mesh.stream_purpose import Purpose
+from node.runtime.gpu.driver import GpuWatch, find_nvml
+from node.runtime.workload_files import WorkloadFiles, memory_places
+from node.workloads.cluster_logs_exec import ClusterReplicas
+from node.workloads.endpoints.compose_projects import ComposeProjectEndpoints
+from node.workloads.endpoints.exec import ExecEndpoints
+from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
+from node.workloads.endpoints.port_forward import ConnectPort, PortForwardEndpoints
+from node.workloads.endpoints.registries import RegistryEndpoints
+from node.workloads.images.setup import ImageService
+from node.workloads.local_logs_exec import LocalAllocations
+from node.workloads.runner import ReplicaRunner, Traffic
+from node.workloads.runtime_factory import Runtimes
+from node.workloads.start_preparation import WorkloadBuilder
+from node.workloads.storage.api_operations import StorageService
+from node.workloads.storage.bind_path_inspection import PathSurvey
+from node.workloads.storage.compose_adoption import ComposeAdoption
+from node.workloads.storage.mounts import Mounts
+from node.workloads.storage.volume_monitor import VolumeMonitor
+
+
+class Workloads:
+    """`restores` holds back replicas whose volume is being restored; `connect` reaches a port of any replica."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        cluster: ClusterServices,
+        runtimes: Runtimes,
+        local: LocalAllocations,
+        *,
+        restores: RestoreLocks,
+        traffic: Traffic,
+        connect: ConnectPort,
+    ) -> None:
+        self._context = context
+        self._cluster = cluster
+        self._runtimes = runtimes
+        self._connect = connect
+        node, clock, replica, observed = context.identity.node, context.clock, cluster.replica, context.observed
+        files, secrets = context.data_path / "files", cluster.secrets
+        engine = None if runtimes.docker is None else runtimes.docker.volume_data
+        builder = WorkloadBuilder(
+            identity=context.identity,
+            restores=restores,
+            blobs=cluster.blob_sharing,
+            secrets=secrets.values,
+            files=WorkloadFiles(
+                files, context.blobs.path, name=str(node), memory=memory_places(os.environ, os.geteuid())
+            ),
+            mounts=Mounts(clock, replica, observed, runtimes.volumes, engine, files, context.blobs.path),
+        )
+        self._runner = ReplicaRunner(context, cluster, runtimes.by_kind, builder, traffic, runtimes.docker)
+        cluster.local_node.expect_runtimes(runtimes.by_kind)
+        self.replicas = ClusterReplicas(local, cluster.peers, observed, cluster.reader, secrets.values.redactor)
+        self.gpus = GpuWatch(context.identity.name, find_nvml, cluster.local_node.set_gpus, context.record)
+        self.images = ImageService(
+            node,
+            clock,
+            replica,
+            cluster.mesh,
+            secrets,
+            runtimes.docker,
+            others=cluster.other_nodes,
+            alive=lambda: observed.nodes,
+        )
+        self.registries = RegistryEndpoints(self.images.logins, secrets.control, cluster.proposer, cluster.reader)
+        self._survey = PathSurvey(node, cluster.mesh, cluster.other_nodes, engine)
+        compose = None if runtimes.docker is None else runtimes.docker.compose
+        self._adoption = ComposeAdoption(node, context.identity.name, clock, replica, compose)
+        self.storage = StorageService(node, clock, replica, self._survey.run)
+        self._volume_monitor = VolumeMonitor(
+            node,
+            clock,
+            replica,
+            observed,
+            context.events,
+            volumes=runtimes.volumes,
+            engine=engine,
+            restores=restores,
+            fetch=cluster.blob_sharing.ensure,
+        )
+
+    def feature(self) -> Feature:
+        """Return the routes, mesh handlers, tasks and counters."""
+        cluster, runner = self._cluster, self._runner
+        return Feature(
+            routes=routes_of(
+                LogsStatsEndpoints(self.replicas, cluster.reader),
+                ExecEndpoints(self.replicas),
+                PortForwardEndpoints(self.replicas, self._connect),
+                self.registries,
+                ComposeProjectEndpoints(self._adoption),
+            ),
+            mesh_handlers={
+                Purpose.PINNED_IMAGE: self.images.peers.serve,
+                Purpose.STORAGE: self._survey.serve,
+                Purpose.LEASES: runner.singletons.rpc.serve,
+                **share_images(self._runtimes.docker, cluster.mesh, lambda: cluster.replica.state, cluster.other_nodes),
+            },
+            early_tasks={"singleton leases": runner.singletons.run, "disconnect watch": runner.isolation.run},
+            tasks={
+                "volume monitor": self._volume_monitor.run,
+                "GPU monitor": self.gpus.run,
+                **self.images.tasks(cluster.changes.decided, self._context.config.store.unused_images_kept_s),
+            },
+            counters={"probes": runner.health.counts, "runtime_actions": runner.reconciler.counts},
+        )
+
+    async def start(self, nursery: trio.Nursery) -> None:
+        """Start the components whose failure stops the node."""
+        await nursery.start(self._runner.journal.run)
+        await nursery.start(self._runner.health.run)
+        await nursery.start(self._runner.reconciler.run)
+
+    def runtime_tasks(self) -> Tasks:
+        """Return the tasks that watch the runtimes; start them once the reconciler has its assignments."""
+        return {
+            kind.value: partial(one.run, self._runner.on_runtime_event) for kind, one in self._runtimes.by_kind.items()
+        }

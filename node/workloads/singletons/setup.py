@@ -1,0 +1,39 @@
+"""Assemble the singleton components of one node."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from consensus.driver import ReplicaDriver
+from node.core.clock_and_ids import boot_clock
+from node.mesh.driver import Mesh
+from node.runtime.workload_files import memory_place, memory_places
+from node.store.node_identity import Identity
+from node.workloads.singletons.driver import Singletons
+from node.workloads.singletons.lease_rpc import LeaseRpc
+from node.workloads.singletons.watchdog_deadlines import Deadlines
+from orca.clock_rng_ids import Clock
+from orca.config import NodeConfig
+
+
+def make_singletons(
+    config: NodeConfig,
+    identity: Identity,
+    data: Path,
+    replica: ReplicaDriver,
+    mesh: Mesh,
+    clock: Clock,
+    changed: Callable[[], None],
+) -> Singletons:
+    """Build the lease driver. Deadlines are stored in a memory file system, or else in the data directory."""
+    place = memory_place(memory_places(os.environ, os.geteuid()))
+    directory = data / "leases" if place is None else place / "orca" / f"{identity.node}-leases"
+    engine, labels = "", list[str]()
+    if config.docker:  # imported only when it is used
+        from node.runtime.docker.create_request import instance_filter
+        from node.runtime.docker.engine_connection import engine_address
+
+        engine, labels = engine_address(config.docker_url or None).url, instance_filter(identity.cluster, identity.node)
+    desk = LeaseRpc(identity.node, replica, mesh, clock)
+    deadlines = Deadlines(directory, engine, tuple(labels))
+    return Singletons(identity.node, boot_clock, desk, deadlines, changed=changed)

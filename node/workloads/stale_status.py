@@ -1,0 +1,88 @@
+"""Mark replicas on unresponsive nodes with the age of their last known status. No I/O."""
+
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+
+from node.api.caller import Caller
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import AllocationView, ServicesReply, ServiceView, StatusReply
+from orca.model.ids import NodeId
+from orca.model.member_view import MemberState, MemberView
+
+R = TypeVar("R", StatusReply, ServicesReply)
+
+
+class NodeLiveness(msgspec.Struct, frozen=True):
+    """A node's name and how long it has been unresponsive (None if it is responding)."""
+
+    name: str
+    silent_ms: int | None
+    is_gone: bool = False
+
+
+def known_nodes(members: Iterable[MemberView]) -> dict[NodeId, NodeLiveness]:
+    """Return the Orca nodes among `members`."""
+    return {
+        one.id: NodeLiveness(
+            one.name,
+            _silent_ms(one) if one.state.is_gone or one.state is MemberState.SUSPECT else None,
+            one.state.is_gone,
+        )
+        for one in members
+        if one.id is not None
+    }
+
+
+def _silent_ms(member: MemberView) -> int:
+    return member.state_age_ms if member.heard_age_ms is None else max(member.heard_age_ms, member.state_age_ms)
+
+
+def mark_replicas(
+    copies: tuple[AllocationView, ...], nodes: Mapping[NodeId, NodeLiveness]
+) -> tuple[AllocationView, ...]:
+    """Add each replica's node name and how long that node has been unresponsive."""
+    return tuple(
+        copy
+        if (known := nodes.get(copy.node)) is None
+        else msgspec.structs.replace(copy, node_name=known.name, silent_ms=known.silent_ms)
+        for copy in copies
+    )
+
+
+def mark_services(services: tuple[ServiceView, ...], nodes: Mapping[NodeId, NodeLiveness]) -> tuple[ServiceView, ...]:
+    """Mark the replicas of `services`. A replica on a failed node does not count as ready."""
+
+    def unreachable(copy: AllocationView) -> bool:
+        is_counted = copy.is_ready and copy.desired is DesiredStatus.RUNNING
+        return is_counted and copy.node in nodes and nodes[copy.node].is_gone
+
+    return tuple(
+        msgspec.structs.replace(
+            one,
+            allocations=mark_replicas(one.allocations, nodes),
+            ready=one.ready - sum(map(unreachable, one.allocations)),
+        )
+        for one in services
+    )
+
+
+def seen_by(caller: Caller, members: Iterable[MemberView], reply: R) -> R:
+    """Return `reply` with only the services that `caller` may see, and with stale replicas marked."""
+    kept = tuple(one for one in reply.services if caller.can_access(one.project))
+    return msgspec.structs.replace(reply, services=mark_services(kept, known_nodes(members)))
+
+
+def without_ages(services: tuple[ServiceView, ...]) -> tuple[ServiceView, ...]:
+    """Zero the ages in `services`, which change constantly, so that watchers can skip unchanged results."""
+    return tuple(
+        msgspec.structs.replace(
+            one,
+            allocations=tuple(
+                copy if copy.silent_ms is None else msgspec.structs.replace(copy, silent_ms=0)
+                for copy in one.allocations
+            ),
+        )
+        for one in services
+    )

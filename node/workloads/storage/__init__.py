@@ -1,0 +1,14 @@
+"""Protect application data on this node. `orca.model.storage` defines what counts as a volume.
+
+The replicated state records where each volume is; the scheduler places replicas there and stops a writer before its
+replacement starts. This package connects those records to the disks:
+
+- Before a deploy, `bind_path_inspection` checks the bind paths on every node, and `bind_planner` chooses nodes and
+  warns. `external_volume_planner` does the same for volumes with a Docker name, and `compose_adoption` for those of
+  Compose.
+- Before each start, `mounts` checks that known volumes still exist, creates new bind directories and unpacks config
+  bundles. It needs no quorum.
+- `volume_monitor` records this node's volumes, reclaims lost ones that reappear, and raises the alert.
+
+A lost volume is never replaced implicitly: only a restore, the same data reappearing, or `--accept-empty` ends a loss.
+"""

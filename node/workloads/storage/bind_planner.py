@@ -1,0 +1,256 @@
+"""Choose nodes for the bind mounts of a deploy, and check what it does to existing data. No I/O."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.feasible import check_node, check_static_fit
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import Reservation
+from consensus.state.volume_queries import data_nodes, describe_losses
+from node.runtime.bind_source_inspection import PathInfo, PathKind
+from node.workloads.storage.bind_path_inspection import Findings
+from orca.errors import ConflictError
+from orca.model.allocation import DesiredStatus
+from orca.model.ids import NodeId, display_name
+from orca.model.job_derivation import is_run
+from orca.model.spec import MountKind, MountSpec, ServiceSpec, template_of
+from orca.model.storage import (
+    Volume,
+    VolumeKind,
+    local_volumes,
+    needs_exclusive_data,
+    pinned_volumes,
+    volumes_of,
+    without_overlap,
+    written_volumes,
+)
+
+
+class StoragePlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The specs to store, the reservations to commit first, and warnings for the user.
+
+    `missing` describes external volumes that do not exist, which fails a deploy but not a plan.
+    """
+
+    specs: tuple[ServiceSpec, ...]
+    reservations: tuple[Reservation, ...] = ()
+    warnings: tuple[str, ...] = ()
+    missing: tuple[str, ...] = ()
+
+
+def bind_paths(specs: Iterable[ServiceSpec]) -> list[str]:
+    """Return the host paths that `plan_storage` needs findings for."""
+    return sorted({one.path for spec in specs for one in local_volumes(spec) if one.path})
+
+
+def plan_storage(
+    state: ClusterState, fleet: NodeTable, specs: Sequence[ServiceSpec], findings: Findings, here: NodeId
+) -> StoragePlan:
+    """Plan a deploy that node `here` received. Raises ConflictError if it would cut a service off from its data."""
+    specs = tuple(_normalize(spec, findings) for spec in specs)
+    binds = _BindPlacement(state, fleet, findings, here)
+    for spec in sorted(specs, key=lambda one: not pinned_volumes(one)):  # writers choose first
+        _check_placement(state, fleet, spec)
+        binds.place(spec)
+    warnings = [*binds.warnings, *(text for spec in specs for text in _warnings(state, spec))]
+    return StoragePlan(specs=specs, reservations=binds.changes(), warnings=tuple(dict.fromkeys(warnings)))
+
+
+def scale_warnings(spec: ServiceSpec, before: int, after: int) -> tuple[str, ...]:
+    """Explain what data additional replicas get."""
+    volumes = pinned_volumes(spec)
+    if after <= max(before, 1) or not volumes or spec.is_global:
+        return ()
+    text = (
+        f"{display_name(spec.id)} keeps data in {', '.join(one.mount.target for one in volumes)}, which is not "
+        "replicated: new replicas get their own empty data"
+    )
+    if any(one.kind is not VolumeKind.IMAGE for one in volumes):
+        text += ", except that replicas on one node write to the same files (unsafe for a database)"
+    return (text,)
+
+
+def _normalize(spec: ServiceSpec, findings: Findings) -> ServiceSpec:
+    """Mark sockets, devices and the host's own config files as not being data."""
+
+    def classify(mount: MountSpec) -> MountSpec:
+        kinds = {found[mount.source].kind for found in findings.values() if mount.source in found} - {PathKind.MISSING}
+        is_host_config = kinds == {PathKind.FILE} and mount.source.count("/") == 2 and mount.source.startswith("/etc/")
+        if mount.kind is MountKind.BIND and not mount.read_only and (kinds == {PathKind.SPECIAL} or is_host_config):
+            return replace(mount, is_data=False, must_exist=True)
+        return mount
+
+    spec = replace(spec, mounts=tuple(map(classify, spec.mounts)))
+    return spec if written_volumes(spec) else without_overlap(spec)
+
+
+def _check_placement(state: ClusterState, fleet: NodeTable, spec: ServiceSpec) -> None:
+    """Reject an update that would stop a replica whose replacement may not run where the data is."""
+    for one in state.allocations_of(spec.id):
+        site = fleet.by_id.get(one.node)
+        if site is None or spec.is_global or one.slot >= spec.replicas or one.desired is not DesiredStatus.RUNNING:
+            continue
+        kept = [
+            volume for volume in pinned_volumes(spec, one.slot) if one.node in data_nodes(state, spec, one.slot, volume)
+        ]
+        if kept and (refused := check_static_fit(spec, site)) and template_of(spec) != template_of(state.spec_of(one)):
+            raise ConflictError(
+                f"{display_name(spec.id)} has volume {kept[0].label} on {site.facts.name}, which {refused.reason}; "
+                "nothing was changed",
+                hint="let the service run on that node, or declare the mount shared if other nodes have the same files",
+            )
+
+
+def _previous_volumes(state: ClusterState, spec: ServiceSpec) -> dict[str, Volume]:
+    """Return, by mount target, the volumes that the deployed revision used and `spec` no longer mounts."""
+    record = state.services.get(spec.id)
+    kept = {one.id for one in volumes_of(spec)}
+    return {
+        one.mount.target: one
+        for one in (() if record is None else pinned_volumes(record.spec))
+        if one.id not in kept and one.id in state.volumes
+    }
+
+
+def _warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    name, record = display_name(spec.id), state.services.get(spec.id)
+    if lost := describe_losses(state, spec):
+        yield f"{name} cannot start: {lost}"
+    if is_run(spec):
+        return
+    if written_volumes(spec) and not needs_exclusive_data(spec):
+        yield f"{name} is set to start new replicas before old ones stop, so both write to its data concurrently"
+    shipped = {one.target for one in spec.mounts if one.content}
+    for target, old in _previous_volumes(state, spec).items():
+        if target not in shipped:
+            yield f"{name} no longer mounts volume {old.label} at {target}; that data is kept, but not copied"
+    yield from scale_warnings(spec, 1 if record is None else _replicas_max(record.spec), _replicas_max(spec))
+
+
+def _replicas_max(spec: ServiceSpec) -> int:
+    return spec.replicas if spec.scale is None else spec.scale.copies_max
+
+
+class _BindPlacement:
+    """Assigns each bind mount to the nodes that have its files, or to one node that creates it."""
+
+    def __init__(self, state: ClusterState, fleet: NodeTable, findings: Findings, here: NodeId) -> None:
+        self._state = state
+        self._fleet = fleet
+        self._findings = findings
+        self._here = here
+        self._chosen: dict[str, Reservation] = {}
+        self._nodes_by_path: dict[str, set[NodeId]] = {}
+        self.warnings: list[str] = []
+
+    def changes(self) -> tuple[Reservation, ...]:
+        """Return the reservations that differ from the state."""
+        return tuple(one for one in self._chosen.values() if set(one.nodes) != self._reserved(one.volume))
+
+    def _reserved(self, volume: str) -> set[NodeId]:
+        record = self._state.volumes.get(volume)
+        return set() if record is None else {one.node for one in record.locations}
+
+    def place(self, spec: ServiceSpec) -> None:
+        """Choose nodes for the new binds of `spec`, together with its other volumes where possible."""
+        volumes = local_volumes(spec)
+        if not any(one.path for one in volumes):
+            return
+        allowed = self._feasible(spec)
+        for volume in sorted(volumes, key=lambda one: (not self._has_homes(one), not self._populated(one))):
+            nodes: Sequence[NodeId] = ()
+            if self._has_homes(volume):
+                nodes = sorted(data_nodes(self._state, spec, 0, volume))
+                self._check_still_there(volume, nodes)
+            elif volume.path:
+                if volume.id not in self._chosen or not self._chosen[volume.id].nodes:
+                    chosen = tuple(self._choose(spec, volume, allowed))
+                    self._chosen[volume.id] = Reservation(volume=volume.id, path=volume.path, nodes=chosen)
+                    self._nodes_by_path.setdefault(volume.path, set()).update(chosen)
+                nodes = self._chosen[volume.id].nodes
+            allowed = [node for node in allowed if node in nodes] or allowed
+
+    def _feasible(self, spec: ServiceSpec) -> list[NodeId]:
+        """Return the nodes that may run `spec`, best first: those with capacity, then the deploy's node."""
+        running = self._fleet.replica_counts(spec.id)
+        ranked = sorted(
+            (
+                site.id not in running and check_node(spec, site, self._fleet.usage(site.id)) is not None,
+                site.id != self._here,
+                site.id,
+            )
+            for site in self._fleet.sites
+            if check_static_fit(spec, site) is None
+        )
+        return [node for *_, node in ranked]
+
+    def _choose(self, spec: ServiceSpec, volume: Volume, allowed: list[NodeId]) -> list[NodeId]:
+        existing = [node for node in sorted(self._findings) if self._info(node, volume).exists]
+        enclosing = (volume.path[:end] for end, character in enumerate(volume.path) if character == "/")
+        if not existing:
+            beside = {node for path in enclosing for node in self._nodes_by_path.get(path, ())}
+            allowed = [node for node in allowed if node in beside] or allowed
+            return self._create(spec, volume, allowed)
+        populated = self._populated(volume)
+        nodes = [one for one in allowed if one in populated] or [one for one in allowed if one in existing] or existing
+        if volume.mount.read_only:
+            is_everywhere = len(populated or existing) == len(self._findings)
+            return [] if is_everywhere and not self._reserved(volume.id) else sorted({*nodes, *populated})
+        if spec.is_global:
+            return existing
+        if spec.replicas <= 1:
+            nodes = nodes[:1]
+        if others := [node for node in populated if node not in nodes]:
+            self.warnings.append(
+                f"{display_name(spec.id)} uses {volume.path} on {self._names(nodes)}, not the files at that path on "
+                f"{self._names(others)}; if it is one network file system, declare the mount shared"
+            )
+        return nodes
+
+    def _create(self, spec: ServiceSpec, volume: Volume, allowed: list[NodeId]) -> list[NodeId]:
+        if volume.mount.must_exist or not allowed:
+            return [] if volume.mount.read_only else allowed[:1]
+        name, target = display_name(spec.id), volume.mount.target
+        record = self._state.services.get(spec.id)
+        replaced = [
+            one.source for one in (record.spec.mounts if record else ()) if one.content and one.target == target
+        ]
+        if (old := _previous_volumes(self._state, spec).get(target)) is not None:
+            replaced.append(f"volume {old.label}")
+        if replaced:
+            raise ConflictError(
+                f"{name} has {replaced[0]} at {target}, and this deploy would replace it with {volume.path}, "
+                "which does not exist; nothing was changed",
+                hint=f"correct the path, or create {volume.path} on a node yourself to confirm",
+            )
+        nodes = allowed if spec.is_global else allowed[:1]
+        text = f"{volume.path} does not exist; it will be created as an empty directory on {self._names(nodes)}"
+        if silent := sorted(self._state.nodes.keys() - self._findings.keys()):
+            text += f" ({self._names(silent)} did not respond and may have it)"
+        self.warnings.append(text)
+        return nodes
+
+    def _check_still_there(self, volume: Volume, nodes: Iterable[NodeId]) -> None:
+        for node in nodes:
+            if volume.path and node in self._findings and not self._info(node, volume).exists:
+                location = self._state.volumes[volume.id].location(node)
+                is_expected = location is None or location.fingerprint
+                outcome = "no replica starts without it" if is_expected else "it will be created empty"
+                self.warnings.append(f"{volume.path} no longer exists on {self._names([node])}; {outcome}")
+
+    def _has_homes(self, volume: Volume) -> bool:
+        record = self._state.volumes.get(volume.id)
+        return record is not None and bool(record.homes or (record.locations and not volume.path))
+
+    def _populated(self, volume: Volume) -> list[NodeId]:
+        return [node for node in sorted(self._findings) if self._info(node, volume).has_data]
+
+    def _info(self, node: NodeId, volume: Volume) -> PathInfo:
+        return self._findings[node].get(volume.path, PathInfo())
+
+    def _names(self, nodes: Iterable[NodeId]) -> str:
+        known = self._state.nodes
+        return ", ".join(sorted(known[node].name if node in known else node for node in nodes))

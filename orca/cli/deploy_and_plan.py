@@ -1,0 +1,156 @@
+"""`orca deploy` and `orca plan`."""
+
+from typing import TYPE_CHECKING, Any, Final
+
+import asyncclick as click
+
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.service_lifecycle import run_change, wait_options
+
+if TYPE_CHECKING:
+    from orca.cli.service_files import LoadedInput
+    from orca.client import NodeClient
+    from orca.commands.change_outcome import ChangeOutcome
+    from orca.commands.progress import Report
+
+EXIT_CHANGES: Final = 10
+_FILES: Final = (
+    "PATH (default: .) is a service.toml, a Compose file, a directory that contains one of them or "
+    "services/<project>/service.toml, or - for standard input. In a directory, compose.override.yaml and the COMPOSE_* "
+    "variables of .env apply as in Docker Compose."
+)
+
+
+def _file_options() -> tuple[click.Parameter, ...]:
+    return (
+        argument("paths", nargs=-1, metavar="[PATH...]", type=click.Path()),
+        option(
+            "-f",
+            "--file",
+            "compose_files",
+            multiple=True,
+            metavar="FILE",
+            type=click.Path(),
+            help="Compose file; later ones are merged into the first (repeatable).",
+        ),
+        option("-p", "--project-name", default="", metavar="NAME", help="Compose project name; overrides the files."),
+        option("--project", metavar="NAME", help="Project for files that do not set one."),
+        option("--profile", "profiles", multiple=True, metavar="NAME", help="Compose profile to enable (repeatable)."),
+        option(
+            "--env-file",
+            "env_files",
+            multiple=True,
+            metavar="FILE",
+            help="Variables to use instead of .env (repeatable).",
+        ),
+        option("--prune", is_flag=True, help="Remove services of these projects that are not in the files."),
+    )
+
+
+async def _load(client: "NodeClient", session: Session, values: dict[str, Any]) -> "LoadedInput":
+    """Load the files named on the command line."""
+    import msgspec
+    import trio
+
+    from orca.cli.deploy_input import load_for_cluster
+    from orca.cli.service_files import FileOptions, read_environment
+    from orca.commands.deploy_docker_credentials import with_docker_logins
+    from orca.model.ids import ProjectName
+    from orca.specs.file_loader import ComposeOptions
+
+    environment = await trio.to_thread.run_sync(
+        read_environment, values["env_files"], session.console.environ, abandon_on_cancel=True
+    )
+    options = FileOptions(
+        project=ProjectName(values["project"]) if values["project"] else None,
+        profiles=frozenset(values["profiles"]),
+        environment=environment,
+        compose_files=tuple(values["compose_files"]),
+        compose=ComposeOptions(name=values["project_name"], has_env_files=bool(values["env_files"])),
+    )
+    loaded = await load_for_cluster(client, values["paths"] or (() if options.compose_files else (".",)), options)
+    return msgspec.structs.replace(loaded, given=await with_docker_logins(loaded.given))
+
+
+@subcommand(
+    "deploy",
+    *_file_options(),
+    option(
+        "--adopt",
+        is_flag=True,
+        help="Stop the same project in Docker Compose and take over its volumes; restart it if the deploy fails.",
+    ),
+    option("--note", default="", metavar="TEXT", help="Note to store with the revision; shown by orca history."),
+    option("--lock", "takes_lock", is_flag=True, help="Block other deploys until this one finishes."),
+    option(
+        "--lock-id",
+        "lock",
+        alias="--under",
+        default="",
+        metavar="ID",
+        help="Deploy under a lock held with orca lock acquire.",
+    ),
+    *wait_options(),
+    more=_FILES
+    + "\n\nImages with a build section are built first. The command waits until every replica is healthy. If one "
+    "fails, it prints the reason and the last log lines and exits with code 1; the old revision keeps "
+    "serving.\n\nTo deploy with git push: git remote add orca orca::PROJECT",
+)
+async def deploy_command(
+    session: Session,
+    is_detached: bool,
+    timeout_s: float | None,
+    note: str,
+    prune: bool,
+    lock: str,
+    **values: Any,
+) -> int:
+    """Deploy services from files."""
+    from orca.commands.compose_adoption import adopt_and_deploy, with_compose_warnings
+    from orca.commands.deploy import DeployOptions, deploy_services
+    from orca.commands.deploy_with_lock import deploy_locked
+    from orca.errors import InvalidRequestError
+
+    takes_lock = values.pop("takes_lock")
+    if takes_lock and (lock or is_detached):
+        other = session.spelling("--lock-id") if lock else "--detach"
+        raise InvalidRequestError(f"--lock and {other} are mutually exclusive")
+
+    async def change(client: "NodeClient", report: "Report") -> "ChangeOutcome":
+        loaded = await _load(client, session, values)
+        options = DeployOptions(prune=prune, note=note, is_detached=is_detached, timeout_s=timeout_s, lock=lock)
+        deploy = deploy_locked if takes_lock else deploy_services
+        if not values["adopt"]:
+            return await deploy(
+                client, await with_compose_warnings(client, loaded.projects, loaded.given), report, options
+            )
+        try:
+            return await adopt_and_deploy(client, loaded.projects, loaded.given, report, options, deploy)
+        finally:
+            session.console.interrupt_note = ""  # an interrupted adoption does not continue in the background
+
+    return await run_change(session, change)
+
+
+@subcommand(
+    "plan",
+    *_file_options(),
+    option("--exit-code", "has_exit_code", is_flag=True, help="Exit with code 10 if there are changes."),
+    more=_FILES + " Exit code 0 means that planning succeeded.",
+)
+async def plan_command(session: Session, prune: bool, has_exit_code: bool, **values: Any) -> int:
+    """Show what a deploy would change."""
+    from orca.cli import plan_diff
+    from orca.cli.progress import ProgressView
+    from orca.commands.compose_adoption import with_compose_warnings
+    from orca.commands.plan import has_changes, plan_services
+
+    async with session.client() as client:
+        loaded = await _load(client, session, values)
+        given = await with_compose_warnings(client, loaded.projects, loaded.given, is_plan=True)
+        reply = await plan_services(client, given, ProgressView(session.console), prune=prune)
+    if session.console.as_json:
+        session.console.data(reply)
+    else:
+        plan_diff.plan(reply, session.console)
+    return EXIT_CHANGES if has_exit_code and has_changes(reply) else 0

@@ -1,0 +1,205 @@
+"""The `pre-receive` hook on a node: deploy the pushed commit, and reject the push if the deploy fails.
+
+Output reaches the pushing user. The working directory is the repository. The environment provides the API address that
+acts as that user (`ORCA_NODE`), the project (`ORCA_PROJECT`) and a scratch directory (`ORCA_FOLDER`).
+"""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from orca.cli.console import Console
+from orca.cli.deploy_input import load_for_cluster
+from orca.cli.interrupt import run_until_interrupt
+from orca.cli.parser_and_dispatch import Session, first_error, report_error
+from orca.cli.service_files import FileOptions
+from orca.cli.service_lifecycle import run_change
+from orca.commands.build_context import local_paths
+from orca.commands.compose_adoption import with_compose_warnings
+from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
+from orca.commands.progress import BuildStarted, Progress, Report
+from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
+from orca.model.ids import ProjectName, display_name
+from orca.model.spec import MountKind
+from orca.specs.file_loader import check_inside
+
+if TYPE_CHECKING:
+    from orca.client import NodeClient
+    from orca.commands.change_outcome import ChangeOutcome
+
+BRANCHES: Final = ("main", "master")
+FILES_MAX: Final = 200_000
+BYTES_MAX: Final = 4 * 2**30
+_NOTE_MAX: Final = 200
+_HEADS: Final = "refs/heads/"
+_SUBMODULE: Final = b"160000"
+_OPTIONS: Final = "prune, note=TEXT, lock-id=ID"
+
+
+def chosen_commit(updates: Iterable[str]) -> str:
+    """Return the commit to deploy, given the hook's `OLD NEW REF` lines.
+
+    Tags often accompany a push and are ignored. Raises InvalidRequestError.
+    """
+    pushed = {ref: new for _, new, ref in (line.split() for line in updates) if ref.startswith(_HEADS)}
+    branches = [ref.removeprefix(_HEADS) for ref in pushed]
+    if len(branches) == 1 and branches[0] in BRANCHES:
+        return pushed[_HEADS + branches[0]]
+    names = " or ".join(BRANCHES)
+    if len(branches) == 1:
+        raise InvalidRequestError(
+            f"cannot deploy branch {branches[0]}: only {names} is deployed",
+            hint=f"git push REMOTE {branches[0]}:{BRANCHES[0]}",
+        )
+    what = "several branches" if branches else "no branch"
+    raise InvalidRequestError(f"received {what}: push only {names}", hint=f"git push REMOTE {BRANCHES[0]}")
+
+
+def parse_push_options(environ: Mapping[str, str]) -> DeployOptions:
+    """Parse the `git push -o` options. Raises InvalidRequestError for unknown ones."""
+    options = DeployOptions()
+    for number in range(int(environ.get("GIT_PUSH_OPTION_COUNT", "0"))):
+        given = environ.get(f"GIT_PUSH_OPTION_{number}", "")
+        name, _, value = given.partition("=")
+        if given == "prune":
+            options = msgspec.structs.replace(options, prune=True)
+        elif name == "note" and value:
+            options = msgspec.structs.replace(options, note=value)
+        elif name in ("lock-id", "under") and value:
+            options = msgspec.structs.replace(options, lock=value)
+        else:
+            raise InvalidRequestError(f"unknown push option {given[:80]!r}; supported: {_OPTIONS}")
+    return options
+
+
+def _git(*words: str, environ: Mapping[str, str] | None = None) -> str:
+    """Run git and return its output. Raises InvalidRequestError with its last error line."""
+    done = subprocess.run(["git", *words], capture_output=True, env=environ, check=False)  # noqa: S603, S607
+    if done.returncode:
+        said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise InvalidRequestError(f"cannot check out the commit: {said or f'exit code {done.returncode}'}")
+    return done.stdout.decode(errors="replace").strip()
+
+
+def check_tree_size(commit: str) -> list[str]:
+    """Return the submodules of `commit`. Raises PayloadTooLargeError if its tree exceeds the limits.
+
+    A tiny repository can expand to any number of files, so they are counted before checkout.
+    """
+    submodules: list[str] = []
+    files = size = 0
+    command = ["git", "ls-tree", "-r", "-l", "-z", "--full-tree", commit]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as listing:  # noqa: S603
+        assert listing.stdout is not None, "stdout is a pipe"
+        rest = b""
+        while piece := os.read(listing.stdout.fileno(), 2**16):
+            *entries, rest = (rest + piece).split(b"\0")
+            for entry in entries:
+                facts, _, path = entry.partition(b"\t")
+                mode, _, _, length = facts.split()
+                files += 1
+                if mode == _SUBMODULE:
+                    submodules.append(path.decode(errors="replace"))
+                else:
+                    size += int(length)
+            if files > FILES_MAX or size > BYTES_MAX:
+                listing.kill()
+                raise PayloadTooLargeError(
+                    f"the commit is too large: the limit is {FILES_MAX} files and {BYTES_MAX >> 30} GiB"
+                )
+    return submodules
+
+
+def unpack(commit: str, folder: Path) -> Path:
+    """Check out `commit` into a new subdirectory of `folder`."""
+    tree = folder / "tree"
+    tree.mkdir()
+    environ = {**os.environ, "GIT_INDEX_FILE": str(folder / "index")}
+    _git("read-tree", commit, environ=environ)
+    _git(f"--work-tree={tree}", "checkout-index", "--all", "--force", environ=environ)
+    return tree
+
+
+def check_services(given: DeployInput, project: ProjectName, tree: Path) -> None:
+    """Raise InvalidRequestError for services that a push to `project` may not deploy.
+
+    These belong to another project, read files on the node, or need files from `tree` after the push has finished.
+    """
+    for spec in given.specs:
+        if spec.project != project:
+            raise InvalidRequestError(
+                f"{display_name(spec.id)} belongs to project {spec.project}, but this remote deploys {project}",
+                hint=f"remove the project from the file, or push to {spec.project}",
+            )
+    for build in given.builds:
+        for path in local_paths(build):
+            check_inside(path, tree)
+    for spec in given.specs:
+        for mount in spec.mounts:
+            if mount.kind is MountKind.BIND and Path(mount.source).is_relative_to(tree):
+                raise InvalidRequestError(
+                    f"{display_name(spec.id)} mounts {Path(mount.source).relative_to(tree)} from the repository, "
+                    "which is deleted after the push",
+                    hint="use a named volume for data, or mount it with `:ro` to ship up to 16 MiB with the revision",
+                )
+
+
+async def deploy_tree(session: Session, project: ProjectName, tree: Path, options: DeployOptions) -> int:
+    """Deploy `tree`, the working directory, and return the exit code."""
+
+    async def change(client: "NodeClient", report: Report) -> "ChangeOutcome":
+        def tell(news: Progress) -> None:
+            if isinstance(news, BuildStarted) and Path(news.context).is_absolute():
+                news = msgspec.structs.replace(news, context=os.path.relpath(news.context, tree))
+            report(news)
+
+        loaded = await load_for_cluster(client, (".",), FileOptions(project=project, is_foreign=True))
+        given = await with_compose_warnings(client, loaded.projects, loaded.given)
+        check_services(given, project, tree)
+        return await deploy_services(client, given, tell, options)
+
+    return await run_change(session, change)
+
+
+def deploy_push(session: Session, updates: Iterable[str]) -> int:
+    """Deploy the pushed commit and return the exit code."""
+    environ = session.console.environ
+    commit = chosen_commit(updates)
+    options = parse_push_options(environ)
+    for path in check_tree_size(commit):
+        session.console.note(f"warning: {path} is a submodule and is not pushed; its directory is empty")
+    subject = _git("log", "-1", "--format=%h %s", commit)[:_NOTE_MAX]
+    tree = unpack(commit, Path(environ["ORCA_FOLDER"]).resolve())
+    os.chdir(tree)  # so that messages use repository-relative paths
+    session.console.note(f"deploying {subject}")
+    if not options.note:
+        options = msgspec.structs.replace(options, note=subject)
+
+    import trio
+
+    return trio.run(
+        run_until_interrupt, partial(deploy_tree, session, ProjectName(environ["ORCA_PROJECT"]), tree, options)
+    )
+
+
+def main() -> None:
+    """Run the hook. The exit code decides whether git accepts the push."""
+    session = Session(Console(), None)
+    try:
+        code = deploy_push(session, sys.stdin)
+    except Exception as error:
+        known = first_error(error)
+        if not isinstance(known, OrcaError):
+            raise
+        code = report_error(known, session.console)
+    sys.exit(code)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,138 @@
+"""Tab completion of service, replica, node, revision and secret names.
+
+Names are fetched from the node on demand. `orca shell` passes its cached names in the click context instead.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+import asyncclick as click
+
+if TYPE_CHECKING:
+    from orca.client import NodeReads
+    from orca.repl.cluster_cache import ClusterCache
+
+RESPONSE_S_MAX: Final = 1.0
+
+
+def complete_service(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete service names."""
+    return [name for name in _names(ctx, with_copies=False) if name.startswith(incomplete)]
+
+
+def complete_target(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete service and replica names."""
+    return [name for name in _names(ctx, with_copies=True) if name.startswith(incomplete)]
+
+
+def complete_node(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete `rm`, then node names."""
+    if not ctx.params.get("words"):
+        return [word for word in ("rm",) if word.startswith(incomplete)]
+    return complete_member(ctx, _, incomplete)
+
+
+def complete_member(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete node names."""
+    known: ClusterCache | None = ctx.find_root().obj
+    if known is not None:
+        return [name for name in known.nodes if name.startswith(incomplete)]
+    from orca.cli.parser_and_dispatch import run_without_loop
+    from orca.errors import OrcaError
+
+    try:
+        members = run_without_loop(_reads(ctx).nodes()).members
+    except OrcaError:
+        return []
+    return sorted(one.name for one in members if one.name.startswith(incomplete))
+
+
+def complete_token(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete `orca token` subcommands, and token IDs after `revoke`."""
+    words = tuple(ctx.params.get("words") or ())
+    if not words:
+        return [word for word in ("create", "ls", "revoke") if word.startswith(incomplete)]
+    if words[0] != "revoke" or ctx.find_root().obj is not None:
+        return []
+    from orca.cli.parser_and_dispatch import run_without_loop
+    from orca.errors import OrcaError
+
+    try:
+        tokens = run_without_loop(_reads(ctx).tokens()).tokens
+    except OrcaError:
+        return []
+    return sorted(str(one.id) for one in tokens if one.id.startswith(incomplete))
+
+
+def complete_revision(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the revisions that the named service can roll back to, newest first."""
+    from orca.cli.parser_and_dispatch import run_without_loop
+    from orca.errors import OrcaError
+    from orca.model.ids import DEFAULT_PROJECT
+
+    known: ClusterCache | None = ctx.find_root().obj
+    if known is not None:
+        kept = known.revisions
+    else:
+        try:
+            kept = {one.id: one.earlier_revisions for one in run_without_loop(_reads(ctx).services()).services}
+        except OrcaError:
+            return []
+    # An option without a value stops parsing and leaves the preceding arguments in `ctx.args`.
+    name = ctx.params.get("name") or next(iter(ctx.args), "")
+    meant = [one for one in kept if one in {name, f"{DEFAULT_PROJECT}/{name}"}]
+    meant = meant or [one for one in kept if one.endswith(f"/{name}")]
+    numbers = kept[meant[0]] if len(meant) == 1 else ()
+    return [text for text in map(str, reversed(numbers)) if text.startswith(incomplete)]
+
+
+def complete_secret(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete `orca secrets` subcommands, and names (relative to the given options) after `set` or `rm`."""
+    from orca.cli.parser_and_dispatch import run_without_loop
+    from orca.errors import OrcaError
+    from orca.model.ids import DEFAULT_PROJECT
+
+    words = tuple(ctx.params.get("words") or ())
+    if not words:
+        return [word for word in ("import", "ls", "rm", "rotate", "set") if word.startswith(incomplete)]
+    if words[0] != "rm" and words != ("set",):
+        return []
+    known: ClusterCache | None = ctx.find_root().obj
+    try:
+        ids = [one.id for one in run_without_loop(_reads(ctx).secrets()).secrets] if known is None else known.secrets
+    except OrcaError:
+        return []
+    project = "" if ctx.params.get("for_cluster") else ctx.params.get("project")
+    if project is None:
+        names = [one.removeprefix(f"{DEFAULT_PROJECT}/") for one in ids if not one.startswith("/")]
+    else:
+        names = [one.partition("/")[2] for one in ids if one.startswith(f"{project}/")]
+    return sorted(name for name in names if name.startswith(incomplete) and name not in words[1:])
+
+
+def _reads(ctx: click.Context) -> "NodeReads":
+    import os
+
+    from orca.client import discover_node, find_credentials, plain_reads
+
+    node = ctx.params.get("node") or ctx.find_root().params.get("node")
+    credentials = find_credentials(os.environ)
+    return plain_reads(discover_node(node, os.environ), timeout_s=RESPONSE_S_MAX, credentials=credentials)
+
+
+def _names(ctx: click.Context, *, with_copies: bool) -> list[str]:
+    known: ClusterCache | None = ctx.find_root().obj
+    if known is not None:
+        return sorted((*known.services, *known.copies) if with_copies else known.services)
+    from orca.cli.parser_and_dispatch import run_without_loop
+    from orca.commands.name_resolution import current_replicas, slot_name
+    from orca.errors import OrcaError
+    from orca.model.ids import display_name
+
+    try:
+        services = run_without_loop(_reads(ctx).services()).services
+    except OrcaError:
+        return []  # completion must not print errors
+    names = [display_name(service.id) for service in services]
+    if with_copies:
+        names += [slot_name(copy) for service in services for copy in current_replicas(service)]
+    return sorted(names)

@@ -1,0 +1,297 @@
+"""Argument parsing, command dispatch, and the mapping from errors to exit codes."""
+
+import os
+import sys
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import asyncclick as click
+
+from orca.cli.console import Console, error_lines
+from orca.cli.interrupt import EXIT_INTERRUPTED, run_until_interrupt
+from orca.cli.subcommands import SUBCOMMANDS, find_subcommand, help_text
+from orca.version import VERSION
+
+if TYPE_CHECKING:
+    from orca.client import Credentials, NodeClient, NodeReads
+
+EXIT_USAGE: Final = 2
+EXIT_BROKEN_PIPE: Final = 141
+_CONTEXT: Final = {"help_option_names": ["--help", "-h"], "max_content_width": 80}
+_EPILOG: Final = "Global options: --node ADDRESS, --json, --quiet. See `orca --help`."
+
+
+class Session(NamedTuple):
+    """Context passed to every command function."""
+
+    console: Console
+    node: str | None
+    token: str | None = None
+    ca_file: str | None = None
+    aliases: tuple[tuple[str, str], ...] = ()
+    """Each flag that the user gave in its older spelling, as (standard, older)."""
+
+    def spelling(self, flag: str) -> str:
+        """Return `flag` as the user spelled it."""
+        return dict(self.aliases).get(flag, flag)
+
+    def client(self) -> "AbstractAsyncContextManager[NodeClient]":
+        """Return a client for the selected node. It connects on the first call."""
+        from orca.client import discover_node, open_client
+
+        return open_client(discover_node(self.node, self.console.environ), credentials=self.credentials())
+
+    def reads(self, *, timeout_s: float = 30.0) -> "NodeReads":
+        """Return a blocking read-only client, which needs no event loop. `timeout_s` applies to each response."""
+        from orca.client import discover_node, plain_reads
+
+        address = discover_node(self.node, self.console.environ)
+        return plain_reads(address, timeout_s=timeout_s, credentials=self.credentials())
+
+    def credentials(self) -> "Credentials":
+        """Return the API token and the CA used to verify the node."""
+        from orca.client import find_credentials
+
+        return find_credentials(self.console.environ, self.token, self.ca_file)
+
+
+class Invocation(NamedTuple):
+    """Parsed command line. `perform` runs it, inside trio if `needs_trio`.
+
+    Without trio, `perform` may still return a coroutine, but that coroutine never suspends.
+    """
+
+    session: Session
+    perform: Callable[[], Any]
+    needs_trio: bool
+
+
+class _AliasedOption(click.Option):
+    """An option that is also accepted under an older flag, which help does not show."""
+
+    def __init__(self, names: Sequence[str], alias: str, **settings: Any) -> None:
+        super().__init__(names, **settings)
+        self.alias = alias
+
+
+def _global_options() -> list[click.Parameter]:
+    return [
+        click.Option(["--node"], metavar="ADDRESS", hidden=True),
+        click.Option(["--token", "api_token"], metavar="TOKEN", hidden=True),
+        click.Option(["--ca", "ca_file"], metavar="FILE", hidden=True),
+        click.Option(["--json", "as_json"], is_flag=True, hidden=True),
+        click.Option(["--quiet", "-q", "is_quiet"], is_flag=True, hidden=True),
+    ]
+
+
+def _aliased(params: Sequence[click.Parameter]) -> list[_AliasedOption]:
+    return [one for one in params if isinstance(one, _AliasedOption)]
+
+
+def _merge_aliases(params: Sequence[click.Parameter], values: dict[str, Any]) -> tuple[tuple[str, str], ...]:
+    """Move the values of older flags to their standard parameters in `values`. Return the pairs that were used."""
+    context, used = click.get_current_context(), []
+    for one in _aliased(params):
+        value = values.pop(f"older_{one.name}")
+        if value is None or value is False:
+            continue
+        if context.get_parameter_source(str(one.name)) is click.core.ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"{one.opts[0]} and {one.alias} are the same option; remove {one.alias}", context)
+        values[str(one.name)] = value
+        used.append((one.opts[0], one.alias))
+    return tuple(used)
+
+
+def subcommand(
+    name: str, *params: click.Parameter, more: str = "", is_plain: bool | Callable[..., bool] = False, **settings: Any
+) -> Callable[[Callable[..., Any]], click.Command]:
+    """Register a function as the subcommand `name`.
+
+    The function receives the session and its parameters and returns an exit code (None means 0). An `async` function
+    runs inside trio unless `is_plain` (a flag, or a predicate on the parameters) declares that it never suspends, as
+    with `Session.reads`. `more` follows the summary in the command's help.
+    """
+
+    def decorate(function: Callable[..., Any]) -> click.Command:
+        found = find_subcommand(name)
+        assert found is not None, f"{name} is not in orca.cli.subcommands"
+
+        def callback(
+            *,
+            node: str | None,
+            ca_file: str | None,
+            as_json: bool,
+            is_quiet: bool,
+            api_token: str | None = None,
+            **values: Any,
+        ) -> Invocation:
+            root = click.get_current_context().find_root().params
+            console = Console(as_json=as_json or root["as_json"], is_quiet=is_quiet or root["is_quiet"])
+            token, aliases = api_token or root["api_token"], _merge_aliases(params, values)
+            session = Session(console, node or root["node"], token, ca_file or root["ca_file"], aliases)
+            # CO_COROUTINE; avoids importing `inspect`
+            is_async = bool(function.__code__.co_flags & 0x80)
+            awaits_nothing = is_plain(**values) if callable(is_plain) else is_plain
+            return Invocation(session, partial(function, session, **values), is_async and not awaits_nothing)
+
+        own = {word for param in params for word in param.opts}
+        older = [
+            click.Option([one.alias, f"older_{one.name}"], is_flag=one.is_flag, hidden=True) for one in _aliased(params)
+        ]
+        return click.Command(
+            name,
+            params=[*params, *older, *(one for one in _global_options() if not own.intersection(one.opts))],
+            callback=callback,
+            help=f"{found.summary}\n\n{more}" if more else found.summary,
+            short_help=found.summary,
+            epilog=_EPILOG,
+            context_settings={**_CONTEXT, **settings},
+        )
+
+    return decorate
+
+
+def option(*names: str, alias: str = "", **settings: Any) -> click.Option:
+    """Create an `asyncclick.Option`. `alias` is an older spelling that is accepted but not shown."""
+    return _AliasedOption(names, alias, **settings) if alias else click.Option(names, **settings)
+
+
+def argument(name: str, **settings: Any) -> click.Argument:
+    """Create an `asyncclick.Argument`."""
+    return click.Argument([name], **settings)
+
+
+class SubcommandGroup(click.Group):
+    """Root command group. Imports a subcommand's module on first use."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the command names in table order."""
+        return [one.name for one in SUBCOMMANDS]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Load the command called `cmd_name`, or return None."""
+        found = find_subcommand(cmd_name)
+        if found is None:
+            return None
+        command = getattr(import_module(found.module), f"{found.name}_command")
+        assert isinstance(command, click.Command)
+        return command
+
+    def get_help(self, ctx: click.Context) -> str:
+        """Return the same text as `orca --help`."""
+        return help_text().rstrip("\n")
+
+
+def make_group() -> SubcommandGroup:
+    """Build the root parser."""
+
+    def show_version(ctx: click.Context, _: click.Parameter, is_wanted: bool) -> None:
+        if is_wanted and not ctx.resilient_parsing:
+            click.echo(f"orca {VERSION}")
+            raise click.exceptions.Exit(0)
+
+    version = click.Option(["--version"], is_flag=True, expose_value=False, is_eager=True, callback=show_version)
+    return SubcommandGroup(
+        "orca",
+        params=[*_global_options(), version],
+        context_settings=_CONTEXT,
+        no_args_is_help=False,
+        invoke_without_command=False,
+    )
+
+
+def run_program(args: Sequence[str]) -> int:
+    """Parse `args`, run the command, report any error, and return the exit code."""
+    wants_json = "--json" in args[: args.index("--")] if "--" in args else "--json" in args
+    console = Console(as_json=wants_json)
+    try:
+        try:
+            parsed = run_without_loop(make_group().main(list(args), prog_name="orca", standalone_mode=False))
+            if not isinstance(parsed, Invocation):
+                code = int(parsed or 0)
+            else:
+                console = parsed.session.console
+                code = _perform(parsed)
+            sys.stdout.flush()
+            return code
+        except BaseException as error:  # noqa: BLE001 - bugs are re-raised
+            return _handle_error(first_error(error), console)
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return EXIT_BROKEN_PIPE
+
+
+def run_without_loop(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    """Run a coroutine that never suspends and return its result."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return end.value
+    coroutine.close()
+    raise AssertionError(f"{coroutine} suspended, but no event loop is running")
+
+
+def _perform(invocation: Invocation) -> int:
+    if not invocation.needs_trio:
+        result = invocation.perform()
+        return int((run_without_loop(result) if isinstance(result, Coroutine) else result) or 0)
+    import trio
+
+    return trio.run(run_until_interrupt, invocation.perform)
+
+
+def first_error(error: BaseException) -> BaseException:
+    """Reduce nested exception groups to a KeyboardInterrupt if there is one, else to the first error."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    leaves = [first_error(one) for one in error.exceptions]
+    return next((leaf for leaf in leaves if isinstance(leaf, KeyboardInterrupt)), leaves[0])
+
+
+def _handle_error(error: BaseException, console: Console) -> int:
+    """Report an expected error and return its exit code. Re-raise anything else."""
+    from orca.errors import OrcaError
+
+    if isinstance(error, OrcaError):
+        return report_error(error, console)
+    if isinstance(error, click.UsageError):
+        return _report_usage_error(error, console)
+    if isinstance(error, (KeyboardInterrupt, click.Abort, EOFError)):
+        console.keep_live()
+        if console.interrupt_note and not console.as_json:
+            console.problem("")
+            console.problem(console.interrupt_note)
+        return EXIT_INTERRUPTED
+    raise error
+
+
+def report_error(error: Any, console: Console) -> int:
+    """Print an OrcaError as text or JSON and return its exit code."""
+    sys.stdout.flush()
+    if console.as_json:
+        import msgspec
+
+        from orca.errors import to_body
+
+        console.problem(msgspec.json.encode({"error": to_body(error)}).decode())
+    else:
+        for index, line in enumerate(error_lines(error)):
+            console.problem(line, "red bold" if index == 0 else "")
+    return int(error.exit_code)
+
+
+def _report_usage_error(error: click.UsageError, console: Console) -> int:
+    message = error.format_message()
+    where = error.ctx.command_path if error.ctx is not None else "orca"
+    if console.as_json:
+        import msgspec
+
+        body = {"code": "usage", "message": message, "hint": f"{where} --help"}
+        console.problem(msgspec.json.encode({"error": body}).decode())
+    else:
+        console.problem(f"error: {message}", "red bold")
+        console.problem(f"hint: {where} --help")
+    return EXIT_USAGE

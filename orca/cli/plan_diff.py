@@ -1,0 +1,107 @@
+"""Output of `orca plan`: changed fields and their effects."""
+
+from typing import TYPE_CHECKING, Final
+
+from orca.cli.text_layout import Cell, clean, wrap
+from orca.model.core_api_view import ChangeAction
+from orca.model.ids import display_name
+from orca.model.image_pin import short_digest
+
+if TYPE_CHECKING:
+    from orca.cli.console import Console
+    from orca.model.core_api_view import FieldChange
+    from orca.model.plan_view import MountPlan, PlanReply, ServicePlan
+
+MARKS: Final = {
+    ChangeAction.CREATE: Cell("+", "green"),
+    ChangeAction.UPDATE: Cell("~", "yellow"),
+    ChangeAction.REMOVE: Cell("-", "red"),
+    ChangeAction.NOTHING: Cell("=", "dim"),
+}
+WORDS: Final = {
+    ChangeAction.CREATE: "would be created",
+    ChangeAction.UPDATE: "would be updated",
+    ChangeAction.REMOVE: "would be removed",
+    ChangeAction.NOTHING: "unchanged",
+}
+
+
+def plan(reply: "PlanReply", console: "Console") -> None:
+    """Print each service's changes, then the totals."""
+    for one in reply.services:
+        _service(one, console)
+    if reply.refusal:
+        for line in wrap(f"! the deploy would be rejected: {clean(reply.refusal)}", console.width):
+            console.line(line, "red")
+    counts = {action: sum(one.action is action for one in reply.services) for action in ChangeAction}
+    console.line(
+        f"{counts[ChangeAction.CREATE]} to create, {counts[ChangeAction.UPDATE]} to update, "
+        f"{counts[ChangeAction.REMOVE]} to remove, {counts[ChangeAction.NOTHING]} unchanged; nothing was changed",
+        "bold",
+    )
+
+
+def _service(one: "ServicePlan", console: "Console") -> None:
+    mark = MARKS[one.action]
+    console.line(f"{mark.text} {display_name(one.service)} {WORDS[one.action]}", mark.style)
+    if one.image_digest and all(change.key != "source.digest" for change in one.fields):
+        console.line(f"    image {clean(short_digest(one.image_digest))}", "dim")
+    for mount in one.mounts:
+        _mount(mount, console)
+    if one.action is ChangeAction.NOTHING:
+        return
+    for change in one.fields:
+        _field(change, console)
+    if one.action is ChangeAction.UPDATE:
+        effect = f"replicas are replaced, {'stop-first' if one.stops_first else 'start-first'}"
+        console.line(f"    {effect if one.replaces_copies else 'running replicas are kept'}", "cyan")
+    if one.job_before is not None:
+        console.line(f"    {display_name(one.job_before)} runs first and must succeed", "cyan")
+    if one.job_after is not None:
+        console.line(f"    {display_name(one.job_after)} runs once all new replicas are healthy", "cyan")
+    for placement in one.placements:
+        copies = f"{placement.copies} {'replica' if placement.copies == 1 else 'replicas'}"
+        if placement.node is None:
+            for line in wrap(f"{copies} cannot be placed: {clean(placement.reason)}", console.width, "    "):
+                console.line(line, "red")
+        else:
+            reason = f" ({clean(placement.reason)})" if placement.reason else ""
+            for line in wrap(
+                f"{copies} on {clean(placement.node_name) or placement.node}{reason}", console.width, "    "
+            ):
+                console.line(line, "cyan")
+    console.line()
+
+
+def _mount(mount: "MountPlan", console: "Console") -> None:
+    nodes = ", ".join(mount.nodes)
+    handling = {
+        "shipped": "shipped with the revision to every node",
+        "pinned": f"pinned to {nodes or 'the node where it first runs'}",
+        "lost": f"lost on {nodes}",
+        "shared": "shared by all nodes",
+    }.get(mount.handling, "not pinned")
+    text = f"{mount.target}: {mount.kind} {mount.source}".rstrip() + f", {handling}"
+    if mount.kind == "bind" and mount.nodes:
+        text += f" (volume {mount.volume})"
+    for line in wrap(clean(text), console.width, "    "):
+        console.line(line, "red" if mount.handling == "lost" else "cyan")
+
+
+def _field(change: "FieldChange", console: "Console") -> None:
+    before, after = clean(change.before), clean(change.after)
+    if not before:
+        _block("+", f"{change.key}: {after}", "green", console)
+    elif not after:
+        _block("-", f"{change.key}: {before}", "red", console)
+    elif len(change.key) + len(before) + len(after) + 12 <= console.width:
+        console.line(f"    ~ {change.key}: {before} → {after}", "yellow")
+    else:
+        console.line(f"    ~ {change.key}:", "yellow")
+        _block("  -", before, "red", console)
+        _block("  +", after, "green", console)
+
+
+def _block(mark: str, text: str, style: str, console: "Console") -> None:
+    for index, line in enumerate(wrap(text, console.width - 5 - len(mark))):
+        console.line(f"    {mark if index == 0 else ' ' * len(mark)} {line}", style)

@@ -1,0 +1,147 @@
+"""Load the service files for `deploy` and `plan`. Blocks; call from a thread."""
+
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from orca.commands.config_bundles import ship_config
+from orca.commands.deploy import DeployInput, join_inputs
+from orca.errors import InvalidRequestError, InvalidSpecError, Problem
+from orca.model.ids import ProjectName
+from orca.model.spec import ServiceSpec
+from orca.specs.compose_project_name import ProjectNames
+from orca.specs.file_loader import ComposeOptions, is_override_of, load_path, read_bounded, read_env_files
+from orca.specs.text_loader import LoadedFile, load_text
+
+STDIN_BYTES_MAX: Final = 2**20
+FILE_BYTES_MAX: Final = 256 * 2**20
+
+
+class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Loading options: the default `project`, and `profiles` and variables for Compose files.
+
+    `is_foreign` marks untrusted files, which may not refer to anything outside their directory. `compose_files` are
+    merged into one project, like those of `docker compose -f`.
+    """
+
+    project: ProjectName | None = None
+    profiles: frozenset[str] = frozenset()
+    environment: dict[str, str] = {}
+    is_foreign: bool = False
+    compose_files: tuple[str, ...] = ()
+    compose: ComposeOptions = msgspec.field(default_factory=ComposeOptions)
+
+
+class LoadedInput(msgspec.Struct, frozen=True, kw_only=True):
+    """What to deploy, and the Compose projects among it."""
+
+    given: DeployInput
+    projects: tuple[ProjectNames, ...]
+
+
+def read_environment(env_files: Sequence[str], environ: Mapping[str, str]) -> dict[str, str]:
+    """Merge `env_files` in order, then `environ` on top. Raises InvalidRequestError with the file and line."""
+    try:
+        return {**read_env_files(map(Path, env_files), environ), **environ}
+    except InvalidSpecError as error:
+        raise InvalidRequestError(str(error.problems[0])) from error
+
+
+def load_files(paths: Sequence[str], options: FileOptions, existing: Sequence[ServiceSpec] = ()) -> DeployInput:
+    """Return the deploy of `load_input`."""
+    return load_input(paths, options, existing).given
+
+
+def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[ServiceSpec] = ()) -> LoadedInput:
+    """Load `paths` and `options.compose_files` as a single deploy; `-` is stdin.
+
+    Services may depend on services in the other files and in `existing`. Raises InvalidSpecError with the problems of
+    all files, or NotFoundError for a missing path.
+    """
+    groups = _group(paths, options.compose_files)
+    stdin = _read_stdin() if ("-",) in groups else b""
+    loaded: dict[tuple[str, ...], LoadedFile] = {}
+    problems: tuple[Problem, ...] = ()
+    for _ in range(2):  # the second pass resolves references between files
+        problems = ()
+        known = {spec.id: spec for spec in existing}
+        known.update({spec.id: spec for one in loaded.values() for spec in one.specs})
+        for files in groups:
+            if files in loaded:
+                continue
+            try:
+                loaded[files] = _load(files, stdin, options, tuple(known.values()))
+            except InvalidSpecError as error:
+                problems += error.problems or (Problem(message=error.message, file=files[0]),)
+        if not problems:
+            break
+    if problems:
+        count = f"{len(problems)} problem{'' if len(problems) == 1 else 's'}"
+        raise InvalidSpecError(f"{count} in the service files; nothing was changed", problems=problems)
+    given = join_inputs(
+        [
+            DeployInput(
+                specs=one.specs,
+                blobs=one.blobs,
+                secrets=one.secrets,
+                builds=one.builds,
+                warnings=tuple(str(problem) for problem in one.ignored),
+            )
+            for one in loaded.values()
+        ]
+    )
+    binds = [bind for one in loaded.values() for bind in one.relative_binds]
+    return LoadedInput(
+        given=ship_config(given, binds, checkout=Path(paths[0]) if options.is_foreign else None),
+        projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),
+    )
+
+
+def _group(paths: Sequence[str], compose_files: Sequence[str]) -> list[tuple[str, ...]]:
+    """Group the files that are merged: all `compose_files`, and each path with the override files that follow it."""
+    if "-" in compose_files and len(compose_files) > 1:
+        raise InvalidRequestError("standard input cannot be merged with other files", hint="save it to a file")
+    groups = [tuple(compose_files)] if compose_files else []
+    for path in dict.fromkeys(paths):
+        if groups and is_override_of(Path(path), Path(groups[-1][0])):
+            groups[-1] += (path,)
+        else:
+            groups.append((path,))
+    if len(compose_files) > 1 and Path(compose_files[0]).is_dir():
+        raise InvalidRequestError(f"{compose_files[0]} is a directory", hint="name each Compose file with -f")
+    return groups
+
+
+def _load(files: tuple[str, ...], stdin: bytes, options: FileOptions, existing: tuple[ServiceSpec, ...]) -> LoadedFile:
+    if files != ("-",):
+        return load_path(
+            Path(files[0]),
+            project=options.project,
+            environment=options.environment,
+            profiles=options.profiles,
+            existing=existing,
+            is_foreign=options.is_foreign,
+            compose=msgspec.structs.replace(options.compose, overrides=tuple(map(Path, files[1:]))),
+        )
+    here = Path.cwd()
+    return load_text(
+        stdin,
+        filename="standard input",
+        project=options.project,
+        read_file=lambda name: read_bounded(here / name, FILE_BYTES_MAX, "a file referenced by a service"),
+        environment=options.environment,
+        profiles=options.profiles,
+        directory=str(here),
+        existing=existing,
+        project_name=options.compose.name,
+    )
+
+
+def _read_stdin() -> bytes:
+    if os.isatty(sys.stdin.fileno()):
+        sys.stderr.write("reading a service file from the terminal; press Ctrl-D to finish\n")
+    return sys.stdin.buffer.read(STDIN_BYTES_MAX + 1)

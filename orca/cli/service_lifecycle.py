@@ -1,0 +1,253 @@
+"""Commands that change a service and wait: scale, stop, start, restart, promote, pause, resume, rollback, rm."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import asyncclick as click
+
+from orca.cli.name_completion import complete_revision, complete_service
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+
+if TYPE_CHECKING:
+    from orca.client import NodeClient
+    from orca.commands.change_outcome import ChangeOutcome
+    from orca.commands.progress import Report
+
+
+class Duration(click.ParamType[float]):
+    """Duration parameter: `30s`, `2m`, `1h`, or a number of seconds."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Convert to seconds, or fail with a usage error."""
+        from orca.model.units import parse_duration_s
+
+        try:
+            return float(parse_duration_s(value))
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+def wait_options() -> tuple[click.Option, click.Option]:
+    """Return the options shared by commands that wait."""
+    return (
+        option("--detach", "-d", "is_detached", is_flag=True, help="Return without waiting."),
+        option("--timeout", "timeout_s", type=Duration(), help="Stop waiting after this time; the change continues."),
+    )
+
+
+def names_argument() -> click.Argument:
+    """Return the argument for one or more services."""
+    return argument("names", nargs=-1, required=True, metavar="SERVICE...", shell_complete=complete_service)
+
+
+async def run_change(
+    session: Session,
+    change: "Callable[[NodeClient, Report], Awaitable[ChangeOutcome]]",
+) -> int:
+    """Run a change, show its progress and result, and return the exit code."""
+    import time
+
+    from orca.cli import progress
+    from orca.commands.progress import Accepted, Progress
+    from orca.model.ids import display_name
+
+    console = session.console
+    view = progress.ProgressView(console)
+
+    def report(news: Progress) -> None:
+        if isinstance(news, Accepted) and news.changes:
+            name = display_name(news.changes[0].service)
+            console.interrupt_note = (
+                f"The change was accepted and continues in the background. Check it with: orca ps {name}"
+            )
+        view(news)
+
+    started_at = time.monotonic()
+    try:
+        async with session.client() as client:
+            outcome = await change(client, report)
+    except Exception:
+        view.finish()
+        raise
+    console.interrupt_note = ""
+    view.finish()
+    if console.as_json:
+        console.data(outcome)
+    else:
+        progress.summary(outcome, console, time.monotonic() - started_at)
+    error = outcome.wait.error() if outcome.wait is not None else None
+    if error is None or outcome.wait is None:
+        return 0
+    console.out.flush()
+    if console.as_json:
+        raise error
+    progress.failures(outcome.wait, console)
+    return error.exit_code
+
+
+@subcommand("scale", argument("wishes", nargs=-1, required=True, metavar="SERVICE=REPLICAS..."), *wait_options())
+async def scale_command(session: Session, wishes: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
+    """Set replica counts."""
+    from orca.commands.scale import scale_services
+
+    return await run_change(
+        session,
+        lambda client, report: scale_services(client, wishes, report, is_detached=is_detached, timeout_s=timeout_s),
+    )
+
+
+@subcommand("stop", names_argument(), *wait_options())
+async def stop_command(session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
+    """Stop services."""
+    from orca.commands.stop import stop_services
+
+    return await run_change(
+        session,
+        lambda client, report: stop_services(client, names, report, is_detached=is_detached, timeout_s=timeout_s),
+    )
+
+
+@subcommand(
+    "start",
+    names_argument(),
+    option("--accept-empty", is_flag=True, help="Discard lost volumes and start without their data."),
+    *wait_options(),
+)
+async def start_command(
+    session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None, accept_empty: bool = False
+) -> int:
+    """Start stopped services."""
+    from orca.commands.start import start_services
+
+    return await run_change(
+        session,
+        lambda client, report: start_services(
+            client, names, report, accept_empty=accept_empty, is_detached=is_detached, timeout_s=timeout_s
+        ),
+    )
+
+
+@subcommand("restart", names_argument(), *wait_options())
+async def restart_command(session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
+    """Replace all replicas."""
+    from orca.commands.restart import restart_services
+
+    return await run_change(
+        session,
+        lambda client, report: restart_services(client, names, report, is_detached=is_detached, timeout_s=timeout_s),
+    )
+
+
+_ONE_SERVICE = argument("name", metavar="SERVICE", shell_complete=complete_service)
+
+
+@subcommand(
+    "promote",
+    _ONE_SERVICE,
+    *wait_options(),
+    more='Applies to services deployed with strategy = "canary" or "blue-green".',
+)
+async def promote_command(session: Session, name: str, is_detached: bool, timeout_s: float | None) -> int:
+    """Promote a canary or blue-green rollout."""
+    from orca.commands.promote_pause_resume import promote_service
+
+    return await run_change(
+        session,
+        lambda client, report: promote_service(client, name, report, is_detached=is_detached, timeout_s=timeout_s),
+    )
+
+
+@subcommand("pause", _ONE_SERVICE, more="Failed replicas are still replaced. Continue with: orca resume SERVICE")
+async def pause_command(session: Session, name: str) -> int:
+    """Pause a rollout."""
+    from orca.commands.promote_pause_resume import pause_service
+
+    return await run_change(session, lambda client, report: pause_service(client, name, report))
+
+
+@subcommand("resume", _ONE_SERVICE, *wait_options())
+async def resume_command(session: Session, name: str, is_detached: bool, timeout_s: float | None) -> int:
+    """Resume a rollout."""
+    from orca.commands.promote_pause_resume import resume_service
+
+    return await run_change(
+        session,
+        lambda client, report: resume_service(client, name, report, is_detached=is_detached, timeout_s=timeout_s),
+    )
+
+
+@subcommand(
+    "rollback",
+    argument("name", metavar="SERVICE", shell_complete=complete_service),
+    option(
+        "--to",
+        "revision",
+        type=click.IntRange(min=1),
+        help="Revision to restore (default: the previous one).",
+        shell_complete=complete_revision,
+    ),
+    *wait_options(),
+    more="The earlier spec is deployed as a new revision. List revisions with: orca history SERVICE",
+)
+async def rollback_command(
+    session: Session, name: str, revision: int | None, is_detached: bool, timeout_s: float | None
+) -> int:
+    """Roll back a service."""
+    from orca.commands.rollback import rollback_service
+    from orca.model.ids import SpecRevision
+
+    return await run_change(
+        session,
+        lambda client, report: rollback_service(
+            client,
+            name,
+            report,
+            revision=None if revision is None else SpecRevision(revision),
+            is_detached=is_detached,
+            timeout_s=timeout_s,
+        ),
+    )
+
+
+@subcommand(
+    "rm",
+    names_argument(),
+    option("--yes", "-y", "is_sure", is_flag=True, help="Do not prompt for confirmation."),
+    *wait_options(),
+    more="Named volumes are kept.",
+)
+async def rm_command(
+    session: Session, names: Sequence[str], is_sure: bool, is_detached: bool, timeout_s: float | None
+) -> int:
+    """Remove services."""
+    from orca.commands.remove import remove_services
+
+    if not is_sure:
+        await _confirm_removal(session, names)
+    return await run_change(
+        session,
+        lambda client, report: remove_services(client, names, report, is_detached=is_detached, timeout_s=timeout_s),
+    )
+
+
+async def _confirm_removal(session: Session, names: Sequence[str]) -> None:
+    """Prompt for confirmation. Raises InvalidRequestError unless the user agrees."""
+    import sys
+
+    import trio
+
+    from orca.commands.name_resolution import resolve_services
+    from orca.errors import InvalidRequestError
+    from orca.model.ids import display_name
+
+    async with session.client() as client:
+        services = resolve_services(names, (await client.services()).services)
+    if not sys.stdin.isatty() or session.console.as_json:
+        raise InvalidRequestError("cannot prompt for confirmation; pass --yes to remove")
+    shown = ", ".join(f"{display_name(service.id)} ({service.ready} ready)" for service in services)
+    question = f"Remove {shown}? [y/N] "
+    answer = await trio.to_thread.run_sync(input, question, abandon_on_cancel=True)
+    if answer.strip().lower() not in ("y", "yes"):
+        raise InvalidRequestError("aborted; nothing was removed")

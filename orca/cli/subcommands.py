@@ -1,0 +1,154 @@
+"""The subcommand table: name, help group, implementing module and summary.
+
+It drives both `orca --help`, which imports no parser, and the parser's lazy loading of commands. Every run imports this
+module, so it must import almost nothing.
+"""
+
+from collections import namedtuple
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+Subcommand = namedtuple("Subcommand", ("name", "group", "module", "summary"))
+"""Table entry. `module` defines the asyncclick command as `<name>_command`."""
+
+SUBCOMMANDS = (
+    Subcommand("up", "Start", "orca.cli.up_and_join", "Run a node on this host."),
+    Subcommand("join", "Start", "orca.cli.up_and_join", "Join an existing cluster and run the node."),
+    Subcommand("token", "Start", "orca.cli.tokens_and_ca", "Manage join tokens and API tokens."),
+    Subcommand("leave", "Start", "orca.cli.tokens_and_ca", "Leave the cluster and stop the node."),
+    Subcommand("demo", "Start", "orca.cli.demo", "Run a self-contained demo of deployment and recovery."),
+    Subcommand("shell", "Start", "orca.cli.shell", "Start an interactive shell with completion."),
+    Subcommand(
+        "deploy", "Change", "orca.cli.deploy_and_plan", "Deploy services from files and wait until they are healthy."
+    ),
+    Subcommand("plan", "Change", "orca.cli.deploy_and_plan", "Show what a deploy would change."),
+    Subcommand("webhook", "Change", "orca.cli.webhooks", "Manage webhooks that deploy a Git branch on push."),
+    Subcommand(
+        "generate", "Change", "orca.cli.generate_service_file", "Generate a service file from a short description."
+    ),
+    Subcommand("run", "Change", "orca.cli.run_one_off", "Run a one-off command in a new replica."),
+    Subcommand("scale", "Change", "orca.cli.service_lifecycle", "Set the number of replicas: orca scale web=3 api=2."),
+    Subcommand("restart", "Change", "orca.cli.service_lifecycle", "Replace all replicas of a service, start-first."),
+    Subcommand("promote", "Change", "orca.cli.service_lifecycle", "Promote a canary or blue-green revision."),
+    Subcommand("pause", "Change", "orca.cli.service_lifecycle", "Pause a rollout."),
+    Subcommand("resume", "Change", "orca.cli.service_lifecycle", "Resume a paused rollout."),
+    Subcommand("rollback", "Change", "orca.cli.service_lifecycle", "Roll back to an earlier revision."),
+    Subcommand("stop", "Change", "orca.cli.service_lifecycle", "Stop all replicas but keep the service."),
+    Subcommand("start", "Change", "orca.cli.service_lifecycle", "Start a stopped service."),
+    Subcommand(
+        "maintenance", "Change", "orca.cli.routes_and_maintenance", "Turn a service's maintenance page on or off."
+    ),
+    Subcommand("lock", "Change", "orca.cli.deploy_locks", "Manage deploy locks."),
+    Subcommand("quota", "Change", "orca.cli.quotas", "Limit a project's total CPU, memory and replica count."),
+    Subcommand("secrets", "Change", "orca.cli.secrets", "Manage secrets."),
+    Subcommand("registry", "Change", "orca.cli.registry_login", "Manage image registry credentials for all nodes."),
+    Subcommand("rm", "Change", "orca.cli.service_lifecycle", "Remove services and their replicas."),
+    Subcommand("nodes", "Nodes", "orca.cli.nodes_and_gossip", "List nodes, or remove one permanently."),
+    Subcommand("label", "Nodes", "orca.cli.placement_commands", "List, set or remove node labels."),
+    Subcommand("cordon", "Nodes", "orca.cli.placement_commands", "Mark a node as unschedulable."),
+    Subcommand("uncordon", "Nodes", "orca.cli.placement_commands", "Mark a node as schedulable."),
+    Subcommand("drain", "Nodes", "orca.cli.placement_commands", "Move all replicas off a node."),
+    Subcommand("undrain", "Nodes", "orca.cli.placement_commands", "Mark a drained node as schedulable."),
+    Subcommand("rebalance", "Nodes", "orca.cli.rebalance", "Move replicas to less loaded nodes."),
+    Subcommand("quorum", "Nodes", "orca.cli.quorum", "Show Raft voters and replication, or recover a lost quorum."),
+    Subcommand("ca", "Nodes", "orca.cli.tokens_and_ca", "Show or rotate the cluster's certificate authority."),
+    Subcommand("certs", "Nodes", "orca.cli.acme_certificates", "Manage public TLS certificates (ACME)."),
+    Subcommand(
+        "gossip", "Nodes", "orca.cli.nodes_and_gossip", "Show gossip status, manage its keys, pause or resume it."
+    ),
+    Subcommand("backup", "Nodes", "orca.cli.backups", "Create, inspect and restore encrypted backups."),
+    Subcommand("model", "Nodes", "orca.cli.language_model", "List or download this host's language model."),
+    Subcommand("top", "Look", "orca.cli.top.command", "Show a live dashboard of the cluster."),
+    Subcommand("status", "Look", "orca.cli.status_commands", "Show the leader, services and nodes."),
+    Subcommand("ps", "Look", "orca.cli.status_commands", "List replicas and their state."),
+    Subcommand("why", "Look", "orca.cli.placement_commands", "Explain where a service's replicas are placed, and why."),
+    Subcommand("routes", "Look", "orca.cli.routes_and_maintenance", "List ingress routes and their replicas."),
+    Subcommand("logs", "Look", "orca.cli.logs", "Show the logs of a service or replica."),
+    Subcommand("stats", "Look", "orca.cli.status_commands", "Show CPU, memory and network usage."),
+    Subcommand("events", "Look", "orca.cli.events", "Show cluster events."),
+    Subcommand("ask", "Look", "orca.cli.ask", "Answer a question about the cluster."),
+    Subcommand("alerts", "Look", "orca.cli.alerts", "List, explain, acknowledge and silence alerts."),
+    Subcommand("history", "Look", "orca.cli.status_commands", "List the revisions of a service."),
+    Subcommand("audit", "Look", "orca.cli.status_commands", "Show the audit log."),
+    Subcommand("exec", "Look", "orca.cli.exec", "Run a command in a running replica."),
+    Subcommand("forward", "Look", "orca.cli.port_forward", "Forward a local port to a service."),
+    Subcommand("doctor", "Look", "orca.cli.doctor", "Diagnose cluster problems and suggest fixes."),
+    Subcommand("version", "Look", "orca.cli.status_commands", "Show the client and node versions."),
+    Subcommand("completion", "Look", "orca.cli.completion", "Print the shell completion script for bash, zsh or fish."),
+)
+
+READ_ONLY_COMMANDS = frozenset(
+    ("status", "ps", "why", "routes", "ask", "logs", "stats", "events", "history", "audit", "doctor", "version")
+)
+"""Commands that are read-only with any arguments, and therefore safe to retry."""
+READ_ONLY_FORMS = frozenset(
+    (
+        "backup",
+        "backup ls",
+        "quota",
+        "quota ls",
+        "registry",
+        "registry ls",
+        "webhook",
+        "webhook ls",
+        "alerts",
+        "alerts ls",
+        "alerts show",
+        "alerts explain",
+        "alerts silences",
+        "alerts ask",
+    )
+)
+"""Read-only forms of commands that can also make changes."""
+
+GROUPS = (
+    ("Start", "Setup Commands"),
+    ("Change", "Service Commands"),
+    ("Nodes", "Cluster Commands"),
+    ("Look", "Monitoring and Debugging Commands"),
+)
+
+GLOBAL_OPTIONS = (
+    ("--node ADDRESS", "HOST:PORT, https://HOST:PORT or unix:PATH ($ORCA_NODE)."),
+    ("--token TOKEN", "API token or @FILE ($ORCA_TOKEN, $ORCA_TOKEN_FILE)."),
+    ("--ca FILE", "Cluster CA certificate for HTTPS, in PEM ($ORCA_CA)."),
+    ("--json", "Print results (stdout) and errors (stderr) as JSON."),
+    ("-q, --quiet", "Print only results, without progress."),
+    ("--version", "Print the version and exit."),
+    ("-h, --help", "Show this help and exit."),
+)
+
+EXIT_CODES = (
+    "0 success, 1 failure, 2 invalid usage or input, 3 not found, 4 conflict,",
+    "5 unavailable, 6 node failed to start, 7 access denied,",
+    "10 plan found changes, 130 interrupted",
+)
+
+
+def is_read_only(words: "Sequence[str]") -> bool:
+    """Return whether the command line `words` is read-only."""
+    return words[0] in READ_ONLY_COMMANDS or " ".join(words[:2]) in READ_ONLY_FORMS
+
+
+def find_subcommand(name: str) -> Subcommand | None:
+    """Return the table entry for `name`, or None."""
+    return next((verb for verb in SUBCOMMANDS if verb.name == name), None)
+
+
+def help_text() -> str:
+    """Return the output of `orca --help`. Every line fits in 80 columns."""
+    lines = [
+        "Usage: orca [OPTIONS] COMMAND",
+        "",
+        "A peer-to-peer orchestrator for containers and WebAssembly.",
+    ]
+    for group, title in GROUPS:
+        lines += ["", f"{title}:"]
+        lines += [f"  {verb.name:<11} {verb.summary}" for verb in SUBCOMMANDS if verb.group == group]
+    lines += ["", "Global Options (before or after the command):"]
+    lines += [f"  {option:<15} {text}" for option, text in GLOBAL_OPTIONS]
+    lines += ["", "Exit Codes:"]
+    lines += [f"  {line}" for line in EXIT_CODES]
+    return "\n".join(lines) + "\n\nRun 'orca COMMAND --help' for more information on a command.\n"

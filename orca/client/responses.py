@@ -1,0 +1,104 @@
+"""Decode API responses and errors, independent of the transport. Does not import trio."""
+
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+import msgspec
+
+from orca import compat
+from orca.client.node_discovery import NodeAddress
+from orca.errors import (
+    UNREADABLE,
+    ErrorBody,
+    ErrorEnvelope,
+    NodeUnreachableError,
+    NotFoundError,
+    OrcaError,
+    PeerProtocolError,
+    ProposalLostError,
+    from_body,
+)
+
+T = TypeVar("T")
+
+
+class RawResponse(Protocol):
+    """A complete HTTP response."""
+
+    @property
+    def status(self) -> int:
+        """HTTP status code."""
+        ...
+
+    @property
+    def body(self) -> bytes:
+        """Response body."""
+        ...
+
+
+class LogLine(msgspec.Struct, frozen=True, kw_only=True):
+    """The last line of a failed log stream."""
+
+    error: ErrorBody
+
+
+class BuildLine(msgspec.Struct, frozen=True, kw_only=True):
+    """One line of a build stream: output or, at the end, the image or an error."""
+
+    line: str = ""
+    image: str | None = None
+    error: ErrorBody | None = None
+
+
+def decoded(body: bytes, kind: type[T], what: str) -> T:
+    """Decode `body` as `kind`. Raises `PeerProtocolError`."""
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except UNREADABLE as error:
+        raise PeerProtocolError(
+            f"the response to {what} is not a valid {kind.__name__}: {error}",
+            hint="the node and this client may have different versions",
+        ) from error
+
+
+def decode_error(status: int, body: bytes, what: str) -> OrcaError:
+    """Convert an error response to an OrcaError."""
+    if not body and status == NotFoundError.http_status:
+        return NotFoundError(f"{what}: not found")
+    try:
+        return from_body(msgspec.json.decode(body, type=ErrorEnvelope).error)
+    except UNREADABLE:
+        return PeerProtocolError(
+            f"{what} returned status {status} without an Orca error body",
+            hint="check that the address belongs to an Orca node",
+        )
+
+
+def unreachable(address: NodeAddress, why: str) -> NodeUnreachableError:
+    """Build the error for an unreachable node."""
+    return NodeUnreachableError(
+        f"cannot connect to a node at {address}: {why}",
+        hint="start one with `orca up`, or select another with --node or ORCA_NODE",
+    )
+
+
+def lost(address: NodeAddress, why: str, *, is_write: bool) -> OrcaError:
+    """Build the error for a request without a response. For a write, the outcome is unknown."""
+    if not is_write:
+        return unreachable(address, why)
+    return ProposalLostError(
+        f"the change may or may not have been applied by the node at {address}: {why}",
+        hint="check `orca status`, then retry if needed",
+    )
+
+
+def reason_of(error: OSError) -> str:
+    """Return the most specific message in `error`, which may wrap one error per address."""
+    inner = error.__cause__
+    if isinstance(inner, BaseExceptionGroup):
+        inner = inner.exceptions[0]
+    found = inner if isinstance(inner, OSError) else error
+    return (found.strerror or str(found)).lower()
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,0 +1,94 @@
+"""Decode streaming responses into typed items."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing
+from typing import Final, TypeVar
+
+import trio
+
+from orca.client.node_discovery import NodeAddress
+from orca.client.responses import BuildLine, LogLine, decode_error, decoded, unreachable
+from orca.client.stream_parser import LineSplitter, SseMessage, SseParser
+from orca.errors import OrcaError, PeerProtocolError, from_body
+from orca.http import HttpStream
+from orca.model.core_api_view import LogRecord, NodeSilence
+from orca.model.event import NodeEvent
+
+T = TypeVar("T")
+
+SSE_SILENCE_S: Final = 45.0
+"""Idle timeout: three times the node's keep-alive interval."""
+
+
+class Guarded(AsyncIterator[T]):
+    """Iterator that converts connection errors in `items` to `NodeUnreachableError`."""
+
+    def __init__(self, items: AsyncIterator[T], address: NodeAddress) -> None:
+        self._items = items
+        self._address = address
+
+    async def __anext__(self) -> T:
+        try:
+            return await anext(self._items)
+        except trio.BrokenResourceError as error:
+            raise unreachable(self._address, "the connection was closed mid-stream") from error
+        except trio.TooSlowError as error:
+            raise unreachable(self._address, f"no data for {SSE_SILENCE_S:g} s") from error
+
+
+async def _messages(stream: HttpStream) -> AsyncGenerator[SseMessage, None]:
+    parser = SseParser()
+    async for piece in stream.chunks(idle_timeout_s=SSE_SILENCE_S):
+        for message in parser.feed(piece):
+            if message.event == "error":
+                raise decode_error(200, message.data, "the stream")
+            yield message
+
+
+async def sse_items(stream: HttpStream, kind: type[T]) -> AsyncGenerator[T, None]:
+    """Decode every message of `stream` as `kind`."""
+    async with aclosing(_messages(stream)) as messages:
+        async for message in messages:
+            yield decoded(message.data, kind, "the stream")
+
+
+async def events(stream: HttpStream, told: Callable[[NodeSilence], None]) -> AsyncGenerator[NodeEvent, None]:
+    """Yield the events of `stream`, and pass unreachable nodes to `told`."""
+    async with aclosing(_messages(stream)) as messages:
+        async for message in messages:
+            if message.event == "silent":
+                told(decoded(message.data, NodeSilence, "the stream"))
+            else:
+                yield decoded(message.data, NodeEvent, "the stream")
+
+
+async def _lines(stream: HttpStream) -> AsyncGenerator[bytes, None]:
+    splitter = LineSplitter()
+    async for piece in stream.chunks():
+        for line in splitter.feed(piece):
+            if line:
+                yield line
+    if splitter.rest:
+        raise PeerProtocolError("the node's stream ended in the middle of a line")
+
+
+async def log_records(stream: HttpStream) -> AsyncGenerator[LogRecord, None]:
+    """Decode the response of `GET /v1/logs`."""
+    async with aclosing(_lines(stream)) as lines:
+        async for line in lines:
+            if line.startswith(b'{"error":'):
+                raise from_body(decoded(line, LogLine, "the stream").error)
+            yield decoded(line, LogRecord, "the stream")
+
+
+async def build_lines(stream: HttpStream) -> AsyncGenerator[str, None]:
+    """Yield a build's output lines, and raise its error if it fails."""
+    async with aclosing(_lines(stream)) as lines:
+        async for line in lines:
+            message = decoded(line, BuildLine, "the stream")
+            if message.error is not None:
+                raise from_body(message.error)
+            if message.image is not None:
+                return
+            yield message.line
+    raise OrcaError("the build stream ended without a result")

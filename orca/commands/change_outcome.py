@@ -1,0 +1,32 @@
+"""Result type shared by all commands that change services."""
+
+import msgspec
+
+from orca.client import NodeClient
+from orca.commands.progress import Accepted, Report
+from orca.commands.rollout_tracker import Goal
+from orca.commands.rollout_waiter import WaitOutcome, wait_for
+from orca.model.core_api_view import ServiceChange
+
+
+class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The committed changes and the result of waiting for them (None if detached)."""
+
+    changes: tuple[ServiceChange, ...]
+    wait: WaitOutcome | None = None
+
+
+async def finish(
+    client: NodeClient,
+    changes: tuple[ServiceChange, ...],
+    goals: tuple[Goal, ...],
+    report: Report,
+    *,
+    is_detached: bool = False,
+    timeout_s: float | None = None,
+) -> ChangeOutcome:
+    """Report `changes` as accepted and, unless detached, wait for `goals`."""
+    report(Accepted(changes=changes))
+    if is_detached:
+        return ChangeOutcome(changes=changes)
+    return ChangeOutcome(changes=changes, wait=await wait_for(client, goals, report, timeout_s=timeout_s))

@@ -1,0 +1,154 @@
+"""Resolve user-supplied names: `web`, `shop/web`, `web.2`, or a prefix of a replica ID. No I/O."""
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, TypeAlias
+
+import msgspec
+
+from orca import compat
+from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
+from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
+from orca.model.core_api_view import AllocationView, ServiceView
+from orca.model.ids import DEFAULT_PROJECT, display_name
+
+_SLOT = re.compile(r"(?P<service>.+)\.(?P<slot>\d{1,6})")
+_ID_PART = re.compile(r"[a-z2-7]{2,12}")
+
+
+class WholeService(msgspec.Struct, frozen=True, kw_only=True):
+    """A name resolved to a service."""
+
+    service: ServiceView
+
+
+class OneReplica(msgspec.Struct, frozen=True, kw_only=True):
+    """A name resolved to one replica of `service`."""
+
+    service: ServiceView
+    copy: AllocationView
+
+
+Target: TypeAlias = WholeService | OneReplica
+
+
+def slot_name(copy: AllocationView) -> str:
+    """Return a replica's display name, such as `web.2` or `shop/web.2`. Displayed slots start at 1."""
+    return f"{display_name(copy.service)}.{copy.slot + 1}"
+
+
+def resolve_service(text: str, services: Sequence[ServiceView]) -> ServiceView:
+    """Resolve `shop/web`, or `web` if it is unambiguous.
+
+    A bare name is looked up in the default project first, then in all others. Raises NotFoundError with similar names,
+    or AmbiguousNameError with the matching full names.
+    """
+    if "/" in text:
+        found = [service for service in services if service.id == text]
+    else:
+        found = [service for service in services if service.id == f"{DEFAULT_PROJECT}/{text}"]
+        found = found or [service for service in services if service.name == text]
+    if len(found) == 1:
+        return found[0]
+    if found:
+        full = ", ".join(sorted(str(service.id) for service in found))
+        raise AmbiguousNameError(
+            f"{text!r} is ambiguous: matches {full}", hint="include the project, as in " + found[0].id
+        )
+    raise NotFoundError(f"no such service {text!r}", hint=_similar_names_hint(text, services))
+
+
+def resolve_services(texts: Iterable[str], services: Sequence[ServiceView]) -> tuple[ServiceView, ...]:
+    """Resolve `texts` to distinct services, in order. Raises like `resolve_service`."""
+    found = {service.id: service for service in (resolve_service(text, services) for text in texts)}
+    return tuple(found.values())
+
+
+def resolve_target(text: str, services: Sequence[ServiceView]) -> Target:
+    """Resolve `text` as a service name, a slot (`web.2`), or a replica ID or unique prefix, in that order.
+
+    Raises NotFoundError or AmbiguousNameError.
+    """
+    try:
+        return WholeService(service=resolve_service(text, services))
+    except NotFoundError as error:
+        unknown = error
+    match = _SLOT.fullmatch(text)
+    if match is not None:
+        service = resolve_service(match["service"], services)
+        return OneReplica(service=service, copy=_replica_in_slot(service, int(match["slot"]) - 1))
+    if _ID_PART.fullmatch(text):
+        fitting = [(service, copy) for service in services for copy in service.allocations if copy.id.startswith(text)]
+        exact = [pair for pair in fitting if pair[1].id == text]
+        if len(exact or fitting) == 1:
+            service, copy = (exact or fitting)[0]
+            return OneReplica(service=service, copy=copy)
+        if fitting:
+            shown = ", ".join(f"{copy.id} ({slot_name(copy)})" for _, copy in fitting[:8])
+            raise AmbiguousNameError(f"{text!r} is ambiguous: matches {shown}", hint="use a longer prefix of the ID")
+    raise NotFoundError(f"no such service or replica {text!r}", hint=unknown.hint)
+
+
+def resolve_replica(text: str, services: Sequence[ServiceView]) -> AllocationView:
+    """Resolve `text` to one replica; a service means its first ready replica.
+
+    Raises NotFoundError if the service has no running replica.
+    """
+    target = resolve_target(text, services)
+    if isinstance(target, OneReplica):
+        return target.copy
+    current = current_replicas(target.service)
+    if not current:
+        raise NotFoundError(f"{display_name(target.service.id)} has no running replica", hint="see orca ps")
+    return min(current, key=lambda copy: (not copy.is_ready, copy.slot))
+
+
+def current_replicas(service: ServiceView) -> tuple[AllocationView, ...]:
+    """Return the replicas that should be running, by slot and then newest first."""
+    wanted = [copy for copy in service.allocations if copy.desired is DesiredStatus.RUNNING]
+    return tuple(sorted(wanted, key=lambda copy: (copy.slot, -copy.revision, -copy.created_at_ms)))
+
+
+def parse_scale(text: str) -> tuple[str, int]:
+    """Parse `web=3` into a name and a replica count. Raises InvalidRequestError."""
+    name, separator, number = text.partition("=")
+    if not (separator and name and number.isdecimal() and len(number) <= 6):
+        raise InvalidRequestError(f"invalid argument {text!r}: expected SERVICE=REPLICAS, such as web=3")
+    return name, int(number)
+
+
+def _replica_in_slot(service: ServiceView, slot: int) -> AllocationView:
+    copies = [copy for copy in service.allocations if copy.slot == slot]
+    if not copies:
+        slots = sorted({copy.slot for copy in service.allocations})
+        known = ", ".join(f"{display_name(service.id)}.{number + 1}" for number in slots) or "none"
+        raise NotFoundError(
+            f"{display_name(service.id)} has no replica in slot {slot + 1}", hint=f"its replicas: {known}"
+        )
+    return max(
+        copies,
+        key=lambda copy: (
+            copy.desired is DesiredStatus.RUNNING,
+            copy.phase not in TERMINAL_PHASES,
+            copy.revision,
+            copy.created_at_ms,
+        ),
+    )
+
+
+def _similar_names_hint(text: str, services: Sequence[ServiceView]) -> str:
+    """Return a hint with the names most similar to `text`, or else the first few names."""
+    import difflib
+
+    names = sorted({display_name(service.id) for service in services})
+    if not names:
+        return "no services are deployed yet; try orca deploy"
+    by_short = {name.rpartition("/")[2]: name for name in names}
+    close = difflib.get_close_matches(text.rpartition("/")[2], by_short, n=3, cutoff=0.6)
+    if close:
+        return "did you mean " + " or ".join(by_short[name] for name in close) + "?"
+    return "known services: " + ", ".join(names[:8]) + (" …" if len(names) > 8 else "")
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,0 +1,34 @@
+"""`orca routes` and `orca maintenance`."""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from orca.client import NodeClient
+from orca.client.reads import NodeReads
+from orca.commands.change_outcome import ChangeOutcome
+from orca.commands.name_resolution import resolve_services
+from orca.model.route_view import RoutesReply
+
+
+async def list_routes(client: NodeReads, names: Sequence[str] = ()) -> RoutesReply:
+    """List the routes of the named services, or of all. Raises NotFoundError or AmbiguousNameError."""
+    reply = await client.routes()
+    if not names:
+        return reply
+    wanted = {one.id for one in resolve_services(names, (await client.services()).services)}
+    return msgspec.structs.replace(reply, routes=tuple(one for one in reply.routes if one.service in wanted))
+
+
+async def begin_maintenance(client: NodeClient, names: Sequence[str], message: str) -> ChangeOutcome:
+    """Serve a maintenance page with `message` for the named services."""
+    services = resolve_services(names, (await client.services()).services)
+    changes = [change for one in services for change in (await client.begin_maintenance(one.id, message)).changes]
+    return ChangeOutcome(changes=tuple(changes))
+
+
+async def end_maintenance(client: NodeClient, names: Sequence[str]) -> ChangeOutcome:
+    """End maintenance mode for the named services."""
+    services = resolve_services(names, (await client.services()).services)
+    changes = [change for one in services for change in (await client.end_maintenance(one.id)).changes]
+    return ChangeOutcome(changes=tuple(changes))

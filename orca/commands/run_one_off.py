@@ -1,0 +1,232 @@
+"""`orca run`: run a one-off command in a temporary replica.
+
+A run is an ordinary job: a service with one replica that never restarts, a generated name and the label `one-off`. The
+waiting client always removes it. Runs that are detached or whose client died remain for inspection; each project keeps
+its latest `RUNS_KEPT` finished runs.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+import trio
+
+from orca import compat
+from orca.client import NodeClient
+from orca.client.api import fresh_request_id
+from orca.commands.deploy import DeployInput
+from orca.commands.deploy_docker_credentials import with_docker_logins
+from orca.commands.name_resolution import resolve_service
+from orca.commands.progress import Accepted, Report, SpecWarning
+from orca.commands.rollout_tracker import Goal, GoalKind
+from orca.commands.rollout_waiter import WaitOutcome, wait_for
+from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError, OrcaError
+from orca.model.allocation import TERMINAL_PHASES
+from orca.model.core_api_view import DeployRequest, LogRecord, RolloutState, ServiceView
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
+from orca.model.job_derivation import ONE_OFF, job_of, run_stem, with_command
+from orca.model.spec import (
+    ContainerImage,
+    Resources,
+    RestartPolicy,
+    RestartSpec,
+    ServiceSpec,
+    WasmModule,
+    WasmWorld,
+)
+from orca.model.units import WallMs
+
+RUNS_KEPT: Final = 10
+_NAME: Final = re.compile(r".*-run-[0-9a-f]{6}")
+_POLL_S: Final = 0.2
+_REMOVAL_S: Final = 10.0
+_LAST_LINES_S: Final = 10.0
+
+ShowLine = Callable[[LogRecord], None]
+
+
+class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Options of a run. `project` applies when running an image; `node` is a node name or ID."""
+
+    project: ProjectName = DEFAULT_PROJECT
+    env: dict[str, str] = {}
+    resources: Resources = Resources()
+    node: str | None = None
+
+
+class RunOutcome(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The run's service and its exit code, which is None if detached."""
+
+    service: ServiceId
+    exit_code: int | None = None
+
+
+async def make_run(client: NodeClient, target: str, command: tuple[str, ...], options: RunOptions) -> ServiceSpec:
+    """Build the spec that runs `command` in `target`, a service or else an image. Also prune old runs.
+
+    Raises AmbiguousNameError, or InvalidRequestError if the target cannot run a command.
+    """
+    services = (await client.services()).services
+    try:
+        found = resolve_service(target, services)
+    except NotFoundError:
+        base = ServiceSpec(
+            name=ServiceName(_stem(target)), project=options.project, source=ContainerImage(image=target)
+        )
+    else:
+        base = (await client.service(found.id)).spec
+    spec = run_of(base, target, command, options, fresh_request_id()[:6])
+    await _prune_old_runs(client, services, spec.project)
+    return spec
+
+
+def run_of(base: ServiceSpec, target: str, command: tuple[str, ...], options: RunOptions, suffix: str) -> ServiceSpec:
+    """Derive the job that runs `command` once in `base`."""
+    if isinstance(base.source, WasmModule) and base.source.world is WasmWorld.HTTP:
+        raise InvalidRequestError(f"{target} is an HTTP module and cannot run a command")
+    stem = run_stem(base.name)
+    given, job = options.resources, job_of(base, ServiceName(f"{stem}-run-{suffix}"), {ONE_OFF: target})
+    return msgspec.structs.replace(
+        job,
+        source=with_command(base.source, command),
+        replicas=1,
+        restart=RestartSpec(policy=RestartPolicy.NEVER),
+        env={**base.env, **options.env},
+        resources=msgspec.structs.replace(
+            base.resources,
+            cpu_milli=base.resources.cpu_milli if given.cpu_milli is None else given.cpu_milli,
+            memory_bytes=base.resources.memory_bytes if given.memory_bytes is None else given.memory_bytes,
+        ),
+        placement=msgspec.structs.replace(job.placement, node=options.node or base.placement.node),
+    )
+
+
+async def start_run(client: NodeClient, spec: ServiceSpec, report: Report) -> Goal:
+    """Deploy the job and return the goal to wait for."""
+    given = await with_docker_logins(DeployInput(specs=(spec,)))
+    reply = await client.deploy(DeployRequest(specs=(spec,), note="orca run", logins=given.logins))
+    for warning in (*given.warnings, *reply.warnings):
+        report(SpecWarning(text=warning))
+    report(Accepted(changes=reply.changes))
+    return Goal(service=spec.id, kind=GoalKind.HEALTHY, revision=reply.changes[0].revision)
+
+
+async def run_to_completion(client: NodeClient, spec: ServiceSpec, show: ShowLine, report: Report) -> RunOutcome:
+    """Start the job, stream its output to `show`, remove it, and return its exit code.
+
+    The job is also removed on cancellation. Raises DeployFailedError if the command never ran or its result is unknown.
+    """
+    try:
+        goal = await start_run(client, spec, report)
+        output = _Output(client, spec.id, show)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(output.follow)
+            wait = await wait_for(client, (goal,), report)
+            nursery.cancel_scope.cancel()
+        await output.read_rest()
+    finally:
+        with trio.move_on_after(_REMOVAL_S, shield=True):
+            await _remove(client, spec.id)
+    return RunOutcome(service=spec.id, exit_code=_exit_code(wait))
+
+
+def _exit_code(wait: WaitOutcome) -> int:
+    error = wait.error()
+    if error is None:
+        return 0
+    failed = [copy for failure in wait.failures for copy in failure.unhealthy if copy.phase in TERMINAL_PHASES]
+    codes = [copy.exit_code for copy in failed if copy.exit_code]
+    if not codes:
+        raise error
+    return codes[-1]
+
+
+class _Output:
+    """Delivers each log line of a run exactly once, across reconnects."""
+
+    def __init__(self, client: NodeClient, service: ServiceId, show: ShowLine) -> None:
+        self._client = client
+        self._service = service
+        self._show = show
+        self._last_ms: WallMs | None = None
+        self._at_last_ms: Counter[tuple[str, str]] = Counter()
+
+    async def follow(self) -> None:
+        """Stream lines until cancelled."""
+        while True:
+            # The node does not know the job yet or is briefly unreachable; `wait_for` reports that.
+            with suppress(NotFoundError, NodeUnreachableError, NotAvailableError):
+                await self._read(is_followed=True)
+            await trio.sleep(_POLL_S)
+
+    async def read_rest(self) -> None:
+        """Read the final lines, if the node can provide them."""
+        with trio.move_on_after(_LAST_LINES_S):
+            try:
+                await self._read(is_followed=False)
+            except (NotFoundError, NodeUnreachableError, NotAvailableError):
+                return  # the exit code matters more
+
+    async def _read(self, *, is_followed: bool) -> None:
+        # Lines can share a millisecond, so re-read the last one and deduplicate by content.
+        again = self._at_last_ms.copy()
+        last_ms = self._last_ms
+        since_ms = None if last_ms is None else WallMs(last_ms - 1)
+        async with self._client.logs(service=self._service, follow=is_followed, since_ms=since_ms) as records:
+            async for record in records:
+                key = (record.stream, record.text)
+                if record.at_ms == last_ms and again[key] > 0:
+                    again[key] -= 1
+                    continue
+                if self._last_ms is None or record.at_ms > self._last_ms:
+                    self._last_ms = record.at_ms
+                    self._at_last_ms.clear()
+                if record.at_ms == self._last_ms:
+                    self._at_last_ms[key] += 1
+                self._show(record)
+
+
+def runs_to_prune(services: Iterable[ServiceView], project: ProjectName) -> tuple[ServiceId, ...]:
+    """Return the finished runs of `project` beyond the latest `RUNS_KEPT`, recognized by name."""
+    over = [
+        one
+        for one in services
+        if one.project == project
+        and one.is_job
+        and _NAME.fullmatch(one.name)
+        and one.rollout.state is not RolloutState.PROGRESSING
+        and all(copy.phase in TERMINAL_PHASES for copy in one.allocations)
+    ]
+    over.sort(key=lambda one: (one.updated_at_ms, one.id))
+    return tuple(one.id for one in over[: max(0, len(over) - RUNS_KEPT)])
+
+
+async def _prune_old_runs(client: NodeClient, services: Iterable[ServiceView], project: ProjectName) -> None:
+    for service in runs_to_prune(services, project):
+        try:
+            spec = (await client.service(service)).spec
+        except NotFoundError:
+            continue  # removed concurrently
+        if ONE_OFF in spec.labels:
+            await _remove(client, service)
+
+
+async def _remove(client: NodeClient, service: ServiceId) -> None:
+    try:
+        await client.remove(service)
+    except OrcaError:
+        # Never deployed, already removed, or the node is unreachable. A leftover job exits and is pruned later.
+        return
+
+
+def _stem(image: str) -> str:
+    """Derive a name from an image: `web-app` for `ghcr.io/acme/Web_App:2`."""
+    last = image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+    return re.sub(r"[^a-z0-9]+", "-", last.lower()).strip("-") or "image"
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

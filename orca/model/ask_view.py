@@ -1,0 +1,55 @@
+"""API bodies for `orca ask`: statements with citations and follow-up commands."""
+
+import enum
+
+import msgspec
+
+from orca.model.core_api_view import NodeSilence, Observation
+from orca.model.units import WallMs
+
+
+class CitationKind(enum.Enum):
+    """Source of a statement: an event, a metric (`figure`), an alert or the current state."""
+
+    EVENT = "event"
+    FIGURE = "figure"
+    ALERT = "alert"
+    STATE = "state"
+
+
+class Citation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Evidence for a statement: an event message, a metric name or an alert ID.
+
+    `at_ms` is its time and `node` the name of the reporting node, if any.
+    """
+
+    kind: CitationKind
+    text: str
+    at_ms: WallMs | None = None
+    node: str = ""
+
+
+class Statement(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One statement of an answer. `command` shows more detail or fixes the problem."""
+
+    text: str
+    citation: Citation
+    command: str
+
+
+class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The answer to `question`.
+
+    `topic` is the detected kind of question, and `about` the names it refers to (empty for the whole cluster). If there
+    are no statements, `reason` says why and `examples` lists supported questions. `left_out` lists ignored words.
+    """
+
+    observation: Observation
+    question: str
+    topic: str = ""
+    about: tuple[str, ...] = ()
+    statements: tuple[Statement, ...] = ()
+    reason: str = ""
+    left_out: tuple[str, ...] = ()
+    examples: tuple[str, ...] = ()
+    silent: tuple[NodeSilence, ...] = ()

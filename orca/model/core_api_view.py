@@ -1,0 +1,376 @@
+"""Core request and response bodies of the HTTP API.
+
+Any node responds from its local state, so each response includes an `Observation` with its origin and staleness.
+"""
+
+import enum
+
+import msgspec
+
+from orca.model.allocation import DesiredStatus, Endpoint, Health, Phase, PrepareProgress
+from orca.model.build import BuildOptions
+from orca.model.event import NodeEvent
+from orca.model.ids import (
+    AllocationId,
+    ClusterId,
+    LeaseEpoch,
+    NodeId,
+    ProjectName,
+    RequestId,
+    SecretId,
+    ServiceId,
+    ServiceName,
+    SpecRevision,
+    StateRevision,
+)
+from orca.model.lock_and_lease_view import LeaseView, LockView
+from orca.model.node import NodeAvailability, NodeFacts
+from orca.model.registry_credentials import RegistryCredentials
+from orca.model.spec import RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
+from orca.model.units import WallMs
+
+
+class _View(msgspec.Struct, frozen=True, kw_only=True):
+    """Response body. Unknown fields are ignored, so that newer nodes can add some."""
+
+
+class Observation(_View, frozen=True):
+    """The responding node, the time, and the staleness of its state.
+
+    `state_revision` is the last log command it applied. `age_ms` is the time since the leader last confirmed that this
+    is the latest (0 on the leader).
+    """
+
+    observer: NodeId
+    at_ms: WallMs
+    state_revision: StateRevision
+    age_ms: int = 0
+
+
+class RolloutState(enum.Enum):
+    """State of the rollout of a service's latest revision."""
+
+    PROGRESSING = "progressing"
+    AWAITING = "awaiting"
+    """Healthy alongside the old revision, and waiting for promotion."""
+    COMPLETED = "completed"
+    FAILED = "failed"
+
+
+class AllocationView(_View, frozen=True):
+    """A replica's desired and observed state.
+
+    If its node is unreachable, `silent_ms` is the age of the last report. `fence` is a singleton's fencing token.
+    """
+
+    id: AllocationId
+    service: ServiceId
+    slot: int
+    revision: SpecRevision
+    node: NodeId
+    runtime: RuntimeKind
+    desired: DesiredStatus
+    phase: Phase
+    is_ready: bool
+    reason: str = ""
+    restarts: int = 0
+    exit_code: int | None = None
+    created_at_ms: WallMs = WallMs(0)
+    since_ms: WallMs = WallMs(0)
+    started_at_ms: WallMs | None = None
+    next_start_at_ms: WallMs | None = None
+    endpoints: tuple[Endpoint, ...] = ()
+    progress: PrepareProgress | None = None
+    node_name: str = ""
+    silent_ms: int | None = None
+    fence: LeaseEpoch | None = None
+    health: Health | None = None
+
+
+class RolloutView(_View, frozen=True):
+    """The rollout of `revision`. `message` says what it is waiting for or why it failed.
+
+    `is_way_back` marks an automatic rollback. `waits_for` is the deploy job, or the job's service, that must finish
+    first.
+    """
+
+    revision: SpecRevision
+    state: RolloutState
+    started_at_ms: WallMs
+    message: str = ""
+    ended_at_ms: WallMs | None = None
+    is_paused: bool = False
+    is_way_back: bool = False
+    waits_for: ServiceId | None = None
+
+
+class ServiceView(_View, frozen=True):
+    """A service with its replicas. `workload` is the image or module name.
+
+    `sleeps` means that it is scaled to zero until the next request. `earlier_revisions` are its rollback targets.
+    `image_digest` identifies the pinned image, if there is one, and `image_volumes` are its `VOLUME` paths.
+    """
+
+    id: ServiceId
+    project: ProjectName
+    name: ServiceName
+    runtime: RuntimeKind
+    workload: str
+    revision: SpecRevision
+    replicas: int
+    ready: int
+    is_stopped: bool
+    is_job: bool
+    restarts: int
+    routes: tuple[RouteSpec, ...]
+    rollout: RolloutView
+    updated_at_ms: WallMs
+    allocations: tuple[AllocationView, ...] = ()
+    blocked: str = ""
+    schedule: ScheduleSpec | None = None
+    lease: LeaseView | None = None
+    sleeps: bool = False
+    earlier_revisions: tuple[SpecRevision, ...] = ()
+    image_digest: str = ""
+    image_volumes: tuple[str, ...] = ()
+    has_lost_data: bool = False
+    """A replica cannot start until a volume is restored or discarded; `blocked` names it."""
+
+
+class ServicesReply(_View, frozen=True):
+    """Services, sorted by ID."""
+
+    observation: Observation
+    services: tuple[ServiceView, ...]
+
+
+class ServiceReply(_View, frozen=True):
+    """A service and its current spec."""
+
+    observation: Observation
+    service: ServiceView
+    spec: ServiceSpec
+
+
+class AllocationsReply(_View, frozen=True):
+    """Replicas, sorted by service and slot."""
+
+    observation: Observation
+    allocations: tuple[AllocationView, ...]
+
+
+class IngressView(_View, frozen=True):
+    """A listen address of the node's proxy. `note` explains a difference from the configured one."""
+
+    host: str
+    port: int
+    note: str = ""
+    scheme: str = "http"
+
+
+class NodeView(_View, frozen=True):
+    """A node. Its start time and listen addresses are present only if it is the responding node."""
+
+    facts: NodeFacts
+    is_leader: bool
+    allocations: int
+    started_at_ms: WallMs | None = None
+    api: str = ""
+    ingress: tuple[IngressView, ...] = ()
+    data_dir: str = ""
+    availability: NodeAvailability = NodeAvailability.ACTIVE
+
+
+class StatusReply(_View, frozen=True):
+    """Cluster overview."""
+
+    observation: Observation
+    cluster: ClusterId
+    leader: NodeId | None
+    nodes: tuple[NodeView, ...]
+    services: tuple[ServiceView, ...]
+    locks: tuple[LockView, ...] = ()
+
+
+class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """Specs to deploy atomically.
+
+    An unchanged spec has no effect. `request_id` makes retries safe. Referenced blobs must be uploaded first (`PUT
+    /v1/blobs/…`). `prune` removes the other services of the specs' projects. `secrets` (base64 values by
+    `<project>/<name>`) are set first; a plan uses only their names. `lock` is the ID of the held deploy lock.
+
+    `logins` are the caller's credentials by registry. A deploy stores one for a project only if an image cannot be
+    pulled without it. `builds` tells a plan which images would be built first: the hash of their source by name. With
+    `keep_images`, a service whose image name is unchanged keeps its pinned image.
+    """
+
+    specs: tuple[ServiceSpec, ...]
+    request_id: RequestId | None = None
+    prune: bool = False
+    note: str = ""
+    lock: str = ""
+    secrets: dict[SecretId, bytes] = {}
+    logins: dict[str, RegistryCredentials] = {}
+    builds: dict[str, str] = {}
+    keep_images: bool = False
+
+    def __repr__(self) -> str:
+        return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"
+
+
+class ChangeAction(enum.Enum):
+    """Effect of a deploy on one service."""
+
+    CREATE = "create"
+    UPDATE = "update"
+    REMOVE = "remove"
+    NOTHING = "nothing"
+
+
+class ServiceChange(_View, frozen=True):
+    """The action applied to a service, and its resulting revision."""
+
+    service: ServiceId
+    action: ChangeAction
+    revision: SpecRevision
+
+
+class ChangeReply(_View, frozen=True):
+    """A committed change. It is durable but may not have taken effect yet."""
+
+    observation: Observation
+    changes: tuple[ServiceChange, ...]
+    warnings: tuple[str, ...] = ()
+
+
+class FieldChange(_View, frozen=True):
+    """A changed spec field. `before` and `after` are JSON text, or empty if the field is absent."""
+
+    key: str
+    before: str
+    after: str
+
+
+class ScaleRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Sets the replica count."""
+
+    replicas: int
+    request_id: RequestId | None = None
+
+
+class RollbackRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Rolls back to `revision`, by default the previous one."""
+
+    revision: SpecRevision | None = None
+    request_id: RequestId | None = None
+
+
+class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Body of a change without parameters (stop, start, restart)."""
+
+    request_id: RequestId | None = None
+
+
+class RevisionView(_View, frozen=True):
+    """One accepted version of a spec."""
+
+    revision: SpecRevision
+    created_at_ms: WallMs
+    cause: str
+    workload: str
+    replicas: int
+    is_current: bool
+    fields: tuple[FieldChange, ...] = ()
+    image_digest: str = ""
+
+
+class HistoryReply(_View, frozen=True):
+    """A service's revisions, newest first. Each one's `fields` are its changes from the previous revision."""
+
+    observation: Observation
+    service: ServiceId
+    revisions: tuple[RevisionView, ...]
+
+
+class NodeSilence(_View, frozen=True):
+    """A node that did not respond, so its data is missing. `age_ms` is the time since it was last seen."""
+
+    node: NodeId
+    name: str
+    reason: str
+    age_ms: int | None = None
+
+
+class ReadyReply(_View, frozen=True):
+    """Readiness propagation: `silent` nodes have not confirmed it, and this node lacks the `unknown` replicas."""
+
+    observation: Observation
+    silent: tuple[NodeSilence, ...] = ()
+    unknown: tuple[AllocationId, ...] = ()
+
+
+class EventsReply(_View, frozen=True):
+    """Events, oldest first. For newer ones, set `after` to `last_sequence`.
+
+    Cluster-wide pages use the cursors `earlier` (empty on the first page) and `later`. `standing`, if requested, holds
+    the events retained for alerts, of any age; they may overlap with `events`.
+    """
+
+    observation: Observation
+    events: tuple[NodeEvent, ...]
+    last_sequence: int
+    earlier: str = ""
+    later: str = ""
+    silent: tuple[NodeSilence, ...] = ()
+    standing: tuple[NodeEvent, ...] = ()
+
+
+class LogRecord(_View, frozen=True):
+    """One log line of a replica."""
+
+    service: ServiceId
+    allocation: AllocationId
+    slot: int
+    at_ms: WallMs
+    stream: str
+    text: str
+
+
+class StatsView(_View, frozen=True):
+    """Resource usage of a replica. `cpu_milli` is in millicores, averaged over the last interval."""
+
+    allocation: AllocationId
+    service: ServiceId
+    slot: int
+    cpu_milli: int
+    memory_bytes: int
+    memory_bytes_max: int = 0
+    received_bytes: int = 0
+    sent_bytes: int = 0
+    processes: int = 0
+    problem: str = ""
+
+
+class StatsReply(_View, frozen=True):
+    """Resource usage of replicas. `problem` is set on those that could not be measured."""
+
+    observation: Observation
+    stats: tuple[StatsView, ...]
+
+
+class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
+    """An image to build from a tar of its context and tag as `tag` on the node.
+
+    `dockerfile` is a path in the tar and `target` a build stage, by default the last. `logins` are credentials for its
+    base images, by registry. `project` selects stored logins and cache mounts. The node sets `is_confined` for a caller
+    that is limited to projects.
+    """
+
+    tag: str
+    dockerfile: str = "Dockerfile"
+    target: str | None = None
+    args: dict[str, str] = {}
+    logins: dict[str, RegistryCredentials] = {}
+    options: BuildOptions = BuildOptions()
+    project: ProjectName | None = None
+    is_confined: bool = False

@@ -1,0 +1,230 @@
+"""Assemble one document from a project's Compose files: interpolate, then `include`, `extends` and merge.
+
+All paths here are relative to the project directory, and files are read through `Context.files`.
+"""
+
+import posixpath
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from orca.specs.compose.environment import read_env_file
+from orca.specs.compose.merge import SERVICE, merge, without_tags
+from orca.specs.compose.relative_paths import join_path, rebase, with_build_contexts
+from orca.specs.error_collector import shown
+from orca.specs.interpolation import Interpolator
+from orca.specs.parse_tree import Node, as_table, text_at
+from orca.specs.reader_types import Context
+from orca.specs.text_decoding import decode_text
+from orca.specs.typed_cursor import Item, Section
+from orca.specs.yaml_parser import EXPANDED_NODES_MAX, interpolate, parse_documents
+
+NESTING_MAX: Final = 32
+"""Limit on a chain of `include` or `extends`. It also ends a cycle through symbolic links."""
+VALUES_MAX: Final = 5 * EXPANDED_NODES_MAX
+"""Limit on the values that `include` and `extends` add to a project."""
+_RESOURCES: Final = ("services", "volumes", "networks", "configs", "secrets", "models")
+
+
+class _Scope(msgspec.Struct, frozen=True):
+    """The directory and variables of the files being read, and the included files that lead to them."""
+
+    directory: str
+    environment: Mapping[str, str]
+    trail: tuple[str, ...] = ()
+
+
+class _TooLargeError(Exception):
+    """The project exceeds VALUES_MAX."""
+
+
+def assemble(documents: Sequence[Node], context: Context) -> Node | None:
+    """Merge parsed `documents` in order. Problems are recorded in `context.findings`."""
+    try:
+        return _Assembler(context).merged(documents, _Scope(".", context.environment))
+    except _TooLargeError:
+        context.findings.refuse(1, "", f"include and extends add more than {VALUES_MAX} values", "fewer values")
+        return None
+
+
+class _Assembler:
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._budget = VALUES_MAX
+        self._bases: dict[tuple[str, tuple[str, ...]], dict[str, Node] | None] = {}
+
+    def merged(self, documents: Sequence[Node], scope: _Scope) -> Node | None:
+        """Return the complete document, with paths relative to the directory of `scope`."""
+        result: Node | None = None
+        for raw in documents:
+            document = interpolate(raw, self._context.findings, Interpolator(scope.environment))
+            if not isinstance(document.value, dict):
+                self._item(document, "").entries()  # reports it
+                continue
+            document = self._with_extends(self._with_includes(document, scope), scope)
+            result = without_tags(document if result is None else merge(result, document))
+        return result
+
+    def _item(self, node: Node, key: str) -> Item:
+        return Item(node, key, self._context.findings)
+
+    def _spend(self, node: Node) -> None:
+        self._budget -= 1
+        if self._budget < 0:
+            raise _TooLargeError
+        for one in node.value if isinstance(node.value, tuple) else as_table(node).values():
+            self._spend(one)
+
+    def _parse(self, item: Item, path: str) -> list[Node] | None:
+        """Parse the file that `item` refers to."""
+        if "://" in path or path.startswith("git@"):
+            item.refuse(f"{shown(path)} is not a local file", "a copy of that file in the project")
+            return None
+        findings = self._context.findings
+        name = posixpath.normpath(posixpath.join(posixpath.dirname(findings.file), path))
+        content = self._context.files.load(item, path)
+        text = None if content is None else decode_text(content, name, findings)
+        documents = None if text is None else parse_documents(text, findings, name)
+        for document in documents or ():
+            self._spend(document)
+        return documents
+
+    def _with_includes(self, document: Node, scope: _Scope) -> Node:
+        table = dict(as_table(document))
+        listed = table.pop("include", None)
+        included: Node | None = None
+        for item in [] if listed is None or listed.value is None else self._item(listed, "include").items():
+            if (found := self._include(item, scope)) is not None:
+                included = found if included is None else merge(included, _new_in(found, included))
+        for key, node in ({} if included is None else as_table(included)).items():
+            table[key] = merge(node, table[key], (key,)) if key in table else node
+        return replace(document, value=table)
+
+    def _include(self, item: Item, scope: _Scope) -> Node | None:
+        """Load one entry of `include` as a project of its own, and return its resources."""
+        paths, env_files, directory = [item], None, None
+        if item.is_table:
+            table = Section(item, ("path", "project_directory", "env_file"), allows_extensions=True)
+            paths = table.read("path", Item.items_or_one, [])
+            env_files = table.read("env_file", Item.items_or_one, None)
+            directory = table.read("project_directory", Item.filled_text, None)
+        names = [one.filled_text() or "" for one in paths]
+        if not names:
+            item.refuse("the entry has no path", "path: ./other/compose.yaml")
+        if not names or not all(names):
+            return None
+        files = [join_path(scope.directory, name) for name in names]
+        if files[0] in scope.trail or len(scope.trail) >= NESTING_MAX:
+            cycle = " → ".join((*scope.trail[-4:], files[0]))
+            item.refuse(f"include cycle: {cycle}", "files that do not include each other")
+            return None
+        directory = posixpath.normpath(directory or posixpath.dirname(names[0]))
+        inner = join_path(scope.directory, directory)
+        variables = self._variables(item, env_files, scope, inner)
+        parsed = [self._parse(one, file) for one, file in zip(paths, files, strict=True)]
+        documents = [document for file in parsed for document in file or ()]
+        found = self.merged(documents, _Scope(inner, {**variables, **scope.environment}, (*scope.trail, files[0])))
+        if found is None:
+            return None
+        own = {name: value for name, value in variables.items() if name not in scope.environment}
+        found = _with_variables(rebase(with_build_contexts(found), directory), own)
+        return replace(found, value={key: node for key, node in as_table(found).items() if key in _RESOURCES})
+
+    def _variables(self, item: Item, env_files: list[Item] | None, scope: _Scope, directory: str) -> dict[str, str]:
+        """Read the env files of an include, by default the `.env` in its `directory`."""
+        files = [(one, join_path(scope.directory, one.filled_text() or "/dev/null")) for one in env_files or ()]
+        found: dict[str, str] = {}
+        for one, path in [(item, join_path(directory, ".env"))] if env_files is None else files:
+            if path != "/dev/null":
+                is_required = env_files is not None
+                found |= read_env_file(one, path, self._context, scope.environment, found, is_required=is_required)
+        return found
+
+    def _with_extends(self, document: Node, scope: _Scope) -> Node:
+        table = as_table(document)
+        services = as_table(table["services"]) if "services" in table else {}
+        if not any("extends" in as_table(one) for one in services.values()):
+            return document
+        resolved = {name: self._extended(name, "", services, scope, ()) for name in services}
+        return replace(document, value={**table, "services": replace(table["services"], value=resolved)})
+
+    def _extended(
+        self, name: str, file: str, services: dict[str, Node], scope: _Scope, trail: tuple[tuple[str, str], ...]
+    ) -> Node:
+        """Return service `name` of `file` merged into the services that it extends."""
+        table = dict(as_table(services[name]))
+        extends = table.pop("extends", None)
+        if extends is None:
+            return services[name]
+        service, item = replace(services[name], value=table), self._item(extends, f"services.{name}.extends")
+        if extends.value is None:
+            return service
+        if item.is_table:
+            Section(item, ("service", "file"), allows_extensions=True)
+        wanted = text_at(extends, "service") if item.is_table else item.text() or ""
+        trail = (*trail, (file, name))
+        if other := text_at(extends, "file"):
+            file = join_path(posixpath.dirname(file), other)
+            if (found := self._services_of(item, file, scope)) is None:
+                return service
+            services = found
+        if wanted not in services:
+            item.refuse(f"service {shown(wanted)} does not exist in {file or 'this file'}", ", ".join(services)[:500])
+            return service
+        if (file, wanted) in trail or len(trail) >= NESTING_MAX:
+            cycle = " → ".join(one for _, one in (*trail[-4:], (file, wanted)))
+            item.refuse(f"extends cycle: {cycle}", "services that do not extend each other")
+            return service
+        base = without_tags(self._extended(wanted, file, services, scope, trail), SERVICE)
+        self._spend(base)
+        return replace(service, value=merge(base, replace(service, tag=""), SERVICE).value)
+
+    def _services_of(self, item: Item, file: str, scope: _Scope) -> dict[str, Node] | None:
+        """Return the services of an extended file, with paths relative to the directory of `scope`."""
+        key = file, (scope.directory, *scope.trail)
+        if key not in self._bases:
+            documents = self._parse(item, join_path(scope.directory, file))
+            services: dict[str, Node] = {}
+            for raw in documents or ():
+                document = interpolate(raw, self._context.findings, Interpolator(scope.environment))
+                table = as_table(rebase(document, posixpath.normpath(posixpath.dirname(file))))
+                services |= as_table(table["services"]) if "services" in table else {}
+            self._bases[key] = None if documents is None else services
+        return self._bases[key]
+
+
+def _new_in(document: Node, known: Node) -> Node:
+    """Drop the resources that are already `known` from the same place, because two files include a third."""
+    sections = {}
+    for key, section in as_table(document).items():
+        present = as_table(as_table(known)[key]) if key in as_table(known) else {}
+        fresh = {name: node for name, node in as_table(section).items() if present.get(name) != node}
+        sections[key] = replace(section, value=fresh) if present else section
+    return replace(document, value=sections)
+
+
+def _with_variables(document: Node, variables: Mapping[str, str]) -> Node:
+    """Resolve the `environment` entries and secrets that take their value from an include's own `variables`."""
+
+    def service(node: Node) -> Node:
+        given = as_table(node).get("environment")
+        if given is None:
+            return node
+        if isinstance(given.value, tuple):
+            bare = [one.value for one in given.value if isinstance(one.value, str)]
+        else:
+            bare = [name for name, one in as_table(given).items() if one.value is None]
+        values = {name: replace(given, value=variables[name]) for name in bare if name in variables}
+        return merge(node, replace(node, value={"environment": replace(given, value=values)}), SERVICE)
+
+    def content(node: Node) -> Node:
+        name = text_at(node, "environment")
+        return replace(node, value={"content": replace(node, value=variables[name])}) if name in variables else node
+
+    sections = dict(as_table(document))
+    for key, change in (("services", service), ("secrets", content), ("configs", content)):
+        if key in sections and (table := as_table(sections[key])):
+            sections[key] = replace(sections[key], value={name: change(node) for name, node in table.items()})
+    return replace(document, value=sections)

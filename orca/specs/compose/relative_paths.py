@@ -1,0 +1,79 @@
+"""Rewrite the relative paths of an included or extended file, so that they start at the project directory."""
+
+import posixpath
+import re
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from orca.specs.parse_tree import Node, as_table, text_at
+
+_NOT_RELATIVE: Final = re.compile(r"[/~]|git@|service:|[a-z][a-z0-9+.-]*://")
+
+
+def join_path(directory: str, path: str) -> str:
+    """Return `path`, which is relative to `directory`, in a form that Compose reads as a path and not as a name."""
+    if not path or _NOT_RELATIVE.match(path):
+        return path
+    joined = posixpath.normpath(posixpath.join(directory, path))
+    return joined if joined.startswith(("/", "./", "../")) or joined in {".", ".."} else f"./{joined}"
+
+
+def rebase(document: Node, directory: str) -> Node:
+    """Prefix every relative path in `document` with `directory`."""
+    if directory == ".":
+        return document
+
+    def path(node: Node) -> Node:
+        return replace(node, value=join_path(directory, node.value)) if isinstance(node.value, str) else node
+
+    def volume(node: Node) -> Node:
+        if isinstance(node.value, str) and node.value.startswith("."):
+            source, mark, rest = node.value.partition(":")
+            return replace(node, value=f"{join_path(directory, source)}{mark}{rest}")
+        return _at(node, ["source"], path) if text_at(node, "type") == "bind" else node
+
+    def context(node: Node) -> Node:
+        if not isinstance(node.value, tuple):
+            return _at(node, ["*"], path)
+        pairs = ((one, *str(one.value).partition("=")) for one in node.value)
+        return replace(node, value={name: path(replace(one, value=text)) for one, name, _, text in pairs})
+
+    def device(node: Node) -> Node:
+        return _at(node, ["device"], path) if "bind" in text_at(node, "o").split(",") else node
+
+    changes: dict[str, Callable[[Node], Node]] = {
+        "services.*.volumes.*": volume,
+        "services.*.build.additional_contexts": context,
+        "volumes.*.driver_opts": device,
+        **dict.fromkeys(("services.*.build", "services.*.build.context", "configs.*.file", "secrets.*.file"), path),
+        **dict.fromkeys(("services.*.env_file", "services.*.env_file.*", "services.*.env_file.*.path"), path),
+        **dict.fromkeys(("services.*.label_file", "services.*.label_file.*"), path),
+    }
+    for keys, change in changes.items():
+        document = _at(document, keys.split("."), change)
+    return document
+
+
+def with_build_contexts(document: Node) -> Node:
+    """Spell out the default context of every build, so that `rebase` moves it."""
+
+    def explicit(build: Node) -> Node:
+        table = as_table(build)
+        return replace(build, value={"context": replace(build, value="."), **table}) if table else build
+
+    return _at(document, ["services", "*", "build"], explicit)
+
+
+def _at(node: Node, keys: Sequence[str], change: Callable[[Node], Node]) -> Node:
+    """Apply `change` to the values at `keys`, in which `*` matches every key or list entry."""
+    if not keys:
+        return change(node)
+    first, *rest = keys
+    if isinstance(node.value, dict):
+        table = {key: _at(one, rest, change) if first in {"*", key} else one for key, one in node.value.items()}
+        return replace(node, value=table)
+    if isinstance(node.value, tuple) and first == "*":
+        return replace(node, value=tuple(_at(one, rest, change) for one in node.value))
+    return node

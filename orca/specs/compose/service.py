@@ -1,0 +1,106 @@
+"""Convert one entry of a Compose file's `services:` to a spec."""
+
+from orca.model.ids import service_id
+from orca.model.spec import (
+    LogSpec,
+    PlacementSpec,
+    ServiceSpec,
+)
+from orca.specs.compose.configs_and_secrets import read_files
+from orca.specs.compose.container import read_container, read_log, read_resources, with_nested_options
+from orca.specs.compose.environment import read_environment
+from orca.specs.compose.key_support import (
+    DEPLOY_IGNORED,
+    DEPLOY_KEYS,
+    SERVICE_IGNORED,
+    SERVICE_KEYS,
+    SERVICE_UNSUPPORTED,
+)
+from orca.specs.compose.labels import read_routes, read_service_labels
+from orca.specs.compose.networks import with_networks
+from orca.specs.compose.placement import read_placement
+from orca.specs.compose.ports import read_ports
+from orca.specs.compose.restart_dependencies_and_updates import (
+    with_lifecycle,
+)
+from orca.specs.compose.top_level_declarations import ComposeService
+from orca.specs.compose.volumes import read_mounts
+from orca.specs.reader_types import Context, ReadService, note_origins
+from orca.specs.typed_cursor import Item, Section
+
+
+def open_service(item: Item) -> Section:
+    """Open the service's table, recording unknown and unsupported keys."""
+    return Section(item, SERVICE_KEYS, refused=SERVICE_UNSUPPORTED, ignored=SERVICE_IGNORED, allows_extensions=True)
+
+
+def read_service(service: ComposeService, context: Context) -> ReadService:
+    """Read one service. Problems are recorded in `context.findings`."""
+    section = open_service(service.item)
+    origins: dict[str, Item] = {}
+    _note_fields(section, origins)
+    given = section.get("deploy")
+    deploy = None if given is None else Section(given, DEPLOY_KEYS, ignored=DEPLOY_IGNORED, allows_extensions=True)
+    replicas = _replicas(section, deploy, origins)
+    source, build = read_container(section, service, context, origins)
+    ports = read_ports(section, origins)
+    labels, from_labels = read_service_labels(section, deploy, context, origins)
+    placement = None if deploy is None else deploy.get("placement")
+    resources = None if deploy is None else deploy.get("resources")
+    spec = ServiceSpec(
+        name=service.name,
+        source=source,
+        project=service.project,
+        replicas=replicas,
+        ports=ports,
+        routes=read_routes(from_labels, ports, origins),
+        env=read_environment(section, context, origins),
+        resources=read_resources(section, resources),
+        mounts=read_mounts(section, origins, service.name, service.declared, context),
+        files=read_files(section, origins, service.declared, context),
+        labels=labels,
+        placement=PlacementSpec() if placement is None else read_placement(placement),
+        log=section.read("logging", read_log, LogSpec()),
+    )
+    spec = with_nested_options(spec, section, resources, origins)
+    spec = with_networks(spec, section, service, origins)
+    spec = with_lifecycle(spec, section, deploy, service, from_labels, origins)
+    return ReadService(
+        id=service_id(service.project, service.name), item=service.item, spec=spec, origins=origins, build=build
+    )
+
+
+def _note_fields(section: Section, origins: dict[str, Item]) -> None:
+    fields = {
+        "environment": "env",
+        "labels": "labels",
+        "networks": "networks",
+        "deploy": "deploy",
+        "depends_on": "depends_on",
+        "logging": "log",
+        "restart": "restart",
+        "stop_grace_period": "stop_timeout_s",
+        "mem_limit": "resources.memory_bytes",
+        "cpus": "resources.cpu_milli",
+        "pids_limit": "resources.pids_max",
+        "gpus": "resources.gpu",
+    }
+    for key, field in fields.items():
+        if (item := section.get(key)) is not None:
+            note_origins(origins, field, item)
+    if (deploy := section.get("deploy")) is not None and deploy.is_table:
+        for key, item in deploy.entries():
+            if key == "resources":
+                origins["resources"] = item
+            elif key == "placement":
+                origins["placement"] = item
+
+
+def _replicas(section: Section, deploy: Section | None, origins: dict[str, Item]) -> int:
+    given = None if deploy is None else deploy.get("replicas")
+    given = section.get("scale") if given is None else given
+    if given is None:
+        return 1
+    origins["replicas"] = given
+    count = given.integer()
+    return 1 if count is None else count

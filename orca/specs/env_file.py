@@ -1,0 +1,129 @@
+r"""Parse env files, with the same results as Docker Compose.
+
+An unquoted value ends at the end of the line or at a `#` that follows a space. Quoted values may span lines.
+Single-quoted values are literal except for `\'`; double-quoted values support backslash escapes. Variables in unquoted
+and double-quoted values are expanded.
+"""
+
+import re
+from collections import ChainMap
+from collections.abc import Iterator, Mapping, MutableMapping
+from typing import Final, cast
+
+import msgspec
+
+from orca.specs.interpolation import InterpolationError, Interpolator
+
+_GAP: Final = r"[ \t\v\f\r\x85\xa0]"
+_SKIPPED: Final = re.compile(r"(?:\s++|#[^\n]*+)*+")
+_NAME: Final = re.compile(rf"(?:export{_GAP}+)?([\w.\-\[\]]+){_GAP}*(?:([=:]){_GAP}*|(?=\n|\Z|(?<={_GAP})#))")
+_QUOTED: Final = {quote: re.compile(rf"{quote}((?:[^{quote}\\]|\\[\s\S])*+){quote}") for quote in "'\""}
+_UNQUOTED: Final = re.compile(r"[^\n]*")
+_ESCAPE: Final = re.compile(r"\\(0[0-9]{0,3}|[\s\S])")
+_ESCAPES: Final = dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True)) | {"$": "$$"}
+
+
+class EnvTextError(ValueError):
+    """Invalid line in a `.env` file. `line` starts at 1."""
+
+    def __init__(self, line: int, message: str) -> None:
+        super().__init__(message)
+        self.line = line
+
+
+class Assignment(msgspec.Struct, frozen=True, kw_only=True):
+    """One variable in an env file.
+
+    `written` is the text between the quotes, or the rest of the line; it is None for a bare name. `template` is that
+    text without escapes and comments, ready for interpolation unless it `is_literal`.
+    """
+
+    line: int
+    name: str
+    written: str | None = None
+    template: str = ""
+    is_literal: bool = False
+
+    def value(self, interpolator: Interpolator) -> str:
+        """Return the final value. Raises EnvTextError."""
+        try:
+            return self.template if self.is_literal else interpolator.fill(self.template)
+        except InterpolationError as problem:
+            raise EnvTextError(self.line, str(problem)) from problem
+
+
+def parse_env(
+    text: str,
+    environment: Mapping[str, str],
+    *,
+    earlier: Mapping[str, str] | None = None,
+    unset: list[tuple[int, str]] | None = None,
+) -> dict[str, str | None]:
+    """Return the variables in order. A bare name, which inherits its value, maps to None. Raises EnvTextError.
+
+    References are looked up in `environment`, then in the lines before, then in `earlier`, the result of previous
+    files. The line and name of every reference to an unset variable are appended to `unset`.
+    """
+    found: dict[str, str | None] = {}
+    own = dict(earlier or {})
+    interpolator = Interpolator(ChainMap(cast("MutableMapping[str, str]", environment), own))
+    for one in assignments(text):
+        if one.written is not None:
+            found[one.name] = own[one.name] = one.value(interpolator)
+        elif one.name in environment or one.name not in found:
+            found[one.name] = None
+        if unset is not None:
+            unset += [(one.line, name) for name in interpolator.unset]
+        interpolator.unset.clear()
+    return found
+
+
+def parse_raw_env(text: str) -> dict[str, str | None]:
+    """Parse the format of `docker run --env-file`, in which everything after `=` is literal. Raises EnvTextError."""
+    found: dict[str, str | None] = {}
+    for number, line in enumerate(text.split("\n"), 1):
+        name, mark, value = line.removesuffix("\r").lstrip().partition("=")
+        if name.startswith("#") or not (name or mark):
+            continue
+        if not name or " " in name or "\t" in name:
+            raise EnvTextError(number, "expected NAME=value, without spaces in the name")
+        found[name] = value if mark else None
+    return found
+
+
+def assignments(text: str) -> Iterator[Assignment]:
+    """Yield the variables of an env file without expanding them. Raises EnvTextError."""
+    at, line, counted = 0, 1, 0
+    while (at := _end_of(_SKIPPED, text, at)) < len(text):
+        line, counted = line + text.count("\n", counted, at), at
+        name = _NAME.match(text, at)
+        if name is None:
+            raise EnvTextError(line, "expected NAME=value; quote the whole value if it has quotes or several lines")
+        at = name.end()
+        quote = text[at : at + 1]
+        if name[2] is None:
+            yield Assignment(line=line, name=name[1])
+        elif quote in _QUOTED:
+            quoted = _QUOTED[quote].match(text, at)
+            if quoted is None:
+                raise EnvTextError(line, "missing closing quote")
+            at, is_literal = quoted.end(), quote == "'"
+            template = quoted[1].replace("\\'", "'") if is_literal else _ESCAPE.sub(_unescape, quoted[1])
+            yield Assignment(line=line, name=name[1], written=quoted[1], template=template, is_literal=is_literal)
+        else:
+            written = text[at : (at := _end_of(_UNQUOTED, text, at))].rstrip()
+            yield Assignment(line=line, name=name[1], written=written, template=written.partition(" #")[0].rstrip())
+
+
+def _end_of(pattern: re.Pattern[str], text: str, at: int) -> int:
+    found = pattern.match(text, at)
+    assert found is not None, "the pattern matches the empty string"
+    return found.end()
+
+
+def _unescape(escape: re.Match[str]) -> str:
+    r"""Resolve one escape. `\0` starts three octal digits; without them only the zero is dropped."""
+    code = escape[1]
+    if not code.startswith("0"):
+        return _ESCAPES.get(code, escape[0])
+    return chr(int(code, 8)) if re.fullmatch(r"0[0-3][0-7]{2}", code) else f"\\{code[1:]}"

@@ -1,0 +1,284 @@
+"""Load service files from disk. Blocks; call from a thread."""
+
+import re
+import stat
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError, PayloadTooLargeError, Problem
+from orca.model.ids import ProjectName
+from orca.model.spec import ServiceSpec
+from orca.specs.compose_project_name import NameSources, former_name, project_of
+from orca.specs.env_file import EnvTextError, parse_env
+from orca.specs.error_collector import Findings
+from orca.specs.parse_tree import Node, as_table, text_at
+from orca.specs.reader_types import Context, FileAccess, FileReading
+from orca.specs.text_decoding import SPEC_BYTES_MAX
+from orca.specs.text_loader import LoadedFile, read_sources, validate_readings
+from orca.specs.yaml_parser import parse_documents
+
+MODULE_BYTES_MAX: Final = 256 * 2**20
+_TREE: Final = "services"
+_COMPOSE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+_OVERRIDE_NAMES: Final = tuple(
+    f"{stem}.override.{extension}" for stem in ("compose", "docker-compose") for extension in ("yml", "yaml")
+)
+_SOURCES: Final = frozenset({"image", "build", "extends"})
+FILE_NAMES: Final = ("service.toml", *_COMPOSE_NAMES)
+
+
+class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of `docker compose`.
+
+    `overrides` are merged into the first file. `name` is `-p`. `has_env_files` means that `--env-file` replaces `.env`.
+    For `kept`, see `NameSources`.
+    """
+
+    overrides: tuple[Path, ...] = ()
+    name: str = ""
+    has_env_files: bool = False
+    kept: Mapping[ProjectName, ProjectName] = {}
+
+
+def load_path(
+    path: Path,
+    *,
+    project: ProjectName | None = None,
+    environment: Mapping[str, str] | None = None,
+    profiles: frozenset[str] = frozenset(),
+    existing: Iterable[ServiceSpec] = (),
+    is_foreign: bool = False,
+    compose: ComposeOptions | None = None,
+) -> LoadedFile:
+    """Load the services of a file or directory.
+
+    In a directory, the first of these is used: `service.toml`, the files in COMPOSE_FILE, a Compose file with its
+    override file, or all `services/<project>/service.toml`. The directory name is the default project for files in such
+    a tree and for Compose files. A `.env` next to a Compose file supplies variables that are not in `environment`. With
+    `is_foreign` (untrusted input), no path may lead outside the directory.
+
+    Raises NotFoundError, PayloadTooLargeError (over 1 MiB per file) or InvalidSpecError.
+    """
+    loader = _Loader(path, project, environment or {}, profiles, compose or ComposeOptions(), is_foreign)
+    return validate_readings(loader.readings(), existing)
+
+
+def is_override_of(path: Path, base: Path) -> bool:
+    """Return whether the Compose file `path`, named after `base`, changes that project instead of being its own."""
+    first, second = _peek(base), _peek(path)
+    if first is None or second is None or text_at(second, "name") not in {"", text_at(first, "name")}:
+        return False
+    known, services = (as_table(as_table(one).get("services", one)) for one in (first, second))
+    if ".override." in path.name or not all(as_table(one).keys() & _SOURCES for one in services.values()):
+        return "include" not in as_table(second) or "services" in as_table(second)
+    return path.resolve().parent == base.resolve().parent and not known.keys().isdisjoint(services)
+
+
+def _peek(file: Path) -> Node | None:
+    """Return the first document of a readable Compose file, without interpolation."""
+    try:
+        text = read_bounded(file, SPEC_BYTES_MAX, "").decode("utf-8-sig") if _is_compose(file) else ""
+    except (OSError, ValueError, PayloadTooLargeError):
+        return None
+    return next(iter(parse_documents(text, Findings("")) or ()), None)
+
+
+def _is_compose(file: Path) -> bool:
+    return file.suffix.lower() in {".yaml", ".yml"} and file.is_file()
+
+
+@dataclass
+class _Loader:
+    """Finds and parses the files at `root`."""
+
+    root: Path
+    project: ProjectName | None
+    environment: Mapping[str, str]
+    profiles: frozenset[str]
+    options: ComposeOptions
+    is_foreign: bool
+
+    def readings(self) -> list[FileReading]:
+        root = self.root
+        if not root.is_dir():
+            return [self._named([root, *self.options.overrides])]
+        if (root / "service.toml").is_file():
+            return [self._named([root / "service.toml"])]
+        if (reading := self._discovered()) is not None:
+            return [reading]
+        found = sorted((root if root.name == _TREE else root / _TREE).glob("*/service.toml"))
+        if not found:
+            allowed = ", ".join((*FILE_NAMES, f"{_TREE}/<project>/service.toml"))
+            raise NotFoundError(
+                f"{root if root.name else 'this directory'} has no service file", hint=f"expected one of {allowed}"
+            )
+        return [self._named([file]) for file in found]
+
+    def _named(self, files: list[Path]) -> FileReading:
+        """Read files that were named explicitly. As in Compose, no override file is added to them."""
+        first = files[0]
+        if first.suffix.lower() == ".toml":
+            return self._read(files, self.environment)
+        self._check(first)
+        reading = self._read(files, self._variables(first.resolve().parent, self.environment))
+        for file in _present(first.parent, _OVERRIDE_NAMES)[:1] if first.name in _COMPOSE_NAMES else ():
+            if len(files) == 1:
+                reading.findings.ignore(0, "", "not read; name it too, or deploy the directory", file=str(file))
+        return reading
+
+    def _discovered(self) -> FileReading | None:
+        """Read the Compose files that `docker compose` finds in the directory, if any."""
+        variables = self._variables(self.root, self.environment)
+        bases, overrides = _present(self.root, _COMPOSE_NAMES), _present(self.root, _OVERRIDE_NAMES)
+        if listed := variables.get("COMPOSE_FILE"):
+            files = [self.root / name for name in listed.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
+            self._check(files[0])
+            reading = self._read(files, self._variables(files[0].resolve().parent, variables))
+            if bases and reading.names is not None and not self.options.name:
+                self._check(bases[0])
+                sources = NameSources(default=self.project or "", directory=bases[0].resolve().parent.name)
+                former = former_name(list(filter(None, [_peek(bases[0])])), sources, variables)
+                reading.names = replace(reading.names, former=former)
+            return reading
+        if not bases:
+            return None
+        self._check(bases[0])
+        if bases[0].is_symlink():
+            variables = self._variables(bases[0].resolve().parent, variables)
+        reading = self._read([bases[0], *overrides[:1]], variables)
+        for used, *others in filter(None, (bases, overrides)):
+            for file in others:
+                reading.findings.ignore(0, "", f"not read, because {used.name} exists", file=self._shown(file))
+        return reading
+
+    def _read(self, files: list[Path], variables: Mapping[str, str]) -> FileReading:
+        """Read one TOML file or one Compose project."""
+        sources = [(self._shown(file), self._content(file)) for file in files]
+        directory = files[0].resolve().parent
+        listed = variables.get("COMPOSE_PROFILES", "").split(",")
+        context = Context(
+            findings=Findings(sources[0][0]),
+            files=FileAccess(_reader_in(directory, self.root if self.is_foreign else None)),
+            project=self.project or (project_of(directory.name) if directory.parent.name == _TREE else None),
+            environment=variables,
+            profiles=self.profiles or frozenset(filter(None, map(str.strip, listed))),
+            directory=str(directory),
+        )
+        names = NameSources(
+            forced=self.options.name, default=self.project or "", directory=directory.name, kept=self.options.kept
+        )
+        reading = read_sources(sources, context, names)
+        if reading.names is not None:
+            self._warn_of_unread_variables(directory / ".env", sources, reading.findings)
+        return reading
+
+    def _warn_of_unread_variables(self, file: Path, sources: list[tuple[str, bytes]], findings: Findings) -> None:
+        if self.options.has_env_files and file.is_file():
+            text = read_bounded(file, SPEC_BYTES_MAX, "an environment file").decode("utf-8-sig", "replace")
+            names = set(re.findall(r"^(?:export )?(\w+)=", text, re.MULTILINE)) - self.environment.keys()
+            if used := sorted(name for name in names if any(name.encode() in content for _, content in sources)):
+                advice = f"add `--env-file {file}` first to keep {', '.join(used)}"
+                findings.ignore(0, "", f"not read, because --env-file replaces it; {advice}", file=file.name)
+
+    def _variables(self, directory: Path, known: Mapping[str, str]) -> Mapping[str, str]:
+        """Return the `known` variables on top of those in the directory's `.env`, or in COMPOSE_ENV_FILES."""
+        listed = self.environment.get("COMPOSE_ENV_FILES")
+        is_disabled = self.environment.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in {"1", "t", "true"}
+        if self.options.has_env_files or (is_disabled and not listed):
+            return known
+        self._check(directory / ".env")
+        files = map(Path, listed.split(",")) if listed else _present(directory, (".env",))
+        return {**read_env_files(files, known), **known}
+
+    def _content(self, file: Path) -> bytes:
+        self._check(file)
+        if not file.exists():
+            hint = "specify a service.toml, a Compose file or a directory"
+            raise NotFoundError(f"{self._shown(file)} does not exist", hint=hint)
+        try:
+            return read_bounded(file, SPEC_BYTES_MAX, "a service file")
+        except OSError as error:
+            raise InvalidRequestError(f"cannot read {self._shown(file)}: {error.strerror or error}") from error
+
+    def _check(self, path: Path) -> None:
+        if self.is_foreign:
+            check_inside(path, self.root)
+
+    def _shown(self, file: Path) -> str:
+        return str(file.relative_to(self.root) if self.root.is_dir() and file.is_relative_to(self.root) else file)
+
+
+def _present(directory: Path, names: Iterable[str]) -> list[Path]:
+    return [directory / name for name in names if (directory / name).is_file()]
+
+
+def check_inside(path: Path, root: Path) -> None:
+    """Raise InvalidRequestError if `path` resolves outside `root`, for example through `..` or a symlink."""
+    try:
+        is_inside = _is_inside(path, root.resolve())
+    except (OSError, RuntimeError, ValueError):  # too long, a symlink loop or a NUL: the target is unknown
+        is_inside = False
+    if not is_inside:
+        raise InvalidRequestError(f"{path} points outside the pushed files")
+
+
+def _is_inside(path: Path, root: Path) -> bool:
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return path.resolve().is_relative_to(root)  # do not reveal which outside paths exist
+    # A non-strict `resolve` stops following links beyond PATH_MAX, but the kernel does not.
+    real = path.resolve(strict=True)
+    return real.is_relative_to(root) and real.samefile(path)
+
+
+def _reader_in(directory: Path, fence: Path | None) -> Callable[[str], bytes]:
+    """Return a reader for paths relative to `directory` that rejects any outside `fence`."""
+
+    def read_file(path: str) -> bytes:
+        if fence is not None:
+            check_inside(directory / path, fence)
+        return read_bounded(directory / path, MODULE_BYTES_MAX, "a file referenced by a service")
+
+    return read_file
+
+
+def read_bounded(file: Path, limit: int, what: str) -> bytes:
+    """Read a regular file. Raises OSError, or PayloadTooLargeError above `limit` bytes."""
+    with file.open("rb") as stream:
+        mode = file.stat().st_mode
+        if not stat.S_ISREG(mode):
+            raise OSError(f"{file} is not a regular file")
+        content = stream.read(limit + 1)
+    if len(content) > limit:
+        raise PayloadTooLargeError(f"{file} is too large: the limit for {what} is {limit} bytes")
+    return content
+
+
+def read_env_files(files: Iterable[Path], environment: Mapping[str, str]) -> dict[str, str]:
+    """Merge env files in order; references prefer `environment`. Raises InvalidSpecError or InvalidRequestError."""
+    found: dict[str, str] = {}
+    for file in files:
+        try:
+            values = parse_env(read_env_text(file), environment, earlier=found)
+        except EnvTextError as error:
+            problem = Problem(message=str(error), file=str(file), line=error.line, allowed="NAME=value lines")
+            raise InvalidSpecError(f"{problem}; nothing was deployed", problems=(problem,)) from error
+        found |= {name: value for name, value in values.items() if value is not None}
+    return found
+
+
+def read_env_text(file: Path) -> str:
+    """Return the text of an env file. Raises EnvTextError, or InvalidRequestError if it cannot be read."""
+    try:
+        content = b"" if file == Path("/dev/null") else read_bounded(file, SPEC_BYTES_MAX, "an environment file")
+        return content.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise EnvTextError(error.object.count(b"\n", 0, error.start) + 1, "the text is not valid UTF-8") from error
+    except OSError as error:
+        raise InvalidRequestError(f"cannot read {file}: {error.strerror or error}") from error

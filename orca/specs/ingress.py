@@ -1,0 +1,130 @@
+"""The `[service.ingress]` table of a service file."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from orca.model.ids import ServiceName
+from orca.model.ingress import Balance, CopyProtocol, HttpsMode, IngressSpec, RelayedPort, TlsSpec
+from orca.model.spec import ServiceSpec
+from orca.specs.error_collector import Fault, shown
+from orca.specs.ports import parse_ports
+from orca.specs.reader_types import Context
+from orca.specs.route_rules import RULE_KEYS, header_faults, read_rules
+from orca.specs.secret_files import secret_or_file
+from orca.specs.typed_cursor import Item, Section
+
+_WORDS: Final = ("acme", "passthrough")
+_PORT_ALLOWED: Final = '5432, or "6380:6379" to forward to a different replica port'
+_ALLOWED: Final = (
+    '"acme", "passthrough", or a certificate and key, each a file path or a secret such as "${secrets.web_key}"'
+)
+_KEYS: Final = (
+    *("queue_timeout", "queue_max", "https", "tls", "tcp", "udp", "proxy_protocol", "protocol"),
+    *("pages", "balance", "slow_start", "preview_header", "replica_requests_max", "breaker"),
+)
+PAGE_KINDS: Final = ("401", "403", "413", "429", "502", "503", "504", "maintenance")
+PAGE_BYTES_MAX: Final = 16 * 1024
+
+
+def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceName, context: Context) -> IngressSpec:
+    """Read the ingress settings and the default route rules."""
+    default = IngressSpec()
+    if item is None:
+        return default
+    table = Section(item, (*_KEYS, *RULE_KEYS))
+    for field, key in (
+        ("queue_timeout_s", "queue_timeout"),
+        ("queue_max", "queue_max"),
+        ("tls", "tls"),
+        ("pages", "pages"),
+        ("slow_start_s", "slow_start"),
+        ("copy_max", "replica_requests_max"),
+        ("preview_header", "preview_header"),
+    ):
+        if (entry := table.get(key)) is not None:
+            origins[f"ingress.{field}"] = entry
+    entry = table.get("tls")
+    word = None if entry is None else entry.node.value
+    if entry is not None and word in _WORDS:
+        origins["ingress.acme"] = origins["ingress.passes_tls"] = entry
+    return IngressSpec(
+        queue_timeout_s=table.read("queue_timeout", Item.duration, default.queue_timeout_s),
+        queue_max=table.read("queue_max", Item.integer, default.queue_max),
+        https=table.read("https", lambda one: one.choice({mode.value: mode for mode in HttpsMode}), default.https),
+        tls=None if word in _WORDS else table.read("tls", lambda one: _read_tls(one, service, context), None),
+        acme=word == "acme",
+        tcp=table.read("tcp", lambda one: _read_ports(one, origins, "tcp"), default.tcp),
+        udp=table.read("udp", lambda one: _read_ports(one, origins, "udp"), default.udp),
+        passes_tls=word == "passthrough",
+        proxy_protocol=table.read("proxy_protocol", lambda one: one.choice({"v1": 1, "v2": 2}), default.proxy_protocol),
+        protocol=table.read(
+            "protocol", lambda one: one.choice({kind.value: kind for kind in CopyProtocol}), default.protocol
+        ),
+        pages=table.read("pages", lambda one: _read_pages(one, context), {}),
+        balance=table.read("balance", lambda one: one.choice({one.value: one for one in Balance}), default.balance),
+        slow_start_s=table.read("slow_start", Item.duration, default.slow_start_s),
+        copy_max=table.read("replica_requests_max", Item.integer, default.copy_max),
+        has_breaker=table.read("breaker", Item.boolean, default.has_breaker),
+        preview_header=table.read("preview_header", Item.filled_text, "").lower(),
+        rules=read_rules(table, origins, "ingress.rules", default.rules, service, context),
+    )
+
+
+def _read_ports(item: Item, origins: dict[str, Item], protocol: str) -> tuple[RelayedPort, ...]:
+    """Read a port, `"LISTEN:PORT"`, or a list of these."""
+    found: list[RelayedPort] = []
+    for one in item.items_or_one():
+        try:
+            ports = parse_ports(str(one.node.value))
+        except ValueError as problem:
+            one.refuse(str(problem), _PORT_ALLOWED)
+            continue
+        for port in ports:
+            origins[f"ingress.{protocol}[{len(found)}]"] = one
+            found.append(RelayedPort(listen=port.port if port.host_port is None else port.host_port, port=port.port))
+    return tuple(found)
+
+
+def _read_pages(item: Item, context: Context) -> dict[str, str]:
+    """Read `{ 503 = "./busy.html", maintenance = "./soon.html" }` and load the files."""
+    found: dict[str, str] = {}
+    for kind, entry in item.entries():
+        path = entry.filled_text()
+        content = None if path is None else context.files.load(entry, path)
+        if content is None:
+            continue
+        try:
+            found[kind] = content.decode()
+        except UnicodeDecodeError:
+            entry.refuse(f"{shown(path)} is not valid UTF-8", "an HTML page")
+    return found
+
+
+def find_page_faults(spec: ServiceSpec) -> Iterator[Fault]:
+    """Validate the preview header and the custom pages. Pages must be small: they are replicated with the spec."""
+    if spec.ingress.preview_header:
+        yield from header_faults("ingress.preview_header", spec.ingress.preview_header, "")
+    for kind, page in spec.ingress.pages.items():
+        if kind not in PAGE_KINDS:
+            yield Fault("ingress.pages", f"unknown page {shown(kind)}", ", ".join(PAGE_KINDS))
+        if len(page.encode()) > PAGE_BYTES_MAX:
+            message = f"the page for {kind} is larger than {PAGE_BYTES_MAX // 1024} KiB"
+            yield Fault("ingress.pages", message, "a smaller page that links to its images and styles")
+
+
+def _read_tls(item: Item, service: ServiceName, context: Context) -> TlsSpec | None:
+    """Read `{ certificate, key }`, each a secret or a file. A file's content is stored as a secret."""
+    if not item.is_table:
+        item.refuse('tls must be a table, "acme" or "passthrough"', _ALLOWED)
+        return None
+    table = Section(item, ("certificate", "key"))
+    found: dict[str, str] = {}
+    for key in ("certificate", "key"):
+        entry = table.get(key)
+        if entry is None:
+            item.refuse(f"the {key} is missing", _ALLOWED)
+            continue
+        name = secret_or_file(entry, f"{service}-tls-{key}", _ALLOWED, context)
+        if name is not None:
+            found[key] = name
+    return TlsSpec(**found) if len(found) == 2 else None

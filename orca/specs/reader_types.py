@@ -1,0 +1,147 @@
+"""Inputs and outputs of the format readers."""
+
+import hashlib
+from collections.abc import Callable, Mapping
+from typing import Final, TypeAlias
+
+import msgspec
+
+from orca.errors import OrcaError, Problem
+from orca.model.build import BuildSpec
+from orca.model.ids import BlobDigest, ProjectName, ServiceId
+from orca.model.spec import ServiceSpec
+from orca.specs.compose_project_name import ProjectNames
+from orca.specs.error_collector import Findings
+from orca.specs.typed_cursor import Item
+
+ReadFile: TypeAlias = Callable[[str], bytes]
+"""Reads a path relative to the spec file. Raises OSError or OrcaError."""
+
+SERVICES_MAX: Final = 1_000
+
+
+class FileAccess:
+    """Reads the files that a spec refers to and stores their content by digest.
+
+    `secrets` holds secret values by name; they are never stored as blobs.
+    """
+
+    def __init__(self, read_file: ReadFile | None) -> None:
+        self.blobs: dict[BlobDigest, bytes] = {}
+        self.secrets: dict[str, bytes] = {}
+        self._read_file = read_file
+        self._contents: dict[str, bytes] = {}
+
+    def keep(self, content: bytes) -> BlobDigest:
+        """Store `content` and return its digest."""
+        digest = BlobDigest("sha256:" + hashlib.sha256(content).hexdigest())
+        self.blobs[digest] = content
+        return digest
+
+    def load(self, item: Item, path: str, *, is_required: bool = True) -> bytes | None:
+        """Read `path`, or record a problem on `item` and return None. A missing optional file is not a problem."""
+        if self._read_file is None:
+            item.refuse(
+                f"cannot read file {path!r}: a spec sent through the API cannot refer to local files",
+                "inline content, or run `orca deploy` where the file is",
+            )
+            return None
+        if path in self._contents:
+            return self._contents[path]
+        try:
+            content = self._read_file(path)
+        except FileNotFoundError:
+            if is_required:
+                item.refuse(f"file {path!r} does not exist", "a path relative to this file")
+            return None
+        except (OSError, ValueError) as problem:
+            reason = problem.strerror if isinstance(problem, OSError) and problem.strerror else str(problem)
+            item.refuse(f"cannot read file {path!r}: {reason}", "a readable file")
+            return None
+        except OrcaError as problem:
+            item.refuse(problem.message)
+            return None
+        self._contents[path] = content
+        return content
+
+
+_FIELDS: Final = {
+    "canary_replicas": "canary_copies",
+    "replicas_per_node_max": "copies_per_node_max",
+    "cpu": "cpu_milli",
+    "memory": "memory_bytes",
+    "pids": "pids_max",
+    "min_healthy_time": "min_healthy_time_s",
+    "deadline": "deadline_s",
+    "auto_promote": "auto_promote_s",
+    "keep_old": "keep_old_s",
+    "interval": "interval_s",
+    "timeout": "timeout_s",
+    "initial_delay": "initial_delay_s",
+    "max_size": "file_bytes_max",
+    "files": "files_max",
+}
+"""Spec fields whose name differs from the file's key."""
+
+
+def note_origins(origins: dict[str, Item], field: str, item: Item) -> None:
+    """Record `item` and its children as the origin of `field`."""
+    origins[field] = item
+    if item.is_table:
+        for name, entry in item.entries():
+            origins[f"{field}.{_FIELDS.get(name, name)}"] = entry
+    elif item.is_list:
+        for index, entry in enumerate(item.items()):
+            origins[f"{field}[{index}]"] = entry
+
+
+class Context(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything a reader needs besides the document.
+
+    `directory` is the file's absolute directory, or None for API requests.
+    """
+
+    findings: Findings
+    files: FileAccess
+    project: ProjectName | None
+    environment: Mapping[str, str]
+    profiles: frozenset[str]
+    directory: str | None = None
+
+
+class ReadService(msgspec.Struct, frozen=True, kw_only=True):
+    """One parsed service.
+
+    Unreadable values are recorded as problems and replaced by defaults, so `spec` can be validated further but must not
+    be run. `origins` maps spec fields (`routes[0]`) to file items. `item` is the service's table.
+    """
+
+    id: ServiceId
+    item: Item
+    spec: ServiceSpec
+    origins: Mapping[str, Item]
+    build: BuildSpec | None = None
+
+    def origin(self, path: str) -> Item:
+        """Return the item that spec field `path` came from, or its nearest ancestor."""
+        while path:
+            if path in self.origins:
+                return self.origins[path]
+            cut = max(path.rfind("."), path.rfind("["))
+            path = path[:cut] if cut > 0 else ""
+        return self.item
+
+
+class FileReading(msgspec.Struct, kw_only=True):
+    """One parsed file, before validation."""
+
+    findings: Findings
+    kind: str
+    files: FileAccess
+    services: list[ReadService] = []
+    names: ProjectNames | None = None
+
+    @property
+    def ignored(self) -> tuple[Problem, ...]:
+        """Ignored settings, sorted by line."""
+        return tuple(sorted(self.findings.ignored, key=lambda problem: problem.line))

@@ -1,0 +1,416 @@
+"""Validate a single service spec. No I/O.
+
+Specs from the API have only been type-checked, so every number, name and path is validated here.
+"""
+
+import re
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from orca.model.ingress import why_not_public
+from orca.model.rollout_settings import DeployStrategy, UpdateOrder
+from orca.model.secrets import SECRET_NAME, referenced_secrets
+from orca.model.spec import (
+    ContainerImage,
+    ExecCheck,
+    HttpCheck,
+    MountKind,
+    MountSpec,
+    PortSpec,
+    ProbeSpec,
+    Protocol,
+    ServiceSpec,
+    WasmModule,
+    WasmWorld,
+)
+from orca.model.units import BYTES_MAX, CPU_MILLI_MAX, Bytes
+from orca.specs.container_options import find_option_faults
+from orca.specs.cron_schedule import find_schedule_faults
+from orca.specs.error_collector import Fault, shown
+from orca.specs.healthcheck_validation import find_healthcheck_faults
+from orca.specs.ingress import find_page_faults
+from orca.specs.mount_options import find_mount_option_faults
+from orca.specs.network_options import find_network_faults
+from orca.specs.placement import find_placement_faults
+from orca.specs.route_rules import find_rule_faults
+from orca.specs.routes import find_route_faults
+from orca.specs.scaling import find_scale_faults
+from orca.specs.singleton import find_singleton_faults
+from orca.specs.value_checks import ENTRIES_MAX, between, is_address, texts
+from orca.specs.volume_backup_setting import find_backup_faults
+
+REPLICAS_MAX: Final = 10_000
+PORTS_MAX: Final = 1_000
+GPUS_MAX: Final = 64
+LOG_FILE_BYTES_MIN: Final = Bytes(16 * 1024)
+LOG_FILES_MAX: Final = 100
+DOCKER_MEMORY_BYTES_MIN: Final = 6 * 2**20
+"""Docker rejects smaller memory limits."""
+
+_LABEL: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
+_WORD: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
+_IMAGE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:/@+-]{0,511}")
+_URL_PATH_QUERY: Final = re.compile(r"/[A-Za-z0-9\-._~!$&'()*+,;=:@%/?]{0,2047}")
+_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
+_OPEN_SECRET: Final = re.compile(r"\$\{secrets\.[^}]*\Z")
+_NAME_ALLOWED: Final = "1 to 63 lowercase letters, digits and inner '-', such as web-1"
+_PORT_ALLOWED: Final = "1 to 65535"
+_REFERENCE_ALLOWED: Final = "${secrets.NAME}, where NAME has letters, digits, '_', '.' and '-'"
+
+
+def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
+    """Yield every fault of `spec` on its own."""
+    checks: tuple[Callable[[ServiceSpec], Iterator[Fault]], ...] = (
+        _identity,
+        _source,
+        _ports,
+        _routes,
+        find_rule_faults,
+        find_page_faults,
+        _probes,
+        find_healthcheck_faults,
+        _env_and_labels,
+        _resources,
+        _files_and_mounts,
+        _names,
+        find_network_faults,
+        find_placement_faults,
+        find_schedule_faults,
+        find_singleton_faults,
+        find_backup_faults,
+        find_scale_faults,
+        _rollout,
+    )
+    for check in checks:
+        yield from check(spec)
+
+
+def _within(path: str, value: float, low: float, high: float, unit: str = "") -> Iterator[Fault]:
+    return between(low, high, unit)(path, value)
+
+
+def _identity(spec: ServiceSpec) -> Iterator[Fault]:
+    for path, name in (("name", spec.name), ("project", spec.project)):
+        if not _LABEL.fullmatch(name):
+            yield Fault(path, f"invalid name {shown(str(name))}", _NAME_ALLOWED)
+    yield from _within("replicas", spec.replicas, 0, REPLICAS_MAX)
+    for path in ("env", "labels", "mounts", "files", "routes", "depends_on", "networks", "aliases"):
+        if len(getattr(spec, path)) > ENTRIES_MAX:
+            yield Fault(path, "too many entries", f"at most {ENTRIES_MAX}")
+
+
+def _source(spec: ServiceSpec) -> Iterator[Fault]:
+    if isinstance(spec.source, WasmModule):
+        yield from _module(spec, spec.source)
+    else:
+        yield from _container(spec, spec.source)
+
+
+def _module(spec: ServiceSpec, module: WasmModule) -> Iterator[Fault]:
+    if not _DIGEST.fullmatch(module.module):
+        yield Fault("source.module", f"invalid digest {shown(str(module.module))}", "sha256: and 64 hex digits")
+    yield from texts("source.args", module.args)
+    yield from _within("source.request_timeout_s", module.request_timeout_s, 0.001, 3600, " s")
+    if module.world is WasmWorld.COMMAND and (spec.ports or spec.routes):
+        message = "a module with world 'command' runs once and cannot serve requests"
+        yield Fault("source.world", message, "world wagi or http, or no port, domain, path or trigger")
+
+
+def _container(spec: ServiceSpec, image: ContainerImage) -> Iterator[Fault]:
+    if not _IMAGE.fullmatch(image.image):
+        yield Fault("source.image", f"invalid image name {shown(image.image)}", "a name such as nginx:alpine")
+    yield from find_option_faults(spec, image)
+
+
+def _ports(spec: ServiceSpec) -> Iterator[Fault]:
+    if len(spec.ports) > PORTS_MAX:
+        yield Fault("ports", f"too many ports: {len(spec.ports)}", f"at most {PORTS_MAX}")
+    seen: set[PortSpec] = set()
+    for index, port in enumerate(spec.ports):
+        path = f"ports[{index}]"
+        if not 1 <= port.port <= 65535:
+            yield Fault(f"{path}.port", f"invalid port {port.port}", _PORT_ALLOWED)
+        if port.host_port is not None and not 1 <= port.host_port <= 65535:
+            yield Fault(f"{path}.host_port", f"invalid port {port.host_port}", _PORT_ALLOWED)
+        if not is_address(port.host_ip):
+            yield Fault(f"{path}.host_ip", f"invalid address {shown(port.host_ip)}", "an address such as 127.0.0.1")
+        if port in seen:
+            yield Fault(path, f"duplicate port {port.port}/{port.protocol.value}", "each port once")
+        seen.add(port)
+        if spec.internal and port.host_port is not None:
+            yield Fault(path, "an internal service cannot publish a host port", "internal = false, or no host port")
+
+
+def _tcp_ports(spec: ServiceSpec) -> tuple[int, ...]:
+    return tuple(dict.fromkeys(port.port for port in spec.ports if port.protocol is Protocol.TCP))
+
+
+def _port_fault(path: str, port: int | None, spec: ServiceSpec, what: str) -> Iterator[Fault]:
+    """Check that `port` (None for the main port) is a TCP port of `spec`."""
+    known = _tcp_ports(spec)
+    if not known:
+        message = f"{what} needs a TCP port, but the service has none"
+        yield Fault(path, message, "a service with port = 80, for example", is_about_ports=True)
+    elif (spec.main_port if port is None else port) not in known:
+        named = f"port {port}" if port is not None else f"the main port {spec.main_port}"
+        allowed = "one of " + ", ".join(map(str, known[:20]))
+        yield Fault(path, f"{what} uses {named}, which is not a TCP port of the service", allowed, is_about_ports=True)
+
+
+def _routes(spec: ServiceSpec) -> Iterator[Fault]:
+    for index, route in enumerate(spec.routes):
+        path = f"routes[{index}]"
+        yield from find_route_faults(path, route)
+        yield from _port_fault(path, route.port, spec, "a route")
+        if spec.internal:
+            yield Fault(path, "an internal service cannot have a route", "internal = false, or no domain or path")
+
+
+def _probes(spec: ServiceSpec) -> Iterator[Fault]:
+    for path, probe in (("startup", spec.startup), ("readiness", spec.readiness), ("liveness", spec.liveness)):
+        if probe is not None:
+            yield from _probe(path, probe, spec)
+
+
+def _probe(path: str, probe: ProbeSpec, spec: ServiceSpec) -> Iterator[Fault]:
+    check = probe.check
+    if isinstance(check, ExecCheck):
+        if spec.runtime.value == "wasm":
+            yield Fault(path, "Wasm modules do not support exec probes", "an http or tcp probe")
+        if not check.command or not check.command[0]:
+            yield Fault(path, "the probe has no command", 'a command such as ["pg_isready"]')
+        yield from texts(path, check.command)
+    else:
+        yield from _port_fault(path, check.port, spec, "the probe")
+    if isinstance(check, HttpCheck):
+        if not _URL_PATH_QUERY.fullmatch(check.path):
+            yield Fault(path, f"invalid path {shown(check.path)}", "a path such as /healthz")
+        if check.host is not None and not re.fullmatch(r"[A-Za-z0-9_.\-\[\]:]{1,253}", check.host):
+            yield Fault(f"{path}.host", f"invalid host {shown(check.host)}", "a host name such as example.com")
+    yield from _within(f"{path}.interval_s", probe.interval_s, 0.1, 86400, " s")
+    yield from _within(f"{path}.timeout_s", probe.timeout_s, 0.01, 3600, " s")
+    yield from _within(f"{path}.initial_delay_s", probe.initial_delay_s, 0, 86400, " s")
+    yield from _within(f"{path}.success_threshold", probe.success_threshold, 1, 1000)
+    yield from _within(f"{path}.failure_threshold", probe.failure_threshold, 1, 10000)
+
+
+def _env_and_labels(spec: ServiceSpec) -> Iterator[Fault]:
+    for name, value in spec.env.items():
+        path = f"env.{name}"
+        if not name or "=" in name or "\0" in name or len(name) > 512:
+            yield Fault(path, f"invalid variable name {shown(name)}", "a name without '='")
+        yield from texts(path, (value,))
+        if _OPEN_SECRET.search(value):
+            yield Fault(path, f"missing closing brace in secret reference {shown(value)}", _REFERENCE_ALLOWED)
+        yield from _secret_names(path, referenced_secrets(value))
+    for name, value in spec.labels.items():
+        path = f"labels.{name}"
+        if not name or len(name) > 512:
+            yield Fault(path, f"invalid label {shown(name)}", "a name of 1 to 512 characters")
+        if name.startswith("orca."):
+            yield Fault(path, "labels that start with 'orca.' are reserved", "another name")
+        yield from texts(path, (name, value))
+
+
+def _resources(spec: ServiceSpec) -> Iterator[Fault]:
+    resources = spec.resources
+    if resources.cpu_milli is not None:
+        yield from _within("resources.cpu_milli", resources.cpu_milli, 1, CPU_MILLI_MAX, " millicores")
+    if resources.memory_bytes is not None:
+        is_container = isinstance(spec.source, ContainerImage)
+        low = DOCKER_MEMORY_BYTES_MIN if is_container else 64 * 1024
+        if not low <= resources.memory_bytes <= BYTES_MAX:
+            message = f"{resources.memory_bytes} bytes of memory is out of range"
+            yield Fault("resources.memory_bytes", message, "at least 6Mi" if is_container else "at least 64Ki")
+    if resources.pids_max is not None:
+        yield from _within("resources.pids_max", resources.pids_max, 1, 2**22)
+    if resources.gpu is not None:
+        yield from _within("resources.gpu", resources.gpu.count, 1, GPUS_MAX, " devices")
+        yield from texts("resources.gpu", (resources.gpu.model,))
+        if not isinstance(spec.source, ContainerImage):
+            yield Fault("resources.gpu", "a Wasm module cannot use a GPU", "a container image")
+
+
+def _is_clean_path(path: str) -> bool:
+    """Return whether `path` is absolute, is not the root, and has no empty, `.` or `..` segment."""
+    parts = path.split("/")[1:]
+    return (
+        path.startswith("/") and len(path) <= 4096 and "\0" not in path and all(p not in {"", ".", ".."} for p in parts)
+    )
+
+
+def _files_and_mounts(spec: ServiceSpec) -> Iterator[Fault]:
+    targets: dict[str, str] = {}
+    places = [(f"mounts[{n}]", mount.target) for n, mount in enumerate(spec.mounts)]
+    places += [(f"files[{n}]", file.target) for n, file in enumerate(spec.files)]
+    for path, target in places:
+        if not _is_clean_path(target):
+            allowed = "an absolute path such as /var/lib/data, without '..' and without a trailing '/'"
+            yield Fault(path, f"invalid mount target {shown(target)}", allowed)
+        if target in targets:
+            yield Fault(path, f"target {shown(target)} is mounted twice", "each target once")
+        targets[target] = path
+    for index, mount in enumerate(spec.mounts):
+        yield from _mount(f"mounts[{index}]", mount)
+        yield from find_mount_option_faults(f"mounts[{index}]", mount, spec)
+    for index, file in enumerate(spec.files):
+        if not 0 <= file.mode <= 0o777:
+            yield Fault(f"files[{index}].mode", f"invalid file mode {file.mode:o}", '"0000" to "0777"')
+        path = f"files[{index}]"
+        if (file.content is not None) + (file.secret is not None) + file.is_fence != 1:
+            yield Fault(path, "a file needs exactly one source", "exactly one of content, secret and fence")
+        if file.is_fence and spec.singleton is None:
+            yield Fault(path, "fence requires a singleton", "singleton = true")
+        if file.content is not None and not _DIGEST.fullmatch(file.content):
+            yield Fault(f"{path}.content", "the content is not a valid digest", "sha256: and 64 hex digits")
+        if file.secret is not None:
+            yield from _secret_names(f"{path}.secret", (file.secret,))
+
+
+def _secret_names(path: str, names: Iterable[str]) -> Iterator[Fault]:
+    for name in dict.fromkeys(names):
+        if not SECRET_NAME.fullmatch(name):
+            yield Fault(path, f"invalid secret name {shown(name)}", _REFERENCE_ALLOWED)
+
+
+def _mount(path: str, mount: MountSpec) -> Iterator[Fault]:
+    if mount.kind is MountKind.VOLUME and not _WORD.fullmatch(mount.source):
+        allowed = "letters, digits, '_', '.' and '-'"
+        yield Fault(f"{path}.source", f"invalid volume name {shown(mount.source)}", allowed)
+    if mount.content is not None:
+        if mount.kind is not MountKind.BIND or not mount.read_only or not _DIGEST.fullmatch(mount.content):
+            allowed = "sha256: and 64 hex digits, on a read-only bind mount"
+            yield Fault(f"{path}.content", "invalid content for this mount", allowed)
+    elif mount.kind is MountKind.BIND and mount.source != "/" and not _is_clean_path(mount.source):
+        allowed = "an absolute host path, without '..' and without a trailing '/'"
+        yield Fault(f"{path}.source", f"invalid mount source {shown(mount.source)}", allowed)
+    if mount.kind is MountKind.TMPFS and mount.source:
+        yield Fault(f"{path}.source", "a tmpfs cannot have a source", "no source, or kind volume or bind")
+    if mount.size_bytes is not None:
+        if mount.kind is not MountKind.TMPFS:
+            yield Fault(f"{path}.size_bytes", "size only applies to a tmpfs", "no size, or kind tmpfs")
+        yield from _within(f"{path}.size_bytes", mount.size_bytes, 1, BYTES_MAX, " bytes")
+
+
+def _names(spec: ServiceSpec) -> Iterator[Fault]:
+    for path, names in (("networks", spec.networks), ("aliases", spec.aliases)):
+        for index, name in enumerate(names):
+            if not _WORD.fullmatch(name):
+                yield Fault(f"{path}[{index}]", f"invalid name {shown(name)}", "letters, digits, '_', '.', '-'")
+            if name in names[:index]:
+                yield Fault(f"{path}[{index}]", f"duplicate name {shown(name)}", "each name once")
+
+
+def _stages(spec: ServiceSpec) -> Iterator[Fault]:
+    deploy = spec.deploy
+    yield from _within("deploy.canary_copies", deploy.canary_copies, 1, REPLICAS_MAX)
+    yield from _within("deploy.canary_percent", deploy.canary_percent, 0, 100)
+    steps = deploy.canary_steps
+    if steps and not (steps[0] > 0 and steps[-1] <= 100 and list(steps) == sorted(set(steps))):
+        yield Fault("deploy.canary_steps", "steps must be increasing percentages from 1 to 100", "[5, 25, 50]")
+    if deploy.auto_promote_s is not None:
+        yield from _within("deploy.auto_promote_s", deploy.auto_promote_s, 0, 7 * 86400, " s")
+    yield from _within("deploy.keep_old_s", deploy.keep_old_s, 0, 7 * 86400, " s")
+    if deploy.strategy is DeployStrategy.ROLLING:
+        return
+    way = deploy.strategy.value
+    publishes = any(port.host_port is not None for port in spec.ports)
+    writes = any(mount.kind is MountKind.VOLUME and not mount.read_only for mount in spec.mounts)
+    if spec.is_job or spec.is_global:
+        what = "a job" if spec.is_job else "a global service"
+        yield Fault("deploy.strategy", f"{what} cannot use a {way} rollout", '"rolling"')
+    elif publishes or writes:
+        what = "publishes a host port" if publishes else "writes to a volume"
+        message = f"a {way} rollout runs two revisions side by side, but this service {what}"
+        yield Fault("deploy.strategy", message, '"rolling"')
+    elif deploy.order is UpdateOrder.STOP_FIRST:
+        message = f"a {way} rollout runs two revisions side by side, so it cannot be stop-first"
+        yield Fault("deploy.order", message, '"start-first"')
+
+
+def _rollout(spec: ServiceSpec) -> Iterator[Fault]:
+    deploy = spec.deploy
+    yield from _within("deploy.max_surge", deploy.max_surge, 0, REPLICAS_MAX)
+    yield from _within("deploy.max_unavailable", deploy.max_unavailable, 0, REPLICAS_MAX)
+    if deploy.max_surge == 0 and deploy.max_unavailable == 0:
+        message = "a rollout cannot proceed if max_surge and max_unavailable are both 0"
+        yield Fault("deploy.max_surge", message, "max_surge or max_unavailable of at least 1")
+    yield from _within("deploy.min_healthy_time_s", deploy.min_healthy_time_s, 0, 86400, " s")
+    yield from _within("deploy.deadline_s", deploy.deadline_s, 1, 86400, " s")
+    if deploy.min_healthy_time_s >= deploy.deadline_s:
+        message = "a replica could never count as healthy before the deadline"
+        yield Fault("deploy.min_healthy_time_s", message, f"less than the deadline of {deploy.deadline_s:g} s")
+    yield from _stages(spec)
+    yield from _deploy_jobs(spec)
+
+
+def _deploy_jobs(spec: ServiceSpec) -> Iterator[Fault]:
+    deploy = spec.deploy
+    yield from _within("deploy.before_timeout_s", deploy.before_timeout_s, 1, 7 * 86400, " s")
+    answers = isinstance(spec.source, WasmModule) and spec.source.world is WasmWorld.HTTP
+    for when, job in (("before", deploy.before), ("after", deploy.after)):
+        if job is None:
+            continue
+        path = f"deploy.{when}"
+        if (job.service is None) is not bool(job.command):
+            yield Fault(path, "a job needs either a command or a service", 'a command, or { service = "backup" }')
+        elif job.service == spec.name:
+            yield Fault(path, "a service cannot be its own job", "a command, or another service")
+        elif job.command and answers:
+            yield Fault(path, "an HTTP module has no command to run as a job", '{ service = "..." }')
+        if spec.schedule is not None:
+            yield Fault(path, "a scheduled service cannot have deploy jobs", "no before or after job")
+        if not _LABEL.fullmatch(name := f"{spec.name}-{when}"):
+            yield Fault("name", f"the derived job name {name} is too long", "a shorter name")
+    yield from _within("stop_timeout_s", spec.stop_timeout_s, 0, 86400, " s")
+    yield from _within("drain_timeout_s", spec.drain_timeout_s, 0, 3600, " s")
+    yield from _within("ingress.queue_timeout_s", spec.ingress.queue_timeout_s, 0, 300, " s")
+    yield from _within("ingress.slow_start_s", spec.ingress.slow_start_s, 0, 3600, " s")
+    yield from _within("ingress.queue_max", spec.ingress.queue_max, 0, 10_000)
+    yield from _within("ingress.copy_max", spec.ingress.copy_max, 0, 10_000)
+    if spec.ingress.tls is not None and not any(route.domain for route in spec.routes):
+        yield Fault("ingress.tls", "a certificate requires a domain", 'domain = "example.com"')
+    yield from _public_names(spec)
+    yield from _relayed(spec)
+    if spec.restart.attempts_max is not None:
+        yield from _within("restart.attempts_max", spec.restart.attempts_max, 1, 10**6)
+        if spec.restart.policy.value != "on-failure":
+            yield Fault("restart.attempts_max", "attempts_max only applies to 'on-failure'", 'policy = "on-failure"')
+    yield from _within("log.file_bytes_max", spec.log.file_bytes_max, LOG_FILE_BYTES_MIN, 2**40, " bytes")
+    yield from _within("log.files_max", spec.log.files_max, 1, LOG_FILES_MAX)
+
+
+def _public_names(spec: ServiceSpec) -> Iterator[Fault]:
+    """Check that a public CA can certify the domains of a service that uses ACME."""
+    if not spec.ingress.acme:
+        return
+    domains = [route.domain for route in spec.routes if route.domain is not None]
+    if not domains:
+        message = "a certificate requires a domain"
+        yield Fault("ingress.acme", message, 'domain = "shop.example.com"')
+    for domain in domains:
+        if reason := why_not_public(domain):
+            message = f"a public CA cannot certify {domain}: {reason}"
+            yield Fault("ingress.acme", message, "a public domain, or omit tls to use the cluster CA")
+
+
+def _relayed(spec: ServiceSpec) -> Iterator[Fault]:
+    """Validate TCP and UDP forwarding and TLS passthrough."""
+    ingress = spec.ingress
+    for number, one in enumerate(ingress.tcp):
+        path = f"ingress.tcp[{number}]"
+        yield from _within(path, one.listen, 1, 65535)
+        yield from _port_fault(path, one.port, spec, "a forwarded port")
+    known = [port.port for port in spec.ports if port.protocol is Protocol.UDP]
+    for number, one in enumerate(ingress.udp):
+        path = f"ingress.udp[{number}]"
+        yield from _within(path, one.listen, 1, 65535)
+        if one.port not in known:
+            allowed = f"one of {', '.join(map(str, known))}" if known else f'ports = ["{one.port}/udp"]'
+            yield Fault(path, f"port {one.port} is not a UDP port of the service", allowed, is_about_ports=True)
+    if ingress.passes_tls and not any(route.domain for route in spec.routes):
+        message = "TLS passthrough requires a domain"
+        yield Fault("ingress.passes_tls", message, 'domain = "shop.example.com"')
+    if ingress.proxy_protocol and not (ingress.tcp or ingress.passes_tls):
+        message = "proxy_protocol only applies to TCP forwarding and TLS passthrough; HTTP uses X-Forwarded-For"
+        yield Fault("ingress.proxy_protocol", message, 'tcp = [5432], or tls = "passthrough"')

@@ -1,0 +1,167 @@
+"""Fetch a model from the hub or import it from a local directory."""
+
+import fcntl
+import hashlib
+import os
+import re
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from orca import compat
+from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
+from orca.weights.gguf_conversion import CONFIG, TENSORS, TOKENIZER, convert
+from orca.weights.model_paths import ENDING
+
+_COMMIT: Final = re.compile("[0-9a-f]{40}")
+_PREFERRED: Final = "q8_0"
+_PART: Final = "-of-"
+"""Marks the names of split GGUF files."""
+
+
+class Source(msgspec.Struct, frozen=True, kw_only=True):
+    """A hub repository. `file` selects a GGUF file; `digests` are the required SHA-256 hashes by file name."""
+
+    repository: str
+    revision: str = "main"
+    file: str = ""
+    digests: Mapping[str, str] = {}
+
+
+DEFAULT: Final = Source(
+    repository="HuggingFaceTB/SmolLM2-135M-Instruct",
+    revision="12fd25f77366fa6b3b4b768ec3050bf629380bac",
+    digests={
+        CONFIG: "8eb740e8bbe4cff95ea7b4588d17a2432deb16e8075bc5828ff7ba9be94d982a",
+        TOKENIZER: "9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c",
+        "model.safetensors": "5af571cbf074e6d21a03528d2330792e532ca608f24ac70a143f6b369968ab8c",
+    },
+)
+"""135 million parameters, Apache 2.0."""
+
+
+def get_model(source: Source, folder: Path) -> Path:
+    """Download the model into `folder` if needed, make it the active model, and return its path.
+
+    An interrupted download resumes. Raises NotAvailableError, NotFoundError, InvalidRequestError, or OSError if
+    `folder` is not writable.
+    """
+    folder.mkdir(parents=True, exist_ok=True)
+    with _locked(folder):
+        name, revision = source.repository.rpartition("/")[2], source.revision
+        if not source.file and _COMMIT.fullmatch(revision) and (known := _place(folder, name, revision)).is_file():
+            known.touch()
+            return known
+        wanted, revision = _choose(source)
+        is_ready = wanted[0].endswith(ENDING)
+        target = _place(folder, Path(wanted[0]).stem if is_ready else name, revision)
+        if not target.is_file():
+            scratch = folder / f".{target.stem}"
+            _call_hub("snapshot_download", source, revision=revision, allow_patterns=wanted, local_dir=scratch)
+            _check(scratch, source.digests)
+            if is_ready:
+                (scratch / wanted[0]).replace(target)
+            else:
+                _convert_atomically(scratch, target, source.repository)
+            shutil.rmtree(scratch)
+        target.touch()
+        return target
+
+
+def import_folder(given: Path, folder: Path) -> Path:
+    """Like `get_model`, but convert the already downloaded model in `given`."""
+    if not (given / CONFIG).is_file():
+        raise NotFoundError(f"{given} is not a model directory: {CONFIG} is missing")
+    folder.mkdir(parents=True, exist_ok=True)
+    with _locked(folder):
+        target = folder / f"{given.absolute().name}{ENDING}"
+        _convert_atomically(given, target, given.absolute().name)
+    return target
+
+
+def _convert_atomically(folder: Path, target: Path, name: str) -> None:
+    """Convert the model and create `target` atomically."""
+    part = target.with_suffix(".part")
+    try:
+        convert(folder, part, name)
+        part.replace(target)
+    finally:
+        part.unlink(missing_ok=True)
+
+
+def _place(folder: Path, name: str, revision: str) -> Path:
+    return folder / f"{name}-{revision[:8]}{ENDING}"
+
+
+def _choose(source: Source) -> tuple[Sequence[str], str]:
+    """Return the files to download and their commit."""
+    patterns = [f"*{ENDING}", CONFIG, TOKENIZER, TENSORS]
+    found = _call_hub("snapshot_download", source, revision=source.revision, allow_patterns=patterns, dry_run=True)
+    names = [one.filename for one in found]
+    return choose_files(source, names), found[0].commit_hash if found else ""
+
+
+def choose_files(source: Source, names: Sequence[str]) -> Sequence[str]:
+    """Select one GGUF file from `names` if there are any, else the files needed for conversion."""
+    ready = [one for one in names if one.endswith(ENDING) and _PART not in one]
+    if source.file:
+        if source.file not in ready:
+            raise NotFoundError(
+                f"{source.repository} has no file {source.file}; available: {', '.join(ready) or 'none'}"
+            )
+        return [source.file]
+    if ready:
+        fit = [one for one in ready if _PREFERRED in one.lower()] or ready
+        if len(fit) > 1:
+            raise InvalidRequestError(f"{source.repository} has several GGUF files; choose one of: {', '.join(fit)}")
+        return fit
+    if not {CONFIG, TOKENIZER} < set(names):
+        raise InvalidRequestError(f"{source.repository} has neither a GGUF file nor the files needed to convert one")
+    return [one for one in names if "/" not in one]
+
+
+def _call_hub(what: str, source: Source, **options: Any) -> Any:
+    """Call the hub client and convert its errors to one-line OrcaErrors."""
+    try:
+        import huggingface_hub
+        from huggingface_hub import errors
+    except ImportError as error:
+        raise NotAvailableError(f"cannot load the model hub client: {error}") from error
+    try:
+        return getattr(huggingface_hub, what)(source.repository, **options)
+    except errors.HFValidationError as error:
+        raise InvalidRequestError(f"invalid repository {source.repository!r}: expected OWNER/NAME") from error
+    except (OSError, errors.HTTPError) as error:
+        missing = (errors.RepositoryNotFoundError, errors.RevisionNotFoundError)
+        if isinstance(error, missing) or isinstance(error.__cause__, missing):
+            raise NotFoundError(f"the hub has no public repository {source.repository} at {source.revision}") from error
+        reason = str(error.__cause__ or error).strip().partition("\n")[0]
+        raise NotAvailableError(f"cannot download {source.repository}: {reason}") from error
+
+
+def _check(folder: Path, digests: Mapping[str, str]) -> None:
+    for name, expected in digests.items():
+        with (folder / name).open("rb") as file:
+            found = hashlib.file_digest(file, "sha256").hexdigest()
+        if found != expected:
+            (folder / name).unlink()
+            raise InvalidRequestError(f"checksum mismatch for {name}: its SHA-256 is {found}, expected {expected}")
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    """Lock `folder` against concurrent downloads."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = compat.renamed(__name__)

@@ -1,0 +1,119 @@
+"""Who asks the model: what becomes of the process, and what is said when there is no answer."""
+
+import os
+import random
+import signal
+import sys
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import msgspec
+import pytest
+import trio
+
+from node.alerts.local_model import driver
+from node.alerts.local_model.driver import LocalModel
+from node.alerts.local_model.messages import Choice
+from node.core.clock_and_ids import SystemClock
+from orca.config import AiSection
+from orca.errors import NotAvailableError
+
+pytestmark = pytest.mark.integration
+FAKE = (sys.executable, "-m", "tests.node.alerts.local_model.fake_child")
+PATIENCE_S = 30.0
+
+
+def choice(context: str = "x") -> tuple[Choice, ...]:
+    return (Choice(context=context, endings=("a", "bcd")),)
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> AiSection:
+    (tmp_path / "model.gguf").write_text("good")
+    return AiSection(model=str(tmp_path / "model.gguf"))
+
+
+@asynccontextmanager
+async def running(config: AiSection, answer_s: float = PATIENCE_S) -> AsyncGenerator[LocalModel, None]:
+    llama = LocalModel(config, SystemClock(), random.Random(1), command=FAKE, answer_s=answer_s)
+    with trio.fail_after(2 * PATIENCE_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(llama.run)
+            yield llama
+            nursery.cancel_scope.cancel()
+    assert llama.process_id is None
+
+
+async def until(holds: Callable[[], bool]) -> None:
+    with trio.fail_after(PATIENCE_S):
+        while not holds():  # noqa: ASYNC110 - another process does it
+            await trio.sleep(0.01)
+
+
+async def test_a_question_starts_the_process_and_quiet_ends_it(config: AiSection) -> None:
+    async with running(msgspec.structs.replace(config, idle_s=0.05)) as llama:
+        assert llama.process_id is None
+        assert (await llama.ask(choice())).scores == ((1.0, 3.0),)
+        await until(lambda: llama.process_id is None)
+        assert (await llama.ask(choice())).scores == ((1.0, 3.0),)
+
+
+async def test_many_questions_at_once_are_answered_in_turn_and_more_are_refused(config: AiSection) -> None:
+    refused: list[str] = []
+    answered: list[int] = []
+
+    async def ask(llama: LocalModel) -> None:
+        try:
+            await llama.ask(choice())
+        except NotAvailableError as error:
+            refused.append(error.message)
+        else:
+            answered.append(1)
+
+    async with running(config) as llama, trio.open_nursery() as nursery:
+        for _ in range(1000):
+            nursery.start_soon(ask, llama)
+    assert len(answered) >= driver.WAITING_MAX
+    assert len(refused) + len(answered) == 1000
+    assert set(refused) == {"the model is busy: 8 requests are queued"}
+
+
+@pytest.mark.parametrize(
+    ("order", "reason"),
+    [("die", "SIGKILL"), ("babble", "invalid response"), ("hang", "timed out|within")],
+)
+async def test_a_process_that_fails_says_why_and_is_started_again_after_a_while(
+    config: AiSection, order: str, reason: str
+) -> None:
+    async with running(config, 4.0 if order == "hang" else PATIENCE_S) as llama:
+        with pytest.raises(NotAvailableError, match=reason):
+            await llama.ask(choice(order))
+        await until(lambda: llama.process_id is None)
+        with pytest.raises(NotAvailableError, match="retrying in"):
+            await llama.ask(choice())
+        await until(lambda: not llama.unavailable_reason())
+        if order != "hang":  # there a start has little time, too, and may need more on a busy computer
+            assert (await llama.ask(choice())).scores == ((1.0, 3.0),)
+
+
+async def test_a_process_killed_between_questions_costs_one_answer(config: AiSection) -> None:
+    async with running(config) as llama:
+        await llama.ask(choice())
+        assert llama.process_id is not None
+        os.kill(llama.process_id, signal.SIGKILL)
+        with pytest.raises(NotAvailableError, match="SIGKILL"):
+            await llama.ask(choice())
+        assert dict(llama.counts) == {("answered",): 1, ("unanswered",): 1}
+
+
+async def test_what_is_missing_is_named_and_starts_nothing(config: AiSection, tmp_path: Path) -> None:
+    (tmp_path / "bad.gguf").write_text("bad")
+    for changed, reason in (
+        ({"enabled": False}, "disabled"),
+        ({"model": str(tmp_path / "none.gguf")}, "none.gguf not found"),
+        ({"model": str(tmp_path / "bad.gguf")}, "cannot load"),
+    ):
+        async with running(msgspec.structs.replace(config, **changed)) as llama:
+            with pytest.raises(NotAvailableError, match=reason):
+                await llama.ask(choice())

@@ -1,0 +1,92 @@
+"""Every endpoint and query class of a node, on top of the in-memory fake."""
+
+from node.alerts.diagnosis import Diagnosis
+from node.alerts.endpoints.alerts import AlertEndpoints
+from node.alerts.endpoints.causes import CauseEndpoints
+from node.alerts.endpoints.channels import ChannelEndpoints
+from node.alerts.endpoints.cluster_questions import AskEndpoints
+from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
+from node.alerts.on_demand_evaluation import AlertQueries
+from node.api.meta_endpoints import MetaEndpoints
+from node.api.peer_client import PeerClients
+from node.api.routing import routes_of
+from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints
+from node.cluster.endpoints.backups import BackupEndpoints
+from node.cluster.endpoints.join_tokens_and_ca import TrustEndpoints
+from node.cluster.endpoints.members_and_gossip import GossipEndpoints
+from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
+from node.cluster.endpoints.quorum import QuorumEndpoints
+from node.cluster.endpoints.secrets import SecretEndpoints
+from node.cluster.endpoints.volumes import VolumeEndpoints
+from node.ingress.endpoints.certificates import CertificateEndpoints
+from node.ingress.endpoints.routes import RouteEndpoints
+from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
+from node.monitoring.endpoints.events import EventEndpoints
+from node.monitoring.endpoints.timeseries import SeriesEndpoints
+from node.monitoring.event_queries import EventQueries
+from node.monitoring.timeseries.queries import SeriesQueries
+from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.git_receive_pack import GitPushEndpoints
+from node.services.endpoints.locks import LockEndpoints
+from node.services.endpoints.quotas import QuotaEndpoints
+from node.services.endpoints.route_readiness import ReadinessEndpoints
+from node.services.endpoints.services import ServiceEndpoints
+from node.services.endpoints.watch import WatchEndpoints
+from node.services.endpoints.webhooks import WebhookEndpoints
+from node.workloads.cluster_logs_exec import ClusterReplicas
+from node.workloads.endpoints.compose_projects import ComposeProjectEndpoints
+from node.workloads.endpoints.exec import ExecEndpoints
+from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
+from node.workloads.endpoints.port_forward import PortForwardEndpoints
+from node.workloads.endpoints.registries import RegistryEndpoints
+from node.workloads.storage.compose_adoption import ComposeAdoption
+from tests.node.api.fake_node import FakeControl
+
+
+class Endpoints:
+    """The fake stands in for the state reader, the proposer and the service and replica classes."""
+
+    def __init__(self, fake, connect=None):
+        self.peers = PeerClients(fake, lambda: fake.membership.members(), connect)
+        self.events = EventQueries(fake, self.peers, fake)
+        self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership)
+        series = SeriesQueries("test", fake.figures, self.peers, fake)
+        replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor)
+        registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
+        self.routes = routes_of(
+            GossipEndpoints(fake.membership, fake),
+            QuorumEndpoints(fake, fake),
+            TrustEndpoints(fake.trust, fake),
+            NodeAdminEndpoints(fake.upkeep),
+            SecretEndpoints(fake.secrets, fake, fake),
+            ApiTokenEndpoints(fake.tokens, fake, fake),
+            BackupEndpoints(fake.backups, fake.secrets),
+            VolumeEndpoints(fake.volumes, fake),
+            RouteEndpoints(fake, fake),
+            CertificateEndpoints(fake.certificates),
+            LogsStatsEndpoints(replicas, fake),
+            ExecEndpoints(replicas),
+            PortForwardEndpoints(replicas, fake.connect_copy),
+            registries,
+            ComposeProjectEndpoints(ComposeAdoption("n-1", "test", None, fake, None)),
+            EventEndpoints(self.events),
+            SeriesEndpoints(series),
+            DiagnosticsEndpoints(fake.metrics.scrape, fake.examine),
+            ServiceEndpoints(fake, fake, fake.membership),
+            DeployEndpoints(fake, registries),
+            WatchEndpoints(fake, fake, fake.membership),
+            ReadinessEndpoints(fake, fake, fake.membership, fake),
+            LockEndpoints(fake.locks),
+            QuotaEndpoints(fake.quotas),
+            GitPushEndpoints(fake.pushes),
+            WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
+            AlertEndpoints(self.alerts, fake.alerts, fake),
+            CauseEndpoints(Diagnosis(self.alerts, replicas, fake.model, fake.writer)),
+            AskEndpoints(self.alerts, fake, series, fake.upkeep, fake, fake.membership),
+            CustomRuleEndpoints(fake.alerts),
+            ChannelEndpoints(fake.channels, fake.secrets, fake),
+        )
+
+
+ROUTES = MetaEndpoints(Endpoints(FakeControl()).routes).routes
+"""The same routes as a real node serves; `tests/integration/test_startup.py` compares them."""

@@ -1,0 +1,33 @@
+"""Proofs in DNS by a program of the operator's: what it is called with, and what is said when it fails."""
+
+import hashlib
+from pathlib import Path
+
+import pytest
+
+from node.ingress.acme import ChallengeResponse, ChallengeType, OrderRejectedError
+from node.ingress.acme.jws_and_csr import base64url
+from node.ingress.certificates.dns_hook import DnsHook
+
+PROOF = ChallengeResponse(domain="*.shop.example", kind=ChallengeType.DNS, token="t", authorization="t.thumb")
+
+
+async def test_a_record_is_added_before_the_ca_looks_and_removed_afterwards(tmp_path: Path) -> None:
+    """RFC 8555 §8.4."""
+    log = tmp_path / "log"
+    hook = DnsHook(("sh", "-c", f'echo "$@" >> {log}', "hook"))
+    value = base64url(hashlib.sha256(b"t.thumb").digest())
+    async with hook.publisher() as show:
+        await show(PROOF)
+        assert log.read_text() == f"add _acme-challenge.shop.example {value}\n"
+    assert log.read_text().splitlines()[1:] == [f"remove _acme-challenge.shop.example {value}"]
+
+
+async def test_what_the_program_printed_is_the_reason_of_its_failure() -> None:
+    async with DnsHook(("sh", "-c", "echo no such zone; exit 3")).publisher() as show:
+        with pytest.raises(OrderRejectedError, match="code 3: no such zone"):
+            await show(PROOF)
+    async with DnsHook(("/nonexistent/hook",)).publisher() as show:
+        with pytest.raises(OrderRejectedError, match="cannot start"):
+            await show(PROOF)
+    assert not DnsHook(()).is_configured

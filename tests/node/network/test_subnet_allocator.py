@@ -1,0 +1,63 @@
+"""Subnets for Docker networks, claimed from the real state machine."""
+
+from ipaddress import IPv4Network
+from types import SimpleNamespace
+
+import pytest
+
+from consensus.state.apply import apply
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import AdmitNode, RaiseSchema
+from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.proposer import Proposer
+from node.network import subnet_allocator
+from node.network.subnet_allocator import SubnetAllocator
+
+
+@pytest.fixture
+def routes(monkeypatch):
+    found = []
+
+    async def host_routes():
+        return list(found)
+
+    monkeypatch.setattr(subnet_allocator, "host_routes", host_routes)
+    return found
+
+
+async def allocators(whole, schemas=(2, 2)):
+    state, indexes = ClusterState(), iter(range(1, 10_000))
+
+    async def propose(command):
+        return apply(state, next(indexes), command)
+
+    for number, schema in enumerate(schemas):
+        await propose(AdmitNode(node=f"n-{number}", name=f"n{number}", schema=schema, at_ms=1))
+    await propose(RaiseSchema(to=2, at_ms=1, request_id="raise", actor="leader"))
+    proposer = Proposer(SimpleNamespace(state=state, propose=propose), SystemClock(), SystemIds())
+    return [SubnetAllocator(node, IPv4Network(whole), proposer) for node in state.nodes]
+
+
+async def test_250_projects_fit_on_each_node_outside_the_routes_of_the_host(routes):
+    routes.append(IPv4Network("10.48.0.0/13"))
+    taken = []
+    for allocator in await allocators("10.48.0.0/12"):
+        own = []
+        for project in range(250):
+            own.append(await allocator.subnet_for(f"orca-p{project}-default", own))
+        taken += own
+    assert len(set(taken)) == 500
+    assert all(IPv4Network(one).subnet_of(IPv4Network("10.56.0.0/13")) for one in taken)
+
+
+async def test_an_exhausted_range_leaves_the_choice_to_docker_and_names_the_setting(routes):
+    first, second = await allocators("10.48.0.0/20")
+    assert await first.ensure_subnet()
+    assert await second.subnet_for("orca-shop-default", []) is None
+    assert "network.range" in second.problem
+
+
+async def test_nothing_is_claimed_until_every_node_is_upgraded(routes):
+    first, _ = await allocators("10.48.0.0/12", schemas=(2, 1))
+    assert await first.subnet_for("orca-shop-default", []) is None
+    assert "update n1" in first.problem

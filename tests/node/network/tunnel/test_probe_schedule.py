@@ -1,0 +1,38 @@
+"""When a peer counts as reachable, on a virtual clock."""
+
+from node.network.tunnel.probe_schedule import Reachability
+
+PEER = "10.48.16.1"
+
+
+def responding_at_100():
+    tracker = Reachability()
+    tracker.watch([PEER])
+    assert tracker.take_due(100.0) == [PEER]
+    assert not tracker.responding
+    tracker.responded([PEER, "10.48.32.1"], 100.0)
+    assert tracker.responding == {PEER}
+    return tracker
+
+
+def test_a_silent_peer_is_dropped_after_about_three_seconds_and_returns_with_one_response():
+    tracker, now = responding_at_100(), 0.0
+    while tracker.responding:
+        now = tracker.deadline()
+        tracker.take_due(now)
+    assert 103 <= now <= 104
+    tracker.responded([PEER], now)
+    assert tracker.responding == {PEER}
+
+
+def test_a_stalled_daemon_does_not_drop_its_peers():
+    tracker = responding_at_100()
+    assert tracker.take_due(160.0) == [PEER]
+    assert tracker.responding == {PEER}
+
+
+def test_a_removed_peer_is_dropped_at_once():
+    tracker = responding_at_100()
+    tracker.watch([])
+    assert not tracker.responding
+    assert tracker.take_due(200.0) == []

@@ -1,0 +1,59 @@
+"""The first words of TLS clients, as OpenSSL says them, in whatever pieces they come."""
+
+import ssl
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from node.proxy.client_hello import ClientHello, read_hello
+
+
+def said(name: str | None = "shop.example", protocols: tuple[str, ...] = ()) -> bytes:
+    context = ssl.create_default_context()
+    context.check_hostname = name is not None
+    if protocols:
+        context.set_alpn_protocols(list(protocols))
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    tls = context.wrap_bio(incoming, outgoing, server_hostname=name)
+    with pytest.raises(ssl.SSLWantReadError):
+        tls.do_handshake()
+    return outgoing.read()
+
+
+def test_the_server_and_the_protocols_that_a_client_names_are_read() -> None:
+    assert read_hello(said("Shop.Example", ("h2", "http/1.1"))) == ClientHello(
+        name="shop.example", protocols=("h2", "http/1.1")
+    )
+    assert read_hello(said(None)) == ClientHello()
+
+
+def test_nothing_is_decided_before_all_of_it_has_come() -> None:
+    whole = said(protocols=("acme-tls/1",))
+    assert all(read_hello(whole[:count]) is None for count in range(len(whole)))
+    assert read_hello(whole + b"more") == ClientHello(name="shop.example", protocols=("acme-tls/1",))
+
+
+def test_a_hello_in_several_records_is_one() -> None:
+    """RFC 8446 §5.1."""
+    message = said()[5:]
+    pieces = (message[:3], message[3:90], message[90:])
+    records = b"".join(b"\x16\x03\x01" + len(one).to_bytes(2, "big") + one for one in pieces)
+    assert read_hello(records) == ClientHello(name="shop.example")
+
+
+def test_what_is_no_tls_is_an_empty_hello() -> None:
+    assert read_hello(b"GET / HTTP/1.1\r\n") == ClientHello()
+    assert read_hello(b"GE") == ClientHello()
+
+
+@given(st.binary(max_size=300), st.integers(0, 400), st.integers(0, 255))
+def test_any_bytes_are_read_without_a_fault(noise: bytes, at: int, value: int) -> None:
+    read_hello(noise)
+    read_hello(b"\x16\x03\x01" + len(noise).to_bytes(2, "big") + b"\x01" + noise)
+    damaged = bytearray(_WHOLE)
+    damaged[at % len(damaged)] = value
+    read_hello(bytes(damaged))
+
+
+_WHOLE = said()

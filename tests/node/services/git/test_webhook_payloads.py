@@ -1,0 +1,63 @@
+"""Who calls is known by a signature, and what a call is about by what the git hosts document."""
+
+import hmac
+import json
+from urllib.parse import quote
+
+import pytest
+
+from node.services.git.webhook_payloads import KEPT_BYTES_MAX, WebhookBody, changed_branch
+
+SECRET = b"It's a Secret to Everybody"
+BODY = b"Hello, World!"
+SIGNATURE = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
+"""The example in GitHub's documentation of webhooks."""
+
+
+def is_proved(fields: dict[str, str], content: bytes, secret: bytes) -> bool:
+    body = WebhookBody(secret)
+    body.add(content[:5])
+    body.add(content[5:])
+    assert body.kept == content
+    return body.is_authentic(fields)
+
+
+def test_a_large_call_is_proved_without_being_kept_and_has_the_node_look() -> None:
+    body, pieces = WebhookBody(SECRET), [bytes(KEPT_BYTES_MAX), b"x", b'{"ref":"refs/heads/other"}']
+    for piece in pieces:
+        body.add(piece)
+    assert body.is_authentic({"x-gitea-signature": hmac.new(SECRET, b"".join(pieces), "sha256").hexdigest()})
+    assert body.kept == b""
+    assert changed_branch({"x-github-event": "push"}, body.kept) == ""
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"x-hub-signature-256": f"sha256={SIGNATURE}"},
+        {"x-gitea-signature": SIGNATURE},
+        {"x-gitlab-token": SECRET.decode()},
+    ],
+)
+def test_each_host_proves_itself_in_its_way(fields: dict[str, str]) -> None:
+    assert is_proved(fields, BODY, SECRET)
+    assert not is_proved(fields, BODY, b"another")
+
+
+def test_what_proves_nothing_is_refused() -> None:
+    assert not is_proved({}, BODY, SECRET)
+    assert not is_proved({"x-hub-signature-256": f"sha256={SIGNATURE}"}, BODY + b"!", SECRET)
+    assert not is_proved({"x-hub-signature-256": "é"}, BODY, SECRET)
+    # A wrong signature is not made good by something else that fits.
+    assert not is_proved({"x-hub-signature-256": "sha256=", "x-gitlab-token": SECRET.decode()}, BODY, SECRET)
+
+
+def test_only_a_push_of_a_branch_names_one() -> None:
+    push = json.dumps({"ref": "refs/heads/main", "commits": []}).encode()
+    form = {"content-type": "application/x-www-form-urlencoded", "x-github-event": "push"}
+    assert changed_branch({"x-github-event": "push"}, push) == "main"
+    assert changed_branch({"x-gitlab-event": "Push Hook"}, push) == "main"
+    assert changed_branch(form, b"payload=" + quote(push).encode()) == "main"
+    assert changed_branch({"x-github-event": "ping"}, b"{}") is None
+    assert changed_branch({"x-github-event": "push"}, b'{"ref":"refs/tags/v1"}') is None
+    assert changed_branch({}, b"\xff") == ""

@@ -1,0 +1,64 @@
+"""Which image a deploy chooses."""
+
+import pytest
+
+from node.runtime.docker.response_parser import read_image
+from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict, compare
+from orca.model.image_pin import ImagePin
+from orca.model.image_reference import parse_reference
+from orca.model.spec import ImageOrigin
+
+
+def pin(content, node="n1", digest="", **origin):
+    return ImagePin(digest=digest or f"content:{content}", origin=ImageOrigin(fingerprint=content, node=node, **origin))
+
+
+@pytest.mark.parametrize(
+    ("found", "evidence", "since_ms", "verdict"),
+    [
+        (pin("b", "n2"), Evidence.USER_TAG, 200, Verdict.SAME),
+        (pin("b", digest="sha256:1"), Evidence.REGISTRY, 0, Verdict.SAME),
+        (pin("c", "n2", source="s"), Evidence.BUILD, 200, Verdict.REBUILT),
+        (pin("c", source="s", bases={"python": "new"}), Evidence.BUILD, 200, Verdict.NEWER),
+        (pin("a", "n2", source="reverted"), Evidence.BUILD, 0, Verdict.NEWER),
+        (pin("a"), Evidence.USER_TAG, 0, Verdict.NEWER),
+        (pin("c", "n2"), Evidence.USER_TAG, 200, Verdict.NEWER),
+        (pin("c", "n2"), Evidence.USER_TAG, 50, Verdict.OUTDATED),
+        (pin("c", "n2"), Evidence.MOVED_TAG, 50, Verdict.NEWER),
+        (pin("c", "n2"), Evidence.OWN_TAG, 50, Verdict.OUTDATED),
+        (pin("a"), Evidence.OWN_TAG, 200, Verdict.OUTDATED),
+        (pin("c", "n2"), Evidence.OWN_TAG, 200, Verdict.NEWER),
+    ],
+)
+def test_only_a_newer_image_replaces_a_pin(found, evidence, since_ms, verdict):
+    previous = Previous(pin=pin("b", source="s"), since_ms=100, history=frozenset("ab"))
+    assert compare(previous, Candidate(pin=found, evidence=evidence, since_ms=since_ms)) is verdict
+
+
+def test_manifest_list_that_changed_for_another_platform_is_newer():
+    found = Candidate(pin=pin("a", digest="sha256:2"), evidence=Evidence.REGISTRY)
+    assert compare(Previous(pin=pin("a", digest="sha256:1")), found) is Verdict.NEWER
+
+
+def test_fingerprint_ignores_what_differs_between_image_stores():
+    def inspected(image_id, layer="sha256:1", **config):
+        reply = {"Id": image_id, "Os": "linux", "Architecture": "amd64", "RootFS": {"Layers": [layer]}}
+        return read_image(reply | {"Config": {"Cmd": ["sh"], **config}}).fingerprint
+
+    classic = inspected("config", Hostname="", Image="sha256:9", User="", Labels=None, Tty=False, OnBuild=[])
+    assert classic == inspected("manifest", ArgsEscaped=True)
+    assert classic not in (inspected("config", "sha256:2"), inspected("config", Env=["A=1"]))
+
+
+@pytest.mark.parametrize(
+    ("image", "registry", "name"),
+    [
+        ("nginx", "docker.io", "nginx:latest"),
+        ("docker.io/library/nginx:1", "docker.io", "nginx:1"),
+        ("acme/web:2@sha256:ab", "docker.io", "acme/web@sha256:ab"),
+        ("localhost/web", "localhost", "localhost/web:latest"),
+        ("host:5000/a/b", "host:5000", "host:5000/a/b:latest"),
+    ],
+)
+def test_names_are_read_as_docker_reads_them(image, registry, name):
+    assert (parse_reference(image).registry, parse_reference(image).name) == (registry, name)

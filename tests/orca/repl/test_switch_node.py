@@ -1,0 +1,38 @@
+"""Who is taken for another node, and what is said when nobody is."""
+
+import pytest
+
+from orca.errors import NodeUnreachableError, OrcaError, UnauthorizedError
+from orca.repl.cluster_cache import ClusterCache
+from orca.repl.switch_node import REMOTE_ACCESS_HINT, find_replacement
+
+LOCAL, FAR = "http://127.0.0.1:6880", "https://10.0.0.2:6880"
+
+
+@pytest.mark.parametrize(
+    ("api", "answer", "said"),
+    [
+        (LOCAL, ClusterCache(cluster="c", node="n1"), "n2 listens only on loopback; on this host, n1 responds"),
+        (LOCAL, NodeUnreachableError("nobody answers"), "n2 listens only on loopback; on this host, nobody"),
+        (FAR, ClusterCache(cluster="other", node="n2"), "n2: another cluster responds"),
+        (FAR, UnauthorizedError("a token is needed"), f"n2 at {FAR}: a token is needed"),
+    ],
+)
+def test_why_nobody_takes_over_is_said(api: str, answer: ClusterCache | OrcaError, said: str) -> None:
+    def ask(_: str) -> ClusterCache:
+        if isinstance(answer, OrcaError):
+            raise answer
+        return answer
+
+    with pytest.raises(NodeUnreachableError, match=said) as raised:
+        find_replacement(ClusterCache(cluster="c", node="n1", apis={"n1": LOCAL, "n2": api}), ask)
+    assert raised.value.hint == REMOTE_ACCESS_HINT
+
+
+def test_the_first_that_answers_as_itself_takes_over_and_a_lone_node_has_no_successor() -> None:
+    third = ClusterCache(cluster="c", node="n3")
+    assert find_replacement(ClusterCache(cluster="c", node="n1", apis={"n2": LOCAL, "n3": FAR}), lambda _: third) == (
+        FAR,
+        third,
+    )
+    assert find_replacement(ClusterCache(cluster="c", node="n1", apis={"n1": LOCAL}), lambda _: third) is None

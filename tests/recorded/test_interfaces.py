@@ -1,0 +1,91 @@
+"""The API names and Python exports of release 0.1.0 still exist."""
+
+import importlib
+import importlib.util
+import inspect
+import json
+import subprocess
+import sys
+from functools import reduce
+from pathlib import Path
+
+import pytest
+
+from node.api.openapi import make_document
+from orca import compat
+from tests.node.api.endpoints import ROUTES
+
+HERE = Path(__file__).parent
+API = json.loads((HERE / "api" / "0.1.0.json").read_text())
+EXPORTS = json.loads((HERE / "exports" / "0.1.0.json").read_text())
+MODULES = (HERE / "exports" / "0.1.0-modules.txt").read_text().split()
+
+
+def test_every_released_operation_keeps_its_id_parameters_and_statuses():
+    paths = make_document(ROUTES)["paths"]
+    for key, released in API["operations"].items():
+        method, path = key.split()
+        operation = paths[path][method.lower()]
+        assert operation["operationId"] == released["id"]
+        assert {one["name"] for one in operation.get("parameters", ())} >= set(released["parameters"]), key
+        assert set(operation["responses"]) >= set(released["statuses"]), key
+
+
+def test_every_released_schema_keeps_its_name_and_fields():
+    schemas = make_document(ROUTES)["components"]["schemas"]
+    for name, fields in API["schemas"].items():
+        assert set(schemas[name].get("properties") or schemas[name].get("enum") or ()) >= set(fields), name
+
+
+@pytest.mark.parametrize("package", EXPORTS)
+def test_a_released_package_exports_the_same_names_and_arguments(package):
+    module = importlib.import_module(package)
+    for name, arguments in EXPORTS[package].items():
+        found = reduce(getattr, name.split("."), module)
+        if arguments:
+            present = [one for one in inspect.signature(found).parameters if one in arguments]
+            assert present == arguments, name
+
+
+@pytest.mark.parametrize("package", ["consensus.feed", "consensus.state.commands", "node.acme", "node.secrets"])
+def test_a_star_import_gives_the_released_names(package):
+    starred = {}
+    exec(f"from {package} import *", starred)
+    assert set(starred) >= {name for name in EXPORTS[package] if "." not in name}
+
+
+def test_an_old_path_gives_the_same_objects_as_the_new_one():
+    from node.api.failure import known_error
+    from node.certificates import Certificates
+    from node.names import naming
+    from node.secrets.vault import Vault
+
+    assert Certificates is sys.modules["node.ingress.certificates"].Certificates
+    assert Vault.__module__ == "node.cluster.secrets.encryption_interface"
+    assert naming.ZONE == "orca.internal"
+    assert known_error.__module__ == "node.api.error_responses"
+
+
+def test_every_path_in_the_table_was_released_and_leads_to_a_module():
+    moved = [name for name in MODULES if compat.current_path(name) != name]
+    assert len(moved) > 300
+    listed = {f"{package}.{name}" for package, names in compat._load()["modules"].items() for name in names}
+    assert listed <= set(MODULES)
+    assert not [name for name in listed if importlib.util.find_spec(compat.current_path(name)) is None]
+
+
+@pytest.mark.parametrize("name", ["node.no_such", "node.names.no_such", "node.names.dns_codec.x", "orca.cli.no_such"])
+def test_an_unknown_module_is_not_found(name):
+    with pytest.raises(ModuleNotFoundError):
+        importlib.import_module(name)
+
+
+@pytest.mark.parametrize("name", ["node.llama.child", "node.notices.child", "orca.cli.pushed"])
+def test_a_daemon_of_the_release_can_still_start_its_child_processes(name):
+    def run(module):
+        done = subprocess.run([sys.executable, "-m", module], input=b"", capture_output=True, timeout=60, check=False)
+        return done.returncode, done.stdout, done.stderr.splitlines()[-1:]
+
+    old = run(name)
+    assert b"No module named" not in b"".join(old[2])
+    assert old == run(compat.current_path(name))
