@@ -22,7 +22,7 @@ from orca.model.connectivity import (
     options_of,
     replica_names,
 )
-from orca.model.ids import NodeId, ServiceId
+from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.job_derivation import is_run
 
 _RUNNING: Final = frozenset({Phase.RUNNING, Phase.STOPPING})
@@ -120,6 +120,7 @@ class SnapshotBuilder:
     ) -> tuple[Replica, ...]:
         """Return the running replicas. In a start-first update, the old one is first until the new one is ready."""
         ranked = []
+        backends = [one.allocation for one in self._directory.local_backends(record)]
         for one in self._state().allocation_table.of_service(record.id).values():
             status, before = self._observed.statuses.get(one.id), known.get(one.id)
             is_stopping = one.desired is not DesiredStatus.RUNNING
@@ -130,7 +131,7 @@ class SnapshotBuilder:
                 if before is not None:
                     ranked.append(((one.slot, is_stopping, False, 0), replace(before, is_stopping=is_stopping)))
                 continue
-            container = self._container(record, one, attachments()) if one.node == self._own else None
+            container = self._container(record, one, attachments(), backends) if one.node == self._own else None
             if status.phase in _RUNNING or (status.phase is Phase.STARTING and container and container.by_network):
                 replica = Replica(
                     allocation=one.id,
@@ -142,7 +143,9 @@ class SnapshotBuilder:
                 ranked.append(((one.slot, is_stopping, not status.is_ready, -one.created_at_ms), replica))
         return tuple(replica for _, replica in sorted(ranked, key=lambda pair: pair[0]))
 
-    def _container(self, record: ServiceRecord, allocation: Allocation, attachments: Attachments) -> Container | None:
+    def _container(
+        self, record: ServiceRecord, allocation: Allocation, attachments: Attachments, backends: list[AllocationId]
+    ) -> Container | None:
         if allocation.id not in attachments:
             return None
         spec, own = record.spec, attachments[allocation.id]
@@ -151,5 +154,5 @@ class SnapshotBuilder:
             addresses=tuple(one.address for one in own),
             by_network={network: address for network, address in found.items() if address},
             namespace=own[0].namespace,
-            is_only_backend=[one.allocation for one in self._directory.local_backends(record)] == [allocation.id],
+            is_only_backend=backends == [allocation.id],
         )
