@@ -178,7 +178,7 @@ def test_the_healthcheck_of_an_image_gates_dependents(node):
     assert unhealthy & {"image/db", "image/tuned"} == {"image/tuned"}
 
     started = node.started_at(service="image/off")
-    services["off"]["healthcheck"] = {"interval": "200ms"}
+    services["off"]["healthcheck"] = {"interval": "200ms", "retries": 2}
     deploy(node, "image", **services)
     wait_for(node, "image/off", health="unhealthy")
     assert node.started_at(service="image/off") == started
