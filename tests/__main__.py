@@ -44,6 +44,7 @@ NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_BED_ROUNDS": "5",
     "ORCA_FIRST_TRANSPORTS": "wireguard vxlan",
     "ORCA_DATABASE_UPDATES": "20",
+    "ORCA_PROJECTS": "250",
 }
 """How long the tests are by night that are short by day: the variable that each reads, and its full length."""
 NIGHTLY_TEST_S: Final = 4 * 3600

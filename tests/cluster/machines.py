@@ -144,7 +144,7 @@ def _is_mounted(process: int) -> bool:
 
 
 @contextlib.contextmanager
-def machines(count: int) -> Iterator[tuple[Sequence[Machine], Host]]:
+def machines(count: int, engine_options: tuple[str, ...] = ()) -> Iterator[tuple[Sequence[Machine], Host]]:
     """`count` computers with their engines up, and one more place without anything, to ask them from."""
     with (
         hosts(count + 1) as places,
@@ -156,7 +156,7 @@ def machines(count: int) -> Iterator[tuple[Sequence[Machine], Host]]:
                 directory = Path(made) / f"n{number}"
                 directory.mkdir()
                 env = {"DOCKER_HOST": f"unix://{directory}/docker.sock"}
-                found.append(Machine(host, directory, f"n{number}", env=env))
+                found.append(Machine(host, directory, f"n{number}", env=env, engine_options=engine_options))
                 found[-1].boot()
             for one in found:
                 one.wait_engine()

@@ -91,6 +91,23 @@ def host_resolver(hosts):
             process.kill()
 
 
+def test_an_ingress_on_udp_port_53_works_beside_service_discovery(hosts, host, client):
+    more = 'ports = ["53/udp"]\n[service.ingress]\nudp = [53]\n[service.placement]\nnode = "n1"'
+    deploy(host, worker("authority", "sleep 999", more=more))
+    query = "import dnslib, sys; print(dnslib.DNSRecord.question('own.test').send(sys.argv[1], timeout=30))"
+    with Client(host, "authority").open(socket.SOCK_DGRAM) as server, ThreadPoolExecutor(1) as thread:
+        server.bind(("", 53))
+        for entry, outsider in (hosts, reversed(hosts)):
+            until(lambda entry=entry: entry.host.run("ss", "-Hlnu", "sport = 53"), "the ingress has port 53")
+            asked = thread.submit(outsider.host.run, sys.executable, "-c", query, entry.host.address)
+            packet, peer = server.recvfrom(512)
+            server.sendto(packet[:2] + b"from the replica", peer)
+            assert "from the replica" in asked.result()
+    assert client.resolve("near").startswith("198.18.")
+    host.orca("rm", "--yes", "authority").good()
+    until(lambda: not host.host.run("ss", "-Hlnu", "sport = 53"), "the ingress has released port 53")
+
+
 @pytest.mark.usefixtures("host_resolver")
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM], ids=["killed", "stopped"])
 def test_no_query_fails_while_the_daemon_is_down_or_starting(host, client, number):
