@@ -5,7 +5,7 @@ where there is one. A failed stage does not stop the next. The last line is a su
 pytest's form, in which every stage without tests of its own counts as one test. Exit code
 0 only when nothing failed and at least one test ran.
 
-`--nightly` gives every test whose length is a matter of patience its full length (`NIGHTLY`).
+`--nightly` adds the tests marked `nightly`, and runs the long ones at full length (`NIGHTLY`).
 """
 
 import argparse
@@ -24,7 +24,7 @@ from typing import Final
 from tests import constraints
 
 ROOT = Path(__file__).resolve().parent.parent
-FAST = "not integration and not docker and not slow"
+FAST = "not nightly and not integration and not docker and not slow"
 SHARED_OUT = ("-n", "3", "--dist", "loadfile", "--no-loadscope-reorder")
 """Three processes, each with whole files, in their order: those that mostly wait for real time come first."""
 NIGHTLY: Final[Mapping[str, str]] = {
@@ -129,6 +129,8 @@ def test_stage(options: Options, report: Path) -> Stage:
     if options.fast:
         command += ["-m", FAST]
         kind = "unit and contract tests, without the slow ones and those that need sockets, disks or engines"
+    elif not options.nightly:
+        command += ["-m", "not nightly"]
     if options.nightly:
         command += ["-o", f"faulthandler_timeout={NIGHTLY_TEST_S}"]
         kind += ", each in its full length"

@@ -154,6 +154,12 @@ def test_the_nightly_run_gives_every_long_test_its_full_length_unless_told_other
     assert f"faulthandler_timeout={runner.NIGHTLY_TEST_S}" in runner.test_stage(Options(nightly=True), tmp_path).command
 
 
+def test_only_the_nightly_run_selects_the_tests_marked_nightly(tmp_path: Path) -> None:
+    for options in (Options(), Options(fast=True), Options(nightly=True)):
+        command = " ".join(runner.test_stage(options, tmp_path).command)
+        assert ("not nightly" in command) is not options.nightly
+
+
 def test_the_nightly_run_knows_every_length_that_a_test_reads() -> None:
     text = "".join(path.read_text() for folder in ("tests", "simulations") for path in (ROOT / folder).rglob("*.py"))
     read = set(re.findall(r'environ\.get\("(ORCA_[A-Z_]+)", (?:"\d|"wireguard|SEEDS_DEFAULT)', text))

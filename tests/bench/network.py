@@ -21,7 +21,7 @@ from tests.acceptance.image_layers import image_layers
 from tests.acceptance.releases import export_working_tree
 from tests.acceptance.test_cluster_network import CLIENT, Client, deploy, on
 
-ROUNDS, SECONDS = 3, 3
+ROUNDS, SECONDS = 3, 5
 CONNECTIONS, PROCESSES = 20_000, 4
 GOAL_TUNNEL, GOAL_PUBLISHED, GOAL_INGRESS, GOAL_CPU = 0.9, 0.75, 0.8, 0.02
 NGINX = "echo 'daemon off; events {} http { access_log off; server { return 200 ok; } }' > /c; exec nginx -c /c"
@@ -69,7 +69,7 @@ def pgbench(run, host):
 
 
 def redis(run, host):
-    output = run("redis-benchmark", "-h", host, "-t", "get", "-n", "60000", "--csv")
+    output = run("redis-benchmark", "-h", host, "-t", "get", "-n", "150000", "--csv")
     return float(output.splitlines()[-1].split(",")[1].strip('"'))
 
 

@@ -39,15 +39,20 @@ def pause(seconds: float) -> None:
 
 
 def until(look: Callable[[], T | None], what: str, timeout_s: float = PATIENCE_S) -> T:
-    """What `look` gives as soon as it gives anything true."""
-    deadline = time.monotonic() + timeout_s
+    """Poll `look` and return its first true result.
+
+    A look that starts a process is repeated less often as the wait grows, to leave the CPU to what is awaited.
+    """
+    began = time.monotonic()
     while True:
+        looked_at = time.monotonic()
         found = look()
         if found:
             return found
-        if time.monotonic() >= deadline:
+        now = time.monotonic()
+        if now >= began + timeout_s:
             raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}")
-        pause(0.05)
+        pause(max(0.05, min(4 * (now - looked_at), (now - began) / 8, 1.0)))
 
 
 @dataclass(frozen=True)

@@ -1,9 +1,11 @@
-"""The engine stops, hangs and comes back under a running node."""
+"""The engine stops, hangs and comes back under a running node.
+
+It stays down until the checks are over, so a request that waits for it fails them. How fast an outage is detected is
+tested in virtual time, with the engine watch.
+"""
 
 import json
-import os
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,12 +17,6 @@ from tests.integration.node import Node, running_node, until
 from tests.integration.services import HELLO_WAT, module, worker
 from tests.integration.traffic import constant_requests
 from tests.node.runtime.test_docker_engine import OwnEngine, needs_own_engine, own_engine
-
-DETECTION_S = 6.0
-"""The promised 5 s, and one for our own looking and for processes to be scheduled."""
-
-LOAD_FACTOR_MAX = 2.0
-"""A computer on which more is runnable than it has cores gets so many times as long, in proportion, twice at most."""
 
 pytestmark = [pytest.mark.docker, needs_own_engine]
 
@@ -42,17 +38,8 @@ def node_of(engine: OwnEngine) -> Iterator[Node]:
         yield node
 
 
-def patience_s() -> float:
-    """How long detection may take now."""
-    runnable = os.getloadavg()[0] / (os.cpu_count() or 1)
-    return DETECTION_S * min(max(runnable, 1.0), LOAD_FACTOR_MAX)
-
-
-def assert_found_out(node: Node, began: float) -> None:
-    """Wait until the node knows that its engine is away, and assert how long after `began` that was."""
+def wait_unavailable(node: Node) -> None:
     until(lambda: not docker_of(node)["is_available"], "status says that Docker is away")
-    took_s = time.monotonic() - began
-    assert took_s <= patience_s(), f"it took {took_s:.1f} s, with a load of {os.getloadavg()[0]}"
 
 
 def docker_of(node: Node) -> Any:
@@ -64,9 +51,7 @@ def docker_of(node: Node) -> Any:
 
 def assert_others_go_on(node: Node) -> None:
     for path in ("status", "services", "allocations", "node"):
-        began = time.monotonic()
         assert node.get(f"/v1/{path}").status == 200
-        assert time.monotonic() - began < 2
     assert node.through_proxy("/hello").text == "module\n"
 
 
@@ -81,7 +66,6 @@ def assert_new_work_is_refused(node: Node, name: str) -> None:
 
 def assert_refused_at_once(node: Node) -> None:
     """What needs the engine says that it is away, and keeps nobody waiting for it."""
-    began = time.monotonic()
     refused = node.cli("--json", "exec", "steady.1", "--", "true")
     assert refused.code == 5, str(refused)
     assert json.loads(refused.err)["error"]["code"] == "runtime_unavailable"
@@ -91,7 +75,6 @@ def assert_refused_at_once(node: Node) -> None:
     assert "not available" in stats["problem"]
     node.cli("deploy", "-d", "-", stdin=worker("waits", "sleep 1000").encode()).good()
     node.cli("rm", "-d", "-y", "waits").good()
-    assert time.monotonic() - began < 2 * patience_s()
 
 
 def runs(node: Node, engine: OwnEngine) -> dict[str, str]:
@@ -105,7 +88,7 @@ def test_stopped_engine_is_said_and_comes_back(engine: OwnEngine, node_of: Node)
     node, url = node_of, f"unix://{engine.socket}"
     with constant_requests(node, "/hello") as answers:
         engine.stop()
-        assert_found_out(node, time.monotonic())
+        wait_unavailable(node)
     assert set(answers) == {"module"}
     assert docker_of(node)["reason"]
     assert "docker" in node.cli("status").good().out.lower()
@@ -130,7 +113,7 @@ def test_hung_engine_is_found_out_and_blocks_nobody(engine: OwnEngine, node_of: 
     with constant_requests(node, "/hello") as answers:
         engine.freeze()
         try:
-            assert_found_out(node, time.monotonic())
+            wait_unavailable(node)
             assert "within" in docker_of(node)["reason"]
             assert_others_go_on(node)
             assert_refused_at_once(node)

@@ -11,6 +11,7 @@ from tests.integration.event_stream import EventStream, following
 from tests.integration.node import Node, pause, running_node, until
 from tests.integration.services import HELLO_WAT, module
 
+pytestmark = pytest.mark.nightly
 EVENTS = 10_000
 COPIES = 50
 WARM_EVENTS = 2_000

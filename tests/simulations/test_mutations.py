@@ -38,6 +38,8 @@ FAST = {
     "ForgetsTheLost": 2,
     "SpreadsForEver": 2,
     "NeverReconciles": 2,
+}
+WHOLE_NODES = {
     "StopsOldFirst": 2,
     "LeavesTheLost": 2,
     "FillsOneNode": 2,
@@ -57,10 +59,10 @@ FIRST = {"TruncatesWithoutConflict": 40, "TakesNothingBack": 71}
 
 def catch(name: str) -> Catch:
     mutation = next(one for one in MUTATIONS if one.name == name)
-    return hunt(mutation, FAST[name], FIRST.get(name, 1))
+    return hunt(mutation, (FAST | WHOLE_NODES)[name], FIRST.get(name, 1))
 
 
-@pytest.mark.parametrize("name", FAST)
+@pytest.mark.parametrize("name", [*FAST, *(pytest.param(name, marks=pytest.mark.nightly) for name in WHOLE_NODES)])
 def test_a_planted_bug_is_found_within_few_seeds(name: str) -> None:
     found = catch(name)
     assert found.seed is not None, (

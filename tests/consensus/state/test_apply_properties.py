@@ -1,5 +1,6 @@
 """apply is total and deterministic, whatever comes: also plans that no scheduler would make."""
 
+import functools
 import hashlib
 import os
 import subprocess
@@ -121,6 +122,7 @@ def test_every_request_that_comes_again_gets_its_first_answer_and_changes_nothin
     assert encode_snapshot(state) == before
 
 
+@functools.cache
 def draw_many() -> list[list[Command]]:
     """The same command sequences in every process."""
     found: list[list[Command]] = []
