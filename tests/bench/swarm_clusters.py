@@ -261,7 +261,7 @@ class OrcaCluster:
 
     def accepts(self, number: int) -> bool:
         """Try a deploy with a fixed request id."""
-        source = ContainerImage(image="none:1", pull=PullPolicy.NEVER)
+        source = ContainerImage(image=WEB_IMAGE, pull=PullPolicy.NEVER)
         spec = ServiceSpec(name=ServiceName(f"next-{number}"), source=source, replicas=0)
         request = msgspec.to_builtins(DeployRequest(specs=(spec,))) | {"request_id": f"next-{number}"}
         for one in alive(self._machines):
@@ -381,7 +381,7 @@ class SwarmCluster:
         """Try to create a service with a fixed name. A name conflict means an earlier attempt was accepted."""
         body = {
             "Name": f"next-{number}",
-            "TaskTemplate": {"ContainerSpec": {"Image": "none:1"}},
+            "TaskTemplate": {"ContainerSpec": {"Image": WEB_IMAGE}},
             "Mode": {"Replicated": {"Replicas": 0}},
         }
         for one in alive(self._machines):

@@ -105,17 +105,22 @@ class ImagePeers:
         self._downloads: dict[str, trio.Event] = {}
 
     async def ask(self, nodes: Iterable[NodeId], question: ImageRequest) -> list[Candidate]:
-        """Query `nodes` concurrently, this one included, and return the matches. Errors and timeouts are ignored."""
+        """Query `nodes` concurrently, this one included, and return the matches. Errors and timeouts are ignored.
+
+        One match settles a `FindImage`, so it does not wait for a host that has just died.
+        """
         found: dict[NodeId, Candidate | None] = {}
 
         async def ask_one(node: NodeId) -> None:
             with trio.move_on_after(RESPONSE_S), suppress(OrcaError):
                 if node == self.node:
                     found[node] = await self._respond(question)
-                    return
-                async with self._mesh.connect(node, Purpose.PINNED_IMAGE) as frames:
-                    await frames.send((msgspec.msgpack.encode(question),))
-                    found[node] = read_response(await frames.receive(), node).found
+                else:
+                    async with self._mesh.connect(node, Purpose.PINNED_IMAGE) as frames:
+                        await frames.send((msgspec.msgpack.encode(question),))
+                        found[node] = read_response(await frames.receive(), node).found
+            if isinstance(question, FindImage) and found.get(node) is not None:
+                nursery.cancel_scope.cancel()
 
         async with trio.open_nursery() as nursery:
             for node in nodes:
