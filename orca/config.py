@@ -604,9 +604,22 @@ def decode_config(text: bytes, *, filename: str) -> NodeConfig:
     except (*UNREADABLE, ValueError) as error:
         # Name the table as the file spells it.
         message = re.sub(r"^ai\.summary|(?<=`\$\.)ai\.prose", f"ai.{table}", str(error))
-        known = ", ".join(NodeConfig.__struct_fields__)
-        problem = Problem(message=message, file=filename, allowed=f"the keys {known}")
+        problem = Problem(message=message, file=filename, allowed=_allowed(str(error)))
         raise InvalidConfigError(f"invalid configuration in {filename}: {message}", problems=(problem,)) from error
+
+
+def _allowed(message: str) -> str:
+    """Return the choices of the key that a decoding error names, or else the keys of its table."""
+    path = re.search(r" - at `\$\.([^`]*)`$", message)
+    table: type[msgspec.Struct] = NodeConfig
+    for key in path[1].split(".") if path else ():
+        kind = next((one.type for one in msgspec.structs.fields(table) if one.encode_name == key), None)
+        if isinstance(kind, type) and issubclass(kind, enum.Enum):
+            return ", ".join(f'"{one.value}"' for one in kind)
+        if not (isinstance(kind, type) and issubclass(kind, msgspec.Struct)):
+            break
+        table = kind
+    return f"the keys {', '.join(table.__struct_encode_fields__)}"
 
 
 if not TYPE_CHECKING:
