@@ -114,9 +114,9 @@ def static_stages() -> tuple[Stage, ...]:
     lint_imports = str(Path(python).parent / "lint-imports")
     return (
         Stage("format", "ruff format: is every file formatted?", (python, "-m", "ruff", "format", "--check", "."),
-              "mend with: python -m ruff format ."),
+              "fix with: python -m ruff format ."),
         Stage("lint", "ruff check: house rules that a linter knows", (python, "-m", "ruff", "check", "--quiet", "."),
-              "some of it mends itself with: python -m ruff check --fix ."),
+              "some of it is fixed by: python -m ruff check --fix ."),
         Stage("types", "mypy --strict: the source packages", (python, "-m", "mypy")),
         Stage("imports", "import-linter: who may import whom", (lint_imports, "--no-logo")),
     )  # fmt: skip

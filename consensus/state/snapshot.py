@@ -94,8 +94,8 @@ def decode_snapshot(snapshot: bytes) -> ClusterState:
         )
     written = snapshot[len(_MAGIC)]
     if written != _FORMAT:
-        mend = "update this node" if written > _FORMAT else "only pre-release versions wrote that format"
-        raise StoreCorruptError(f"the snapshot has format {written}, this release reads {_FORMAT}; {mend}")
+        remedy = "update this node" if written > _FORMAT else "only pre-release versions wrote that format"
+        raise StoreCorruptError(f"the snapshot has format {written}, this release reads {_FORMAT}; {remedy}")
     if hashlib.sha256(memoryview(snapshot)[_SCHEMA_AT:]).digest() != snapshot[_HASH_AT:_SCHEMA_AT]:
         raise StoreCorruptError(f"the snapshot's checksum does not match its content; {_RECOVERY_HINT}")
     schema = int.from_bytes(snapshot[_SCHEMA_AT:_BODY_AT], "big")

@@ -68,11 +68,18 @@ def _annotate(
     return msgspec.structs.replace(alert, acknowledged=acknowledged, resolved_by=resolved, silence=longest)
 
 
-def _active_acknowledgement(deed: AlertActionRecord | None, alert: AlertView, now_ms: WallMs) -> AlertDeed | None:
-    if deed is None or (deed.ends_at_ms is not None and deed.ends_at_ms <= now_ms):
+def _active_acknowledgement(
+    action_record: AlertActionRecord | None, alert: AlertView, now_ms: WallMs
+) -> AlertDeed | None:
+    if action_record is None or (action_record.ends_at_ms is not None and action_record.ends_at_ms <= now_ms):
         return None
-    return _action_view(deed) if alert.since_ms <= deed.at_ms else None
+    return _action_view(action_record) if alert.since_ms <= action_record.at_ms else None
 
 
-def _action_view(deed: AlertActionRecord) -> AlertDeed:
-    return AlertDeed(by=deed.actor, at_ms=deed.at_ms, reason=deed.reason, ends_at_ms=deed.ends_at_ms)
+def _action_view(action_record: AlertActionRecord) -> AlertDeed:
+    return AlertDeed(
+        by=action_record.actor,
+        at_ms=action_record.at_ms,
+        reason=action_record.reason,
+        ends_at_ms=action_record.ends_at_ms,
+    )

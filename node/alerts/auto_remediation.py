@@ -68,13 +68,13 @@ class AutoRemediator:
     async def remediate_once(self) -> Remedy | None:
         """Apply at most one remedy that is due, and return it. Raises OrcaError if the change is rejected."""
         now_ms = self._clock.wall()
-        deeds = await self._audit.page(
+        audit_records = await self._audit.page(
             limit=AUDIT_RECORDS_MAX, before=None, since_ms=WallMs(max(0, now_ms - HOUR_MS)), actor=ACTOR, subject=None
         )
         alerts = tuple(
             one for one in (await self._queries.alerts(self._caller)).alerts if one.state is AlertState.FIRING
         )
-        for alert in candidates(alerts, deeds, self._config, now_ms):
+        for alert in candidates(alerts, audit_records, self._config, now_ms):
             remedy = allowed((await self._queries.remedies(self._caller, alert.id)).remedies, self._config)
             if remedy is None:
                 continue

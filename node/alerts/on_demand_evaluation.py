@@ -50,13 +50,13 @@ class AlertQueries:
         members = self.membership.members()
         names = {one.id: one.name for one in members if one.id is not None}
         present = frozenset(one.name for one in members)
-        desk, at_ms = self.admin, page.observation.at_ms
-        ended = resolutions(desk.marks)
+        alert_admin, at_ms = self.admin, page.observation.at_ms
+        ended = resolutions(alert_admin.marks)
         # In a thread: 1,000 events from hundreds of services would block the event loop for too long.
         found = await trio.to_thread.run_sync(
             lambda: evaluate(merge_events((*page.standing, *page.events)), at_ms, names, present, ended)
         )
-        alerts = with_operator_actions(found, desk.marks, desk.silences(), at_ms)
+        alerts = with_operator_actions(found, alert_admin.marks, alert_admin.silences(), at_ms)
         # Channels are cluster-wide, so they are hidden from project-limited callers.
         told = {} if caller.projects else self.channels.notified_channels()
         return AlertsReply(

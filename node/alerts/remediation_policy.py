@@ -23,10 +23,10 @@ _ACKNOWLEDGE_ACTION: Final = "acknowledge_alerts"
 
 
 def candidates(
-    alerts: Iterable[AlertView], deeds: Sequence[AuditView], config: AutoRemediateSection, now_ms: WallMs
+    alerts: Iterable[AlertView], audit_records: Sequence[AuditView], config: AutoRemediateSection, now_ms: WallMs
 ) -> tuple[AlertView, ...]:
-    """Return the alerts eligible now, worst and oldest first. `deeds` are the recent audit records of `ACTOR`."""
-    done = [one for one in deeds if one.action != _ACKNOWLEDGE_ACTION and one.at_ms > now_ms - HOUR_MS]
+    """Return the alerts eligible now, worst and oldest first. `audit_records` are the recent ones of `ACTOR`."""
+    done = [one for one in audit_records if one.action != _ACKNOWLEDGE_ACTION and one.at_ms > now_ms - HOUR_MS]
     if len(done) >= config.per_hour:
         return ()
     touched = {one.subject for one in done}

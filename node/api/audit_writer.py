@@ -65,20 +65,20 @@ class RejectionAggregator:
         self._others = 0
         self._others_since: Instant | None = None
 
-    def add(self, deed: AuditedAction, now: Instant) -> AuditedAction | None:
+    def add(self, audited: AuditedAction, now: Instant) -> AuditedAction | None:
         """Return the entry to record now, or None if the rejection was aggregated."""
-        place = deed.author.origin.rpartition(":")[0] or deed.author.origin  # without the port
-        kind = _Kind(actor=deed.author.actor, place=place, action=deed.action, result=deed.result)
+        place = audited.author.origin.rpartition(":")[0] or audited.author.origin  # without the port
+        kind = _Kind(actor=audited.author.actor, place=place, action=audited.action, result=audited.result)
         window = self._windows.get(kind)
         if window is None and len(self._windows) >= KINDS_MAX:
-            self._others += deed.count
+            self._others += audited.count
             self._others_since = self._others_since if self._others_since is not None else now
             return None
         if window is None:
             self._windows[kind] = _Window(now)
-            return deed
+            return audited
         before = 0 if window.pending is None else window.pending.count
-        window.pending = msgspec.structs.replace(deed, count=before + deed.count)
+        window.pending = msgspec.structs.replace(audited, count=before + audited.count)
         return None
 
     def collect(self, now: Instant) -> list[AuditedAction]:
@@ -128,7 +128,7 @@ class AuditTrail:
         if told is not None:
             self._put(told)
 
-    def _put(self, deed: AuditedAction) -> None:
+    def _put(self, audited: AuditedAction) -> None:
         if len(self._waiting) >= WAITING_MAX:
             self.dropped += 1
             if self.dropped & (self.dropped - 1) == 0:  # at 1, 2, 4, 8, …
@@ -139,13 +139,13 @@ class AuditTrail:
         command = RecordAuditEvent(
             request_id=RequestId(self._ids.fresh()),
             at_ms=self._clock.wall(),
-            actor=deed.author.actor,
-            origin=deed.author.origin,
-            action=deed.action,
-            subject=deed.subject,
-            result=deed.result,
-            message=deed.message,
-            count=deed.count,
+            actor=audited.author.actor,
+            origin=audited.author.origin,
+            action=audited.action,
+            subject=audited.subject,
+            result=audited.result,
+            message=audited.message,
+            count=audited.count,
         )
         self._waiting.append(command)
         self._wake.set()
@@ -156,8 +156,8 @@ class AuditTrail:
             with trio.move_on_after(WINDOW_S / 4):
                 await self._wake.wait()
             self._wake = trio.Event()
-            for deed in self._ledger.collect(self._clock.now()):
-                self._put(deed)
+            for audited in self._ledger.collect(self._clock.now()):
+                self._put(audited)
             while self._waiting:
                 await self._submit(self._waiting[0])
 

@@ -65,36 +65,38 @@ class ClusterDrain:
 
     async def drain_all(self, allocation: AllocationId, timeout_s: float, also: tuple[AllocationId, ...] = ()) -> None:
         """Wait until every other live node has drained `allocation` and `also`, or has timed out."""
-        farewell = DrainRequest(allocation=allocation, timeout_s=timeout_s, after=self._intent.applied_index, also=also)
+        drain_request = DrainRequest(
+            allocation=allocation, timeout_s=timeout_s, after=self._intent.applied_index, also=also
+        )
         async with trio.open_nursery() as nursery:
             for node in self._others():
-                nursery.start_soon(self._request_drain, node, farewell)
+                nursery.start_soon(self._request_drain, node, drain_request)
 
-    async def _request_drain(self, node: NodeId, farewell: DrainRequest) -> None:
+    async def _request_drain(self, node: NodeId, drain_request: DrainRequest) -> None:
         reason = "timed out"
         with trio.move_on_after(UNROUTED_S) as scope:
             try:
                 async with self._mesh.connect(node, Purpose.FAREWELL) as frames:
-                    await frames.send((encode_drain_request(farewell),))
+                    await frames.send((encode_drain_request(drain_request),))
                     await frames.receive()
-                    scope.deadline += farewell.more_s
+                    scope.deadline += drain_request.more_s
                     await frames.receive()
                     return
             except OrcaError as error:
                 reason = error.message
-        _log.warning("peer did not confirm replica drain", peer=node, copy=farewell.allocation, reason=reason)
+        _log.warning("peer did not confirm replica drain", peer=node, copy=drain_request.allocation, reason=reason)
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Handle one peer's drain request. Raises PeerProtocolError if it is malformed."""
-        farewell = read_drain_request(await frames.receive(), peer)
+        drain_request = read_drain_request(await frames.receive(), peer)
         with trio.move_on_after(UNROUTED_S) as scope:
-            await self._intent.wait_applied(farewell.after)
-            for one in (farewell.allocation, *farewell.also):
+            await self._intent.wait_applied(drain_request.after)
+            for one in (drain_request.allocation, *drain_request.also):
                 await self._unrouted(one)
         if scope.cancelled_caught:
             return  # The peer has timed out too.
         await frames.send((UNROUTED,))
         async with trio.open_nursery() as nursery:
-            for one in (farewell.allocation, *farewell.also):
-                nursery.start_soon(self._drained, one, farewell.allowed_s)
+            for one in (drain_request.allocation, *drain_request.also):
+                nursery.start_soon(self._drained, one, drain_request.allowed_s)
         await frames.send((DRAINED,))

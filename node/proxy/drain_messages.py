@@ -44,6 +44,6 @@ _encoder = msgspec.msgpack.Encoder()
 read_drain_request: Final = reader(msgspec.msgpack.Decoder(DrainRequest), "drain request")
 
 
-def encode_drain_request(farewell: DrainRequest) -> bytes:
+def encode_drain_request(drain_request: DrainRequest) -> bytes:
     """Encode the request as a frame payload."""
-    return _encoder.encode(farewell)
+    return _encoder.encode(drain_request)

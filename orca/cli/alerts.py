@@ -368,11 +368,11 @@ def _status_lines(alert: "AlertView") -> list[str]:
     from orca.cli.response_tables import clock_text
 
     lines = [f"includes {one}" for one in alert.stands_for]
-    for said, deed in (("acknowledged", alert.acknowledged), ("resolved", alert.resolved_by)):
-        if deed is not None:
-            until = "" if deed.ends_at_ms is None else f", until {clock_text(deed.ends_at_ms)}"
-            why = f": {deed.reason}" if deed.reason else ""
-            lines.append(f"{said} by {deed.by} at {clock_text(deed.at_ms)}{until}{why}")
+    for said, action in (("acknowledged", alert.acknowledged), ("resolved", alert.resolved_by)):
+        if action is not None:
+            until = "" if action.ends_at_ms is None else f", until {clock_text(action.ends_at_ms)}"
+            why = f": {action.reason}" if action.reason else ""
+            lines.append(f"{said} by {action.by} at {clock_text(action.at_ms)}{until}{why}")
     if alert.told:
         lines.append(f"notified: {', '.join(alert.told)}")
     if alert.silence is not None:

@@ -1,7 +1,7 @@
 """The engine stops, hangs and comes back under a running node.
 
-It stays down until the checks are over, so a request that waits for it fails them. How fast an outage is detected is
-tested in virtual time, with the engine watch.
+It stays down until the checks are over, so a request that waits for its return fails them. The time to detect an outage
+is tested in virtual time, with the engine watch.
 """
 
 import json
@@ -64,8 +64,8 @@ def assert_new_work_is_refused(node: Node, name: str) -> None:
     assert "docker" in told.lower(), blocked
 
 
-def assert_refused_at_once(node: Node) -> None:
-    """What needs the engine says that it is away, and keeps nobody waiting for it."""
+def assert_commands_return(node: Node) -> None:
+    """Commands that need the engine report it as unavailable, and the others complete."""
     refused = node.cli("--json", "exec", "steady.1", "--", "true")
     assert refused.code == 5, str(refused)
     assert json.loads(refused.err)["error"]["code"] == "runtime_unavailable"
@@ -116,7 +116,7 @@ def test_hung_engine_is_found_out_and_blocks_nobody(engine: OwnEngine, node_of: 
             wait_unavailable(node)
             assert "within" in docker_of(node)["reason"]
             assert_others_go_on(node)
-            assert_refused_at_once(node)
+            assert_commands_return(node)
             node.cli("scale", "hello=2").good()
             assert [one["phase"] for one in node.copies("default/steady")] == ["running", "running"]
         finally:

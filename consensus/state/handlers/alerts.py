@@ -109,19 +109,19 @@ def _acknowledge(state: ClusterState, command: AcknowledgeAlerts) -> None:
     _check_alerts(command.alerts, command.reason)
     if command.ends_at_ms is not None:
         _check_end("the acknowledgement", command.ends_at_ms, command.at_ms)
-    deed = AlertActionRecord(
+    action_record = AlertActionRecord(
         at_ms=command.at_ms, actor=command.actor, reason=command.reason, ends_at_ms=command.ends_at_ms
     )
     for alert in command.alerts:
         before = state.alert_marks.get(alert, AlertMarkRecord(alert=alert))
-        _mark(state, msgspec.structs.replace(before, acknowledged=deed))
+        _mark(state, msgspec.structs.replace(before, acknowledged=action_record))
 
 
 def _resolve(state: ClusterState, command: ResolveAlerts) -> None:
     _check_alerts(command.alerts, command.reason)
-    deed = AlertActionRecord(at_ms=command.at_ms, actor=command.actor, reason=command.reason)
+    action_record = AlertActionRecord(at_ms=command.at_ms, actor=command.actor, reason=command.reason)
     for alert in command.alerts:
-        _mark(state, AlertMarkRecord(alert=alert, resolved=deed))  # clears the acknowledgement
+        _mark(state, AlertMarkRecord(alert=alert, resolved=action_record))  # clears the acknowledgement
 
 
 def _mark(state: ClusterState, mark: AlertMarkRecord) -> None:

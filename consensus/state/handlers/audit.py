@@ -83,19 +83,19 @@ def record_audit(state: ClusterState, index: LogIndex, command: Change | AdmitNo
     trim(state.audit, AUDIT_KEPT)
 
 
-def _record_audit_event(state: ClusterState, index: LogIndex, deed: RecordAuditEvent) -> None:
-    is_refusal = deed.result != "ok"
+def _record_audit_event(state: ClusterState, index: LogIndex, audited: RecordAuditEvent) -> None:
+    is_refusal = audited.result != "ok"
     table = state.refusals if is_refusal else state.audit
     table[index] = AuditRecord(
         index=index,
-        at_ms=deed.at_ms,
-        actor=_truncate(deed.actor),
-        origin=_truncate(deed.origin),
-        action=deed.action,
-        subject=_truncate(deed.subject),
-        result=deed.result,
-        message=_truncate(deed.message),
-        count=deed.count,
+        at_ms=audited.at_ms,
+        actor=_truncate(audited.actor),
+        origin=_truncate(audited.origin),
+        action=audited.action,
+        subject=_truncate(audited.subject),
+        result=audited.result,
+        message=_truncate(audited.message),
+        count=audited.count,
     )
     trim(table, REFUSALS_KEPT if is_refusal else AUDIT_KEPT)
 

@@ -63,10 +63,10 @@ def check_hash(what: str, content: bytes) -> None:
         )
 
 
-def check_capacity(what: str, present: int, most: int, mend: str) -> None:
+def check_capacity(what: str, present: int, most: int, remedy: str) -> None:
     """Reject an addition to a collection that is at its limit."""
     if present >= most:
-        raise CommandRejected("conflict", f"there are already {present} {what} and the limit is {most}; {mend}")
+        raise CommandRejected("conflict", f"there are already {present} {what} and the limit is {most}; {remedy}")
 
 
 def check_time(what: str, at_ms: int) -> None:

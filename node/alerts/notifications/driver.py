@@ -125,7 +125,7 @@ class Notifier:
         clock: Clock,
         rng: Rng,
         replica: RaftReplica,
-        desk: AlertService,
+        alert_service: AlertService,
         around: NotifierHost,
         *,
         changed: Wakeup,
@@ -134,7 +134,7 @@ class Notifier:
         self._clock = clock
         self._rng = rng
         self._replica = replica
-        self._alerts = desk
+        self._alerts = alert_service
         self._host = around
         self._changed = changed
         self._backoffs: dict[ChannelName, ChannelBackoff] = {}

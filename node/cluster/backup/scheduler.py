@@ -40,7 +40,7 @@ class BackupScheduler:
         section: BackupSection,
         replica: ReplicaDriver,
         data_keys: DataKeys,
-        desk: BackupManager,
+        backup_manager: BackupManager,
         open_volume: Callable[[MarkedVolume], AbstractAsyncContextManager[AsyncIterator[bytes]]],
         clock: Clock,
         record: Callable[[EventKind, str, Severity], None],
@@ -49,7 +49,7 @@ class BackupScheduler:
         self._destination = BackupDestination(section)
         self._replica = replica
         self._data_keys = data_keys
-        self._service = desk
+        self._service = backup_manager
         self._open_volume = open_volume
         self._clock = clock
         self._record = record

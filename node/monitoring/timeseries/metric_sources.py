@@ -84,7 +84,7 @@ class NodeMetrics:
 
     def __init__(
         self,
-        computer: HostMetrics,
+        host_metrics: HostMetrics,
         cluster: ClusterServices,
         overdue_s: Callable[[], float | None],
         recorder: EventRecorder,
@@ -93,7 +93,7 @@ class NodeMetrics:
         self._recorder = recorder
         self._clock = clock
         self._doubts = SuspicionFilter()
-        self._host = computer
+        self._host = host_metrics
         self._cluster = cluster
         self._backup_overdue_s = overdue_s
         self._turns = count()

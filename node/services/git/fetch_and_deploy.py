@@ -37,8 +37,8 @@ def check_source(address: str, branch: str) -> None:
 class RemoteBranch:
     """A branch on a git host. `name` is the local repository's name; `credentials` may be empty."""
 
-    def __init__(self, desk: PushReceiver, name: str, address: str, branch: str, credentials: str) -> None:
-        self._receiver = desk
+    def __init__(self, receiver: PushReceiver, name: str, address: str, branch: str, credentials: str) -> None:
+        self._receiver = receiver
         self._name = name
         self._address = address
         self._branch = branch

@@ -45,7 +45,7 @@ class WebhookListener:
         replica: Log,
         clock: Clock,
         ids: IdSource,
-        desk: PushReceiver,
+        receiver: PushReceiver,
         *,
         value: Callable[[SecretId], Awaitable[bytes]],
         record: Record,
@@ -53,7 +53,7 @@ class WebhookListener:
         self._replica = replica
         self._clock = clock
         self._ids = ids
-        self._receiver = desk
+        self._receiver = receiver
         self._value = value
         self._record = record
         self._deploys = trio.CapacityLimiter(DEPLOYS_MAX)

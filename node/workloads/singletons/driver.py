@@ -55,14 +55,14 @@ class Singletons:
         self,
         node: NodeId,
         clock: Callable[[], Instant],
-        desk: LeaseRpc,
+        rpc: LeaseRpc,
         deadlines: Deadlines,
         *,
         changed: Callable[[], None],
     ) -> None:
         self._node = node
         self._clock = clock
-        self.rpc = desk
+        self.rpc = rpc
         self._deadlines = deadlines
         self._changed = changed
         resumed = {name: Instant(at + KILL_MARGIN_S) for name, at in deadlines.load().items()}
