@@ -203,9 +203,17 @@ def _may_still_be_met(situation: SchedulingContext, record: ServiceRecord, need:
 
 def _describe_unhealthy(situation: SchedulingContext, record: ServiceRecord) -> str:
     waiting = [
-        f"{name} is {'not reported by its node' if status is None else (status.health or status.phase).value}"
-        + (f" ({status.reason})" if status is not None and status.reason else "")
+        f"{name} is {'not reported by its node' if status is None else _describe_status(status)}"
         for name, status in _new_allocations(situation, record)
         if status is None or not (status.is_ready or status.phase is Phase.COMPLETED)
     ]
     return "not healthy in time: " + ("; ".join(waiting) or "no replica could be placed")
+
+
+def _describe_status(status: AllocationStatus) -> str:
+    details = [status.reason] if status.reason else []
+    if status.phase is Phase.RUNNING and status.restarts and status.exit_code is not None:
+        # A restart clears the reason, so between two crashes nothing else points to them.
+        details.append(f"restarts: {status.restarts}, last exit code {status.exit_code}")
+    state = (status.health or status.phase).value
+    return f"{state} ({'; '.join(details)})" if details else state

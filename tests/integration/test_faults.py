@@ -117,7 +117,8 @@ def test_service_that_fails_has_its_phase_reason_and_exit_code(node: Node, faile
     assert re.fullmatch(pattern, copy["reason"]), copy["reason"]
     # It may live long enough to be ready.
     told = rf"{name}\.1 is \w+ \(({pattern})\)|(does not stay up|keeps crashing): ({pattern})"
-    assert re.search(told, failure["message"]), failure["message"]
+    between_crashes = rf"{name}\.1 is running \(restarts: \d+, last exit code {exit_code}\)"
+    assert re.search(f"{told}|{between_crashes}", failure["message"]), failure["message"]
     assert failure["serving"] is None
     assert (copy["restarts"] > 0) == (phase == "backoff")
 

@@ -247,6 +247,25 @@ def test_a_deploy_deadline_that_passes_fails_the_rollout_and_says_who_is_late() 
     assert world.record().rollout.message == "not healthy in time: web.2 is running"
 
 
+@pytest.mark.parametrize(
+    ("phase", "reason", "expected"),
+    [
+        (Phase.BACKOFF, "out of memory (exit code 137)", "web.1 is backoff (out of memory (exit code 137))"),
+        (Phase.STARTING, "out of memory (exit code 137)", "web.1 is starting (out of memory (exit code 137))"),
+        (Phase.RUNNING, "", "web.1 is running (restarts: 3, last exit code 137)"),
+        (Phase.RUNNING, "HTTP 503 from :80/", "web.1 is running (HTTP 503 from :80/; restarts: 3, last exit code 137)"),
+    ],
+)
+def test_a_deadline_names_the_crash_in_every_phase_of_a_crash_loop(phase, reason, expected) -> None:
+    world = World()
+    world.put(make_spec(replicas=1, deploy={"deadline_s": 10}, **PROBED))
+    world.think_all()
+    world.report(world.copies()[0].id, phase, reason=reason, restarts=3, exit_code=137)
+    world.at_ms += 10_000
+    world.think_all()
+    assert world.record().rollout.message == f"not healthy in time: {expected}"
+
+
 def test_time_in_which_nobody_led_is_not_held_against_a_rollout() -> None:
     world = World()
     world.put(make_spec(deploy={"deadline_s": 10}, **PROBED))
