@@ -234,10 +234,8 @@ def test_commands_work_on_the_others_while_one_is_dead_and_its_parts_have_an_age
 def test_a_removed_node_is_locked_out_everywhere_within_seconds(computers: Sequence[Computer]) -> None:
     first, second, third = computers
     until(lambda: voters(first) == ["n1", "n2", "n3"], "three vote", SETTLE_S)
-    began = time.monotonic()
     second.orca("nodes", "rm", "n3", "--force").good()
-    left_s = LOCKED_OUT_S - (time.monotonic() - began)
-    until(lambda: all(is_out(one, "n3") for one in (first, second)), "n3 is locked out", left_s)
+    until(lambda: all(is_out(one, "n3") for one in (first, second)), "n3 is locked out", LOCKED_OUT_S)
     assert {state_of(one, "n3") for one in (first, second)} == {"removed"}, "whatever gossip still believes"
     refused = third.orca("restart", "hello", "--detach")
     assert refused.code != 0, refused

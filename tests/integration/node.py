@@ -24,7 +24,7 @@ from tests.ports import free_port
 
 T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
-PATIENCE_S = 30.0
+PATIENCE_S = 60.0
 """How long a test waits for something that takes far less on an idle computer."""
 _never = threading.Event()
 

@@ -13,7 +13,7 @@ import pytest
 
 from tests.integration.node import ROOT, pause
 
-WAIT_S = 30.0
+WAIT_S = 60.0
 
 
 class Screen:

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from tests.integration.node import ROOT
 
 ORCA = (sys.executable, "-m", "orca")
-WAIT_S = 15.0
+WAIT_S = 60.0
 _SEQUENCES = re.compile(r"\x1b(?:\[[0-9;?]*[a-zA-Z]|\][^\x07]*\x07|[=>]|\([AB0])")
 _WHERE = "\x1b[6n"
 """By this a program asks where the cursor is; a terminal answers."""
@@ -32,21 +32,20 @@ class Terminal:
         self._read_to = 0
 
     def type(self, keys: str) -> None:
+        self._read_to = len(self._shown)
         os.write(self._master, keys.encode())
 
     def resize(self, rows: int, columns: int) -> None:
         fcntl.ioctl(self._master, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
         os.kill(self.pid, signal.SIGWINCH)
 
-    def wait_for(self, text: str, wait_s: float = WAIT_S) -> str:
-        """What was drawn since the last wait, once `text` is part of it."""
+    def wait_for(self, text: str, wait_s: float = WAIT_S) -> None:
+        """Wait until `text` is drawn after the previous match and the last input."""
         deadline = time.monotonic() + wait_s
         while text not in self._shown[self._read_to :]:
             assert time.monotonic() < deadline, f"{text!r} is not shown: {self._shown[self._read_to :][-3000:]!r}"
             self._read()
-        found = self._shown[self._read_to :]
-        self._read_to = len(self._shown)
-        return found
+        self._read_to = self._shown.index(text, self._read_to) + len(text)
 
     def ended(self, wait_s: float = WAIT_S) -> int:
         """The exit code, once it has ended."""

@@ -49,10 +49,15 @@ class Curl:
         body, _, status = done.stdout.rpartition(b"\n")
         return Said(int(status), body)
 
-    def begun(self, path: str) -> bytes:
-        """What comes of an answer without an end within two seconds."""
-        command = ["curl", "-sSN", "--max-time", "2", *self._door, self._url + path]
-        return subprocess.run(command, capture_output=True, check=False).stdout
+    def streams(self, path: str, expected: bytes) -> bool:
+        """Return whether `expected` arrives in a response that does not end."""
+        command = ["curl", "-sSN", "--max-time", "30", *self._door, self._url + path]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+            received = b""
+            while expected not in received and (piece := process.stdout.read1()):
+                received += piece
+            process.kill()
+        return expected in received
 
     def json(self, method: str, path: str, content: Any) -> Said:
         return self(method, path, "-H", "content-type: application/json", content=json.dumps(content).encode())
@@ -112,11 +117,11 @@ class Life:
         assert b"asked" in self.curl("GET", f"/v1/logs{query}").body
         events = self.curl("GET", f"/v1/events{query}&limit=1000").json()["events"]
         assert {"service.deployed", "allocation.ready"} <= {one["kind"] for one in events}
-        assert b"event: " in self.curl.begun(f"/v1/events{query}&follow=1&after=0")
+        assert self.curl.streams(f"/v1/events{query}&follow=1&after=0", b"event: ")
         one = running.pop()
         so_far = self.curl("GET", f"/v1/logs?allocation={one}").body
         assert b"asked" in so_far
-        assert self.curl.begun(f"/v1/logs?allocation={one}&follow=1").startswith(so_far)
+        assert self.curl.streams(f"/v1/logs?allocation={one}&follow=1", so_far)
 
     def end(self) -> None:
         newest = self.revisions()[0][0]

@@ -1,9 +1,11 @@
 """Two operators who deploy at once: the lock lets one in and tells the other who that is."""
 
 import json
-from concurrent.futures import ThreadPoolExecutor
+import signal
+import subprocess
+import sys
 
-from tests.integration.node import Finished, Node, until
+from tests.integration.node import PATIENCE_S, Finished, Node, until
 from tests.integration.services import HELLO_WAT
 
 SPEC = """
@@ -20,18 +22,25 @@ min_healthy_time = "3s"
 """
 
 
+def service_file(node: Node, which: str) -> str:
+    node.file(f"{which}/hello.wat", HELLO_WAT)
+    return node.file(f"{which}/service.toml", SPEC.format(which=which))
+
+
 def deploy(node: Node, which: str, *words: str) -> Finished:
-    node.file("hello.wat", HELLO_WAT)
-    return node.cli("deploy", node.file(f"{which}.toml", SPEC.format(which=which)), *words)
+    return node.cli("deploy", service_file(node, which), *words)
 
 
 def test_of_two_deploys_with_a_lock_at_once_one_is_refused_and_changes_nothing(wasm_node: Node) -> None:
-    with ThreadPoolExecutor() as pool:
-        first = pool.submit(deploy, wasm_node, "first", "--lock", "--note", "the first")
-        until(lambda: wasm_node.get("/v1/locks").json()["locks"] or None, "the first deploy holds the lock")
-        plain, second = deploy(wasm_node, "second"), deploy(wasm_node, "second", "--lock")
-        assert not first.done(), "they ran at the same time"
-        first.result().good()
+    words = ("deploy", service_file(wasm_node, "first"), "--lock", "--note", "the first")
+    with subprocess.Popen([sys.executable, "-m", "orca", *words], env=wasm_node.environ()) as first:
+        until(lambda: wasm_node.get("/v1/locks").json()["locks"], "the first deploy holds the lock")
+        first.send_signal(signal.SIGSTOP)  # it keeps the lock however long the others take
+        try:
+            plain, second = deploy(wasm_node, "second"), deploy(wasm_node, "second", "--lock")
+        finally:
+            first.send_signal(signal.SIGCONT)
+        assert first.wait(PATIENCE_S) == 0
     for refused in (plain, second):
         assert refused.code == 4
         assert "deploys to project default have been locked by" in refused.err

@@ -7,6 +7,7 @@ import pytest
 
 from tests.integration.node import Node, fetch, until
 from tests.integration.services import HELLO_WAT, module
+from tests.ports import free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.integration]
 
@@ -18,7 +19,7 @@ def test_a_forwarded_port_answers_as_the_service_does(wasm_node: Node) -> None:
     refused = node.cli("forward", "nobody", "80")
     assert refused.code != 0
     assert "nobody" in refused.err
-    port = node.api + 7
+    port = free_port()
     command = [sys.executable, "-m", "orca", "forward", "hello", f"{port}:80"]
     with subprocess.Popen(command, env=node.environ(), stdout=subprocess.PIPE, text=True) as forward:
         try:

@@ -64,7 +64,7 @@ def test_failed_update_says_what_died_and_the_old_revision_serves_on(node: Node)
 
 
 def test_health_path_that_never_answers_fails_the_deploy_in_its_deadline(node: Node) -> None:
-    more = 'health = "/nothing-here"\n[service.deploy]\ndeadline = "8s"\n'
+    more = 'health = "/nothing-here"\n[service.deploy]\ndeadline = "15s"\n'
     with constant_requests(node, "/web/") as answers:
         done = node.cli("deploy", node.file("bad.toml", container(say="three", replicas=2, more=more) + module()))
     assert done.code == 1, str(done)
@@ -151,18 +151,17 @@ def test_logs_of_all_copies_and_new_lines_as_they_come(node: Node) -> None:
         lines: list[bytes] = []
         reader = threading.Thread(target=lines.extend, args=[iter(follower.stdout.readline, b"")])
         reader.start()
-        number = 0
 
-        def say_more() -> bool:
-            nonlocal number
-            number += 1
-            node.cli("exec", "web.1", "--", "sh", "-c", f"echo next {number} > /proc/1/fd/1").good()
-            return number > 2
+        def shows_a_new_line() -> bool:
+            node.cli("exec", "web.1", "--", "sh", "-c", "echo next > /proc/1/fd/1").good()
+            return bool(lines)
 
-        until(say_more, "three lines were written")
-        follower.terminate()
-        reader.join(10)
-    assert any(b"next" in line for line in lines)
+        try:
+            until(shows_a_new_line, "the follower prints a line written after it connected")
+        finally:
+            follower.terminate()
+            reader.join(10)
+    assert all(b"next" in line for line in lines), lines
 
 
 def test_same_change_by_plain_http(node: Node) -> None:

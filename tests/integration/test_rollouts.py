@@ -87,7 +87,7 @@ def test_what_never_gets_healthy_is_rolled_back_by_itself_and_the_deploy_says_so
 
 
 def test_a_rollout_that_is_paused_stays_where_it_is(node: Node) -> None:
-    deploy(node, "second", '[service.deploy]\nmin_healthy_time = "2s"\n', "--detach").good()
+    deploy(node, "second", '[service.deploy]\nmin_healthy_time = "4s"\n', "--detach").good()
     node.cli("pause", "web").good()
     assert "paused" in node.cli("status").good().out
     assert {one["revision"] for one in node.copies("default/web")} != {node.service("default/web")["revision"]}

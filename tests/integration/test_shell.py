@@ -148,7 +148,7 @@ def test_another_size_and_ten_thousand_pasted_lines_do_no_harm(shell: Terminal) 
     shell.resize(20, 60)
     shell.type("\x1b[200~" + "# line\n" * 10_000 + "\x1b[201~\r")
     shell.type("version\r")
-    shell.wait_for("node 0.", wait_s=60)
+    shell.wait_for("node 0.")
 
 
 def test_a_script_stops_at_the_first_line_that_fails_with_its_code(node: Node) -> None:
@@ -162,7 +162,8 @@ def test_a_script_stops_at_the_first_line_that_fails_with_its_code(node: Node) -
 
 def test_the_dashboard_shows_the_cluster_and_changes_it_after_a_question(node: Node) -> None:
     with screen("top", environ=node.environ()) as top:
-        assert "2/2  healthy" in top.wait_for("1 of 1 nodes")
+        top.wait_for("1 of 1 nodes")
+        top.wait_for("2/2  healthy")
         top.press("s", "3", "Enter")
         top.wait_for("3/3  healthy")
         top.wait_for("hello was scaled")  # events arrive on their own stream
@@ -175,7 +176,7 @@ def test_the_dashboard_shows_the_cluster_and_changes_it_after_a_question(node: N
         top.press("Escape", "5")
         top.wait_for("logs of hello")
         top.resize(40, 160)
-        assert "─ 3 alerts ─" in top.wait_for("FREE"), "a large screen shows more at once"
+        until(lambda: all(text in top.look() for text in ("─ 3 alerts ─", "FREE")), "a large screen shows more at once")
         top.press("q")
         top.wait_for("ended with 0")
     assert node.cli("top").code == 2
@@ -203,9 +204,9 @@ def _outlive(cluster: Cluster, tmp_path: Path) -> None:
         top.wait_for("3 of 3 nodes")
         shell.type("stat")
         os.kill(victim.pid, signal.SIGKILL)
-        shell.wait_for("as of", wait_s=60)
+        shell.wait_for("as of")
         shell.type("us\r")
         shell.wait_for("is unreachable")
         shell.wait_for("seen by n")
-        shell.wait_for("2 of 3 alive", wait_s=60)
-        assert f"{victim.name} is unreachable; switched to" in top.wait_for("2 of 3 nodes", wait_s=60)
+        shell.wait_for("2 of 3 alive")
+        assert f"{victim.name} is unreachable; switched to" in top.wait_for("2 of 3 nodes")

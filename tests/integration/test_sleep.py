@@ -18,7 +18,7 @@ def test_a_request_wakes_a_service_that_sleeps_and_gets_its_answer(wasm_node: No
     node.cli("scale", "hello=0").good()
     until(lambda: not node.copies("default/hello"), "its copy has gone")
     assert "asleep" in node.cli("status").good().out
-    assert "nothing" in node.cli("plan", path).good().out.lower(), "that it sleeps is no change to make"
+    assert node.cli("plan", "--exit-code", path).code == 0, "being scaled to zero is not a change to deploy"
     assert node.through_proxy("/hello").status == 200
     assert len(node.wait_ready("default/hello")) == 1
     used = "/v1/series?of=services&figure=in_use&since_s=60"

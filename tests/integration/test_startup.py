@@ -153,12 +153,11 @@ def test_full_store_refuses_changes_and_services_go_on() -> None:
         node.cli("deploy", node.file("service.toml", module())).good()
         label = "x" * 60_000
 
-        def refusal() -> Finished | None:
+        for _ in range(100):
             more = f'labels = {{ filling = "{label}{os.urandom(8).hex()}" }}'
-            done = node.cli("--json", "deploy", "-d", node.file("big.toml", module("big", more=more)))
-            return done if done.code else None
-
-        refused = until(refusal, "the store is full", 60)
+            refused = node.cli("--json", "deploy", "-d", node.file("big.toml", module("big", more=more)))
+            if refused.code:
+                break
         assert "store_full" in refused.out + refused.err, str(refused)
         again = node.deploy_text(container("large", more=f'labels = {{ filling = "{label}" }}'))
         assert again.status == 507, again.text

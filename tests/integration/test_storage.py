@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.images import WEB_IMAGE, docker
+from tests.images import WEB_IMAGE, docker, ensure_image
 from tests.integration.node import until
 
 pytestmark = pytest.mark.docker
@@ -68,10 +68,8 @@ def test_bind_is_created_and_never_has_two_writers(node, tmp_path):
 
 
 def test_image_volume_survives_restart_update_and_removal_and_is_per_replica(node, tmp_path):
-    container = docker("create", WEB_IMAGE, "true").strip()
-    docker("commit", "--change", "VOLUME /data", container, "orca-test-volume:1")
-    docker("rm", container)
-    app = App(node, tmp_path, "declared", image="orca-test-volume:1")
+    image = ensure_image("orca-test-declared:1", changes=["VOLUME /data"])
+    app = App(node, tmp_path, "declared", image=image)
     app.deploy()
     app.cli("restart", app.service)
     app.deploy(2)

@@ -77,15 +77,15 @@ def take(shown: Screen, command: str, *, name: str = "web", alive: str = "1 of 1
         until(lambda: not any(text in shown.look() for text in (expected, _WENT_WELL)), "the screen is empty")
         shown.type(f"orca {command.replace('web', name)} && help exit")
         shown.press("Enter")
-        if "--since" not in command or expected in shown.wait_for(_WENT_WELL, wait_s=60):
+        if "--since" not in command or expected in shown.wait_for(_WENT_WELL):
             return True
         shown.wait_for(PROMPT)
         return False
 
     until(give, "a first figure of the copies is noted, which takes longer than typing does here", 60)
-    shown.wait_for(expected, wait_s=60)
+    shown.wait_for(expected)
     keys = LEAVE.get(command, ())
     shown.press(*keys)
     if "C-c" not in keys:
-        shown.wait_for(_WENT_WELL, wait_s=60)
-    shown.wait_for(PROMPT, wait_s=60)
+        shown.wait_for(_WENT_WELL)
+    shown.wait_for(PROMPT)
