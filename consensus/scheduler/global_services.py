@@ -31,7 +31,7 @@ from orca.model.rollout_settings import UpdateOrder
 
 def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
     """Return the changes that the global service `record` needs now."""
-    copies = situation.copies.get(record.id) or []
+    replicas = situation.copies.get(record.id) or []
     statuses = situation.statuses
     current: dict[NodeId, Allocation] = {}
     outdated: dict[NodeId, list[Allocation]] = {}
@@ -39,7 +39,7 @@ def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> Rec
     forgets: list[AllocationId] = []
     busy: set[NodeId] = set()
     nodes = _wanted_nodes(situation, record)
-    for one in sorted(copies, key=lambda one: -one.created_at_ms):
+    for one in sorted(replicas, key=lambda one: -one.created_at_ms):
         ended = (status := statuses.get(one.id)) is not None and status.phase in TERMINAL_PHASES
         standing = situation.places.classify(record, one, may_go=lambda: True)
         if one.desired is DesiredStatus.STOPPED:
@@ -65,7 +65,7 @@ def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> Rec
     )
     stops += [one.id for one in going]
     busy |= {one.node for one in going} if effective_order(record.spec) is UpdateOrder.STOP_FIRST else set()
-    pinned = _pinned(copies, [node for node in open_nodes if node not in busy])
+    pinned = _pinned(replicas, [node for node in open_nodes if node not in busy])
     blocked = record.rollout.message if record.rollout.state is RolloutState.FAILED and outdated else ""
     return ReconcileResult(
         slots=tuple(pinned),
@@ -117,8 +117,8 @@ def _next_update_batch(
     return done, [*empty, *waiting[:budget]]
 
 
-def _pinned(copies: list[Allocation], nodes: list[NodeId]) -> dict[int, NodeId]:
+def _pinned(replicas: list[Allocation], nodes: list[NodeId]) -> dict[int, NodeId]:
     """Assign a free slot to each of `nodes`."""
-    taken = {one.slot for one in copies}
+    taken = {one.slot for one in replicas}
     free = (slot for slot in range(len(taken) + len(nodes)) if slot not in taken)
     return dict(zip(free, nodes, strict=False))

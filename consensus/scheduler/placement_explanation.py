@@ -15,7 +15,7 @@ from orca.model.rollout_settings import UpdateOrder
 
 def node_verdicts(situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord) -> tuple[NodeVerdict, ...]:
     """Return, for each node by name, whether it can take another replica and why not."""
-    copies = fleet.replica_counts(record.id)
+    replicas = fleet.replica_counts(record.id)
     found = []
     for site in fleet.sites:
         refused = check_node(record.spec, site, fleet.usage(site.id))
@@ -23,14 +23,14 @@ def node_verdicts(situation: SchedulingContext, fleet: NodeTable, record: Servic
             NodeVerdict(
                 node=site.id,
                 name=site.facts.name,
-                copies=copies.get(site.id, 0),
+                copies=replicas.get(site.id, 0),
                 refusal="" if refused is None else refused.reason,
             )
         )
     for node in situation.places.away:
         name = situation.state.nodes[node].name
         found.append(
-            NodeVerdict(node=node, name=name, copies=copies.get(node, 0), refusal="is unreachable", is_alive=False)
+            NodeVerdict(node=node, name=name, copies=replicas.get(node, 0), refusal="is unreachable", is_alive=False)
         )
     return tuple(sorted(found, key=lambda one: (one.name, one.node)))
 

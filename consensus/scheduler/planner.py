@@ -153,7 +153,7 @@ class Planner:
 
     def _inputs(self, situation: SchedulingContext, beliefs: ObservedState, record: ServiceRecord) -> _Inputs | None:
         """Return the cache key for a service's needs, apart from its record and the time; None if unknown."""
-        versions, copies = beliefs.status_versions, situation.state.allocation_table
+        versions, replicas = beliefs.status_versions, situation.state.allocation_table
         if versions is None:
             return None
         project = record.spec.project
@@ -163,7 +163,7 @@ class Planner:
             situation.leads_since_ms,
             tuple(situation.places.away.items()),
             tuple(beliefs.host_responses.items()),
-            *((copies.version_of(one), versions.get(one, 0)) for one in (record.id, *others)),
+            *((replicas.version_of(one), versions.get(one, 0)) for one in (record.id, *others)),
             *(situation.state.services.get(one) for one in others),
         )
 
@@ -407,15 +407,15 @@ def _preview_preemption(
     state: ClusterState,
     fleet: NodeTable,
     spec: ServiceSpec,
-    copies: int,
+    replicas: int,
     bounds: AllowedNodes | None,
     statuses: Statuses,
     spared: Collection[ServiceId],
 ) -> list[PlacementPreview]:
-    """Preview preemptions for up to `copies` replicas that fit nowhere, limited to what one plan would do."""
+    """Preview preemptions for up to `replicas` replicas that fit nowhere, limited to what one plan would do."""
     made: list[PlacementPreview] = []
     gone: set[AllocationId] = set()
-    for _ in range(min(copies, PREEMPTIONS_PER_PLAN_MAX)):
+    for _ in range(min(replicas, PREEMPTIONS_PER_PLAN_MAX)):
         way = find_preemption(state, statuses, fleet, spec, bounds, gone=gone, spared=spared)
         if way is None:
             break

@@ -41,8 +41,8 @@ def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: Allow
     (unless bin packing), having the image, and lowest load (highest when bin packing).
     """
     # Take a snapshot: a node with only a planned allocation does not have the image yet.
-    copies, holders = fleet.replica_counts(spec.id), dict(fleet.nodes_with_source(spec))
-    key = _key(spec, fleet, copies, holders)
+    replicas, holders = fleet.replica_counts(spec.id), dict(fleet.nodes_with_source(spec))
+    key = _key(spec, fleet, replicas, holders)
 
     def takes(place: int) -> bool:
         site = fleet.sites[place]
@@ -56,7 +56,7 @@ def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: Allow
     if columns is None:
         ordered: Iterable[int] = sorted(filter(takes, range(len(fleet.sites))), key=key)
     else:
-        at = {fleet.index[node]: count for node, count in copies.items() if node in fleet.index}
+        at = {fleet.index[node]: count for node, count in replicas.items() if node in fleet.index}
         ordered = columns.order(spec, bounds, at, [fleet.index[one] for one in holders if one in fleet.index]).tolist()
     label = spec.placement.spread
     if label is None:
@@ -68,7 +68,7 @@ def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: Allow
         zones = {zone: _ZoneQueue(iter(places), key, still_takes) for zone, places in parts.items()}
     counts = dict.fromkeys(zones, 0)
     if label is not None:
-        for node, count in copies.items():
+        for node, count in replicas.items():
             zone = fleet.sites[fleet.index[node]].labels.get(label) if node in fleet.index else None
             if zone in counts:
                 counts[zone] += count
@@ -81,7 +81,7 @@ def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: Allow
         stream = zones[zone]
         node = fleet.sites[stream.take()].id
         add(node, 1)
-        copies[node] = copies.get(node, 0) + 1
+        replicas[node] = replicas.get(node, 0) + 1
         chosen.append(node)
         stream.put_back()
         if (head := stream.head()) is not None:
@@ -90,7 +90,7 @@ def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: Allow
 
 
 def _key(
-    spec: ServiceSpec, fleet: NodeTable, copies: Mapping[NodeId, int], holders: Collection[NodeId]
+    spec: ServiceSpec, fleet: NodeTable, replicas: Mapping[NodeId, int], holders: Collection[NodeId]
 ) -> Callable[[int], Key]:
     packs = spec.placement.strategy is PlacementStrategy.BIN_PACK
     sites, prefers = fleet.sites, bool(spec.placement.prefer)
@@ -102,7 +102,7 @@ def _key(
         load = load_of(site, fleet.usage(site.id))
         if packs:
             return (-liked, fetches, -load, place)
-        return (-liked, copies.get(site.id, 0), fetches, load, place)
+        return (-liked, replicas.get(site.id, 0), fetches, load, place)
 
     return key
 

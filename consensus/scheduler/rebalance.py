@@ -110,25 +110,25 @@ def find_transfers(situation: SchedulingContext, fleet: NodeTable, most: int, of
     sites = [site for site in fleet.sites if site.availability is NodeAvailability.ACTIVE]
     totals = {site.id: sum(fleet.usage(site.id).copies.values()) for site in sites}
     movable = {
-        name: copies
+        name: replicas
         for name, record in sorted(situation.state.services.items())
-        if (copies := _movable(situation, record, totals))
+        if (replicas := _movable(situation, record, totals))
     }
     left: dict[tuple[ServiceId, NodeId], int] = {}
     is_better = True
     while is_better and len(found) < most:
         is_better = False
-        for name, copies in movable.items():
+        for name, replicas in movable.items():
             if sum(one.copy.service == name for one in found) >= of_each:
                 continue
             record = situation.state.services[name]
             own = {site.id: fleet.usage(site.id).copies.get(name, 0) - left.get((name, site.id), 0) for site in sites}
-            transfer = next(_worthwhile_moves(record.spec, copies, fleet, own, totals), None)
+            transfer = next(_worthwhile_moves(record.spec, replicas, fleet, own, totals), None)
             if transfer is None:
                 continue
             is_better = True
             found.append(transfer)
-            copies.remove(transfer.copy)
+            replicas.remove(transfer.copy)
             fleet.add(transfer.to, record.spec)
             left[name, transfer.copy.node] = left.get((name, transfer.copy.node), 0) + 1
             totals[transfer.to] += 1
@@ -146,10 +146,10 @@ def _movable(situation: SchedulingContext, record: ServiceRecord, totals: Mappin
         return []
     if record.is_stopped or record.rollout.state is not RolloutState.COMPLETED:
         return []
-    copies = situation.copies.get(record.id, ())
+    replicas = situation.copies.get(record.id, ())
     return [
         one
-        for one in copies
+        for one in replicas
         if one.desired is DesiredStatus.RUNNING
         and one.node in totals
         and is_healthy(situation.statuses.get(one.id), spec, situation.now_ms)
@@ -158,16 +158,16 @@ def _movable(situation: SchedulingContext, record: ServiceRecord, totals: Mappin
 
 def _worthwhile_moves(
     spec: ServiceSpec,
-    copies: list[Allocation],
+    replicas: list[Allocation],
     fleet: NodeTable,
     own: Mapping[NodeId, int],
     totals: Mapping[NodeId, int],
 ) -> Iterator[Transfer]:
-    """Yield worthwhile moves of one of `copies`, best first. `own` is the service's count per node."""
+    """Yield worthwhile moves of one of `replicas`, best first. `own` is the service's count per node."""
     counts = fleet.usage
     label = spec.placement.spread
     to_try = sorted((fleet.by_id[node] for node in own), key=lambda site: (own[site.id], totals[site.id], site.id))
-    for one in sorted(copies, key=lambda one: (-own[one.node], -totals[one.node], one.slot, one.id)):
+    for one in sorted(replicas, key=lambda one: (-own[one.node], -totals[one.node], one.slot, one.id)):
         here = fleet.by_id[one.node]
         for site in to_try:
             more = own[one.node] - own[site.id]

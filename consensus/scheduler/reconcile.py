@@ -213,41 +213,43 @@ def never_served(status: AllocationStatus | None) -> bool:
 def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
     """Return the changes that `record` needs, following the rules in the package docstring."""
     statuses, now_ms = situation.statuses, situation.now_ms
-    copies = _classify_allocations(situation, record)
-    forgets = tuple(one.id for one in copies.stopping if _is_terminal(statuses.get(one.id)))
+    replicas = _classify_allocations(situation, record)
+    forgets = tuple(one.id for one in replicas.stopping if _is_terminal(statuses.get(one.id)))
     wanted = desired_new_replicas(record)
-    kept, surplus = _most_useful(situation, record, copies.current, wanted)
+    kept, surplus = _most_useful(situation, record, replicas.current, wanted)
     healthy = sum(is_healthy(statuses.get(one.id), record.spec, now_ms) for one in kept)
     wait = pending_prerequisite(record) or (unmet_dependency(situation, record) if not kept and wanted else None)
-    stage = stage_of(record, copies.outdated, frozenset(copies.movers), lambda one: _is_terminal(statuses.get(one.id)))
+    stage = stage_of(
+        record, replicas.outdated, frozenset(replicas.movers), lambda one: _is_terminal(statuses.get(one.id))
+    )
     if stage is not None:
-        return _reconcile_staged(situation, record, copies, stage, kept, surplus, wait)
+        return _reconcile_staged(situation, record, replicas, stage, kept, surplus, wait)
     keeps_old = _keeps_old(situation, record)
     outdated_stops: list[Allocation] = []
     if not keeps_old:
-        outdated_stops = _outdated_stops(situation, record, copies, healthy, is_waiting=wait is not None)
-    slots, blocked = _missing_slots(situation, record, copies, kept, outdated_stops)
+        outdated_stops = _outdated_stops(situation, record, replicas, healthy, is_waiting=wait is not None)
+    slots, blocked = _missing_slots(situation, record, replicas, kept, outdated_stops)
     if slots and wait is not None:
         slots, blocked = (), wait.reason
     return ReconcileResult(
         slots=slots,
-        stops=tuple(one.id for one in (*copies.spent, *surplus, *outdated_stops)),
+        stops=tuple(one.id for one in (*replicas.spent, *surplus, *outdated_stops)),
         forgets=forgets,
         healthy=healthy,
-        is_settled=len(kept) == healthy == wanted and (keeps_old or not copies.outdated),
+        is_settled=len(kept) == healthy == wanted and (keeps_old or not replicas.outdated),
         blocked=blocked,
         awaits=wait.service if wait is not None else None,
         matures_at_ms=next_healthy_at(situation, record, kept),
         changes_at_ms=_earliest(next_change(situation, record), _old_kept_until(situation, record)),
-        is_moving=copies.is_moving,
-        better={one.slot: one.moves_to for one in copies.outdated if one.moves_to is not None},
+        is_moving=replicas.is_moving,
+        better={one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None},
     )
 
 
 def _reconcile_staged(
     situation: SchedulingContext,
     record: ServiceRecord,
-    copies: _ClassifiedAllocations,
+    replicas: _ClassifiedAllocations,
     stage: Stage,
     kept: list[Allocation],
     surplus: list[Allocation],
@@ -263,13 +265,15 @@ def _reconcile_staged(
     useful = [one for one in stage.others if not _is_useless(statuses.get(one.id))]
     useful.sort(key=lambda one: _usefulness(one, stage.base.spec, situation))
     useless = [one for one in stage.others if _is_useless(statuses.get(one.id))]
-    stops = [*copies.spent, *surplus, *useless, *useful[stays:], *base[record.replicas :]]
+    stops = [*replicas.spent, *surplus, *useless, *useful[stays:], *base[record.replicas :]]
     # Allocations that serve in place of the base count towards the surge limit.
     room = record.replicas + max(1, record.spec.deploy.max_surge) - len(stage.staying) - len(useful[:stays])
     missing = stage.free_slots(record.replicas)
     if UpdateOrder.STOP_FIRST in {effective_order(record.spec), effective_order(stage.base.spec)}:
         # Only while waiting for a pre-deploy job: the base starts only in slots where nothing runs or is stopping.
-        beside = [one for one in (*copies.stopping, *stops) if not _is_terminal(statuses.get(one.id))] + useful[:stays]
+        beside = [one for one in (*replicas.stopping, *stops) if not _is_terminal(statuses.get(one.id))] + useful[
+            :stays
+        ]
         room = record.replicas - len(stage.staying) - len(beside)
         missing = tuple(slot for slot in missing if all(one.slot != slot for one in beside))
     missing = missing[: max(0, room)]
@@ -281,7 +285,7 @@ def _reconcile_staged(
         base=stage.base,
         base_slots=missing,
         stops=tuple(one.id for one in stops),
-        forgets=tuple(one.id for one in copies.stopping if _is_terminal(statuses.get(one.id))),
+        forgets=tuple(one.id for one in replicas.stopping if _is_terminal(statuses.get(one.id))),
         healthy=len(well),
         is_awaiting=len(kept) == len(well) == wanted,
         blocked="" if wait is None else wait.reason,
@@ -290,7 +294,7 @@ def _reconcile_staged(
             next_healthy_at(situation, record, kept), next_healthy_at(situation, record, stage.staying, stage.base.spec)
         ),
         changes_at_ms=next_change(situation, record),
-        is_moving=copies.is_moving,
+        is_moving=replicas.is_moving,
     )
 
 
@@ -335,7 +339,7 @@ def _is_useless(status: AllocationStatus | None) -> bool:
 
 
 def _classify_allocations(situation: SchedulingContext, record: ServiceRecord) -> _ClassifiedAllocations:
-    copies = _ClassifiedAllocations(current=[], spent=[], outdated=[], stopping=[], movers=set())
+    replicas = _ClassifiedAllocations(current=[], spent=[], outdated=[], stopping=[], movers=set())
     places = situation.places
     is_tied = effective_order(record.spec) is UpdateOrder.STOP_FIRST or bool(local_volumes(record.spec))
     is_calm = places.is_undisturbed(record)
@@ -349,27 +353,27 @@ def _classify_allocations(situation: SchedulingContext, record: ServiceRecord) -
                 one,
                 may_go=lambda one=one: not is_tied or situation.may_go(record, one),  # type: ignore[misc] # bind now
             )
-            copies.is_moving |= standing is not PlacementStatus.THERE or bool(places.move_reason(record, one))
+            replicas.is_moving |= standing is not PlacementStatus.THERE or bool(places.move_reason(record, one))
         if is_guest and standing is PlacementStatus.THERE and is_left_behind(situation.state, record, one):
             standing = (
                 PlacementStatus.THERE if _is_terminal(situation.statuses.get(one.id)) else PlacementStatus.LEAVING
             )
         if one.desired is DesiredStatus.STOPPED:
             if standing is not PlacementStatus.LOST or _is_terminal(situation.statuses.get(one.id)):
-                copies.stopping.append(one)
+                replicas.stopping.append(one)
         elif standing is PlacementStatus.LOST and not _is_terminal(situation.statuses.get(one.id)):
             continue
         elif standing is PlacementStatus.OUSTED:
-            copies.spent.append(one)
+            replicas.spent.append(one)
         elif standing is PlacementStatus.LEAVING or one.template != record.current.template:
-            copies.outdated.append(one)
+            replicas.outdated.append(one)
             if standing is PlacementStatus.LEAVING:
-                copies.movers.add(one.id)
+                replicas.movers.add(one.id)
         elif is_spent(situation.statuses.get(one.id), record.spec):
-            copies.spent.append(one)
+            replicas.spent.append(one)
         else:
-            copies.current.append(one)
-    return copies
+            replicas.current.append(one)
+    return replicas
 
 
 def _most_useful(
@@ -421,7 +425,7 @@ def _usefulness(
 def _outdated_stops(
     situation: SchedulingContext,
     record: ServiceRecord,
-    copies: _ClassifiedAllocations,
+    replicas: _ClassifiedAllocations,
     healthy: int,
     *,
     is_waiting: bool,
@@ -429,9 +433,9 @@ def _outdated_stops(
     """Return the outdated allocations that can stop now, choosing the least useful."""
     if record.rollout.state is RolloutState.FAILED:
         return []
-    outdated = copies.outdated
+    outdated = replicas.outdated
     if record.rollout.is_paused:  # stop only those that must leave their node
-        outdated = [one for one in outdated if one.id in copies.movers]
+        outdated = [one for one in outdated if one.id in replicas.movers]
     if record.spec.is_job and not is_waiting:
         return outdated
     useless = [one for one in outdated if never_served(situation.statuses.get(one.id))]
@@ -442,7 +446,7 @@ def _outdated_stops(
     if is_waiting:
         # No replacement can start yet, so stopping an old allocation would only reduce capacity.
         unavailable = 0
-    keep = max(0, record.replicas - unavailable - healthy - (len(copies.outdated) - len(outdated)))
+    keep = max(0, record.replicas - unavailable - healthy - (len(replicas.outdated) - len(outdated)))
     serving.sort(key=lambda one: _usefulness(one, record.spec, situation))
     return useless + serving[keep:]
 
@@ -450,7 +454,7 @@ def _outdated_stops(
 def _missing_slots(
     situation: SchedulingContext,
     record: ServiceRecord,
-    copies: _ClassifiedAllocations,
+    replicas: _ClassifiedAllocations,
     kept: list[Allocation],
     outdated_stops: list[Allocation],
 ) -> tuple[tuple[int, ...], str]:
@@ -459,22 +463,22 @@ def _missing_slots(
     lacking = wanted - len(kept)
     if lacking <= 0:
         return (), ""
-    if record.rollout.state is RolloutState.FAILED and copies.outdated:
+    if record.rollout.state is RolloutState.FAILED and replicas.outdated:
         return (), record.rollout.message
     stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
     if record.rollout.is_paused:  # only replace what is lost
-        lacking -= sum(one.id not in copies.movers for one in copies.outdated)
-    if copies.outdated or stop_first:
-        leaving = [*copies.stopping, *outdated_stops] if stop_first else []
+        lacking -= sum(one.id not in replicas.movers for one in replicas.outdated)
+    if replicas.outdated or stop_first:
+        leaving = [*replicas.stopping, *outdated_stops] if stop_first else []
         still_there = sum(not _is_terminal(situation.statuses.get(one.id)) for one in leaving)
-        occupied = len(kept) + len(copies.outdated) - len(outdated_stops) + still_there
+        occupied = len(kept) + len(replicas.outdated) - len(outdated_stops) + still_there
         limit = wanted if stop_first else wanted + _surge(record.spec)
         lacking = min(lacking, limit - occupied)
     taken = {one.slot for one in kept}
     if stop_first and written_volumes(record.spec):
         # Two allocations in one slot would share a volume, and a slot beyond `wanted` has a different one.
-        leaving = [one for one in copies.stopping if not _is_terminal(situation.statuses.get(one.id))]
-        taken |= {one.slot for one in (*copies.outdated, *leaving)}
+        leaving = [one for one in replicas.stopping if not _is_terminal(situation.statuses.get(one.id))]
+        taken |= {one.slot for one in (*replicas.outdated, *leaving)}
         free = (slot for slot in range(wanted) if slot not in taken)
         return tuple(slot for slot, _ in zip(free, range(max(0, lacking)), strict=False)), ""
     free = (slot for slot in range(wanted + len(taken)) if slot not in taken)

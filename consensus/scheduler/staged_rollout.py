@@ -87,10 +87,10 @@ def traffic_weights(record: ServiceRecord, ready: Mapping[SpecRevision, int]) ->
 def _shares(whole: int, counts: Mapping[SpecRevision, int]) -> dict[SpecRevision, int]:
     """Split `whole` in proportion to `counts`, into integers that add up to it."""
     shares: dict[SpecRevision, int] = {}
-    left, copies = whole, sum(counts.values())
+    left, replicas = whole, sum(counts.values())
     for revision, count in counts.items():
-        shares[revision] = left * count // copies
-        left, copies = left - shares[revision], copies - count
+        shares[revision] = left * count // replicas
+        left, replicas = left - shares[revision], replicas - count
     return shares
 
 
@@ -114,7 +114,7 @@ def describe(record: ServiceRecord) -> str:
     """Describe a revision that awaits promotion, and the user's options."""
     deploy, count, name = record.spec.deploy, desired_new_replicas(record), display_name(record.id)
     takes = f"{canary_percent(record)} % of" if deploy.strategy is DeployStrategy.CANARY else "no"
-    copies = f"{count} new {'replica receives' if count == 1 else 'replicas receive'} {takes} requests"
+    replicas = f"{count} new {'replica receives' if count == 1 else 'replicas receive'} {takes} requests"
     if deploy.strategy is DeployStrategy.CANARY and deploy.canary_steps:
-        copies += f" (step {record.rollout.step + 1} of {len(deploy.canary_steps)})"
-    return f"{copies}; run `orca promote {name}` to continue or `orca rollback {name}` to roll back"
+        replicas += f" (step {record.rollout.step + 1} of {len(deploy.canary_steps)})"
+    return f"{replicas}; run `orca promote {name}` to continue or `orca rollback {name}` to roll back"

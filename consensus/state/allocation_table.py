@@ -42,9 +42,9 @@ class AllocationTable(dict[AllocationId, Allocation]):
         super().__delitem__(name)
         self._changes += 1
         self._versions[one.service] = self._changes
-        copies, neighbours = self._by_service[one.service], self._by_node[one.node]
-        del copies[name], neighbours[name]
-        if not copies:
+        replicas, neighbours = self._by_service[one.service], self._by_node[one.node]
+        del replicas[name], neighbours[name]
+        if not replicas:
             del self._by_service[one.service], self._versions[one.service]
         if not neighbours:
             del self._by_node[one.node]

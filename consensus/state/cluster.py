@@ -186,8 +186,8 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             assert record.rollout.revision == record.current.revision, (
                 f"{service}: rollout is not for the current revision"
             )
-            scale, copies = record.spec.scale, record.spec.replicas
-            assert scale is None or scale.copies_min <= copies <= scale.copies_max, f"{service}: {copies} replicas"
+            scale, replicas = record.spec.scale, record.spec.replicas
+            assert scale is None or scale.copies_min <= replicas <= scale.copies_max, f"{service}: {replicas} replicas"
         for name, allocation in self.allocations.items():
             assert allocation.id == name, f"{name} is stored under the wrong key"
             is_wanted = allocation.desired is DesiredStatus.RUNNING

@@ -33,10 +33,10 @@ async def drain_node(node: LocalNode, ingress: Ingress, proxy: ProxyServer) -> N
     began_at = trio.current_time()
     ends_at = began_at + proxy.limits.stop_timeout_s
     node.update(takes_requests=False)
-    copies = ingress.routes.local_targets()
-    if copies:
+    replicas = ingress.routes.local_targets()
+    if replicas:
         with trio.CancelScope(deadline=ends_at):
-            await ingress.cluster_drain.drain_all(copies[0], proxy.limits.stop_timeout_s, copies[1:])
+            await ingress.cluster_drain.drain_all(replicas[0], proxy.limits.stop_timeout_s, replicas[1:])
     told_s = trio.current_time() - began_at
     # A long-lived connection, such as a WebSocket from another node, may have used up the timeout.
     await proxy.shut_down(max(0.0, ends_at - trio.current_time()), socket_handoff().keep_for_successor)

@@ -111,14 +111,14 @@ class _Case:
             del self.runs[:-RUNS_MAX]
             self.since_ms = self.resolved_at_ms = None
             self.last = []
-        copy = unit_of(event)
-        known = self.events.setdefault(copy, [])
+        replica = unit_of(event)
+        known = self.events.setdefault(replica, [])
         if self.spec.subject is SubjectKind.MEMBER and known and event.at_ms - known[-1].at_ms <= SAME_MS:
             return
         known.append(event)
         self.last.append(event)
         if self.since_ms is None:
-            self._count(known, copy)
+            self._count(known, replica)
         del known[:-EVENTS_KEPT_MAX]
         self.advance(event.at_ms)
 
@@ -154,15 +154,15 @@ class _Case:
             return (ids[self.subject],) if self.subject in ids else ()
         return tuple(sorted({one.node for one in self.last}))
 
-    def _count(self, known: list[NodeEvent], copy: Unit) -> None:
+    def _count(self, known: list[NodeEvent], replica: Unit) -> None:
         """Drop events outside the window. The hold starts at the event that reaches the count, not at the first."""
         spec, newest_ms = self.spec, known[-1].at_ms
         while newest_ms - known[0].at_ms > spec.window_s * 1000:
             self.last.remove(known.pop(0))
         if len(known) < spec.count:
-            self.due_ms.pop(copy, None)
-        elif copy not in self.due_ms:
-            self.due_ms[copy] = known[spec.count - 1].at_ms + spec.hold_s * 1000
+            self.due_ms.pop(replica, None)
+        elif replica not in self.due_ms:
+            self.due_ms[replica] = known[spec.count - 1].at_ms + spec.hold_s * 1000
 
     def _resolve(self, at_ms: int) -> None:
         """Resolve the case if it was firing; otherwise discard it."""

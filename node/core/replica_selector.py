@@ -13,12 +13,12 @@ class ReplicaSelector(msgspec.Struct, frozen=True, kw_only=True):
     allocation: AllocationId | None = None
     projects: tuple[ProjectName, ...] = ()
 
-    def matches(self, copy: Allocation) -> bool:
-        """Return whether `copy` matches."""
+    def matches(self, replica: Allocation) -> bool:
+        """Return whether `replica` matches."""
         return (
-            (self.allocation is None or copy.id == self.allocation)
-            and (self.service is None or copy.service == self.service)
-            and self.allows_service(copy.service)
+            (self.allocation is None or replica.id == self.allocation)
+            and (self.service is None or replica.service == self.service)
+            and self.allows_service(replica.service)
         )
 
     def allows_service(self, service: ServiceId) -> bool:

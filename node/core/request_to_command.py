@@ -223,8 +223,8 @@ def plan_services(
     """Plan a deploy of `request`. Each service consumes capacity in `fleet` before the next is planned."""
     arriving = frozenset(spec.id for spec in request.specs)
 
-    def look(spec: ServiceSpec, copies: int) -> tuple[PlacementPreview, ...]:
-        return preview(state, fleet, spec, copies, statuses, arriving)
+    def look(spec: ServiceSpec, replicas: int) -> tuple[PlacementPreview, ...]:
+        return preview(state, fleet, spec, replicas, statuses, arriving)
 
     plans = [
         with_mounts(state, _with_digest(_plan_one(state, fleet, spec, look), spec), spec) for spec in request.specs

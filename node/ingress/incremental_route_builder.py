@@ -54,10 +54,10 @@ class RouteCache:
         is_other, self._is_first = self._is_first, False
         versions = beliefs.view().status_versions or {}
         for name, record in state.services.items():
-            copies, statuses = state.allocation_table.version_of(name), versions.get(name, 0)
+            replicas, statuses = state.allocation_table.version_of(name), versions.get(name, 0)
             seen = self._seen.get(name)
-            if seen is None or seen.record is not record or (seen.copies, seen.statuses) != (copies, statuses):
-                self._seen[name] = _Seen(record, copies, statuses)
+            if seen is None or seen.record is not record or (seen.copies, seen.statuses) != (replicas, statuses):
+                self._seen[name] = _Seen(record, replicas, statuses)
                 is_other |= self._rebuild(state, record, beliefs)
         for name in [name for name in self._routed if name not in state.services]:
             del self._routed[name]

@@ -51,7 +51,7 @@ def _of_service(
         port = routed.main_port if spec.port is None else spec.port
         targets = [one for one in routed.targets if one.port == port and one.protocol is Protocol.TCP]
         shares = _shares(targets, routed.weights)
-        copies = tuple(
+        replicas = tuple(
             RouteCopyView(
                 allocation=one.id,
                 slot=one.slot,
@@ -71,7 +71,7 @@ def _of_service(
             conditions=(*spec.methods, *(f"{name}: {value or '*'}" for name, value in spec.headers.items())),
             state=_state(record, spec, has_target=bool(shares), is_failing=all(one in failing for one in shares)),
             rules=tuple(_describe_rules(record, spec)),
-            copies=() if spec.redirect is not None else copies,
+            copies=() if spec.redirect is not None else replicas,
         )
 
 
@@ -87,18 +87,18 @@ def _shares(targets: list[Target], weights: Mapping[SpecRevision, int]) -> dict[
 
 
 def _why_not(
-    copy: Allocation,
+    replica: Allocation,
     status: AllocationStatus | None,
     shares: Mapping[AllocationId, float],
     alive: Mapping[NodeId, NodeFacts],
     failing: Collection[AllocationId],
     own: NodeId,
 ) -> str:
-    if copy.id in shares:
-        return "temporarily ejected after consecutive failures" if copy.id in failing else ""
+    if replica.id in shares:
+        return "temporarily ejected after consecutive failures" if replica.id in failing else ""
     if status is None or not status.is_ready:
         return "not ready" + (f": {status.reason}" if status is not None and status.reason else "")
-    if copy.node != own and copy.node not in alive:
+    if replica.node != own and replica.node not in alive:
         return "its node is not responding"
     return "its revision currently gets no traffic"
 

@@ -42,19 +42,19 @@ def ready_backends(
             continue
         is_own = allocation.node == own
         is_near = home != "" and zone_of(state, alive, allocation.node) == home
-        copy = Backend(allocation.id, allocation.node, allocation.revision, 0 if is_own else 1 if is_near else 2)
-        (heard if is_own or allocation.node in alive else silent).append(copy)
+        replica = Backend(allocation.id, allocation.node, allocation.revision, 0 if is_own else 1 if is_near else 2)
+        (heard if is_own or allocation.node in alive else silent).append(replica)
     return tuple(heard or silent)
 
 
-def order_backends(record: ServiceRecord, copies: Sequence[Backend], rng: Rng) -> list[Backend]:
+def order_backends(record: ServiceRecord, replicas: Sequence[Backend], rng: Rng) -> list[Backend]:
     """Order the replicas to try for one connection: a revision drawn by weight first, then by distance.
 
     A canary revision gets its share of the connections, and a revision with weight 0 is excluded.
     """
-    weights = traffic_weights(record, Counter(copy.revision for copy in copies))
-    taking = taking_traffic(record, copies)
-    revisions = sorted({copy.revision for copy in taking})
+    weights = traffic_weights(record, Counter(replica.revision for replica in replicas))
+    taking = taking_traffic(record, replicas)
+    revisions = sorted({replica.revision for replica in taking})
     shares = sum(weights.get(revision, 0) for revision in revisions)
     first: SpecRevision | None = None
     if shares:
@@ -64,13 +64,13 @@ def order_backends(record: ServiceRecord, copies: Sequence[Backend], rng: Rng) -
             if place < 0:
                 first = revision
                 break
-    return sorted(taking, key=lambda copy: (copy.revision != first, copy.distance, rng.random()))
+    return sorted(taking, key=lambda replica: (replica.revision != first, replica.distance, rng.random()))
 
 
-def taking_traffic(record: ServiceRecord, copies: Sequence[Backend]) -> list[Backend]:
+def taking_traffic(record: ServiceRecord, replicas: Sequence[Backend]) -> list[Backend]:
     """Return the replicas whose revision gets any traffic."""
-    weights = traffic_weights(record, Counter(copy.revision for copy in copies))
-    return [copy for copy in copies if not weights or weights.get(copy.revision, 0) > 0]
+    weights = traffic_weights(record, Counter(replica.revision for replica in replicas))
+    return [replica for replica in replicas if not weights or weights.get(replica.revision, 0) > 0]
 
 
 def may_sleep(record: ServiceRecord) -> bool:

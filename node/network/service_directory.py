@@ -107,7 +107,7 @@ class Directory:
 
     def local_backends(self, record: ServiceRecord) -> list[Backend]:
         """Return the replicas on this node that take traffic."""
-        return [copy for copy in taking_traffic(record, self._ready(record)) if copy.distance == 0]
+        return [replica for replica in taking_traffic(record, self._ready(record)) if replica.distance == 0]
 
     def local_specs(self) -> list[ServiceSpec]:
         """Return the specs of the services with a replica on this node."""

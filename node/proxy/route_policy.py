@@ -90,11 +90,11 @@ class RoutePolicy(msgspec.Struct, frozen=True, kw_only=True):
         fields = self.response_fields(fields_of(lines), is_secure=is_secure)
         return [lines[0], *(b"%b: %b" % field for field in fields)]
 
-    def cookie_for(self, copy: AllocationId, cookie: bytes, *, is_secure: bool) -> Field | None:
-        """Return the Set-Cookie header for replica `copy`; None if the route is not sticky or `cookie` matches."""
-        if self.rules.sticky is None or cookie_of(copy) == cookie:
+    def cookie_for(self, replica: AllocationId, cookie: bytes, *, is_secure: bool) -> Field | None:
+        """Return the Set-Cookie header for `replica`; None if the route is not sticky or `cookie` matches."""
+        if self.rules.sticky is None or cookie_of(replica) == cookie:
             return None
-        value = b"%b=%b; Path=/; HttpOnly; SameSite=Lax" % (self.rules.sticky.encode("ascii"), cookie_of(copy))
+        value = b"%b=%b; Path=/; HttpOnly; SameSite=Lax" % (self.rules.sticky.encode("ascii"), cookie_of(replica))
         return (b"Set-Cookie", value + b"; Secure" if is_secure else value)
 
 

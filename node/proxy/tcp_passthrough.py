@@ -75,29 +75,29 @@ class TcpPassthrough:
             is_over = is_clean = False
             with self._traffic.serving(target.allocation) as scope:
                 try:
-                    copy = await self._traffic.pool.connect(target)
+                    replica = await self._traffic.pool.connect(target)
                 except UpstreamLostError:
                     self._traffic.counters.upstream_errors += 1
                 else:
-                    is_clean = await self._join(client, copy, peer, relay)
+                    is_clean = await self._join(client, replica, peer, relay)
                     is_over = True
             if is_over or scope.cancelled_caught:  # cancelled by a drain timeout
                 return is_clean
         return False
 
-    async def _join(self, client: BufferedSocket, copy: BufferedSocket, peer: str, relay: Relay) -> bool:
+    async def _join(self, client: BufferedSocket, replica: BufferedSocket, peer: str, relay: Relay) -> bool:
         is_clean = False
         try:
             if relay.proxy_protocol:
                 own = client.socket.bare if not isinstance(client.socket, socket.socket) else client.socket
                 source, target = own.getpeername()[1], own.getsockname()
-                await copy.send(make_proxy_header(relay.proxy_protocol, (peer, source), (target[0], target[1])))
-            is_clean = await run_tunnel(client, copy, self._traffic.limits.tunnel_idle_timeout_s)
+                await replica.send(make_proxy_header(relay.proxy_protocol, (peer, source), (target[0], target[1])))
+            is_clean = await run_tunnel(client, replica, self._traffic.limits.tunnel_idle_timeout_s)
         finally:
             if is_clean:
-                copy.close()
+                replica.close()
             else:
-                copy.reset()
+                replica.reset()
         return is_clean
 
 

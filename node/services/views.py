@@ -98,14 +98,14 @@ def service_view(
     """
     found = state.allocations_of(record.id) if placed is None else placed
     in_order = sorted(found, key=lambda one: (one.slot, one.revision, one.id))
-    copies = tuple(
+    replicas = tuple(
         allocation_view(one, state.spec_of(one), statuses.get(one.id), fence_of(state, one)) for one in in_order
     )
     spec = record.spec
     rollout = record.rollout
     lost = describe_losses(state, spec)
     blocked = lost or blocked  # only the leader knows other reasons
-    wanted = [one for one in copies if one.desired is DesiredStatus.RUNNING]
+    wanted = [one for one in replicas if one.desired is DesiredStatus.RUNNING]
     has_finished = spec.restart.may_finish and bool(wanted) and all(one.phase is Phase.COMPLETED for one in wanted)
     is_job = spec.is_job or has_finished
     return ServiceView(
@@ -137,7 +137,7 @@ def service_view(
             waits_for=rollout.waits_for,
         ),
         updated_at_ms=record.updated_at_ms,
-        allocations=copies,
+        allocations=replicas,
         blocked=blocked,
         has_lost_data=bool(lost),
         lease=lease_view(state, record.id),

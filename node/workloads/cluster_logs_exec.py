@@ -118,13 +118,13 @@ class ClusterReplicas:
         return tuple(sorted(found.values(), key=lambda one: order.get(one.allocation, len(order))))
 
     def exec(
-        self, caller: Caller, copy: PlacedReplica, request: ExecRequest
+        self, caller: Caller, replica: PlacedReplica, request: ExecRequest
     ) -> AbstractAsyncContextManager[ExecSession]:
         """Run a command in a local or remote replica."""
-        is_own = copy.node == self.reader.observation().observer
+        is_own = replica.node == self.reader.observation().observer
         if is_own or not self.peers.can_forward(caller):
-            return self.local.exec(copy.allocation, request)
-        return remote_exec(self.peers, copy.node, caller, copy.allocation, request)
+            return self.local.exec(replica.allocation, request)
+        return remote_exec(self.peers, replica.node, caller, replica.allocation, request)
 
     @asynccontextmanager
     async def _redacted(
@@ -276,17 +276,19 @@ class _LogGatherer:
         for one in placed:
             await send.send(self._line(one, f"logs unavailable: {describe_unreachable(silence)}"))
 
-    def _line(self, copy: PlacedReplica, text: str) -> LogRecord:
+    def _line(self, replica: PlacedReplica, text: str) -> LogRecord:
         return LogRecord(
-            service=copy.service,
-            allocation=copy.allocation,
-            slot=copy.slot,
+            service=replica.service,
+            allocation=replica.allocation,
+            slot=replica.slot,
             at_ms=self._replicas.reader.observation().at_ms,
             stream="orca",
             text=text,
         )
 
 
-def _unknown(copy: PlacedReplica, problem: str) -> StatsView:
-    nothing = StatsView(allocation=copy.allocation, service=copy.service, slot=copy.slot, cpu_milli=0, memory_bytes=0)
+def _unknown(replica: PlacedReplica, problem: str) -> StatsView:
+    nothing = StatsView(
+        allocation=replica.allocation, service=replica.service, slot=replica.slot, cpu_milli=0, memory_bytes=0
+    )
     return msgspec.structs.replace(nothing, problem=problem)

@@ -48,13 +48,13 @@ class LocalAllocations:
         """Return the selected allocations by service and slot. Raises NotFoundError for an unknown name."""
         return tuple(
             PlacedReplica(
-                allocation=copy.id,
-                service=copy.service,
-                slot=copy.slot,
-                node=copy.node,
-                is_started=self._has_started(copy.id),
+                allocation=replica.id,
+                service=replica.service,
+                slot=replica.slot,
+                node=replica.node,
+                is_started=self._has_started(replica.id),
             )
-            for copy in self._find(selection)
+            for replica in self._find(selection)
         )
 
     def _has_started(self, allocation: AllocationId) -> bool:
@@ -64,17 +64,17 @@ class LocalAllocations:
     def _find(self, selection: ReplicaSelector) -> list[Allocation]:
         state = self._replica.state
         if selection.allocation is not None:
-            copy = state.allocations.get(selection.allocation)
-            if copy is None or not selection.matches(copy):
+            replica = state.allocations.get(selection.allocation)
+            if replica is None or not selection.matches(replica):
                 raise NotFoundError(f"allocation {selection.allocation} not found; see `orca ps`")
-            return [copy]
+            return [replica]
         found = [one for one in state.allocations.values() if selection.matches(one)]
         if selection.service is not None and not found:
             request_to_command.require_service(state, selection.service)
         return sorted(found, key=lambda one: (one.service, one.slot, one.id))
 
     def _own(self, selection: ReplicaSelector) -> list[Allocation]:
-        return [copy for copy in self._find(selection) if copy.node == self._node]
+        return [replica for replica in self._find(selection) if replica.node == self._node]
 
     @asynccontextmanager
     async def logs(
@@ -84,7 +84,7 @@ class LocalAllocations:
 
         With `follow`, lines arrive as they are written and new allocations are included. Raises NotFoundError.
         """
-        copies = self._own(selection)
+        replicas = self._own(selection)
         async with trio.open_nursery() as nursery:
             if follow:
                 send, receive = trio.open_memory_channel[LogRecord](LOG_BUFFER)
@@ -92,9 +92,9 @@ class LocalAllocations:
                 yield receive
             else:
                 readers = []
-                for copy in copies:
+                for replica in replicas:
                     send, receive = trio.open_memory_channel[LogRecord](LOG_BUFFER)
-                    nursery.start_soon(self._read_logs, copy, False, tail, since_ms, send)
+                    nursery.start_soon(self._read_logs, replica, False, tail, since_ms, send)
                     readers.append(receive)
                 yield merge_logs(readers)
             nursery.cancel_scope.cancel()
@@ -119,18 +119,18 @@ class LocalAllocations:
             while True:
                 count = self._observed.changes
                 try:
-                    copies = self._own(selection)
+                    replicas = self._own(selection)
                 except NotFoundError:
                     return
-                for copy in copies:
-                    if copy.id not in seen and self._has_started(copy.id):
-                        seen[copy.id] = None
-                        nursery.start_soon(self._read_logs, copy, True, tail, since_ms, send.clone())
+                for replica in replicas:
+                    if replica.id not in seen and self._has_started(replica.id):
+                        seen[replica.id] = None
+                        nursery.start_soon(self._read_logs, replica, True, tail, since_ms, send.clone())
                 await self._observed.wait_change(count)
 
     async def _read_logs(
         self,
-        copy: Allocation,
+        replica: Allocation,
         follow: bool,
         tail: int | None,
         since_ms: WallMs | None,
@@ -138,16 +138,16 @@ class LocalAllocations:
     ) -> None:
         async with send:
             try:
-                runtime = self._runtime_of(copy)
-                async with runtime.logs(copy.id, follow=follow, tail=tail, since_ms=since_ms) as lines:
+                runtime = self._runtime_of(replica)
+                async with runtime.logs(replica.id, follow=follow, tail=tail, since_ms=since_ms) as lines:
                     async for line in lines:
-                        await send.send(_record(copy, line))
+                        await send.send(_record(replica, line))
             except (OrcaError, trio.BrokenResourceError) as error:
                 if isinstance(error, OrcaError) and not isinstance(error, NotFoundError):
                     problem = LogRecord(
-                        service=copy.service,
-                        allocation=copy.id,
-                        slot=copy.slot,
+                        service=replica.service,
+                        allocation=replica.id,
+                        slot=replica.slot,
                         at_ms=self._clock.wall(),
                         stream="orca",
                         text=f"cannot read the logs: {error.message}",
@@ -157,45 +157,47 @@ class LocalAllocations:
 
     def exec(self, allocation: AllocationId, request: ExecRequest) -> AbstractAsyncContextManager[ExecSession]:
         """Run a command in an allocation. Raises NotFoundError, InvalidRequestError (Wasm)."""
-        (copy,) = self._find(ReplicaSelector(allocation=allocation))
-        return self._runtime_of(copy).exec(allocation, request)
+        (replica,) = self._find(ReplicaSelector(allocation=allocation))
+        return self._runtime_of(replica).exec(allocation, request)
 
     async def stats(self, selection: ReplicaSelector) -> tuple[StatsView, ...]:
         """Return current resource usage. CPU is averaged since the previous call, or since the start."""
         return await self.measure(self._own(selection))
 
-    async def measure(self, copies: Sequence[Allocation]) -> tuple[StatsView, ...]:
+    async def measure(self, replicas: Sequence[Allocation]) -> tuple[StatsView, ...]:
         """Return the resource usage of the given local allocations."""
         found: dict[AllocationId, StatsView] = {}
         async with trio.open_nursery() as nursery:
-            for copy in copies:
-                nursery.start_soon(self._measure, copy, found)
+            for replica in replicas:
+                nursery.start_soon(self._measure, replica, found)
         living = self._replica.state.allocations
         self._usage = {name: one for name, one in self._usage.items() if name in living}
-        return tuple(found[copy.id] for copy in copies if copy.id in found)
+        return tuple(found[replica.id] for replica in replicas if replica.id in found)
 
-    async def _measure(self, copy: Allocation, found: dict[AllocationId, StatsView]) -> None:
-        nothing = StatsView(allocation=copy.id, service=copy.service, slot=copy.slot, cpu_milli=0, memory_bytes=0)
-        status = self._observed.statuses.get(copy.id)
+    async def _measure(self, replica: Allocation, found: dict[AllocationId, StatsView]) -> None:
+        nothing = StatsView(
+            allocation=replica.id, service=replica.service, slot=replica.slot, cpu_milli=0, memory_bytes=0
+        )
+        status = self._observed.statuses.get(replica.id)
         if status is None or status.started_at_ms is None:
             return
         try:
             with trio.fail_after(STATS_DEADLINE_S):
-                now = await self._runtime_of(copy).stats(copy.id)
+                now = await self._runtime_of(replica).stats(replica.id)
         except NotFoundError:
             return
         except (OrcaError, trio.TooSlowError) as error:
             problem = error.message if isinstance(error, OrcaError) else f"no response within {STATS_DEADLINE_S:g} s"
-            found[copy.id] = msgspec.structs.replace(nothing, problem=problem)
+            found[replica.id] = msgspec.structs.replace(nothing, problem=problem)
             return
-        before = self._usage.get(copy.id)
+        before = self._usage.get(replica.id)
         since_ms, cpu_before = (before.at_ms, before.cpu_ns) if before is not None else (status.started_at_ms, 0)
         elapsed_ms = max(1, now.at_ms - since_ms)
-        self._usage[copy.id] = now
-        found[copy.id] = StatsView(
-            allocation=copy.id,
-            service=copy.service,
-            slot=copy.slot,
+        self._usage[replica.id] = now
+        found[replica.id] = StatsView(
+            allocation=replica.id,
+            service=replica.service,
+            slot=replica.slot,
             cpu_milli=max(0, math.ceil((now.cpu_ns - cpu_before) / 1000 / elapsed_ms)),
             memory_bytes=now.memory_bytes,
             memory_bytes_max=now.memory_bytes_max,
@@ -205,11 +207,11 @@ class LocalAllocations:
         )
 
 
-def _record(copy: Allocation, line: LogLine) -> LogRecord:
+def _record(replica: Allocation, line: LogLine) -> LogRecord:
     return LogRecord(
-        service=copy.service,
-        allocation=copy.id,
-        slot=copy.slot,
+        service=replica.service,
+        allocation=replica.id,
+        slot=replica.slot,
         at_ms=line.at_ms,
         stream=line.stream.value,
         text=line.text,

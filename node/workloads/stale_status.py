@@ -40,23 +40,23 @@ def _silent_ms(member: MemberView) -> int:
 
 
 def mark_replicas(
-    copies: tuple[AllocationView, ...], nodes: Mapping[NodeId, NodeLiveness]
+    replicas: tuple[AllocationView, ...], nodes: Mapping[NodeId, NodeLiveness]
 ) -> tuple[AllocationView, ...]:
     """Add each replica's node name and how long that node has been unresponsive."""
     return tuple(
-        copy
-        if (known := nodes.get(copy.node)) is None
-        else msgspec.structs.replace(copy, node_name=known.name, silent_ms=known.silent_ms)
-        for copy in copies
+        replica
+        if (known := nodes.get(replica.node)) is None
+        else msgspec.structs.replace(replica, node_name=known.name, silent_ms=known.silent_ms)
+        for replica in replicas
     )
 
 
 def mark_services(services: tuple[ServiceView, ...], nodes: Mapping[NodeId, NodeLiveness]) -> tuple[ServiceView, ...]:
     """Mark the replicas of `services`. A replica on a failed node does not count as ready."""
 
-    def unreachable(copy: AllocationView) -> bool:
-        is_counted = copy.is_ready and copy.desired is DesiredStatus.RUNNING
-        return is_counted and copy.node in nodes and nodes[copy.node].is_gone
+    def unreachable(replica: AllocationView) -> bool:
+        is_counted = replica.is_ready and replica.desired is DesiredStatus.RUNNING
+        return is_counted and replica.node in nodes and nodes[replica.node].is_gone
 
     return tuple(
         msgspec.structs.replace(
@@ -80,8 +80,8 @@ def without_ages(services: tuple[ServiceView, ...]) -> tuple[ServiceView, ...]:
         msgspec.structs.replace(
             one,
             allocations=tuple(
-                copy if copy.silent_ms is None else msgspec.structs.replace(copy, silent_ms=0)
-                for copy in one.allocations
+                replica if replica.silent_ms is None else msgspec.structs.replace(replica, silent_ms=0)
+                for replica in one.allocations
             ),
         )
         for one in services

@@ -198,9 +198,9 @@ class DemoCluster:
         error = outcome.wait.error() if outcome.wait is not None else None
         if error is not None:
             raise error
-        copies = _running(await _service(client))
+        replicas = _running(await _service(client))
         names = {one.id: one.name for one in (await client.nodes()).members}
-        where = ", ".join(sorted(f"{names.get(node, node)} {number}" for node, number in copies.items()))
+        where = ", ".join(sorted(f"{names.get(node, node)} {number}" for node, number in replicas.items()))
         self.say(f"  healthy after {time.monotonic() - began:.1f} s, replicas: {where}", "green")
 
     def _victim(self, leader: str | None) -> DemoNode:
@@ -265,8 +265,8 @@ class DemoCluster:
 
     async def _runs_without(self, client: "NodeClient", dead: "NodeId | None") -> bool:
         """Return whether exactly the desired number of replicas is ready, with none on `dead`."""
-        copies = _running(await _service(client))
-        return sum(copies.values()) == len(self.nodes) and dead not in copies
+        replicas = _running(await _service(client))
+        return sum(replicas.values()) == len(self.nodes) and dead not in replicas
 
 
 async def _service(client: "NodeClient") -> "ServiceView":
@@ -277,9 +277,9 @@ async def _service(client: "NodeClient") -> "ServiceView":
 def _running(service: "ServiceView") -> dict["NodeId", int]:
     """Count the ready replicas on each node."""
     counts: dict[NodeId, int] = {}
-    for copy in service.allocations:
-        if copy.is_ready and copy.silent_ms is None:
-            counts[copy.node] = counts.get(copy.node, 0) + 1
+    for replica in service.allocations:
+        if replica.is_ready and replica.silent_ms is None:
+            counts[replica.node] = counts.get(replica.node, 0) + 1
     return counts
 
 

@@ -276,7 +276,7 @@ def _only_replica(reply: Any, name: str) -> "AllocationView":
 def _is_healed(before: "AllocationView", services: tuple["ServiceView", ...]) -> bool:
     """Return whether a replica other than `before`, or a restarted one, is ready."""
     return any(
-        copy.is_ready and (copy.id != before.id or copy.restarts > before.restarts)
+        replica.is_ready and (replica.id != before.id or replica.restarts > before.restarts)
         for service in services
-        for copy in service.allocations
+        for replica in service.allocations
     )

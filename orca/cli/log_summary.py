@@ -23,8 +23,8 @@ def show_digest(digest: "LogDigest", console: "Console") -> None:
         console.line("no log lines", "dim")
         return
     span = f"{clock_text(digest.first_ms)} to {clock_text(digest.last_ms)}"
-    copies = "1 replica" if digest.copies == 1 else f"{digest.copies} replicas"
-    console.line(f"{digest.lines} lines from {copies}, {span}", "dim")
+    replicas = "1 replica" if digest.copies == 1 else f"{digest.copies} replicas"
+    console.line(f"{digest.lines} lines from {replicas}, {span}", "dim")
     for kind in digest.kinds[:SHOWN]:
         console.line(_head(kind), _STYLES[kind.severity.value])
         for text in wrap(clean(kind.line), console.width, "  "):

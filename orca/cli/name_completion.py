@@ -134,5 +134,5 @@ def _names(ctx: click.Context, *, with_copies: bool) -> list[str]:
         return []  # completion must not print errors
     names = [display_name(service.id) for service in services]
     if with_copies:
-        names += [slot_name(copy) for service in services for copy in current_replicas(service)]
+        names += [slot_name(replica) for service in services for replica in current_replicas(service)]
     return sorted(names)

@@ -60,14 +60,14 @@ def _service(one: "ServicePlan", console: "Console") -> None:
     if one.job_after is not None:
         console.line(f"    {display_name(one.job_after)} runs once all new replicas are healthy", "cyan")
     for placement in one.placements:
-        copies = f"{placement.copies} {'replica' if placement.copies == 1 else 'replicas'}"
+        replicas = f"{placement.copies} {'replica' if placement.copies == 1 else 'replicas'}"
         if placement.node is None:
-            for line in wrap(f"{copies} cannot be placed: {clean(placement.reason)}", console.width, "    "):
+            for line in wrap(f"{replicas} cannot be placed: {clean(placement.reason)}", console.width, "    "):
                 console.line(line, "red")
         else:
             reason = f" ({clean(placement.reason)})" if placement.reason else ""
             for line in wrap(
-                f"{copies} on {clean(placement.node_name) or placement.node}{reason}", console.width, "    "
+                f"{replicas} on {clean(placement.node_name) or placement.node}{reason}", console.width, "    "
             ):
                 console.line(line, "cyan")
     console.line()

@@ -132,14 +132,14 @@ class ProgressView:
             if progress.view is None or progress.is_done:
                 continue
             shown = [
-                copy
-                for copy in progress.view.allocations
-                if copy.phase not in (Phase.STOPPED, Phase.COMPLETED)
-                and (copy.revision == progress.goal.revision or copy.phase is Phase.STOPPING)
+                replica
+                for replica in progress.view.allocations
+                if replica.phase not in (Phase.STOPPED, Phase.COMPLETED)
+                and (replica.revision == progress.goal.revision or replica.phase is Phase.STOPPING)
             ]
             lines += [
-                "  " + replica_line(_change_of(copy), is_coloured=is_coloured)
-                for copy in sorted(shown, key=lambda copy: (copy.slot, copy.revision))
+                "  " + replica_line(_change_of(replica), is_coloured=is_coloured)
+                for replica in sorted(shown, key=lambda replica: (replica.slot, replica.revision))
             ]
         return lines
 
@@ -164,7 +164,7 @@ def done_text(progress: ServiceProgress) -> str:
     if view.is_stopped:
         return "is stopped"
     if view.is_job:
-        done = sum(copy.phase is Phase.COMPLETED for copy in view.allocations)
+        done = sum(replica.phase is Phase.COMPLETED for replica in view.allocations)
         return f"completed {done}/{view.replicas}"
     if view.rollout.is_paused:
         return "is paused"
@@ -201,17 +201,17 @@ def _coarse(change: ReplicaChanged) -> str:
     return f"{change.phase.value} {change.is_ready} {change.reason} {step if tenth else ''} {tenth}"
 
 
-def _change_of(copy: "AllocationView") -> ReplicaChanged:
+def _change_of(replica: "AllocationView") -> ReplicaChanged:
     return ReplicaChanged(
-        service=copy.service,
-        slot=copy.slot,
-        allocation=copy.id,
-        revision=copy.revision,
-        phase=copy.phase,
-        is_ready=copy.is_ready,
-        reason=copy.reason,
-        restarts=copy.restarts,
-        progress=copy.progress,
+        service=replica.service,
+        slot=replica.slot,
+        allocation=replica.id,
+        revision=replica.revision,
+        phase=replica.phase,
+        is_ready=replica.is_ready,
+        reason=replica.reason,
+        restarts=replica.restarts,
+        progress=replica.progress,
     )
 
 
@@ -242,7 +242,7 @@ def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> N
             console.line(f"{display_name(view.id)} {text}, revision {view.revision}", "yellow")
             continue
         elif view.is_job:
-            done = sum(copy.phase is Phase.COMPLETED for copy in view.allocations)
+            done = sum(replica.phase is Phase.COMPLETED for replica in view.allocations)
             text = f"completed {done}/{view.replicas}"
         else:
             text = f"is healthy, {view.ready}/{view.replicas} ready"
@@ -257,11 +257,11 @@ def failures(wait: "WaitOutcome", console: "Console") -> None:
     """Print the unhealthy replicas with their reasons and last log lines, and the revision still serving."""
     for failure in wait.failures:
         console.problem(f"error: {display_name(failure.service)}: {clean(failure.message)}", "red bold")
-        for copy in failure.unhealthy[:3]:
-            reason = f": {clean(copy.reason)}" if copy.reason else ""
-            restarts = f" ({copy.restarts} restarts)" if copy.restarts and "restart" not in copy.reason else ""
-            console.problem(f"  {slot_name(copy)} ({copy.id}) {copy.phase.value}{reason}{restarts}", "yellow")
-            for line in wait.logs.get(copy.id, ()):
+        for replica in failure.unhealthy[:3]:
+            reason = f": {clean(replica.reason)}" if replica.reason else ""
+            restarts = f" ({replica.restarts} restarts)" if replica.restarts and "restart" not in replica.reason else ""
+            console.problem(f"  {slot_name(replica)} ({replica.id}) {replica.phase.value}{reason}{restarts}", "yellow")
+            for line in wait.logs.get(replica.id, ()):
                 console.problem(f"    | {clean(line)}")
         hidden = len(failure.unhealthy) - 3
         if hidden > 0:

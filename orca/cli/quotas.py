@@ -101,5 +101,5 @@ def _show(reply: "QuotasReply", console: "Console") -> None:
     console.table((Column("PROJECT", shrinks_to=10), *(Column(name, is_number=True) for name in names)), rows)
     for one in reply.quotas:
         if one.unbound:
-            copies = "1 replica has" if one.unbound == 1 else f"{one.unbound} replicas have"
-            console.line(f"! {clean(one.project)}: {copies} no CPU or memory limit; a missing limit counts as zero")
+            replicas = "1 replica has" if one.unbound == 1 else f"{one.unbound} replicas have"
+            console.line(f"! {clean(one.project)}: {replicas} no CPU or memory limit; a missing limit counts as zero")

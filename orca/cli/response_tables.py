@@ -97,7 +97,7 @@ def service_state(service: "ServiceView") -> Cell:
     if service.rollout.state is RolloutState.PROGRESSING:
         return Cell("updating", "cyan")
     if service.is_job:
-        is_over = all(copy.phase is Phase.COMPLETED for copy in current_replicas(service))
+        is_over = all(replica.phase is Phase.COMPLETED for replica in current_replicas(service))
         word = "completed" if is_over else "running"
         return Cell(word if service.schedule is None else "scheduled", "green")
     if service.ready >= service.replicas:
@@ -153,11 +153,13 @@ def why_lines(service: "ServiceView", now_ms: int) -> list[str]:
         lines.append(f"! {name}: {clean(service.rollout.message)}")
     if service.blocked and service.blocked != service.rollout.message:
         lines.append(f"! {name}: {clean(service.blocked)}")
-    for copy in current_replicas(service):
-        is_well = copy.is_ready or copy.phase is Phase.COMPLETED or (service.is_job and copy.phase is Phase.RUNNING)
+    for replica in current_replicas(service):
+        is_well = (
+            replica.is_ready or replica.phase is Phase.COMPLETED or (service.is_job and replica.phase is Phase.RUNNING)
+        )
         if not is_well:
-            reason = replica_reason(copy, now_ms)
-            lines.append(f"! {slot_name(copy)} {replica_state(copy).text}" + (f": {reason}" if reason else ""))
+            reason = replica_reason(replica, now_ms)
+            lines.append(f"! {slot_name(replica)} {replica_state(replica).text}" + (f": {reason}" if reason else ""))
     hidden = len(lines) - WHY_LINES_MAX
     return lines if hidden <= 0 else [*lines[:WHY_LINES_MAX], f"  … and {hidden} more, see orca ps {name}"]
 
@@ -279,23 +281,23 @@ def replicas_table(found: "ReplicaList", console: "Console") -> None:
         Column("FENCE", is_number=True),
         Column("REASON"),
     )
-    has_several = len({copy.node for copy in found.allocations}) > 1
-    reasons = [(copy, replica_reason(copy, now_ms)) for copy in found.allocations]
+    has_several = len({replica.node for replica in found.allocations}) > 1
+    reasons = [(replica, replica_reason(replica, now_ms)) for replica in found.allocations]
     rows: list[list[Cell | str]] = []
-    for copy, reason in reasons:
-        is_leaving = copy.desired is DesiredStatus.STOPPED
+    for replica, reason in reasons:
+        is_leaving = replica.desired is DesiredStatus.STOPPED
         rows.append(
             [
-                Cell(copy.id, "dim" if is_leaving else ""),
-                display_name(copy.service),
-                str(copy.slot + 1),
-                str(copy.revision),
-                clean(copy.node_name or copy.node) if has_several else "",
-                replica_state(copy),
-                str(copy.restarts or ""),
-                age(copy.started_at_ms or copy.created_at_ms, now_ms),
-                ", ".join(f"{end.host}:{end.host_port}" for end in copy.endpoints[:1]),
-                str(copy.fence or ""),
+                Cell(replica.id, "dim" if is_leaving else ""),
+                display_name(replica.service),
+                str(replica.slot + 1),
+                str(replica.revision),
+                clean(replica.node_name or replica.node) if has_several else "",
+                replica_state(replica),
+                str(replica.restarts or ""),
+                age(replica.started_at_ms or replica.created_at_ms, now_ms),
+                ", ".join(f"{end.host}:{end.host_port}" for end in replica.endpoints[:1]),
+                str(replica.fence or ""),
                 reason,
             ]
         )
@@ -303,8 +305,8 @@ def replicas_table(found: "ReplicaList", console: "Console") -> None:
         console.table(columns, rows)
     elif rows:
         console.table(columns[:-1], [row[:-1] for row in rows])
-        for copy, reason in reasons:
-            for line in wrap(f"! {slot_name(copy)} {reason}", console.width) if reason else ():
+        for replica, reason in reasons:
+            for line in wrap(f"! {slot_name(replica)} {reason}", console.width) if reason else ():
                 console.line(line, "yellow")
     else:
         console.line("no running replicas")

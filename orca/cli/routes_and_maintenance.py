@@ -88,7 +88,7 @@ def _show(reply: "RoutesReply", console: "Console") -> None:
         return
     console.table(columns[:-1], [row[:-1] for row in rows])
     for route in reply.routes:
-        reasons = [f".{copy.slot + 1} {clean(copy.reason)}" for copy in route.copies if copy.reason]
+        reasons = [f".{replica.slot + 1} {clean(replica.reason)}" for replica in route.copies if replica.reason]
         if about := "; ".join((*_route_notes(route), *reasons)):
             for line in wrap(f"{_route_label(route)}: {about}", console.width):
                 console.line(line, "yellow" if route.state or reasons else "dim")
@@ -113,18 +113,18 @@ def _rows(route: "RouteView") -> "list[list[Cell | str]]":
     from orca.model.ids import display_name
 
     lead = Cell("; ".join(_route_notes(route)), "yellow" if route.state else "dim")
-    copies = [_replica_cells(one) for one in route.copies]
-    first = copies.pop(0) if copies and not lead.text else ["", "", "", lead]
-    return [[_route_label(route), display_name(route.service), *first], *(["", "", *one] for one in copies)]
+    replicas = [_replica_cells(one) for one in route.copies]
+    first = replicas.pop(0) if replicas and not lead.text else ["", "", "", lead]
+    return [[_route_label(route), display_name(route.service), *first], *(["", "", *one] for one in replicas)]
 
 
-def _replica_cells(copy: "RouteCopyView") -> "list[Cell | str]":
+def _replica_cells(replica: "RouteCopyView") -> "list[Cell | str]":
     from orca.cli.text_layout import Cell, clean
 
-    share = "" if copy.percent is None else f"{copy.percent:.3g} %"
+    share = "" if replica.percent is None else f"{replica.percent:.3g} %"
     return [
-        f".{copy.slot + 1} rev {copy.revision}",
-        clean(copy.node_name or copy.node),
+        f".{replica.slot + 1} rev {replica.revision}",
+        clean(replica.node_name or replica.node),
         share,
-        Cell(clean(copy.reason), "yellow"),
+        Cell(clean(replica.reason), "yellow"),
     ]

@@ -193,7 +193,7 @@ class NodeReads:
         """Wait up to `within_s` for live nodes to see the ready replicas. With `copies`, check only this node."""
         query: Query = (
             *(("service", service) for service in services),
-            *(("copy", copy) for copy in copies),
+            *(("copy", replica) for replica in copies),
             ("within_ms", round(within_s * 1000)),
         )
         return await self._get(target_of("/v1/ready", query), ReadyReply)

@@ -78,13 +78,15 @@ def resolve_target(text: str, services: Sequence[ServiceView]) -> Target:
         service = resolve_service(match["service"], services)
         return OneReplica(service=service, copy=_replica_in_slot(service, int(match["slot"]) - 1))
     if _ID_PART.fullmatch(text):
-        fitting = [(service, copy) for service in services for copy in service.allocations if copy.id.startswith(text)]
+        fitting = [
+            (service, replica) for service in services for replica in service.allocations if replica.id.startswith(text)
+        ]
         exact = [pair for pair in fitting if pair[1].id == text]
         if len(exact or fitting) == 1:
-            service, copy = (exact or fitting)[0]
-            return OneReplica(service=service, copy=copy)
+            service, replica = (exact or fitting)[0]
+            return OneReplica(service=service, copy=replica)
         if fitting:
-            shown = ", ".join(f"{copy.id} ({slot_name(copy)})" for _, copy in fitting[:8])
+            shown = ", ".join(f"{replica.id} ({slot_name(replica)})" for _, replica in fitting[:8])
             raise AmbiguousNameError(f"{text!r} is ambiguous: matches {shown}", hint="use a longer prefix of the ID")
     raise NotFoundError(f"no such service or replica {text!r}", hint=unknown.hint)
 
@@ -100,13 +102,13 @@ def resolve_replica(text: str, services: Sequence[ServiceView]) -> AllocationVie
     current = current_replicas(target.service)
     if not current:
         raise NotFoundError(f"{display_name(target.service.id)} has no running replica", hint="see orca ps")
-    return min(current, key=lambda copy: (not copy.is_ready, copy.slot))
+    return min(current, key=lambda replica: (not replica.is_ready, replica.slot))
 
 
 def current_replicas(service: ServiceView) -> tuple[AllocationView, ...]:
     """Return the replicas that should be running, by slot and then newest first."""
-    wanted = [copy for copy in service.allocations if copy.desired is DesiredStatus.RUNNING]
-    return tuple(sorted(wanted, key=lambda copy: (copy.slot, -copy.revision, -copy.created_at_ms)))
+    wanted = [replica for replica in service.allocations if replica.desired is DesiredStatus.RUNNING]
+    return tuple(sorted(wanted, key=lambda replica: (replica.slot, -replica.revision, -replica.created_at_ms)))
 
 
 def parse_scale(text: str) -> tuple[str, int]:
@@ -118,20 +120,20 @@ def parse_scale(text: str) -> tuple[str, int]:
 
 
 def _replica_in_slot(service: ServiceView, slot: int) -> AllocationView:
-    copies = [copy for copy in service.allocations if copy.slot == slot]
-    if not copies:
-        slots = sorted({copy.slot for copy in service.allocations})
+    replicas = [replica for replica in service.allocations if replica.slot == slot]
+    if not replicas:
+        slots = sorted({replica.slot for replica in service.allocations})
         known = ", ".join(f"{display_name(service.id)}.{number + 1}" for number in slots) or "none"
         raise NotFoundError(
             f"{display_name(service.id)} has no replica in slot {slot + 1}", hint=f"its replicas: {known}"
         )
     return max(
-        copies,
-        key=lambda copy: (
-            copy.desired is DesiredStatus.RUNNING,
-            copy.phase not in TERMINAL_PHASES,
-            copy.revision,
-            copy.created_at_ms,
+        replicas,
+        key=lambda replica: (
+            replica.desired is DesiredStatus.RUNNING,
+            replica.phase not in TERMINAL_PHASES,
+            replica.revision,
+            replica.created_at_ms,
         ),
     )
 

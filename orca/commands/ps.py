@@ -27,14 +27,14 @@ async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_en
     """
     reply = await client.services()
     services = resolve_services(names, reply.services) if names else reply.services
-    copies = [copy for service in services for copy in service.allocations]
-    copies.sort(key=lambda copy: (copy.service, copy.slot, -copy.revision, -copy.created_at_ms))
-    shown = [copy for copy in copies if with_ended or not _is_stopped(copy)]
-    return ReplicaList(observation=reply.observation, allocations=tuple(shown), hidden=len(copies) - len(shown))
+    replicas = [replica for service in services for replica in service.allocations]
+    replicas.sort(key=lambda replica: (replica.service, replica.slot, -replica.revision, -replica.created_at_ms))
+    shown = [replica for replica in replicas if with_ended or not _is_stopped(replica)]
+    return ReplicaList(observation=reply.observation, allocations=tuple(shown), hidden=len(replicas) - len(shown))
 
 
-def _is_stopped(copy: AllocationView) -> bool:
-    return copy.desired is DesiredStatus.STOPPED and copy.phase in TERMINAL_PHASES
+def _is_stopped(replica: AllocationView) -> bool:
+    return replica.desired is DesiredStatus.STOPPED and replica.phase in TERMINAL_PHASES
 
 
 if not TYPE_CHECKING:

@@ -49,10 +49,10 @@ async def _wait_for_replicas_to_stop(client: NodeClient, service: ServiceId) -> 
     """Wait until a removed service has no replicas left. Draining can outlast the removal."""
     while True:
         try:
-            copies = (await client.allocations(service)).allocations
+            replicas = (await client.allocations(service)).allocations
         except NotFoundError:
             return
-        if all(copy.phase in TERMINAL_PHASES for copy in copies):
+        if all(replica.phase in TERMINAL_PHASES for replica in replicas):
             return
         await trio.sleep(_POLL_S)
 

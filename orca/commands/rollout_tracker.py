@@ -123,7 +123,7 @@ class Rollout:
         """Process an update at time `now_s`. Services without a goal are ignored."""
         now = {service.id: service for service in services}
         for view in now.values():
-            self._crashes.update({copy.id: copy for copy in view.allocations if _is_restarting(copy)})
+            self._crashes.update({replica.id: replica for replica in view.allocations if _is_restarting(replica)})
         self._latest = tuple(self._confirm(self._evaluate(goal, now.get(goal.service)), now_s) for goal in self.goals)
         changes = self._changes(now)
         self._seen.update({goal.service: now[goal.service] for goal in self.goals if goal.service in now})
@@ -169,11 +169,11 @@ class Rollout:
 
     def _with_crashes(self, failure: ServiceFailure, view: ServiceView | None) -> ServiceFailure:
         """Report a restarted replica, which has no failure reason, as it was after its last crash."""
-        unhealthy = {copy.id: copy for copy in failure.unhealthy}
-        for copy in view.allocations if view is not None else ():
-            is_running_again = copy.id in self._crashes and copy.phase is Phase.RUNNING and not copy.reason
-            if is_running_again and copy.revision == failure.revision:
-                unhealthy[copy.id] = self._crashes[copy.id]
+        unhealthy = {replica.id: replica for replica in failure.unhealthy}
+        for replica in view.allocations if view is not None else ():
+            is_running_again = replica.id in self._crashes and replica.phase is Phase.RUNNING and not replica.reason
+            if is_running_again and replica.revision == failure.revision:
+                unhealthy[replica.id] = self._crashes[replica.id]
         return msgspec.structs.replace(failure, unhealthy=tuple(unhealthy.values()))
 
     def _evaluate(self, goal: Goal, view: ServiceView | None) -> ServiceProgress:
@@ -201,7 +201,9 @@ class Rollout:
             return ServiceProgress(goal=goal, view=view)
         left = len(_alive(view))
         message = "" if not left else f"{left} {'replica' if left == 1 else 'replicas'} left"
-        silent = sorted({copy.node_name or copy.node for copy in _alive(view) if copy.silent_ms is not None})
+        silent = sorted(
+            {replica.node_name or replica.node for replica in _alive(view) if replica.silent_ms is not None}
+        )
         if silent:
             message += f"; no response from {', '.join(silent)} (see `orca nodes`)"
         return ServiceProgress(goal=goal, view=view, is_done=not left, message=message)
@@ -229,12 +231,12 @@ class Rollout:
         changes = []
         for goal in self.goals:
             view = now.get(goal.service)
-            for copy in view.allocations if view is not None else ():
-                change = _as_change(copy)
-                before = self._replicas.get(copy.id)
-                self._replicas[copy.id] = change
+            for replica in view.allocations if view is not None else ():
+                change = _as_change(replica)
+                before = self._replicas.get(replica.id)
+                self._replicas[replica.id] = change
                 # On the first update, report only the replicas of the new revision.
-                is_new = goal.kind is GoalKind.HEALTHY and copy.revision == goal.revision
+                is_new = goal.kind is GoalKind.HEALTHY and replica.revision == goal.revision
                 if before != change if before is not None else is_new:
                     changes.append(change)
         return tuple(changes)
@@ -253,8 +255,12 @@ class Rollout:
         return None
 
 
-def _is_restarting(copy: AllocationView) -> bool:
-    return bool(copy.restarts and copy.reason) and copy.phase in (Phase.BACKOFF, Phase.PREPARING, Phase.STARTING)
+def _is_restarting(replica: AllocationView) -> bool:
+    return bool(replica.restarts and replica.reason) and replica.phase in (
+        Phase.BACKOFF,
+        Phase.PREPARING,
+        Phase.STARTING,
+    )
 
 
 def _waits_for(progress: ServiceProgress) -> ServiceId | None:
@@ -264,14 +270,14 @@ def _waits_for(progress: ServiceProgress) -> ServiceId | None:
 def unhealthy_replicas(view: ServiceView, revision: SpecRevision) -> tuple[AllocationView, ...]:
     """Return the unhealthy replicas of `revision`, those that should be running first."""
     bad = [
-        copy
-        for copy in view.allocations
-        if copy.revision == revision
-        and not copy.is_ready
-        and copy.phase not in (Phase.COMPLETED, Phase.STOPPED)
-        and not (view.is_job and copy.phase is Phase.RUNNING)
+        replica
+        for replica in view.allocations
+        if replica.revision == revision
+        and not replica.is_ready
+        and replica.phase not in (Phase.COMPLETED, Phase.STOPPED)
+        and not (view.is_job and replica.phase is Phase.RUNNING)
     ]
-    return tuple(sorted(bad, key=lambda copy: (copy.desired is not DesiredStatus.RUNNING, copy.slot)))
+    return tuple(sorted(bad, key=lambda replica: (replica.desired is not DesiredStatus.RUNNING, replica.slot)))
 
 
 def is_short_of_ready(view: ServiceView) -> bool:
@@ -282,7 +288,7 @@ def is_short_of_ready(view: ServiceView) -> bool:
 
 def serving_revision(view: ServiceView, revision: SpecRevision) -> SpecRevision | None:
     """Return the newest revision before `revision` that has a ready replica."""
-    older = [copy.revision for copy in view.allocations if copy.is_ready and copy.revision < revision]
+    older = [replica.revision for replica in view.allocations if replica.is_ready and replica.revision < revision]
     return max(older, default=None)
 
 
@@ -304,19 +310,19 @@ def _evaluate_rollout(goal: Goal, view: ServiceView) -> ServiceProgress:
 
 def _evaluate_completed(goal: Goal, view: ServiceView) -> ServiceProgress:
     """Recheck a completed rollout, since its replicas may have crashed afterward."""
-    bad = [copy for copy in unhealthy_replicas(view, goal.revision) if copy.desired is DesiredStatus.RUNNING]
-    wanted = [copy for copy in view.allocations if copy.desired is DesiredStatus.RUNNING]
-    if sum(copy.is_ready and copy.silent_ms is None for copy in wanted) >= max(1, view.replicas):
+    bad = [replica for replica in unhealthy_replicas(view, goal.revision) if replica.desired is DesiredStatus.RUNNING]
+    wanted = [replica for replica in view.allocations if replica.desired is DesiredStatus.RUNNING]
+    if sum(replica.is_ready and replica.silent_ms is None for replica in wanted) >= max(1, view.replicas):
         # The replicas of a dead node stay listed next to their replacements: as last reported, or as pending if the
         # observer has restarted since.
-        bad = [copy for copy in bad if copy.silent_ms is None and copy.phase is not Phase.PENDING]
+        bad = [replica for replica in bad if replica.silent_ms is None and replica.phase is not Phase.PENDING]
     if view.is_job or not bad:
         return ServiceProgress(goal=goal, view=view, is_done=True, message=view.rollout.message)
-    dead = next((copy for copy in bad if copy.phase in (Phase.BACKOFF, Phase.FAILED)), None)
+    dead = next((replica for replica in bad if replica.phase in (Phase.BACKOFF, Phase.FAILED)), None)
     if dead is not None:
         message = f"became ready, but does not stay up: {dead.reason or dead.phase.value}"
         return ServiceProgress(goal=goal, view=view, failure=_failure(goal, view, message), message=message)
-    if any(copy.phase is not Phase.RUNNING for copy in bad):
+    if any(replica.phase is not Phase.RUNNING for replica in bad):
         return ServiceProgress(goal=goal, view=view, message="a replica is restarting")
     return ServiceProgress(goal=goal, view=view, is_done=True, message=f"{view.ready} of {view.replicas} ready")
 
@@ -340,20 +346,20 @@ def _lost(goal: Goal, view: ServiceView | None, message: str) -> ServiceProgress
 
 
 def _alive(view: ServiceView) -> tuple[AllocationView, ...]:
-    return tuple(copy for copy in view.allocations if copy.phase not in TERMINAL_PHASES)
+    return tuple(replica for replica in view.allocations if replica.phase not in TERMINAL_PHASES)
 
 
-def _as_change(copy: AllocationView) -> ReplicaChanged:
+def _as_change(replica: AllocationView) -> ReplicaChanged:
     return ReplicaChanged(
-        service=copy.service,
-        slot=copy.slot,
-        allocation=copy.id,
-        revision=copy.revision,
-        phase=copy.phase,
-        is_ready=copy.is_ready,
-        reason=copy.reason,
-        restarts=copy.restarts,
-        progress=copy.progress,
+        service=replica.service,
+        slot=replica.slot,
+        allocation=replica.id,
+        revision=replica.revision,
+        phase=replica.phase,
+        is_ready=replica.is_ready,
+        reason=replica.reason,
+        restarts=replica.restarts,
+        progress=replica.progress,
     )
 
 

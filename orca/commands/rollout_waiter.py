@@ -41,9 +41,9 @@ class WaitOutcome(msgspec.Struct, frozen=True, kw_only=True):
         if not self.failures:
             return None
         problems = tuple(
-            Problem(message=f"{copy.phase.value}: {copy.reason or 'not ready'}", key=slot_name(copy))
+            Problem(message=f"{replica.phase.value}: {replica.reason or 'not ready'}", key=slot_name(replica))
             for failure in self.failures
-            for copy in failure.unhealthy[:REPLICAS_EXPLAINED_MAX]
+            for replica in failure.unhealthy[:REPLICAS_EXPLAINED_MAX]
         )
         sentences = [f"{display_name(failure.service)}: {failure.message}" for failure in self.failures]
         return DeployFailedError("; ".join(sentences), problems=problems)
@@ -148,15 +148,15 @@ async def _last_lines(client: NodeClient, failures: tuple[ServiceFailure, ...]) 
     """Fetch the last log lines of failed replicas, skipping any that time out."""
     lines: dict[AllocationId, tuple[str, ...]] = {}
     for failure in failures:
-        for copy in failure.unhealthy[:REPLICAS_EXPLAINED_MAX]:
+        for replica in failure.unhealthy[:REPLICAS_EXPLAINED_MAX]:
             with trio.move_on_after(_LOG_DEADLINE_S):
                 try:
-                    async with client.logs(allocation=copy.id, tail=LOG_LINES_SHOWN) as records:
-                        lines[copy.id] = tuple([record.text async for record in records])
+                    async with client.logs(allocation=replica.id, tail=LOG_LINES_SHOWN) as records:
+                        lines[replica.id] = tuple([record.text async for record in records])
                 except OrcaError:
                     # A replica that never started has no logs. Do not mask the failure.
                     continue
-    return {copy: texts for copy, texts in lines.items() if texts}
+    return {replica: texts for replica, texts in lines.items() if texts}
 
 
 if not TYPE_CHECKING:

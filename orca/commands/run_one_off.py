@@ -137,8 +137,8 @@ def _exit_code(wait: WaitOutcome) -> int:
     error = wait.error()
     if error is None:
         return 0
-    failed = [copy for failure in wait.failures for copy in failure.unhealthy if copy.phase in TERMINAL_PHASES]
-    codes = [copy.exit_code for copy in failed if copy.exit_code]
+    failed = [replica for failure in wait.failures for replica in failure.unhealthy if replica.phase in TERMINAL_PHASES]
+    codes = [replica.exit_code for replica in failed if replica.exit_code]
     if not codes:
         raise error
     return codes[-1]
@@ -198,7 +198,7 @@ def runs_to_prune(services: Iterable[ServiceView], project: ProjectName) -> tupl
         and one.is_job
         and _NAME.fullmatch(one.name)
         and one.rollout.state is not RolloutState.PROGRESSING
-        and all(copy.phase in TERMINAL_PHASES for copy in one.allocations)
+        and all(replica.phase in TERMINAL_PHASES for replica in one.allocations)
     ]
     over.sort(key=lambda one: (one.updated_at_ms, one.id))
     return tuple(one.id for one in over[: max(0, len(over) - RUNS_KEPT)])

@@ -28,14 +28,14 @@ async def scale_services(
     parsed = [parse_scale(wish) for wish in wishes]
     services = (await client.services()).services
     wanted: dict[ServiceId, int] = {}
-    for name, copies in parsed:
+    for name, replicas in parsed:
         service = resolve_service(name, services)
         if service.id in wanted:
             raise InvalidRequestError(f"{service.id} is specified twice; give each service one replica count")
-        wanted[service.id] = copies
+        wanted[service.id] = replicas
     changes: list[ServiceChange] = []
-    for service_id, copies in wanted.items():
-        reply = await client.scale(service_id, copies)
+    for service_id, replicas in wanted.items():
+        reply = await client.scale(service_id, replicas)
         changes += reply.changes
         for warning in reply.warnings:
             report(SpecWarning(text=warning))

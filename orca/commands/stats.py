@@ -44,9 +44,9 @@ async def replica_stats(client: NodeReads, names: Sequence[str] = ()) -> StatsRe
         return reply
     services = (await client.services()).services
     targets = [resolve_target(name, services) for name in names]
-    copies = {target.copy.id for target in targets if isinstance(target, OneReplica)}
+    replicas = {target.copy.id for target in targets if isinstance(target, OneReplica)}
     whole = {target.service.id for target in targets if not isinstance(target, OneReplica)}
-    chosen = tuple(stats for stats in reply.stats if stats.service in whole or stats.allocation in copies)
+    chosen = tuple(stats for stats in reply.stats if stats.service in whole or stats.allocation in replicas)
     return StatsReply(observation=reply.observation, stats=chosen)
 
 
@@ -68,9 +68,9 @@ async def series_since(client: NodeReads, names: Sequence[str], since_s: float, 
         return reply
     services = (await client.services()).services
     targets = [resolve_target(name, services) for name in names]
-    copies = {target.copy.id for target in targets if isinstance(target, OneReplica)}
+    replicas = {target.copy.id for target in targets if isinstance(target, OneReplica)}
     whole = {target.service.id for target in targets if not isinstance(target, OneReplica)}
-    chosen = tuple(one for one in reply.series if one.service in whole or one.allocation in copies)
+    chosen = tuple(one for one in reply.series if one.service in whole or one.allocation in replicas)
     return SeriesReply(observation=reply.observation, step_s=reply.step_s, series=chosen, silent=reply.silent)
 
 

@@ -55,7 +55,7 @@ async def fetch_state(reads: NodeReads) -> ClusterCache:
         voters_alive=quorum.voters_alive,
         alive=sum(one.state.value == "alive" for one in members.members),
         services=tuple(display_name(one.id) for one in status.services),
-        copies=tuple(slot_name(copy) for one in status.services for copy in current_replicas(one)),
+        copies=tuple(slot_name(replica) for one in status.services for replica in current_replicas(one)),
         nodes=tuple(sorted(one.name for one in members.members)),
         secrets=secrets,
         revisions={one.id: one.earlier_revisions for one in status.services},

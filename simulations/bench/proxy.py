@@ -198,9 +198,9 @@ def _idle_websockets(name: str, folder: Path) -> Measurement:
         for _ in range(SOCKETS):
             client = stack.enter_context(socket.create_connection((HOST, proxy.port), 10))
             client.sendall(b"GET /socket HTTP/1.1\r\nHost: web.example\r\n%b%b\r\n" % (upgrade, key))
-            copy = stack.enter_context(listener.accept()[0])
-            copy.recv(4096)
-            copy.sendall(b"HTTP/1.1 101 Switching Protocols\r\n%b%b\r\n" % (upgrade, accept))
+            replica = stack.enter_context(listener.accept()[0])
+            replica.recv(4096)
+            replica.sendall(b"HTTP/1.1 101 Switching Protocols\r\n%b%b\r\n" % (upgrade, accept))
             assert client.recv(4096).startswith(b"HTTP/1.1 101"), f"{name} did not forward the upgrade"
         return _absolute_result(
             f"1,000 idle WebSockets: RSS, {name}", "MB", proxy.rss_mb(), 60 if name == OURS else None

@@ -80,9 +80,9 @@ class Planner(Member):
             case _:
                 return await super()._handle_command(words)
 
-    async def _deploy(self, services: int, copies: int) -> None:
+    async def _deploy(self, services: int, replicas: int) -> None:
         for start in range(0, services, SERVICES_AT_ONCE):
-            specs = [make_spec(one, copies) for one in range(start, min(services, start + SERVICES_AT_ONCE))]
+            specs = [make_spec(one, replicas) for one in range(start, min(services, start + SERVICES_AT_ONCE))]
             entries = tuple(SpecEntry(spec=one, template=f"t-{one.name}") for one in specs)
             command = PutServices(request_id=self._fresh(), actor="bench", at_ms=self._clock.wall(), entries=entries)
             outcome = await self.driver.propose(command)

@@ -40,12 +40,12 @@ class Quotas(NodeChecker):
         # Automatic changes, such as rollbacks, are exempt from quotas, and a new quota stops no replicas.
         if not isinstance(command, Change) or isinstance(command, SetQuota | RemoveQuota):
             return
-        for project, copies in before.items():
+        for project, replicas in before.items():
             limit, after = self._state.quotas[project].copies, desired_replicas(self._state, project)
-            if limit is not None and after > max(limit, copies):
+            if limit is not None and after > max(limit, replicas):
                 what = type(command).__name__
                 self.fail(
-                    f"{what} at {entry.index}: {project} wants {after} replicas, not {copies}; its quota is {limit}"
+                    f"{what} at {entry.index}: {project} wants {after} replicas, not {replicas}; its quota is {limit}"
                 )
 
 

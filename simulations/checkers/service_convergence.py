@@ -102,17 +102,17 @@ def _missing(cluster: Cluster, leader: Host) -> str:
     """Describe a service whose replicas do not all respond."""
     state = leader.replica.state
     for service, record in state.services.items():
-        copies = [
+        replicas = [
             one for one in state.allocation_table.of_service(service).values() if one.desired is DesiredStatus.RUNNING
         ]
         if not can_converge(record):
             continue
         if record.rollout.state is not RolloutState.COMPLETED:
             return f"the rollout of {service} is {record.rollout.state.value} ({record.rollout.message})"
-        current = [one for one in copies if one.template == record.current.template and _responds(cluster, one)]
-        if len(copies) != record.replicas or len(current) != record.replicas:
+        current = [one for one in replicas if one.template == record.current.template and _responds(cluster, one)]
+        if len(replicas) != record.replicas or len(current) != record.replicas:
             why = leader.replica.replica.blocked.get(service, "")
-            return f"{service} wants {record.replicas} replicas, has {len(copies)}, {len(current)} respond {why}"
+            return f"{service} wants {record.replicas} replicas, has {len(replicas)}, {len(current)} respond {why}"
     return ""
 
 
@@ -132,8 +132,8 @@ def _unrouted(cluster: Cluster, leader: Host) -> str:
         for service, record in state.services.items():
             if not can_converge(record):
                 continue
-            copies = state.allocation_table.of_service(service).values()
-            wanted = sorted(one.id for one in copies if one.desired is DesiredStatus.RUNNING)
+            replicas = state.allocation_table.of_service(service).values()
+            wanted = sorted(one.id for one in replicas if one.desired is DesiredStatus.RUNNING)
             targets = sorted(one.allocation for one in session.ingress.table(service).targets())
             if targets != wanted:
                 return f"{session.node} routes {service} to {targets}; {wanted} respond"

@@ -45,8 +45,8 @@ class StopsOldFirst:
     def put(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
         """Add every old replica to the stops."""
         need = reconcile(situation, record)
-        copies = situation.copies.get(record.id, ())
-        old = tuple(one.id for one in copies if one.template != record.current.template)
+        replicas = situation.copies.get(record.id, ())
+        old = tuple(one.id for one in replicas if one.template != record.current.template)
         return msgspec.structs.replace(need, stops=(*need.stops, *(one for one in old if one not in need.stops)))
 
 
@@ -86,15 +86,15 @@ class BelievesInHealth(HealthMonitor):
 class StopsWithoutGoodbye(Reconciler):
     """Stops a replica without draining its requests."""
 
-    def _advance_to_end(self, copy: AllocationState) -> None:
-        copy.is_drained = True
-        super()._advance_to_end(copy)
+    def _advance_to_end(self, replica: AllocationState) -> None:
+        replica.is_drained = True
+        super()._advance_to_end(replica)
 
 
 class KeepsWhatItHas(Reconciler):
     """Never stops replicas."""
 
-    def _advance_to_end(self, copy: AllocationState) -> None:
+    def _advance_to_end(self, replica: AllocationState) -> None:
         pass
 
 

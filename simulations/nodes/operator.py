@@ -219,8 +219,8 @@ class Operator:
     def _change_quota(self) -> None:
         """Set a random replica quota for the project, or an unlimited one."""
         project = DEFAULT_PROJECT
-        copies = None if self._rng.happens(0.2) else self._rng.between(1, REPLICAS_MAX) * len(self.services)
-        self._submit(SetQuota(project=project, copies=copies, cpu_milli=10**9, **self._stamp()), [], "quota")
+        replicas = None if self._rng.happens(0.2) else self._rng.between(1, REPLICAS_MAX) * len(self.services)
+        self._submit(SetQuota(project=project, copies=replicas, cpu_milli=10**9, **self._stamp()), [], "quota")
 
     def lift_quotas(self) -> None:
         """Remove the project's quota."""

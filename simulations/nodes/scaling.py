@@ -118,7 +118,7 @@ class Scaling:
     def _metrics(self, asker: NodeId, service: ServiceId) -> Mapping[NodeId, list[SeriesView]]:
         """Return the CPU usage of each replica, by reporting node."""
         network = self._cluster.network
-        copies = {
+        replicas = {
             computer.node: [
                 name
                 for name, one in computer.engine.containers.items()
@@ -126,9 +126,9 @@ class Scaling:
             ]
             for computer in self._cluster.hosts.values()
         }
-        share = min(1.0, self.work[service] / max(1, sum(map(len, copies.values()))))
+        share = min(1.0, self.work[service] / max(1, sum(map(len, replicas.values()))))
         found = {}
-        for node, names in copies.items():
+        for node, names in replicas.items():
             is_reached = not (network.is_cut(asker, node) or network.is_cut(node, asker))
             if self._cluster.hosts[node].is_up and (node == asker or is_reached):
                 found[node] = [

@@ -105,8 +105,8 @@ def begin_jobs(
         return retry_pre_deploy_job(state, before, command)
     end_jobs(state, record, only_waiting=True)
     _set_wait(state, service, None)
-    copies = state.allocation_table.of_service(service).values()
-    runs_already = any(one.template == present.template and one.desired is DesiredStatus.RUNNING for one in copies)
+    replicas = state.allocation_table.of_service(service).values()
+    runs_already = any(one.template == present.template and one.desired is DesiredStatus.RUNNING for one in replicas)
     if runs_already or not record.replicas:
         return []
     changes = []

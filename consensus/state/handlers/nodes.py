@@ -247,8 +247,8 @@ def _remove(state: ClusterState, at: StateRevision, command: LeaveNode | RemoveN
     record = _existing(state, command.node)
     if isinstance(command, RemoveNode):
         check_text("the reason", command.reason, length_max=TEXT_MAX, may_be_empty=True)
-    copies = list(state.allocation_table.of_node(record.id).values())
-    wanted = sum(one.desired is DesiredStatus.RUNNING for one in copies)
+    replicas = list(state.allocation_table.of_node(record.id).values())
+    wanted = sum(one.desired is DesiredStatus.RUNNING for one in replicas)
     if wanted and not command.is_forced:
         raise CommandRejected(
             "conflict",
@@ -267,7 +267,7 @@ def _remove(state: ClusterState, at: StateRevision, command: LeaveNode | RemoveN
         is_exposed = key.is_exposed or isinstance(command, RemoveNode)
         state.data_keys[version] = msgspec.structs.replace(key, wrapped=wrapped, is_exposed=is_exposed)
     # The removed node can never report these as terminated.
-    for one in copies:
+    for one in replicas:
         del state.allocations[one.id]
     forget_removed(state)
     lose_volumes(state, record.id, command.at_ms)

@@ -175,8 +175,10 @@ def _without_limit(project: ProjectName, measure: _Dimension, limit: int, specs:
 def _what_fits(state: ClusterState, measure: _Dimension, limit: int, wanted: int, specs: Sequence[ServiceSpec]) -> str:
     """Describe how many replicas fit, for one service, or the excess, for several."""
     if len(specs) == 1 and not specs[0].is_global:
-        spec, copies = specs[0], _replica_count(state, specs[0])
+        spec, replicas = specs[0], _replica_count(state, specs[0])
         each = 1 if measure.field == "copies" else getattr(spec.resources, measure.field)
-        fitting = max(0, copies - math.ceil((wanted - limit) / each))
-        return f"{display_name(spec.id)} fits with {fitting} {'replica' if fitting == 1 else 'replicas'}, not {copies}"
+        fitting = max(0, replicas - math.ceil((wanted - limit) / each))
+        return (
+            f"{display_name(spec.id)} fits with {fitting} {'replica' if fitting == 1 else 'replicas'}, not {replicas}"
+        )
     return f"That is {measure.shown(wanted - limit)} over the quota"

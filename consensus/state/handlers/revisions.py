@@ -55,13 +55,13 @@ def add_revision(
             rollout=new_rollout(new.spec, new.revision, new.at_ms),
         )
         return ServiceChange(service=service, action=ChangeAction.CREATE, revision=new.revision)
-    copies = list(state.allocation_table.of_service(service).values())
+    replicas = list(state.allocation_table.of_service(service).values())
     # Allocations with an unchanged template move to the new revision without restarting.
-    for one in copies:
+    for one in replicas:
         if one.template == new.template and one.desired is DesiredStatus.RUNNING:
             state.allocations[one.id] = msgspec.structs.replace(one, revision=new.revision)
     base = base_of(record)
-    used = {base, *(state.allocations[one.id].revision for one in copies)}
+    used = {base, *(state.allocations[one.id].revision for one in replicas)}
     newest = new.revision - REVISIONS_KEPT
     kept = (one for one in (*record.revisions, new) if one.revision > newest or one.revision in used)
     state.services[service] = msgspec.structs.replace(

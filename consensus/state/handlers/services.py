@@ -419,21 +419,21 @@ def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService)
 
 
 def _remove(state: ClusterState, service: ServiceId, at_ms: WallMs) -> ServiceChange:
-    record, copies = _existing(state, service), state.allocations_of(service)
+    record, replicas = _existing(state, service), state.allocations_of(service)
     del state.services[service]
     release_volumes(state, record.spec)
     settle_waiting(state, record, at_ms, is_removed=True)
     for job in jobs_of(state, record.spec):
         _remove(state, job.id, at_ms)
-    if not copies:
+    if not replicas:
         state.removed.pop(service, None)
     else:
-        used = {one.revision for one in copies}
+        used = {one.revision for one in replicas}
         before = state.removed.get(service)
         all_revisions = (*(() if before is None else before.revisions), *record.revisions)
         kept = tuple(one for one in all_revisions if one.revision in used or one is record.current)
         state.removed[service] = RemovedSpec(service=service, revisions=kept)
-    for one in copies:
+    for one in replicas:
         state.allocations[one.id] = msgspec.structs.replace(one, desired=DesiredStatus.STOPPED)
     return ServiceChange(service=service, action=ChangeAction.REMOVE, revision=record.current.revision)
 

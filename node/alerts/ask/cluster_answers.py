@@ -46,14 +46,16 @@ def _node(facts: Facts, member: MemberView) -> list[Statement]:
     found = [state_statement(facts, f"{text} for {span}.", f"member {member.name}", "orca nodes")]
     if member.id is None:
         return found
-    copies = [
-        f"{name_of(one)}.{copy.slot + 1}"
+    replicas = [
+        f"{name_of(one)}.{replica.slot + 1}"
         for one in facts.services
-        for copy in one.allocations
-        if copy.node == member.id and copy.desired.value == "running"
+        for replica in one.allocations
+        if replica.node == member.id and replica.desired.value == "running"
     ]
-    more = f" and {len(copies) - NODES_MAX} more" if len(copies) > NODES_MAX else ""
-    text = f"Assigned replicas: {', '.join(copies[:NODES_MAX])}{more}." if copies else "It has no assigned replicas."
+    more = f" and {len(replicas) - NODES_MAX} more" if len(replicas) > NODES_MAX else ""
+    text = (
+        f"Assigned replicas: {', '.join(replicas[:NODES_MAX])}{more}." if replicas else "It has no assigned replicas."
+    )
     found.append(state_statement(facts, text, f"replicas on {member.name}", "orca ps"))
     for alert in facts.firing:
         if alert.node == member.id or (alert.rule is AlertRule.NODE_FAILED and alert.subject == member.name):

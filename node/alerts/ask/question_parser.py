@@ -67,10 +67,10 @@ class _Names:
             project, name = split_service_id(one.id)
             for text in dict.fromkeys((one.id, name, display_name(one.id), project)):
                 self.services.setdefault(text.casefold(), []).append(one.id)
-            for copy in one.allocations:
-                self.copies[copy.id] = one.id, copy.id
-                if copy.desired.value == "running":
-                    self.copies[f"{display_name(one.id)}.{copy.slot + 1}".casefold()] = one.id, copy.id
+            for replica in one.allocations:
+                self.copies[replica.id] = one.id, replica.id
+                if replica.desired.value == "running":
+                    self.copies[f"{display_name(one.id)}.{replica.slot + 1}".casefold()] = one.id, replica.id
 
     def has(self, word: str) -> bool:
         return word in self.services or word in self.copies or word in self.nodes
@@ -100,13 +100,13 @@ def parse_question(text: str, known: KnownNames) -> Question:
     unknown, left_out = _unrecognized_words(rest, names, has_subject=any(one not in names.nodes for one in named))
     if topic is None and named and not left_out:
         topic = Topic.HEALTH
-    services, copies, nodes = _subjects(named, names)
+    services, replicas, nodes = _subjects(named, names)
     if topic is Topic.NODES and services and not nodes:
         topic = Topic.WHERE
     return Question(
         topic=topic,
         services=services[:SUBJECTS_MAX],
-        copies=copies[:SUBJECTS_MAX],
+        copies=replicas[:SUBJECTS_MAX],
         nodes=nodes[:SUBJECTS_MAX],
         span_s=span_s,
         unknown=unknown,
@@ -142,17 +142,17 @@ def _subjects(
     named: Iterable[str], names: _Names
 ) -> tuple[tuple[ServiceId, ...], tuple[AllocationId, ...], tuple[str, ...]]:
     services: dict[ServiceId, None] = {}
-    copies: dict[AllocationId, None] = {}
+    replicas: dict[AllocationId, None] = {}
     nodes: dict[str, None] = {}
     for one in named:
         if one in names.copies:
-            service, copy = names.copies[one]
-            services[service] = copies[copy] = None
+            service, replica = names.copies[one]
+            services[service] = replicas[replica] = None
         elif one in names.services:
             services.update(dict.fromkeys(names.services[one]))
         else:
             nodes[names.nodes[one]] = None
-    return tuple(services), tuple(copies), tuple(nodes)
+    return tuple(services), tuple(replicas), tuple(nodes)
 
 
 def _span_of(text: str) -> tuple[int | None, str]:

@@ -94,22 +94,21 @@ def changes(facts: Facts, service: ServiceId | None, span_s: int) -> list[Statem
 def where(facts: Facts, service: ServiceView) -> list[Statement]:
     """Report the node of each replica."""
     name = name_of(service)
-    copies = [one for one in service.allocations if one.desired.value == "running"]
-    if not copies:
+    replicas = [one for one in service.allocations if one.desired.value == "running"]
+    if not replicas:
         return [
             state_statement(facts, f"No replicas of {name} are running.", f"replicas of {name}", f"orca why {name}"),
             *readiness(facts, service),
         ]
     found = []
-    for copy in copies[:COPIES_MAX]:
-        text = (
-            f"{name}.{copy.slot + 1} is on {copy.node_name or facts.node_name(copy.node)} and {describe_state(copy)}."
-        )
-        found.append(state_statement(facts, text, f"replica {copy.id}", f"orca ps {name}"))
-    if len(copies) > COPIES_MAX:
+    for replica in replicas[:COPIES_MAX]:
+        host = replica.node_name or facts.node_name(replica.node)
+        text = f"{name}.{replica.slot + 1} is on {host} and {describe_state(replica)}."
+        found.append(state_statement(facts, text, f"replica {replica.id}", f"orca ps {name}"))
+    if len(replicas) > COPIES_MAX:
         found.append(
             state_statement(
-                facts, f"{len(copies) - COPIES_MAX} more are running.", f"replicas of {name}", f"orca ps {name}"
+                facts, f"{len(replicas) - COPIES_MAX} more are running.", f"replicas of {name}", f"orca ps {name}"
             )
         )
     return found
@@ -122,8 +121,8 @@ def placement(facts: Facts, service: ServiceView) -> list[Statement]:
     if why is None:
         return found
     command = f"orca why {name}"
-    for copy in why.copies[:COPIES_MAX]:
-        text = f"{name}.{copy.slot + 1} on {copy.node_name}: {copy.reason.removesuffix('.')}."
+    for replica in why.copies[:COPIES_MAX]:
+        text = f"{name}.{replica.slot + 1} on {replica.node_name}: {replica.reason.removesuffix('.')}."
         found.append(state_statement(facts, text, f"placement of {name}", command))
     for node in [one for one in why.nodes if one.refusal][:COPIES_MAX]:
         text = f"{node.name} cannot run another replica of {name}: {node.refusal.removesuffix('.')}."
@@ -135,10 +134,10 @@ def since(facts: Facts, service: ServiceView) -> list[Statement]:
     """Report when the replicas, the current revision and any alerts started."""
     name = name_of(service)
     found = []
-    for copy in [one for one in service.allocations if one.desired.value == "running"][:COPIES_MAX]:
-        if copy.started_at_ms is not None:
-            text = f"{name}.{copy.slot + 1} started {ago(facts, copy.started_at_ms)}."
-            found.append(state_statement(facts, text, f"replica {copy.id}", f"orca ps {name}"))
+    for replica in [one for one in service.allocations if one.desired.value == "running"][:COPIES_MAX]:
+        if replica.started_at_ms is not None:
+            text = f"{name}.{replica.slot + 1} started {ago(facts, replica.started_at_ms)}."
+            found.append(state_statement(facts, text, f"replica {replica.id}", f"orca ps {name}"))
     text = f"The rollout of {name} revision {service.revision} started {ago(facts, service.rollout.started_at_ms)}."
     found.append(state_statement(facts, text, f"rollout of {name}", f"orca history {name}"))
     for alert in facts.alerts_of(service.id)[:2]:
@@ -157,10 +156,10 @@ def addresses(facts: Facts, service: ServiceView) -> list[Statement]:
         else f"{name} has no domain, so the ingress does not expose it."
     )
     found = [state_statement(facts, text, f"routes of {name}", f"orca ps {name}")]
-    for copy in service.allocations:
-        for one in copy.endpoints if copy.desired.value == "running" else ():
-            text = f"{name}.{copy.slot + 1} serves port {one.port} at {one.host}:{one.host_port} on its node."
-            found.append(state_statement(facts, text, f"replica {copy.id}", f"orca ps {name}"))
+    for replica in service.allocations:
+        for one in replica.endpoints if replica.desired.value == "running" else ():
+            text = f"{name}.{replica.slot + 1} serves port {one.port} at {one.host}:{one.host_port} on its node."
+            found.append(state_statement(facts, text, f"replica {replica.id}", f"orca ps {name}"))
     return found[:COPIES_MAX]
 
 

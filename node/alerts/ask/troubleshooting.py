@@ -143,25 +143,26 @@ def readiness(facts: Facts, service: ServiceView) -> list[Statement]:
     if waits_for:
         text = f"Some replicas of {name} cannot be placed: {waits_for.removesuffix('.')}."
         found.append(state_statement(facts, text, f"placement of {name}", f"orca why {name}"))
-    for copy in service.allocations:
-        if copy.desired.value == "running" and not copy.is_ready and copy.reason:
-            text = f"{name}.{copy.slot + 1} on {copy.node_name or facts.node_name(copy.node)} {describe_state(copy)}."
+    for replica in service.allocations:
+        if replica.desired.value == "running" and not replica.is_ready and replica.reason:
+            host = replica.node_name or facts.node_name(replica.node)
+            text = f"{name}.{replica.slot + 1} on {host} {describe_state(replica)}."
             found.append(
-                state_statement(facts, text, quotable(copy.reason), f"orca logs {name}.{copy.slot + 1} --tail 50")
+                state_statement(facts, text, quotable(replica.reason), f"orca logs {name}.{replica.slot + 1} --tail 50")
             )
             break
     return found
 
 
-def describe_state(copy: AllocationView) -> str:
+def describe_state(replica: AllocationView) -> str:
     """Describe a replica's state as the predicate of a sentence."""
-    if copy.is_ready:
+    if replica.is_ready:
         return "is ready"
     return {
         Phase.BACKOFF: "is waiting to restart",
         Phase.PENDING: "is waiting to start",
         Phase.RUNNING: "is running but not ready",
-    }.get(copy.phase, f"is {copy.phase.value}")
+    }.get(replica.phase, f"is {replica.phase.value}")
 
 
 def limits(facts: Facts, service: ServiceId) -> list[Statement]:
@@ -185,7 +186,7 @@ def limits(facts: Facts, service: ServiceId) -> list[Statement]:
 def busy_nodes(facts: Facts, service: ServiceView) -> list[Statement]:
     """Report heavily loaded nodes that run the service."""
     found = []
-    where = {copy.node for copy in service.allocations if copy.desired.value == "running"}
+    where = {replica.node for replica in service.allocations if replica.desired.value == "running"}
     for figure, what in (("node_cpu_share", "CPU"), ("node_memory_share", "memory")):
         for one in series_of(facts, figure):
             last = newest(one)

@@ -35,15 +35,15 @@ def marked_volumes(state: ClusterState) -> tuple[MarkedVolume, ...]:
         spec = record.spec
         if spec.backup is None:
             continue
-        copies = state.allocation_table.of_service(record.id).values()
-        for copy in copies:
-            for volume in written_volumes(spec, copy.slot):
-                if copy.desired is not DesiredStatus.RUNNING or not _can_be_saved(state, spec, volume, copy.node):
+        replicas = state.allocation_table.of_service(record.id).values()
+        for replica in replicas:
+            for volume in written_volumes(spec, replica.slot):
+                if replica.desired is not DesiredStatus.RUNNING or not _can_be_saved(state, spec, volume, replica.node):
                     continue
                 one = MarkedVolume(
                     project=spec.project,
                     name=volume.name,
-                    node=copy.node,
+                    node=replica.node,
                     before=spec.backup.before,
                     due_at_ms=max(known.since_ms, record.current.at_ms),
                 )

@@ -276,5 +276,5 @@ def _mounts(spec: ServiceSpec, project: ProjectName, volume: str, slot: int, *, 
     )
 
 
-def _names(copies: list[Allocation]) -> str:
-    return ", ".join(f"{display_name(one.service)}.{one.slot + 1}" for one in copies)
+def _names(replicas: list[Allocation]) -> str:
+    return ", ".join(f"{display_name(one.service)}.{one.slot + 1}" for one in replicas)

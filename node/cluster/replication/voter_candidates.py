@@ -86,6 +86,6 @@ def make_peers(  # noqa: PLR0913 - one argument per source of node data
 
 def loads_of(state: ClusterState, facts: Mapping[NodeId, NodeFacts]) -> dict[NodeId, float]:
     """Return each node's load from 0 to 1, based on its replicas per core."""
-    copies = Counter(one.node for one in state.allocations.values() if one.desired is DesiredStatus.RUNNING)
+    replicas = Counter(one.node for one in state.allocations.values() if one.desired is DesiredStatus.RUNNING)
     cores = {node: max(1.0, one.cpu_milli / 1000) for node, one in facts.items()}
-    return {node: min(1.0, count / (REPLICAS_PER_CORE * cores.get(node, 1.0))) for node, count in copies.items()}
+    return {node: min(1.0, count / (REPLICAS_PER_CORE * cores.get(node, 1.0))) for node, count in replicas.items()}

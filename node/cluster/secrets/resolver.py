@@ -70,10 +70,10 @@ class SecretValues:
         For an allocation that predates this process, current values are used; without them, all text is withheld.
         """
         state = self._state()
-        copy = state.allocations.get(allocation)
-        if copy is not None and allocation not in self._given:
+        replica = state.allocations.get(allocation)
+        if replica is not None and allocation not in self._given:
             with trio.move_on_after(_RECALL_S), contextlib.suppress(OrcaError):
-                if not await self.of(allocation, state.spec_of(copy)):
+                if not await self.of(allocation, state.spec_of(replica)):
                     return lambda text: text
         values = tuple(self._given.get(allocation, ()))
         return lambda text: without_secrets(text, values) if values else WITHHELD

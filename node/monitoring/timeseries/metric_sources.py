@@ -136,9 +136,9 @@ class LocalReplicaSource:
         """Return the allocations assigned to this node."""
         return list(self._replica.state.allocation_table.of_node(self._node).values())
 
-    async def measure(self, copies: Sequence[Allocation]) -> tuple[StatsView, ...]:
-        """Return the current resource usage of `copies`."""
-        return await self._measure(copies)
+    async def measure(self, replicas: Sequence[Allocation]) -> tuple[StatsView, ...]:
+        """Return the current resource usage of `replicas`."""
+        return await self._measure(replicas)
 
 
 class PeerClocks:

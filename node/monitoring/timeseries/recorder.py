@@ -40,8 +40,8 @@ class ReplicaSource(Protocol):
         """Return this node's replicas."""
         ...
 
-    async def measure(self, copies: Sequence[Allocation]) -> tuple[StatsView, ...]:
-        """Return the current resource usage of `copies`."""
+    async def measure(self, replicas: Sequence[Allocation]) -> tuple[StatsView, ...]:
+        """Return the current resource usage of `replicas`."""
         ...
 
 
@@ -209,13 +209,13 @@ class MetricsCollector:
     async def _poll_replicas(self) -> None:
         while True:
             began = trio.current_time()
-            copies = self._copies.own()
-            known = {one.id for one in copies}
+            replicas = self._copies.own()
+            known = {one.id for one in replicas}
             self._used = {name: one for name, one in self._used.items() if name in known}
-            for first in range(0, len(copies), POLLS_PER_S):
-                for one in await self._copies.measure(copies[first : first + POLLS_PER_S]):
+            for first in range(0, len(replicas), POLLS_PER_S):
+                for one in await self._copies.measure(replicas[first : first + POLLS_PER_S]):
                     self._used[one.allocation] = one
-                if first + POLLS_PER_S < len(copies):
+                if first + POLLS_PER_S < len(replicas):
                     await trio.sleep(1)
             await trio.sleep(max(1.0, POLL_S - (trio.current_time() - began)))
 

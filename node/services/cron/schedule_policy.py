@@ -80,7 +80,7 @@ def is_finished(state: ClusterState, statuses: Statuses, record: ServiceRecord) 
     """Return whether all replicas of a run have exited."""
     if record.rollout.state is RolloutState.PROGRESSING and not record.is_stopped:
         return False
-    seen = [statuses.get(copy.id) for copy in state.allocation_table.of_service(record.id).values()]
+    seen = [statuses.get(replica.id) for replica in state.allocation_table.of_service(record.id).values()]
     return all(status is not None and status.phase in TERMINAL_PHASES for status in seen)
 
 

@@ -57,48 +57,50 @@ class ReadinessEndpoints:
         """Respond as soon as all nodes know the replicas, or at the timeout with the nodes that do not."""
         query = call.query
         if query.copy or call.far is None:
-            copies = query.copy or await self._ready_replicas(call.caller, query.service)
-            return ReadyReply(observation=self.reader.observation(), unknown=await self._wait_for(call, copies))
-        copies = await self._ready_replicas(call.caller, query.service)
-        silent = await self._ask_others(call, call.far, copies) if copies else []
+            replicas = query.copy or await self._ready_replicas(call.caller, query.service)
+            return ReadyReply(observation=self.reader.observation(), unknown=await self._wait_for(call, replicas))
+        replicas = await self._ready_replicas(call.caller, query.service)
+        silent = await self._ask_others(call, call.far, replicas) if replicas else []
         return ReadyReply(observation=self.reader.observation(), silent=tuple(sorted(silent, key=lambda one: one.name)))
 
     async def _ready_replicas(self, caller: Caller, services: Sequence[ServiceId]) -> tuple[AllocationId, ...]:
         """Return the replicas that this node routes to."""
         reply = await self.queries.services(only=tuple(services))
         return tuple(
-            copy.id
+            replica.id
             for service in reply.services
             if caller.can_access(service.project)
-            for copy in service.allocations
-            if copy.is_ready and copy.desired is DesiredStatus.RUNNING
+            for replica in service.allocations
+            if replica.is_ready and replica.desired is DesiredStatus.RUNNING
         )
 
-    async def _wait_for(self, call: Call[ReadyQuery, Any], copies: Sequence[AllocationId]) -> tuple[AllocationId, ...]:
-        """Return the `copies` that this node has not seen ready by the timeout."""
-        missing = tuple(copies)
+    async def _wait_for(
+        self, call: Call[ReadyQuery, Any], replicas: Sequence[AllocationId]
+    ) -> tuple[AllocationId, ...]:
+        """Return the `replicas` that this node has not seen ready by the timeout."""
+        missing = tuple(replicas)
         with trio.move_on_after(call.query.within_ms / 1000):
             while True:
                 seen = self.observed.changes
                 known = frozenset(await self._ready_replicas(call.caller, call.query.service))
-                missing = tuple(copy for copy in copies if copy not in known)
+                missing = tuple(replica for replica in replicas if replica not in known)
                 if not missing:
                     break
                 await self.observed.wait_change(seen)
         return missing
 
     async def _ask_others(
-        self, call: Call[ReadyQuery, Any], far: PeerClients, copies: Sequence[AllocationId]
+        self, call: Call[ReadyQuery, Any], far: PeerClients, replicas: Sequence[AllocationId]
     ) -> list[NodeSilence]:
-        """Return the live nodes that do not confirm `copies` in time."""
+        """Return the live nodes that do not confirm `replicas` in time."""
         query, within_s = call.query, call.query.within_ms / 1000
         silent: list[NodeSilence] = []
 
         async def ask(node: NodeId) -> None:
             try:
                 with trio.fail_after(within_s + GRACE_S):
-                    for start in range(0, len(copies), READY_COPIES_MAX):
-                        some = copies[start : start + READY_COPIES_MAX]
+                    for start in range(0, len(replicas), READY_COPIES_MAX):
+                        some = replicas[start : start + READY_COPIES_MAX]
                         async with far.client(node, call.caller) as client:
                             reply = await client.ready(query.service, within_s=within_s, copies=some)
                         if reply.unknown:

@@ -93,9 +93,9 @@ class ExecEndpoints:
             columns=query.columns,
         )
         selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.projects)
-        (copy,) = self.replicas.placed(selection)
-        call.subject = f"{display_name(copy.service)}.{copy.slot + 1}: {query.command[0]}"
-        return Upgrade(run=partial(serve_session, call, partial(self.replicas.exec, call.caller, copy, request)))
+        (replica,) = self.replicas.placed(selection)
+        call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: {query.command[0]}"
+        return Upgrade(run=partial(serve_session, call, partial(self.replicas.exec, call.caller, replica, request)))
 
 
 def check_handshake(request: Request, verb: str) -> Response | None:

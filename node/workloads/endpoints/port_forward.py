@@ -56,15 +56,15 @@ class PortForwardEndpoints:
         text = call.path["port"]
         if not (text.isdecimal() and 1 <= int(text[:6]) <= 65_535):
             raise InvalidRequestError(f"invalid port {text[:20]!r}: must be between 1 and 65535")
-        (copy,) = self.replicas.placed(
+        (replica,) = self.replicas.placed(
             ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.projects)
         )
-        call.subject = f"{display_name(copy.service)}.{copy.slot + 1}: port {text}"
-        return Upgrade(run=partial(serve_session, call, partial(self._connect, copy, int(text))))
+        call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: port {text}"
+        return Upgrade(run=partial(serve_session, call, partial(self._connect, replica, int(text))))
 
     @asynccontextmanager
-    async def _connect(self, copy: PlacedReplica, port: int) -> AsyncIterator[ExecSession]:
-        async with self.connect(copy.node, copy.allocation, port) as stream:
+    async def _connect(self, replica: PlacedReplica, port: int) -> AsyncIterator[ExecSession]:
+        async with self.connect(replica.node, replica.allocation, port) as stream:
             yield _Connection(stream)
 
 

@@ -29,112 +29,114 @@ class FailureHandler:
         self._config = config
         self._rng = rng
 
-    def on_exit(self, copy: AllocationState, exited: InstanceExited, *, is_interrupted: bool | None = None) -> None:
+    def on_exit(self, replica: AllocationState, exited: InstanceExited, *, is_interrupted: bool | None = None) -> None:
         """Handle an exit. Unless the stop was requested, the restart policy applies.
 
         If the policy needs `is_interrupted` and that is None, the exit is left for `Action.EXPLAIN_EXIT`.
         """
-        if copy.instance is not None:
-            copy.instance = msgspec.structs.replace(
-                copy.instance,
+        if replica.instance is not None:
+            replica.instance = msgspec.structs.replace(
+                replica.instance,
                 state=InstanceState.EXITED,
                 exit_code=exited.exit_code,
                 is_oom_killed=exited.is_oom_killed,
                 detail=exited.detail,
             )
-        self._table.stop_probes(copy)
-        if copy.must_end or copy.action is Action.STOP or copy.assignment is None or copy.is_over:
+        self._table.stop_probes(replica)
+        if replica.must_end or replica.action is Action.STOP or replica.assignment is None or replica.is_over:
             return
-        restart = copy.assignment.spec.restart
-        copy.is_exit_unexplained = is_interrupted is None and depends_on_cause(restart, exited.exit_code)
-        if copy.is_exit_unexplained:
-            self._table.report(copy, phase=Phase.STOPPING, is_ready=False, reason=describe_exit(exited))
+        restart = replica.assignment.spec.restart
+        replica.is_exit_unexplained = is_interrupted is None and depends_on_cause(restart, exited.exit_code)
+        if replica.is_exit_unexplained:
+            self._table.report(replica, phase=Phase.STOPPING, is_ready=False, reason=describe_exit(exited))
             return
-        copy.may_have_run = False
-        copy.restart_reason = ""
-        self._count_exit(copy)
+        replica.may_have_run = False
+        replica.restart_reason = ""
+        self._count_exit(replica)
         why, is_oom = describe_exit(exited), exited.is_oom_killed
         severity = Severity.INFO if exited.exit_code == 0 else Severity.WARNING
         self._table.record_event(
-            copy,
+            replica,
             EventKind.ALLOCATION_EXITED,
-            f"{copy.name} ended: {why}",
+            f"{replica.name} ended: {why}",
             severity,
             exited.exit_code,
             is_out_of_memory=is_oom,
         )
-        self._table.report(copy, is_ready=False, exit_code=exited.exit_code)
-        match exit_action(restart, exited.exit_code, copy.deaths, is_interrupted=bool(is_interrupted)):
+        self._table.report(replica, is_ready=False, exit_code=exited.exit_code)
+        match exit_action(restart, exited.exit_code, replica.deaths, is_interrupted=bool(is_interrupted)):
             case ExitAction.COMPLETE:
                 self._table.report(
-                    copy, phase=Phase.COMPLETED, is_ready=False, reason="", endpoints=(), next_start_at_ms=None
+                    replica, phase=Phase.COMPLETED, is_ready=False, reason="", endpoints=(), next_start_at_ms=None
                 )
-                self._table.record_event(copy, EventKind.ALLOCATION_COMPLETED, f"{copy.name} completed")
+                self._table.record_event(replica, EventKind.ALLOCATION_COMPLETED, f"{replica.name} completed")
             case ExitAction.FAIL:
-                self._fail(copy, why, is_oom=is_oom)
+                self._fail(replica, why, is_oom=is_oom)
             case ExitAction.RESTART:
-                self.back_off(copy, why, EventKind.ALLOCATION_RESTARTING, is_oom=is_oom)
+                self.back_off(replica, why, EventKind.ALLOCATION_RESTARTING, is_oom=is_oom)
             case other:
                 assert_never(other)
 
-    def on_removed(self, copy: AllocationState) -> None:
+    def on_removed(self, replica: AllocationState) -> None:
         """Handle an instance that was removed externally."""
-        was_running = copy.is_running
-        copy.instance = None
-        copy.is_prepared = False
-        copy.may_have_run = False
-        copy.is_unsure = False
-        self._table.stop_probes(copy)
-        if not was_running or copy.must_end or copy.is_over or copy.assignment is None:
+        was_running = replica.is_running
+        replica.instance = None
+        replica.is_prepared = False
+        replica.may_have_run = False
+        replica.is_unsure = False
+        self._table.stop_probes(replica)
+        if not was_running or replica.must_end or replica.is_over or replica.assignment is None:
             return
-        copy.restart_reason = ""
-        if copy.assignment.spec.restart.policy is RestartPolicy.NEVER:
+        replica.restart_reason = ""
+        if replica.assignment.spec.restart.policy is RestartPolicy.NEVER:
             # Its result is unknown, and it must not run twice.
-            self._fail(copy, _REMOVED)
+            self._fail(replica, _REMOVED)
             return
-        self._count_exit(copy)
-        self.back_off(copy, _REMOVED, EventKind.ALLOCATION_RESTARTING)
+        self._count_exit(replica)
+        self.back_off(replica, _REMOVED, EventKind.ALLOCATION_RESTARTING)
 
-    def on_stopped(self, copy: AllocationState) -> None:
+    def on_stopped(self, replica: AllocationState) -> None:
         """Handle the completion of a requested stop."""
-        self._table.stop_probes(copy)
-        if copy.instance is not None:
-            copy.instance = msgspec.structs.replace(copy.instance, state=InstanceState.EXITED)
-        copy.may_have_run = False
-        if not copy.must_end and copy.assignment is not None and copy.restart_reason:
-            reason, copy.restart_reason = copy.restart_reason, ""
-            self._count_exit(copy)
+        self._table.stop_probes(replica)
+        if replica.instance is not None:
+            replica.instance = msgspec.structs.replace(replica.instance, state=InstanceState.EXITED)
+        replica.may_have_run = False
+        if not replica.must_end and replica.assignment is not None and replica.restart_reason:
+            reason, replica.restart_reason = replica.restart_reason, ""
+            self._count_exit(replica)
             # It was stopped for being unhealthy, so it counts as failed whatever its exit code.
-            if exit_action(copy.assignment.spec.restart, _UNHEALTHY_EXIT_CODE, copy.deaths) is ExitAction.FAIL:
-                self._fail(copy, reason)
+            if exit_action(replica.assignment.spec.restart, _UNHEALTHY_EXIT_CODE, replica.deaths) is ExitAction.FAIL:
+                self._fail(replica, reason)
             else:
-                self.back_off(copy, reason, EventKind.ALLOCATION_RESTARTING)
+                self.back_off(replica, reason, EventKind.ALLOCATION_RESTARTING)
 
     def back_off(
-        self, copy: AllocationState, why: str, kind: EventKind, *, at_least_s: float = 0.0, is_oom: bool = False
+        self, replica: AllocationState, why: str, kind: EventKind, *, at_least_s: float = 0.0, is_oom: bool = False
     ) -> None:
         """Schedule a retry and report the reason and delay."""
-        assert copy.status is not None, f"{copy.id}: an orphan is not restarted"
-        delay_s = max(at_least_s, backoff_s(copy.deaths, self._config, self._rng))
+        assert replica.status is not None, f"{replica.id}: an orphan is not restarted"
+        delay_s = max(at_least_s, backoff_s(replica.deaths, self._config, self._rng))
         self._table.report(
-            copy,
+            replica,
             phase=Phase.BACKOFF,
             is_ready=False,
             reason=why,
-            restarts=copy.status.restarts + 1,
+            restarts=replica.status.restarts + 1,
             progress=None,
             endpoints=(),
             next_start_at_ms=WallMs(self._table.wall + int(delay_s * 1000)),
         )
         when = f"retrying in {format_duration(delay_s)}" if delay_s else "retrying now"
-        self._table.record_event(copy, kind, f"{copy.name}: {why}; {when}", Severity.WARNING, is_out_of_memory=is_oom)
-        copy.next_try_at = Instant(self._table.now + delay_s) if delay_s else None
+        self._table.record_event(
+            replica, kind, f"{replica.name}: {why}; {when}", Severity.WARNING, is_out_of_memory=is_oom
+        )
+        replica.next_try_at = Instant(self._table.now + delay_s) if delay_s else None
 
-    def _count_exit(self, copy: AllocationState) -> None:
-        ran_s = self._table.now - copy.launched_at if copy.launched_at is not None else 0.0
-        copy.deaths = 1 if ran_s >= self._config.backoff_reset_s else copy.deaths + 1
+    def _count_exit(self, replica: AllocationState) -> None:
+        ran_s = self._table.now - replica.launched_at if replica.launched_at is not None else 0.0
+        replica.deaths = 1 if ran_s >= self._config.backoff_reset_s else replica.deaths + 1
 
-    def _fail(self, copy: AllocationState, why: str, *, is_oom: bool = False) -> None:
-        self._table.report(copy, phase=Phase.FAILED, is_ready=False, reason=why, endpoints=(), next_start_at_ms=None)
-        message = f"{copy.name} failed permanently: {why}"
-        self._table.record_event(copy, EventKind.ALLOCATION_FAILED, message, Severity.ERROR, is_out_of_memory=is_oom)
+    def _fail(self, replica: AllocationState, why: str, *, is_oom: bool = False) -> None:
+        self._table.report(replica, phase=Phase.FAILED, is_ready=False, reason=why, endpoints=(), next_start_at_ms=None)
+        message = f"{replica.name} failed permanently: {why}"
+        self._table.record_event(replica, EventKind.ALLOCATION_FAILED, message, Severity.ERROR, is_out_of_memory=is_oom)

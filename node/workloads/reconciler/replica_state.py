@@ -107,12 +107,12 @@ class AllocationState(msgspec.Struct, kw_only=True):
         return f"{display_name(allocation.service)}.{allocation.slot + 1}"
 
 
-def exit_event_of(copy: AllocationState) -> InstanceExited:
+def exit_event_of(replica: AllocationState) -> InstanceExited:
     """Build the exit event from the listed instance, which must have exited."""
-    instance = copy.instance
-    assert instance is not None, f"{copy.name} has no instance"
+    instance = replica.instance
+    assert instance is not None, f"{replica.name} has no instance"
     return InstanceExited(
-        allocation=copy.id,
+        allocation=replica.id,
         exit_code=instance.exit_code or 0,
         is_oom_killed=instance.is_oom_killed,
         detail=instance.detail,
@@ -126,22 +126,22 @@ def is_other_run(before: Instance | None, now: Instance) -> bool:
     return before.started_at_ms != now.started_at_ms
 
 
-def mark_running(copy: AllocationState, *, is_new_run: bool) -> None:
+def mark_running(replica: AllocationState, *, is_new_run: bool) -> None:
     """Record that a launch or inspection found the instance running."""
-    copy.may_have_run = True
-    if copy.instance is not None:
-        started_at_ms = None if is_new_run else copy.instance.started_at_ms
-        fence = copy.launched_fence if is_new_run else copy.instance.fence
-        copy.instance = msgspec.structs.replace(
-            copy.instance, state=InstanceState.RUNNING, exit_code=None, started_at_ms=started_at_ms, fence=fence
+    replica.may_have_run = True
+    if replica.instance is not None:
+        started_at_ms = None if is_new_run else replica.instance.started_at_ms
+        fence = replica.launched_fence if is_new_run else replica.instance.fence
+        replica.instance = msgspec.structs.replace(
+            replica.instance, state=InstanceState.RUNNING, exit_code=None, started_at_ms=started_at_ms, fence=fence
         )
-    elif copy.assignment is not None:
-        allocation = copy.assignment.allocation
-        copy.instance = Instance(
-            allocation=copy.id,
+    elif replica.assignment is not None:
+        allocation = replica.assignment.allocation
+        replica.instance = Instance(
+            allocation=replica.id,
             service=allocation.service,
             revision=allocation.revision,
             template=allocation.template,
             state=InstanceState.RUNNING,
-            fence=copy.launched_fence,
+            fence=replica.launched_fence,
         )

@@ -46,55 +46,59 @@ class ReplicaTable:
         self.now, self.wall, self.effects = now, wall, []
         self.step += 1
 
-    def run_action(self, copy: AllocationState, action: Action) -> None:
+    def run_action(self, replica: AllocationState, action: Action) -> None:
         """Issue `action` for an allocation that has none in flight."""
-        assert copy.action is None, f"{copy.name}: {action} issued while {copy.action} is in flight"
+        assert replica.action is None, f"{replica.name}: {action} issued while {replica.action} is in flight"
         self.limiter.began(action)
-        copy.action = action
-        copy.next_try_at = None
+        replica.action = action
+        replica.next_try_at = None
         timeout_s = ORPHAN_STOP_TIMEOUT_S
-        if copy.assignment is not None:
-            spec = copy.assignment.spec
+        if replica.assignment is not None:
+            spec = replica.assignment.spec
             timeout_s = spec.drain_timeout_s if action is Action.DRAIN else spec.stop_timeout_s
             if action is Action.EXPLAIN_EXIT:
-                is_brief = copy.launched_at is not None and self.now - copy.launched_at < LONG_RUN_S
+                is_brief = replica.launched_at is not None and self.now - replica.launched_at < LONG_RUN_S
                 timeout_s = 0.0 if is_brief else SHUTDOWN_WAIT_S
-            if copy.is_permit_revoked and spec.singleton is not None:
+            if replica.is_permit_revoked and spec.singleton is not None:
                 timeout_s = min(timeout_s, spec.singleton.stop_s)
         self.effects.append(
             RunAction(
-                allocation=copy.id, kind=copy.kind, action=action, assignment=copy.assignment, timeout_s=timeout_s
+                allocation=replica.id,
+                kind=replica.kind,
+                action=action,
+                assignment=replica.assignment,
+                timeout_s=timeout_s,
             )
         )
 
-    def start_probes(self, copy: AllocationState, endpoints: tuple[Endpoint, ...]) -> None:
+    def start_probes(self, replica: AllocationState, endpoints: tuple[Endpoint, ...]) -> None:
         """Start probing the allocation."""
-        assert copy.assignment is not None, f"{copy.id}: an orphan is not probed"
-        self.stop_probes(copy)
-        copy.has_probes = True
-        self.effects.append(StartProbes(allocation=copy.id, spec=copy.assignment.spec, endpoints=endpoints))
+        assert replica.assignment is not None, f"{replica.id}: an orphan is not probed"
+        self.stop_probes(replica)
+        replica.has_probes = True
+        self.effects.append(StartProbes(allocation=replica.id, spec=replica.assignment.spec, endpoints=endpoints))
 
-    def stop_probes(self, copy: AllocationState) -> None:
+    def stop_probes(self, replica: AllocationState) -> None:
         """Stop probing the allocation, if it is probed."""
-        if copy.has_probes:
-            copy.has_probes = False
-            self.effects.append(StopProbes(allocation=copy.id))
+        if replica.has_probes:
+            replica.has_probes = False
+            self.effects.append(StopProbes(allocation=replica.id))
 
-    def publish(self, copy: AllocationState) -> None:
+    def publish(self, replica: AllocationState) -> None:
         """Publish the allocation's current status."""
-        assert copy.status is not None, f"{copy.id}: an orphan has no status"
-        self.effects.append(StatusChanged(status=copy.status))
+        assert replica.status is not None, f"{replica.id}: an orphan has no status"
+        self.effects.append(StatusChanged(status=replica.status))
 
-    def drop(self, copy: AllocationState) -> None:
+    def drop(self, replica: AllocationState) -> None:
         """Turn an allocation that left the cluster state into an orphan."""
-        copy.assignment = None
-        copy.status = None
-        copy.next_try_at = None
-        self.effects.append(StatusDropped(allocation=copy.id))
+        replica.assignment = None
+        replica.status = None
+        replica.next_try_at = None
+        self.effects.append(StatusDropped(allocation=replica.id))
 
     def record_event(
         self,
-        copy: AllocationState,
+        replica: AllocationState,
         kind: EventKind,
         message: str,
         severity: Severity = Severity.INFO,
@@ -107,26 +111,26 @@ class ReplicaTable:
             RecordEvent(
                 kind=kind,
                 message=message,
-                assignment=copy.assignment,
+                assignment=replica.assignment,
                 severity=severity,
                 exit_code=exit_code,
                 is_out_of_memory=is_out_of_memory,
             )
         )
 
-    def report(self, copy: AllocationState, **changes: Any) -> None:
+    def report(self, replica: AllocationState, **changes: Any) -> None:
         """Apply `changes` to the allocation's status and publish it if it changed."""
-        if copy.status is None:
+        if replica.status is None:
             return
-        changed = msgspec.structs.replace(copy.status, **changes)
-        if changed.health is not None and (changed.is_ready or not copy.has_probes):
+        changed = msgspec.structs.replace(replica.status, **changes)
+        if changed.health is not None and (changed.is_ready or not replica.has_probes):
             changed = msgspec.structs.replace(changed, health=None)
-        if changed == copy.status and copy.status.version > 0:
+        if changed == replica.status and replica.status.version > 0:
             return
-        moved = changed.phase is not copy.status.phase or changed.is_ready is not copy.status.is_ready
-        copy.status = msgspec.structs.replace(
+        moved = changed.phase is not replica.status.phase or changed.is_ready is not replica.status.is_ready
+        replica.status = msgspec.structs.replace(
             changed,
-            version=copy.status.version + 1,
-            since_ms=self.wall if moved else copy.status.since_ms,
+            version=replica.status.version + 1,
+            since_ms=self.wall if moved else replica.status.since_ms,
         )
-        self.publish(copy)
+        self.publish(replica)

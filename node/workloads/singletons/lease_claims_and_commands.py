@@ -25,10 +25,10 @@ from orca.model.units import WallMs
 LeaseCommand: TypeAlias = AcquireLease | RenewLeases | ReleaseLeases
 
 
-def claims_of(state: ClusterState, copies: Sequence[Allocation]) -> tuple[Claim, ...]:
+def claims_of(state: ClusterState, replicas: Sequence[Allocation]) -> tuple[Claim, ...]:
     """Return the lease claims of one node's singleton allocations."""
     found = []
-    for one in copies:
+    for one in replicas:
         spec = state.spec_of(one)
         assert spec.singleton is not None, f"{one.id} is not a singleton"
         held = state.leases.get(singleton_lease(one.service))

@@ -186,7 +186,7 @@ def _nodes(news: Snapshot, width: int) -> PaneTable:
 
 def replicas_by_node(news: Snapshot) -> Counter[NodeId]:
     """Count the replicas assigned to each node."""
-    return Counter(copy.node for service in news.services or () for copy in current_replicas(service))
+    return Counter(replica.node for service in news.services or () for replica in current_replicas(service))
 
 
 def _rank(state: MemberState) -> int:
