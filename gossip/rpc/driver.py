@@ -102,9 +102,10 @@ class _Call:
 class _Stream(Generic[T]):
     """The sending side of a stream's channel."""
 
-    def __init__(self, decode: Callable[[Fields], T | None]) -> None:
+    def __init__(self, decode: Callable[[Fields], T | None], is_wanted: Callable[[T], bool] = lambda _: True) -> None:
         self._send, self.receiver = trio.open_memory_channel[T](RECORDS_BUFFERED)
         self._decode = decode
+        self._is_wanted = is_wanted
         self.failure: OrcaError | None = None
 
     def take(self, fields: Fields) -> None:
@@ -112,6 +113,8 @@ class _Stream(Generic[T]):
         item = self._decode(fields)
         if item is None:
             self._send.close()
+            return
+        if not self._is_wanted(item):
             return
         try:
             self._send.send_nowait(item)
@@ -224,7 +227,8 @@ class RpcClient:
             news = decode_query_result(fields)
             return None if isinstance(news, Finished) else news
 
-        stream: _Stream[Acked | Responded] = _Stream(decode)
+        # At the deadline, an agent sometimes sends records that name no node.
+        stream: _Stream[Acked | Responded] = _Stream(decode, lambda result: bool(result.node))
         async with self._following(SendQuery(question=question), stream) as channel:
             yield channel
 

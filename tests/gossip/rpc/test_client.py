@@ -7,8 +7,10 @@ import pytest
 import trio
 import trio.testing
 
+from gossip.membership_interface import Acked, Finished, QueryParams, Responded
 from gossip.rpc.driver import LOCAL_TIMEOUT_S, connect
 from gossip.rpc.protocol import SERVER_LIMITS, ValueReader, decode_request_header, encode_reply_header, pack_value
+from gossip.rpc.reply_codec import encode_query_result
 from gossip.swim_and_serf_messages import Address
 from orca.errors import NodeUnreachableError, PeerProtocolError
 
@@ -103,19 +105,34 @@ async def test_a_silent_agent_is_given_up_in_time(mock_clock: trio.testing.MockC
             pass  # others are not held up by it
 
 
+async def test_query_records_without_a_node_are_dropped() -> None:
+    results = (Acked("a"), Acked(""), Responded("", b""), Responded("a", b"low"), Finished())
+
+    def answer(command: str, seq: int) -> bytes | None:
+        if command != "query":
+            return obliging(command, seq)
+        header = encode_reply_header(seq)
+        return header + b"".join(header + encode_query_result(result) for result in results)
+
+    async with answering(answer) as address, connect(address) as client, client.ask(QueryParams(name="q")) as stream:
+        assert [result async for result in stream] == [Acked("a"), Responded("a", b"low")]
+
+
 async def test_a_caller_that_gives_up_does_not_confuse_the_next_one() -> None:
     held: list[bytes] = []
+    caller = trio.CancelScope()
 
     def answer(command: str, seq: int) -> bytes | None:
         if command == "members":
             held.append(encode_reply_header(seq) + pack_value({"Members": None}))
+            caller.cancel()
             return b""
         if command == "stats":
             return b"".join(held) + encode_reply_header(seq) + pack_value({"agent": {"name": "late"}})
         return obliging(command, seq)
 
     async with answering(answer) as address, connect(address) as client:
-        with trio.move_on_after(0.1):
+        with caller:
             await client.members()
         assert await client.stats() == {"agent": {"name": "late"}}
         assert held
@@ -124,19 +141,21 @@ async def test_a_caller_that_gives_up_does_not_confuse_the_next_one() -> None:
 async def test_a_stream_granted_too_late_is_stopped() -> None:
     heard: list[str] = []
     held: list[bytes] = []
+    caller = trio.CancelScope()
 
     def answer(command: str, seq: int) -> bytes | None:
         heard.append(command)
         if command == "stream":
             record = encode_reply_header(seq) + pack_value({"Event": "user", "Name": "late"})
             held.append(encode_reply_header(seq) + record)
+            caller.cancel()
             return b""
         if command == "stats":
             return b"".join(held) + encode_reply_header(seq) + pack_value({})
         return obliging(command, seq) or encode_reply_header(seq)
 
     async with answering(answer) as address, connect(address) as client:
-        with trio.move_on_after(0.1):
+        with caller:
             async with client.follow_events():
                 pass
         await client.stats()
