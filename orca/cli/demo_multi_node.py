@@ -101,7 +101,7 @@ class DemoCluster:
         victim = self._victim(leading)
         await self._kill_and_restart(victim, " (the leader)" if victim.name == leading else "")
         async with open_client(self.nodes[0].address) as client:
-            return await client.status(), await client.nodes()
+            return await self._settled_status(client), await client.nodes()
 
     def keep(self) -> None:
         """Print how to reach and stop the nodes."""
@@ -258,6 +258,17 @@ class DemoCluster:
             raise NotAvailableError(
                 f"{len(late)} requests failed more than {ROUTED_AROUND_S:g} s after the kill; at {at:.1f} s: {why}"
             )
+
+    async def _settled_status(self, client: "NodeClient") -> "StatusReply":
+        """Return a status with all replicas ready. A restarted node learns of them later than its peers."""
+        seen: list[StatusReply] = []
+
+        async def is_settled() -> bool:
+            seen.append(await client.status())
+            return [service.ready for service in seen[-1].services] == [len(self.nodes)]
+
+        await _until(is_settled, f"{self.nodes[0].name} to see all replicas")
+        return seen[-1]
 
     async def _id_of(self, client: "NodeClient", name: str) -> "NodeId":
         members = (await client.nodes()).members

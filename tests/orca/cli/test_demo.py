@@ -10,16 +10,18 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from orca.cli.demo_http_binary import make_server
+from orca.cli.demo_multi_node import DemoCluster
 from orca.cli.demo_oom_binary import make_hog
 from orca.cli.demo_ports import free_port
 from orca.cli.demo_steps import docker_unavailable_reason
 from orca.errors import AddressInUseError, InvalidRequestError
-from tests.orca.commands.views import status
+from tests.orca.commands.views import copy, service, status
 
 ROOT = Path(__file__).parents[3]
 
@@ -83,6 +85,17 @@ async def is_listening(port: int) -> bool:
 
 def test_why_docker_is_not_there_is_taken_from_the_node() -> None:
     assert docker_unavailable_reason(status()) == "no engine answers"
+
+
+async def test_the_final_status_waits_for_a_restarted_node_to_catch_up(autojump_clock, monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    replies = [status(service("hello", copy("hello", ready=is_ready))) for is_ready in (False, False, True)]
+
+    async def next_status():
+        return replies.pop(0)
+
+    settled = await DemoCluster(1, None, print)._settled_status(SimpleNamespace(status=next_status))
+    assert settled.services[0].ready == 1
 
 
 def run_demo(*args: str, **environ: str) -> "subprocess.CompletedProcess[str]":
@@ -177,8 +190,8 @@ def test_a_cluster_loses_its_leader_under_load_moves_its_copies_and_takes_it_bac
         told = json.loads(done.stdout)
         assert told["requests"] > 50
         assert told["failed_late"] == 0
-        (service,) = told["status"]["services"]
-        assert (service["ready"], service["replicas"]) == (3, 3)
+        (hello,) = told["status"]["services"]
+        assert (hello["ready"], hello["replicas"]) == (3, 3)
         assert list(Path(home).iterdir()) == []
     finally:
         shutil.rmtree(home)
