@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -19,6 +19,8 @@ START_S = 45.0
 SEEN_S = 45.0
 """How long news may take. Serf's `local` profile sends each piece twice and leaves who missed it to a push/pull, which
 each member begins every 15 s with one other: three turns, and a slow machine has some to spare."""
+LOCAL_JOIN_S = 1.0
+"""The `local` profile's TCP timeout, which an agent cannot be configured to exceed."""
 CONFIG = json.dumps({"rpc_auth": AUTH_KEY})
 """The agent has no option for its key."""
 
@@ -136,6 +138,47 @@ class Agent:
             self._news.set()
 
 
+async def join_local(join: Callable[[], Awaitable[object]]) -> None:
+    """Run a join that involves a `local` agent. Only an attempt that outlasted the agent's TCP timeout is repeated."""
+    give_up_at = trio.current_time() + START_S
+    while True:
+        began = trio.current_time()
+        try:
+            await join()
+            return
+        except AssertionError:
+            if not began + LOCAL_JOIN_S <= trio.current_time() < give_up_at:
+                raise
+
+
+async def read_until(process: trio.Process, *texts: str) -> str:
+    """Return the output of `process` as soon as it contains all `texts`."""
+    assert process.stdout is not None
+    output = b""
+    with trio.move_on_after(SEEN_S):
+        async for data in process.stdout:
+            output += data
+            if all(text.encode() in output for text in texts):
+                return output.decode()
+    raise AssertionError(f"{process.args} never printed {texts}: {output.decode()}")
+
+
+@asynccontextmanager
+async def running_command(command: Sequence[str]) -> AsyncIterator[trio.Process]:
+    """A process with its output on a pipe, killed at the end of the block."""
+    process = await trio.lowlevel.open_process(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    )
+    assert process.stdout is not None
+    async with process.stdout:
+        try:
+            yield process
+        finally:
+            process.kill()
+            with trio.CancelScope(shield=True):
+                await process.wait()
+
+
 def _line_of(table: str, name: str) -> str:
     return next((line for line in table.splitlines() if line.split()[:1] == [name]), "")
 
@@ -145,13 +188,16 @@ async def running_agent(
     name: str,
     *,
     encrypt: str = "",
-    profile: str = "local",
+    profile: str = "lan",
     join: Sequence[str] = (),
     tags: Sequence[str] = (),
     extra: Sequence[str] = (),
     port: int = 0,
 ) -> AsyncIterator[Agent]:
-    """An agent until the end of the block."""
+    """An agent until the end of the block.
+
+    The `lan` profile allows 10 s for a join and 3.2 s for a key command; `local` allows 1 s and 1.6 s.
+    """
     port, rpc_port = port or free_port(), free_port()
     config = tempfile.NamedTemporaryFile("w", suffix=".json")  # noqa: SIM115 - closed with the agent
     config.write(CONFIG)

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, TypeAlias, TypeVar
 
+import msgspec
 import pytest
 import trio
 
@@ -30,6 +31,7 @@ from gossip.membership_interface import (
 )
 from gossip.swim_and_serf_messages import NodeFilter, TagFilter
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotFoundError
+from tests.ports import free_port
 
 PATIENCE_S = 45.0
 """How long a check waits for what must come; long, because a shared computer may be busy."""
@@ -135,7 +137,7 @@ async def check_a_member_alone_knows_itself(cluster: Cluster) -> None:
     assert str(member.address) == running.address
     assert len(member.version) == 6
     with pytest.raises(NodeUnreachableError):
-        await running.membership.join(["127.0.0.1:1"])
+        await running.membership.join([f"127.0.0.1:{free_port()}"])
 
 
 async def check_joining_is_seen_by_both(cluster: Cluster) -> None:
@@ -210,18 +212,21 @@ async def check_queries_are_answered(cluster: Cluster) -> None:
     recorder, elsewhere = Recorder(other), Recorder(one)
     found: list[QueryResult] = []
     filters = (NodeFilter(nodes=("b", "nobody")), TagFilter(tag="role", expression="^d"))
-    question = QueryParams(name="load", payload=b"?", filters=filters, wants_ack=True, timeout_s=3.0)
+    question = QueryParams(name="load", payload=b"?", filters=filters, wants_ack=True, timeout_s=PATIENCE_S)
     await one.membership.ask(question, found.append)
     await recorder.until(lambda: recorder.of(QueryReceived), "the query")
     (query,) = recorder.of(QueryReceived)
     assert (query.name, query.payload) == ("load", b"?")
     await other.membership.respond(query.query_id, b"low\xfe")
-    await recorder.until(lambda: Finished() in found, "the end of the query")
-    assert found[-1] == Finished()
-    assert set(found[:-1]) == {Acked("b"), Responded("b", b"low\xfe")}
-    assert not elsewhere.of(QueryReceived), "the filters left a out"
+    await recorder.until(lambda: len(found) >= 2, "the ack and the response")
     with pytest.raises(NotFoundError):
         await other.membership.respond(query.query_id + 1, b"")
+    expiring: list[QueryResult] = []
+    await one.membership.ask(msgspec.structs.replace(question, timeout_s=1.0), expiring.append)
+    await recorder.until(lambda: Finished() in expiring, "the end of the query")
+    assert expiring in ([Acked("b"), Finished()], [Finished()])
+    assert set(found) == {Acked("b"), Responded("b", b"low\xfe")}
+    assert not elsewhere.of(QueryReceived), "the filters left a out"
     with pytest.raises(InvalidRequestError):
         await one.membership.ask(QueryParams(name="_serf_list-keys"), found.append)
 
@@ -230,7 +235,7 @@ async def check_nobody_listens_after_a_stop(cluster: Cluster) -> None:
     one, other = await pair(cluster)
     recorder = Recorder(other)
     found: list[QueryResult] = []
-    stop = await one.membership.ask(QueryParams(name="first", timeout_s=2.0), found.append)
+    stop = await one.membership.ask(QueryParams(name="first", timeout_s=PATIENCE_S), found.append)
     await recorder.until(lambda: recorder.of(QueryReceived), "the query")
     stop()
     recorder.leave()

@@ -73,9 +73,9 @@ async def test_states_are_exchanged_with_a_real_agent(kind: str) -> None:
             state = decode_serf(answer.user_state)
             assert isinstance(state, SerfState)
             assert "real" in state.status_ltimes
-            await agent.sees({"real": "alive", "ours": "alive"})
+            await agent.logs("EventMemberJoin: ours")
+            await the_agent_pings_us(udp, codec)  # first: it stops once it has declared us failed
             await a_ping_is_answered(agent, udp, codec)
-            await the_agent_pings_us(udp, codec)
 
 
 async def a_ping_is_answered(agent: Agent, udp: socket.socket, codec: PacketCodec) -> None:

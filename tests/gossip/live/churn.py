@@ -92,7 +92,7 @@ class Churn:
             actions = self._actions()
             end = trio.current_time() + seconds
             for turn in itertools.count():
-                if trio.current_time() >= end:
+                if trio.current_time() >= end and turn >= len(actions):
                     break
                 # Each once at first, so that a short run has them all.
                 action = actions[turn] if turn < len(actions) else self._rng.choice(actions)

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
+import msgspec
 import trio
 
 from gossip.codec import Keyring, PacketCodec
@@ -17,6 +18,9 @@ from gossip.swim import LOCAL, JoinEnded, JoinRequested, SwimConfig
 from gossip.swim_and_serf_messages import Address
 from node.core.clock_and_ids import SystemClock
 from tests.serf_agent import HOST, SEEN_S
+
+PROFILE = msgspec.structs.replace(LOCAL, stream_timeout_s=20.0)
+"""Fast failure detection, with joins that outlast a stall."""
 
 
 class LiveMember:
@@ -96,7 +100,7 @@ async def live_member(
     name: str,
     *,
     keys: Sequence[bytes] = (),
-    config: SwimConfig = LOCAL,
+    config: SwimConfig = PROFILE,
     tags: dict[str, str] | None = None,
     host: str = HOST,
     port: int = 0,

@@ -14,7 +14,7 @@ from gossip.swim_and_serf_messages import Address
 from simulations.bench.gossip_member_launcher import Observation, parse_serf
 from tests.gossip.live.member import LiveMember, live_member
 from tests.ports import free_port
-from tests.serf_agent import HOST, Agent, running_agent
+from tests.serf_agent import HOST, Agent, join_local, running_agent
 
 Record: TypeAlias = Callable[[int], tuple[list[Observation], int]]
 """What was seen from a place in a member's record on, and the next place."""
@@ -71,7 +71,7 @@ class Slot:
         self._stop, self._is_over = trio.Event(), trio.Event()
         await self._nursery.start(self._live, key)
         if join is not None:
-            await self.join(Address(HOST, join.port))
+            await join_local(lambda: self.join(Address(HOST, join.port)))
         self.lives.append(Life(trio.current_time()))
 
     async def kill(self) -> None:
@@ -139,7 +139,7 @@ class RealSlot(Slot):
 
     @asynccontextmanager
     async def member(self, key: bytes) -> AsyncIterator[Record]:
-        async with running_agent(self.name, encrypt=text_of(key), port=self.port) as self.agent:
+        async with running_agent(self.name, encrypt=text_of(key), profile="local", port=self.port) as self.agent:
             lines = self.agent.lines
 
             def record(place: int) -> tuple[list[Observation], int]:

@@ -1,5 +1,7 @@
 """Filter expressions select the same members in Orca as in a real Serf agent."""
 
+from contextlib import AsyncExitStack
+
 import pytest
 import trio
 
@@ -47,14 +49,25 @@ async def test_query_filters_agree_with_serf() -> None:
         await ours.join(Address(HOST, agent.port))
         await until_status(client, "ours", MemberStatus.ALIVE)
 
-        async def check(expression: str, text: str, is_match: bool) -> None:
-            filters = (TagFilter(tag=str(texts.index(text)), expression=expression),)
-            async with client.ask(QueryParams(name="q", filters=filters, wants_ack=True, timeout_s=2.0)) as responses:
-                # At the deadline the agent sometimes streams an empty record, without a node.
-                acks = {response async for response in responses if response.node}
-            assert acks == ({Acked("real"), Acked("ours")} if is_match else set()), ascii((expression, text))
+        both = {Acked("real"), Acked("ours")}
+        async with AsyncExitStack() as stack:
 
-        async with trio.open_nursery() as nursery:
-            for case in [*MATCHES, *((expression, "a", False) for expression in INVALID)]:
-                nursery.start_soon(check, *case)
+            async def ask(*filters: TagFilter) -> trio.MemoryReceiveChannel:
+                question = QueryParams(name="q", filters=filters, wants_ack=True, timeout_s=60.0)
+                return await stack.enter_async_context(client.ask(question))
+
+            matched, unmatched = [], []
+            for expression, text, is_match in [*MATCHES, *((expression, "a", False) for expression in INVALID)]:
+                acks = await ask(TagFilter(tag=str(texts.index(text)), expression=expression))
+                (matched if is_match else unmatched).append((ascii((expression, text)), acks))
                 await trio.sleep(0.1)
+            matched.append(("an unfiltered query, sent after all others", await ask()))
+            for case, acks in matched:
+                found = set()
+                with trio.move_on_after(20):
+                    while len(found) < 2:
+                        found.add(await acks.receive())
+                assert found == both, case
+            await trio.sleep(0.5)  # one packet can carry several queries, in any order
+            for case, acks in unmatched:
+                assert not acks.statistics().current_buffer_used, case

@@ -3,6 +3,7 @@
 import base64
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ import trio
 from gossip.serf import (
     EventRequested,
     LeaveRequested,
+    QueryEnded,
     QueryRequested,
     QueryResponseReceived,
     RespondRequested,
@@ -21,7 +23,7 @@ from gossip.serf import (
 from gossip.swim_and_serf_messages import Address
 from tests.gossip.live.member import LiveMember, live_member
 from tests.ports import free_port
-from tests.serf_agent import HOST, SEEN_S, Agent, running_agent
+from tests.serf_agent import HOST, SEEN_S, Agent, join_local, running_agent
 
 pytestmark = [pytest.mark.serf, pytest.mark.integration, pytest.mark.slow]
 KEY = bytes(range(32))
@@ -42,9 +44,10 @@ async def mixed(key: bytes, agents: int = 3, ours: int = 3) -> AsyncIterator[tup
     async with AsyncExitStack() as stack:
         real: list[Agent] = []
         for number in range(agents):
-            join = (real[0].address,) if real else ()
-            starting = running_agent(f"real{number}", encrypt=encrypt, join=join, tags=(f"place=r{number}",))
+            starting = running_agent(f"real{number}", encrypt=encrypt, profile="local", tags=(f"place=r{number}",))
             real.append(await stack.enter_async_context(starting))
+        for agent in real[1:]:
+            await join_local(partial(agent.command, "join", real[0].address))
         own = [
             await stack.enter_async_context(
                 live_member(f"ours{number}", keys=(key,) if key else (), tags={"place": f"o{number}"})
@@ -52,7 +55,7 @@ async def mixed(key: bytes, agents: int = 3, ours: int = 3) -> AsyncIterator[tup
             for number in range(ours)
         ]
         for number, member in enumerate(own):
-            await member.join(Address(HOST, real[number % agents].port))
+            await join_local(partial(member.join, Address(HOST, real[number % agents].port)))
         names = all_alive(*(agent.name for agent in real), *(member.name for member in own))
         for member in own:
             await member.sees(names)
@@ -136,11 +139,24 @@ async def queries_are_answered(real: list[Agent], ours: list[LiveMember]) -> Non
     said = await heard_by_all(real[0], "query", "-timeout=1s", "where", until="Total Responses: 3")
     assert all(f"here is {member.name}" in said for member in ours)
 
-    def who_answered() -> set[str]:
-        return {one.node for one in ours[0].news if isinstance(one, QueryResponseReceived)}
+    assert await reaches_all(ours[0], {"ours1", "ours2"})
 
-    ours[0].driver.submit(QueryRequested(handle=1, name="where", timeout_s=3.0))
-    await ours[0].until(lambda: who_answered() >= {"ours1", "ours2"}, "the answers")
+
+async def reaches_all(member: LiveMember, expected: set[str]) -> bool:
+    """Whether `expected` all respond to one query, at the fifth attempt at the latest; see `heard_by_all`."""
+
+    def news(kind: type, handle: int) -> list:
+        return [one for one in member.news if isinstance(one, kind) and one.handle == handle]
+
+    def is_complete(handle: int) -> bool:
+        return {one.node for one in news(QueryResponseReceived, handle)} >= expected
+
+    for handle in range(1, 6):
+        member.driver.submit(QueryRequested(handle=handle, name="where", timeout_s=3.0))
+        await member.until(lambda handle=handle: is_complete(handle) or news(QueryEnded, handle), "the responses")
+        if is_complete(handle):
+            return True
+    return False
 
 
 async def a_real_agent_rotates_the_key(real: list[Agent], ours: list[LiveMember]) -> None:

@@ -4,6 +4,7 @@ import base64
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import msgspec
 import pytest
 import trio
 
@@ -21,6 +22,7 @@ from gossip.membership_interface import (
 from gossip.rpc.driver import RpcClient, connect
 from gossip.swim_and_serf_messages import Address, NodeFilter, TagFilter
 from orca.errors import ForbiddenError, InvalidRequestError, NodeUnreachableError, NotFoundError
+from tests.ports import free_port
 from tests.serf_agent import AUTH_KEY, HOST, Agent, running_agent
 
 pytestmark = pytest.mark.serf
@@ -87,13 +89,13 @@ async def test_agents_join_fail_are_forced_out_and_leave() -> None:
         await client.force_leave("rpc-b", is_prune=True)
         await until_status(client, "rpc-b", None)
         with pytest.raises(NodeUnreachableError, match="rejected `join`"):
-            await client.join([f"{HOST}:1"])
+            await client.join([f"{HOST}:{free_port()}"])
         async with running_agent("rpc-c", join=[one.address]) as third:
             await until_status(client, "rpc-c", MemberStatus.ALIVE)
             async with client_of(third) as theirs:
                 await theirs.leave()
             await until_status(client, "rpc-c", MemberStatus.LEFT)
-            with trio.fail_after(10):
+            with trio.fail_after(30):
                 await third.process.wait()
 
 
@@ -113,8 +115,10 @@ async def test_events_and_changes_arrive_by_stream_and_only_those_asked_for() ->
                 ("other", b"1", False),
                 ("wanted", b"\xff\x00", True),
             ]
-            some = [await chosen.receive(), await chosen.receive()]
-            assert [type(news) for news in some].count(EventReceived) == 1
+            some = []
+            while {type(news) for news in some} != {EventReceived, MembersChanged}:  # rpc-a's own join may be late
+                some.append(await chosen.receive())
+            assert [news.name for news in some if isinstance(news, EventReceived)] == ["wanted"]
         with pytest.raises(InvalidRequestError, match="Invalid event filter"):
             async with client.follow_events("no-such-event"):
                 pass
@@ -134,7 +138,7 @@ async def test_queries_are_asked_and_answered_by_clients() -> None:
         filters=(NodeFilter(nodes=("rpc-b",)), TagFilter(tag="role", expression="^d")),
         wants_ack=True,
         relay_factor=1,
-        timeout_s=3.0,
+        timeout_s=45.0,
     )
     async with (
         running_agent("rpc-a") as one,
@@ -143,13 +147,17 @@ async def test_queries_are_asked_and_answered_by_clients() -> None:
         client_of(other) as answerer,
     ):
         await until_status(asker, "rpc-b", MemberStatus.ALIVE)
-        async with answerer.follow_events("query:load") as questions, asker.ask(question) as answers:
-            received = await questions.receive()
-            assert isinstance(received, QueryReceived)
-            assert (received.name, received.payload) == ("load", b"?")
-            await answerer.respond(received.query_id, b"low\xfe")
-            got = [news async for news in answers]
-            assert set(got) == {Acked("rpc-b"), Responded("rpc-b", b"low\xfe")}
+        async with answerer.follow_events("query:load") as questions:
+            await answerer.stats()  # an agent confirms a stream before it subscribes it
+            async with asker.ask(question) as answers:
+                received = await questions.receive()
+                assert isinstance(received, QueryReceived)
+                assert (received.name, received.payload) == ("load", b"?")
+                await answerer.respond(received.query_id, b"low\xfe")
+                got = {await answers.receive(), await answers.receive()}
+                assert got == {Acked("rpc-b"), Responded("rpc-b", b"low\xfe")}
+        async with asker.ask(msgspec.structs.replace(question, timeout_s=1.0)) as answers:
+            assert {news async for news in answers} <= {Acked("rpc-b")}, "the stream ends at the deadline"
         with pytest.raises(NotFoundError, match="No pending queries"):
             await answerer.respond(received.query_id + 7, b"")
         with pytest.raises(InvalidRequestError, match="_serf_"):

@@ -6,10 +6,19 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from gossip.membership_interface import EventReceived, MembersChanged, QueryParams, StatusChange
+from gossip.membership_interface import (
+    Acked,
+    EventReceived,
+    Finished,
+    MembersChanged,
+    QueryParams,
+    Responded,
+    StatusChange,
+)
 from gossip.rpc.backend_interface import LogLevel
 from gossip.swim_and_serf_messages import NodeFilter, TagFilter
 from tests.gossip.rpc.memory_backend import AUTH_KEY, PRIMARY_KEY, Served, comes, make_member, served
+from tests.serf_agent import read_until, running_command
 
 pytestmark = pytest.mark.serf
 
@@ -51,15 +60,18 @@ async def test_serf_event_query_tags_join_and_force_leave_work() -> None:
         assert at.backend.last_call() == ("event", "deploy", b"web 7", False)
         assert "at most 512" in await serf(at, "event", "deploy", "x" * 600, is_refused=True)
 
-        # All that is said comes at once here, and the command ends at the first of "ack", "answer" and "over" that its
-        # runtime happens to look at: it is asked again, as people do.
-        for _ in range(10):
-            output = await serf(at, "query", "-node=m2", "-tag=zone=west", "-timeout=2s", "load", "?")
-            if "Ack from 'm2'" in output and "Response from 'm2'" in output:
-                break
-        assert "Ack from 'm2'" in output
-        assert "Response from 'm2': I am m2" in output
-        assert "Total Acks: 1" in output
+        # The command discards results that it has not printed when the query ends, so the end is held back.
+        at.backend.is_answering = False
+        query = command_line(at, "query", "-node=m2", "-tag=zone=west", "-timeout=2s", "load", "?")
+        async with running_command(query) as process:
+            await comes(lambda: at.backend.open_questions)
+            (sink,) = at.backend.open_questions
+            sink(Acked("m2"))
+            sink(Responded("m2", b"I am m2"))
+            await read_until(process, "Ack from 'm2'", "Response from 'm2': I am m2")
+            sink(Finished())
+            await read_until(process, "Total Acks: 1")
+            assert await process.wait() == 0
         assert at.backend.questions[-1] == QueryParams(
             name="load",
             payload=b"?",

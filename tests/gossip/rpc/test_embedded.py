@@ -6,6 +6,7 @@ import random
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
+import msgspec
 import pytest
 import trio
 
@@ -15,13 +16,13 @@ from gossip.machine import ORCA_TAG, Gossip, config_of
 from gossip.membership_interface import EventReceived, MembershipEvent, MemberStatus, QueryReceived
 from gossip.rpc.embedded import GossipMembership
 from gossip.rpc.server import RpcServer
-from gossip.swim import LOCAL
 from gossip.swim_and_serf_messages import Address
 from node.core.clock_and_ids import SystemClock
 from orca.errors import InvalidRequestError
 from tests.contracts.membership import MEMBERSHIP_CHECKS, SEALED_CHECKS, Check, Recorder, run_check
+from tests.gossip.live.member import PROFILE
 from tests.gossip.rpc.memory_backend import AUTH_KEY, comes
-from tests.serf_agent import HOST, running_agent
+from tests.serf_agent import HOST, read_until, running_agent, running_command
 
 
 class OwnMember:
@@ -42,13 +43,16 @@ class OwnMember:
 
 @asynccontextmanager
 async def own_member(
-    node: str, *, keys: Sequence[bytes] = (), tags: Mapping[str, str] | None = None
+    node: str, *, keys: Sequence[bytes] = (), tags: Mapping[str, str] | None = None, query_intervals: int = 200
 ) -> AsyncIterator[OwnMember]:
+    """`query_intervals` is the default query timeout in gossip intervals; key commands end with the last response."""
+    config = config_of(PROFILE)
+    serf = msgspec.structs.replace(config.serf, query_timeout_multiplier=query_intervals)
     clock = SystemClock()
     ring = Keyring(list(keys), lambda: os.urandom(12)) if keys else None
     sockets = await open_sockets(HOST, 0)
     machine = Gossip(
-        config_of(LOCAL),
+        msgspec.structs.replace(config, serf=serf),
         node,
         sockets.address,
         {ORCA_TAG: "test", **(tags or {})},
@@ -123,15 +127,18 @@ async def test_old_events_come_with_a_join_only_when_they_are_wanted() -> None:
 async def test_serfs_command_line_works_on_our_node_in_a_cluster_with_a_real_agent() -> None:
     key = bytes(range(32))
     async with (
-        own_member("ours", keys=(key,), tags={"zone": "east"}) as ours,
+        own_member("ours", keys=(key,), tags={"zone": "east"}, query_intervals=50) as ours,
         running_agent("real", encrypt=base64.b64encode(key).decode(), tags=["zone=west"]) as real,
         trio.open_nursery() as nursery,
     ):
         server = RpcServer(ours.membership, auth_key=AUTH_KEY, port=0)
         address: Address = await nursery.start(server.run)
 
+        def command_line(verb: str, *words: str) -> list[str]:
+            return ["serf", verb, f"-rpc-addr={address}", f"-rpc-auth={AUTH_KEY}", *words]
+
         async def serf(verb: str, *words: str) -> str:
-            line = ["serf", verb, f"-rpc-addr={address}", f"-rpc-auth={AUTH_KEY}", *words]
+            line = command_line(verb, *words)
             with trio.fail_after(30):
                 done = await trio.run_process(line, capture_stdout=True, capture_stderr=True, check=False)
             assert done.returncode == 0, done.stdout.decode() + done.stderr.decode()
@@ -152,9 +159,8 @@ async def test_serfs_command_line_works_on_our_node_in_a_cluster_with_a_real_age
 
         await serf("event", "deploy", "web")
         await real.logs("deploy")
-        answered = await serf("query", "-timeout=2s", "load")
-        assert "Response from 'ours': low" in answered
-        assert "Ack from 'real'" in answered
+        async with running_command(command_line("query", "-timeout=45s", "load")) as query:
+            await read_until(query, "Response from 'ours': low", "Ack from 'real'")
         await serf("tags", "-set", "tier=db")
         await comes(lambda: ours.membership.members()[0].tags.get("tier") == "db")
         assert "Successfully contacted all live nodes" in await serf("reachability")
