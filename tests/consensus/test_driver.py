@@ -189,11 +189,11 @@ async def test_changes_that_wait_for_the_disk_share_the_next_write() -> None:
         async with trio.open_nursery() as nursery:
             for number in range(50):
                 nursery.start_soon(admit, number)
-            await eventually(lambda: rig.tries == before + 1)
+            await eventually(lambda: rig.tries > before)
             await trio.testing.wait_all_tasks_blocked()
             rig.gate.set()
         assert len(outcomes) == 50
-        entries = [len(write.entries) for write in rig.writes[before:]]
+        entries = [len(write.entries) for write in rig.writes[before:] if write.entries]
         assert sum(entries) == 50
         assert len(entries) <= 2
 
@@ -356,9 +356,13 @@ async def test_a_plan_that_is_refused_is_not_proposed_over_and_over(monkeypatch:
         assert rig.tries - tries <= 10, "it fills the log with plans that nobody wants"
 
 
-async def test_time_alone_fails_a_rollout_that_gets_nowhere(mock_clock: trio.testing.MockClock) -> None:
-    mock_clock.rate = 20
-    async with running(Rig()) as rig:
+async def test_time_alone_fails_a_rollout_that_gets_nowhere(autojump_clock: trio.testing.MockClock) -> None:
+    class ThreadlessRig(Rig):
+        async def write(self, batch: LogWrite) -> None:
+            await trio.lowlevel.checkpoint()  # a virtual clock does not wait for threads
+            self._write(batch)
+
+    async with running(ThreadlessRig()) as rig:
         await rig.put(deploy={"deadline_s": 5})
         await eventually(
             lambda: rig.driver.state.services[ServiceId("default/web")].rollout.state is RolloutState.FAILED

@@ -99,6 +99,15 @@ while True:
 """
 """A program that is nearly always where Python forgets a KeyboardInterrupt."""
 
+PATIENT_COMPLETION = """
+import runpy
+from orca.cli import name_completion
+
+name_completion.RESPONSE_S_MAX = 30.0
+runpy.run_module("orca", run_name="__main__")
+"""
+"""`python -m orca`, except that completion waits for a slow node."""
+
 FAILED_COPY = copy("web", 0, 2, phase=Phase.BACKOFF, reason="exit code 1", restarts=5, id=str(COPY))
 
 
@@ -383,7 +392,8 @@ async def test_a_shell_completes_verbs_and_live_names(story: Story, node: str) -
             "COMP_WORDS": " ".join(("orca", *words)),
             "COMP_CWORD": str(len(words)),
         }
-        done = await trio.run_process([sys.executable, "-m", "orca"], env=environ, capture_stdout=True, cwd=ROOT)
+        command = [sys.executable, "-c", PATIENT_COMPLETION]
+        done = await trio.run_process(command, env=environ, capture_stdout=True, cwd=ROOT)
         return [line.partition(b",")[2] for line in done.stdout.splitlines()]
 
     assert sorted(await complete("st")) == [b"start", b"stats", b"status", b"stop"]

@@ -220,7 +220,7 @@ async def test_a_client_that_leaves_ends_the_command(client: NodeClient, control
 async def test_a_call_is_repeated_while_nobody_leads_and_a_conflict_is_not(
     client: NodeClient, control: FakeControl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("orca.client.retrying_caller.ELECTION_RETRY_S", 0.5)
+    monkeypatch.setattr("orca.client.retrying_caller.ELECTION_RETRY_S", 30.0)
     control.reject = [NotLeaderError("elsewhere")]
     await client.deploy(DeployRequest(specs=(spec("web"),)))
     assert len(control.calls) == 2
@@ -228,15 +228,31 @@ async def test_a_call_is_repeated_while_nobody_leads_and_a_conflict_is_not(
     control.reject = [NotLeaderError("elsewhere"), ProposalLostError("who knows"), NotLeaderError("still")]
     await client.scale(WEB, 1)
     assert len({getattr(request, "request_id") for _, _, request in control.calls[2:]}) == 1  # noqa: B009
-    control.reject = [NotLeaderError("for ever") for _ in range(100)]
-    with pytest.raises(NotLeaderError, match="for ever"):
-        await client.scale(WEB, 1)
-    assert 3 <= 100 - len(control.reject) <= 20
     control.calls.clear()
     control.reject = [ConflictError("taken")]
     with pytest.raises(ConflictError):
         await client.scale(WEB, 1)
     assert len(control.calls) == 1
+    monkeypatch.setattr("orca.client.retrying_caller.ELECTION_RETRY_S", 0.0)
+    control.reject = [NotLeaderError("for ever") for _ in range(100)]
+    with pytest.raises(NotLeaderError, match="for ever"):
+        await client.scale(WEB, 1)
+
+
+async def test_retries_without_a_leader_are_paced_and_end(
+    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rejections = [NotLeaderError("for ever") for _ in range(100)]
+
+    async def reject(*_: object) -> None:
+        raise rejections.pop()
+
+    monkeypatch.setattr("orca.client.retrying_caller.ELECTION_RETRY_S", 0.5)
+    monkeypatch.setattr("orca.client.retrying_caller.Caller._try", reject)
+    async with open_client(NodeAddress(socket_path="/unused")) as client:
+        with pytest.raises(NotLeaderError, match="for ever"):
+            await client.scale(WEB, 1)
+    assert 3 <= 100 - len(rejections) <= 20
 
 
 @contextlib.asynccontextmanager
