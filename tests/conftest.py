@@ -35,7 +35,7 @@ class SetupTimeoutError(Exception):
 
 @functools.cache
 def docker_refusal() -> str:
-    """Why Docker cannot be used here, empty when it can; asked once, 3 s at most."""
+    """Why Docker cannot be used here, empty when it can; asked once."""
     named = os.environ.get("DOCKER_HOST", "")
     if named and not engine_answers(Path(named.removeprefix("unix://"))):
         return f"{NO_ENGINE} at {named}"

@@ -33,10 +33,10 @@ WEB_COMMAND = (
 
 @cache
 def engine_answers(socket_path: Path = DEFAULT_SOCKET) -> bool:
-    """Whether a Docker engine answers a ping within 3 s; asked once a process."""
+    """Whether a Docker engine answers a ping within 30 s; asked once a process."""
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
-            sock.settimeout(3.0)
+            sock.settimeout(30.0)
             sock.connect(str(socket_path))
             sock.sendall(b"GET /_ping HTTP/1.0\r\nhost: docker\r\n\r\n")
             return b" 200 " in sock.recv(256)
