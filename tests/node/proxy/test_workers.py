@@ -16,6 +16,7 @@ import msgspec
 import psutil
 import pytest
 import trio
+import trio.testing
 
 from node.core.acme_challenge import ChallengeResponse, ChallengeType
 from node.core.trace_spans import Span, Tracer
@@ -23,7 +24,12 @@ from node.proxy.acme_challenges import FILE_PATH, PROTOCOL
 from node.proxy.ingress_startup import make_proxy
 from node.proxy.listening_sockets import open_listeners
 from node.proxy.route_table import Target
+from node.proxy.server import ProxyServer
 from node.proxy.workers import pool
+from node.proxy.workers.__main__ import WorkerProcess
+from node.proxy.workers.accept_balancing import shared_counts
+from node.proxy.workers.ipc_channel import Channel
+from node.proxy.workers.messages import Begin, NodeMessage
 from orca.config import NodeConfig, ProxySection
 from orca.model.ids import AllocationId, NodeId
 from orca.model.route_rules import RateSpec, RouteRules
@@ -42,6 +48,16 @@ def workers() -> list[int]:
         with contextlib.suppress(psutil.NoSuchProcess):
             found += [one.pid] if "node.proxy.workers" in one.cmdline() else []
     return found
+
+
+async def wait_until_both_listen() -> None:
+    """A new process is visible before it ignores signals, is counted as a worker and has the listeners."""
+    await until(lambda: sum(bool(psutil.Process(one).net_connections("tcp")) for one in workers()) == 2)
+
+
+async def wait_until_applied(world: World) -> None:
+    """Wait until the workers have handled all updates so far; they handle a drain after those."""
+    await world.proxy.drain(AllocationId("nobody"), 30.0)
 
 
 @asynccontextmanager
@@ -74,6 +90,8 @@ async def test_workers_serve_and_die_and_let_go_of_copies_as_one(tmp_path: Path)
 
     async with crewed_world(tmp_path) as world:
         await world.serve_by()
+        await wait_until_both_listen()
+        await wait_until_applied(world)
         for _ in range(20):
             assert (await world.ask(CLOSING_GET)).endswith(b"ok")
         await until(lambda: world.proxy.stats().requests == 20)
@@ -87,17 +105,18 @@ async def test_workers_serve_and_die_and_let_go_of_copies_as_one(tmp_path: Path)
             assert (await world.ask(CLOSING_GET)).endswith(b"ok"), "who waits is served by the other"
         await until(lambda: len(workers()) == 2 and first not in workers())
         await until(lambda: world.proxy.stats().requests == 40)
-        # A new process is visible before the proxy counts it as a worker and hands it the listeners.
-        await until(lambda: all(psutil.Process(one).net_connections("tcp") for one in workers()))
+        await wait_until_both_listen()
 
         upstream = await world.serve_by(late, "alloc-b")
-        await world.proxy.drain(AllocationId("nobody"), 10.0)  # who answers that has begun to serve
-        clients = [await world.client() for _ in range(8)]
-        for client in clients:
-            await client.send(CLOSING_GET)
-        await until(lambda: upstream.received.count(b"GET /") == 8)
-        shares = [len(psutil.Process(one).net_connections("tcp")) for one in workers()]
-        assert max(shares) < 2 * min(shares), f"none has most of a crowd: {shares}"
+        await wait_until_applied(world)
+        clients: list[Peer] = []
+        for paused in workers():  # each worker gets four clients
+            os.kill(paused, signal.SIGSTOP)
+            for _ in range(4):
+                clients.append(await world.client())
+                await clients[-1].send(CLOSING_GET)
+            await until(lambda: upstream.received.count(b"GET /") == len(clients))
+            os.kill(paused, signal.SIGCONT)
         world.route()
         copy = AllocationId("alloc-b")
         await world.proxy.wait_unrouted(copy)
@@ -110,6 +129,34 @@ async def test_workers_serve_and_die_and_let_go_of_copies_as_one(tmp_path: Path)
             assert (await client.rest()).endswith(b"ok")
 
 
+async def test_a_worker_with_more_clients_lets_the_other_accept_first(
+    tmp_path: Path, mock_clock: trio.testing.MockClock
+) -> None:
+    """Both run in this process on a stopped clock, so the head start does not depend on the kernel's scheduler."""
+    with contextlib.ExitStack() as stack:
+        counts = shared_counts()
+        stack.callback(os.close, counts)
+        listening = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        for _ in range(4):
+            stack.enter_context(socket.create_connection(listening.getsockname()))
+        async with trio.open_nursery() as nursery:
+
+            async def start_worker(place: int) -> ProxyServer:
+                bare, _ = map(stack.enter_context, socket.socketpair())
+                begin = Begin(config=ProxySection(), directory=str(tmp_path), place=place, workers=2)
+                proxy = WorkerProcess(Channel(bare, NodeMessage), begin, counts, nursery)._proxy
+                await nursery.start(proxy.serve, [trio.SocketListener(trio.socket.from_stdlib_socket(listening.dup()))])
+                return proxy
+
+            first = await start_worker(0)
+            await trio.testing.wait_all_tasks_blocked(0.05)
+            assert first.stats().connections == 2, "two ahead, it leaves the rest waiting"
+            second = await start_worker(1)
+            await trio.testing.wait_all_tasks_blocked(0.05)
+            assert (first.stats().connections, second.stats().connections) == (2, 2)
+            nursery.cancel_scope.cancel()
+
+
 async def test_what_holds_for_all_is_counted_in_one_place_in_tls_too_and_who_hangs_is_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -118,6 +165,7 @@ async def test_what_holds_for_all_is_counted_in_one_place_in_tls_too_and_who_han
         upstream = await world.upstream()
         world.route(upstream.target, rules=RouteRules(rate=RateSpec(requests=6, per_s=3600.0)))
         show(world, authority, "a.example")
+        await wait_until_applied(world)
         answers = [await world.ask(CLOSING_GET) for _ in range(4)]
         for _ in range(4):
             client = await connect(world, authority.client_context())
@@ -132,7 +180,7 @@ async def test_what_holds_for_all_is_counted_in_one_place_in_tls_too_and_who_han
             assert await http2.answer(number) == ("200", b"ok")
 
         show(world, authority, "b.example")
-        await world.proxy.drain(AllocationId("nobody"), 10.0)  # who answers that has heard of it
+        await wait_until_applied(world)
         for _ in range(4):
             assert (await connect(world, authority.client_context(), "b.example")).names() == ["b.example"]
             with pytest.raises(trio.BrokenResourceError):
@@ -147,7 +195,10 @@ async def test_what_holds_for_all_is_counted_in_one_place_in_tls_too_and_who_han
         await until(lambda: not workers())
 
 
-async def test_who_is_served_by_the_node_itself_parts_as_all_others_do(tmp_path: Path) -> None:
+async def test_who_is_served_by_the_node_itself_parts_as_all_others_do(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pool, "GRACE_S", 20.0)  # a worker that is killed cannot close its clients cleanly
     may_answer = trio.Event()
 
     async def late(peer: Peer) -> None:
@@ -162,6 +213,7 @@ async def test_who_is_served_by_the_node_itself_parts_as_all_others_do(tmp_path:
         upstream = await world.upstream(late)
         world.route(upstream.target, rules=RouteRules(rate=RateSpec(requests=100)))
         show(world, authority, "a.example")
+        await wait_until_applied(world)
         clients = [
             await world.client(),
             await world.client(),
@@ -213,7 +265,7 @@ async def test_a_worker_does_without_files_and_has_what_only_the_node_can_get(tm
         proof = ChallengeResponse(domain="a.example", kind=ChallengeType.TLS, token="t", authorization="t.key")
         world.proxy.acme_challenges.add(proof)
         world.proxy.acme_challenges.add(msgspec.structs.replace(proof, kind=ChallengeType.HTTP))
-        await world.proxy.wait_unrouted(AllocationId("another"))
+        await wait_until_applied(world)
         await until(lambda: len(workers()) == 2)
         for _ in range(8):
             assert (await world.ask(CLOSING_GET)).endswith(b"ok"), "by the way that the node has"
