@@ -237,7 +237,8 @@ async def test_ten_thousand_wrong_tokens_are_counted_cost_the_audit_one_line_and
 
 
 @pytest.mark.integration
-async def test_a_flood_is_told_when_to_come_back_and_loses_its_connection() -> None:
+async def test_a_flood_is_told_when_to_come_back_and_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.api.auth_throttle.REFILL_PER_S", 0.0)
     control = FakeControl()
     async with serving(control, trusts_loopback=False) as addresses:
         answers = [await ask(addresses.tcp[0], "GET", "/v1/status") for _ in range(BURST + 1)]

@@ -40,6 +40,7 @@ class Party:
         self.serving = 0
         self.came = trio.Event()
         self.missed = trio.Event()
+        self.stopped = trio.Event()
 
     def lost(self, peer: NodeId) -> None:
         self.unreachable.append(peer)
@@ -77,6 +78,7 @@ class Party:
                     unreachable=self.lost,
                     task_status=task_status,
                 )
+            self.stopped.set()
 
         self.places[self.node] = await nursery.start(run)
         return scope

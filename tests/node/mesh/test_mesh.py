@@ -10,6 +10,7 @@ from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, 
 from orca.model.ids import NodeId
 from tests.node.mesh.credentials import TrustedCluster
 from tests.node.mesh.party import A, B, Party, two
+from tests.ports import free_port
 
 
 async def test_messages_arrive_in_order_and_say_who_sent_them(cluster: TrustedCluster) -> None:
@@ -32,7 +33,7 @@ async def test_a_peer_that_returns_is_reached_again_and_its_absence_was_told(clu
         places: dict[NodeId, MeshAddress] = {}
         a, b = Party(A, places, cluster.credentials(A)), Party(B, places, cluster.credentials(B))
         await a.start(nursery)
-        scope = await b.start(nursery)
+        scope = await b.start(nursery, free_port())
         a.mesh.send(B, b"first")
         a.mesh.flush()
         await b.wait_for(1)
@@ -42,6 +43,7 @@ async def test_a_peer_that_returns_is_reached_again_and_its_absence_was_told(clu
                 a.mesh.send(B, b"lost")
                 a.mesh.flush()
                 await trio.sleep(0.01)
+            await b.stopped.wait()
         again = Party(B, places, cluster.credentials(B))
         await again.start(nursery, places[B].port)
         with trio.fail_after(10):

@@ -2,11 +2,12 @@
 
 import socket
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
 from node.proxy.ingress_startup import IngressListeners, open_ingress
+from orca.cli.demo_ports import PORTS
 from orca.config import HTTPS_FALLBACK_PORT, HTTPS_PORT, NodeConfig, ProxySection
 from orca.errors import AddressInUseError
 from tests.ports import free_port
@@ -21,8 +22,13 @@ def taken(*ports: int) -> Iterator[None]:
 
 
 def far_offset() -> int:
-    """One with which neither 443 nor 8443 is anybody's."""
-    return free_port() // 2 + 10_000
+    """Return an offset that moves both 443 and 8443 to reserved ports."""
+    gap = HTTPS_FALLBACK_PORT - HTTPS_PORT
+    while True:
+        wanted = free_port(ports=PORTS[:-gap])
+        with suppress(AddressInUseError):
+            free_port(ports=range(wanted + gap, wanted + gap + 1))
+            return wanted - HTTPS_PORT
 
 
 async def opened(config: NodeConfig) -> IngressListeners:

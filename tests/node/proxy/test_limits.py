@@ -159,7 +159,8 @@ async def test_no_request_is_lost_while_targets_are_swapped_under_load() -> None
             for _ in range(8):
                 nursery.start_soon(load)
             for number in range(1, 11):
-                await trio.sleep(0.02)
+                enough = len(statuses) + 16
+                await until(lambda enough=enough: len(statuses) >= enough)  # type: ignore[misc]
                 replaced, current = current, await world.serve_by(simple, f"alloc-{number}")
                 assert await world.proxy.drain(replaced.name, 5.0) == 0
                 for peer in replaced.connections:

@@ -19,6 +19,7 @@ from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import Protocol
 from tests.node.mesh.credentials import TrustedCluster
+from tests.ports import free_port
 
 pytestmark = pytest.mark.integration
 HERE, THERE = NodeId("n-a"), NodeId("n-b")
@@ -57,8 +58,8 @@ async def two_nodes(cluster: TrustedCluster) -> AsyncIterator[tuple[RemoteReplic
     places: dict[NodeId, MeshAddress] = {}
     instance = Instance()
     async with trio.open_nursery() as nursery:
-        listeners = await nursery.start(partial(trio.serve_tcp, instance.serve, 0, host="127.0.0.1"))
-        port = instance.port = int(listeners[0].socket.getsockname()[1])
+        port = instance.port = free_port()  # for UDP too
+        await nursery.start(partial(trio.serve_tcp, instance.serve, port, host="127.0.0.1"))
 
         def find(allocation: AllocationId, wanted: int, protocol: Protocol) -> Endpoint | None:
             is_known = (allocation, wanted) == (COPY, 80)

@@ -104,12 +104,14 @@ async def test_copies_that_go_on_refusing_give_502_long_before_the_queue_is_over
 async def test_a_copy_has_only_so_many_requests_at_once_and_the_next_ones_wait_in_a_row() -> None:
     answered: list[bytes] = []
     most = under_way = 0
+    may_answer = trio.Event()
 
     async def work(peer: Peer) -> None:
         nonlocal most, under_way
         while head := await peer.head():
             under_way += 1
             most = max(most, under_way)
+            await may_answer.wait()
             await trio.sleep(0.01)
             answered.append(head.split(b" ")[1])
             under_way -= 1
@@ -122,13 +124,19 @@ async def test_a_copy_has_only_so_many_requests_at_once_and_the_next_ones_wait_i
         for number, client in enumerate(clients):
             await client.send(GET.replace(b"GET /", b"GET /%d" % number))
             await until(lambda sent=number: world.proxy.stats().requests > sent)  # type: ignore[misc]
+        await until(lambda: under_way >= 2)
+        assert world.proxy.stats().waiting == 10
+        may_answer.set()
         for client in clients:
             assert (await client.answer()).startswith(b"HTTP/1.1 200 ")
         assert most == 2
         assert len(answered) == 12
         world.route(upstream.target, queue_timeout_s=0.0, copy_max=2)
+        may_answer = trio.Event()
         for client in clients[:3]:
             await client.send(GET)
+        await until(lambda: under_way >= 2 and world.proxy.stats().responses[5] == 1)
+        may_answer.set()
         statuses = sorted([(await client.answer()).split(b" ")[1] for client in clients[:3]])
         assert statuses == [b"200", b"200", b"503"]
 

@@ -134,5 +134,6 @@ async def test_who_has_waited_for_long_enough_is_told_so_and_may_ask_again() -> 
         await client.send(asks("quiet"))
         assert (await client.answer()).startswith(b"HTTP/1.1 504 ")
         speaker.may_answer.set()
+        world.route(NOWHERE)
         await client.send(asks("quiet"))
         assert (await client.answer()).endswith(b"at last")
