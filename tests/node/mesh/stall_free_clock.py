@@ -5,8 +5,8 @@ neither side had a chance to meet. This clock follows real time but skips stalls
 """
 
 import inspect
-import time
 from collections.abc import Awaitable, Callable, Sequence
+from time import perf_counter
 
 import pytest
 import trio
@@ -19,10 +19,10 @@ class StallFreeClock(trio.abc.Clock):
     """Real time, without the periods in which the event loop did not run."""
 
     def start_clock(self) -> None:
-        self._now = self._read_at = time.perf_counter()
+        self._now = self._read_at = perf_counter()
 
     def current_time(self) -> float:
-        previous, self._read_at = self._read_at, time.perf_counter()
+        previous, self._read_at = self._read_at, perf_counter()
         self._now += min(self._read_at - previous, STEP_MAX_S)
         return self._now
 

@@ -2,13 +2,17 @@
 
 import time
 
+import pytest
 import trio
 import trio.testing
 
+from tests.node.mesh.stall_free_clock import StallFreeClock
 
-async def test_a_stall_expires_no_timeout_and_waiting_does() -> None:
+
+async def test_a_stall_expires_no_timeout_and_waiting_does(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert isinstance(trio.lowlevel.current_clock(), StallFreeClock)
     with trio.move_on_after(0.2) as scope:
-        time.sleep(0.25)  # noqa: ASYNC251 - the stall
+        monkeypatch.setattr("tests.node.mesh.stall_free_clock.perf_counter", lambda: time.perf_counter() + 60)
         await trio.lowlevel.checkpoint()
         assert not scope.cancel_called
         await trio.sleep_forever()
