@@ -177,7 +177,7 @@ class WasmSubject:
         *,
         ports: tuple[PortSpec, ...] = (),
         world: WasmWorld = WasmWorld.AUTO,
-        timeout_s: float = 10.0,
+        timeout_s: float = 60.0,
         memory_bytes: int | None = None,
         spec: ServiceSpec | None = None,
         args: tuple[str, ...] = (),

@@ -98,14 +98,15 @@ async def test_request_beyond_those_that_may_wait_is_refused_at_once_and_the_oth
 
 async def test_request_that_waits_longer_than_a_run_may_take_is_refused() -> None:
     gate = Gate()
-    limits = Limits(request_timeout_s=0.2, runs_max=1)
-    async with listening(gate, limits) as (listener, port):
-        first = await ask(port)
-        await until_in_flight(listener, 1)
+    async with listening(gate, Limits(request_timeout_s=0.2, runs_max=0)) as (_, port):
         answer = await (await ask(port)).finish()
         assert answer.startswith(b"HTTP/1.1 503 ")
         assert b"timed out waiting" in answer
-        assert (await first.finish()).startswith(b"HTTP/1.1 504 "), "the run itself is given up later"
+
+
+async def test_run_that_ignores_its_deadline_is_given_up() -> None:
+    async with listening(Gate(), Limits(request_timeout_s=0.2)) as (_, port):
+        assert (await (await ask(port)).finish()).startswith(b"HTTP/1.1 504 ")
 
 
 async def test_waiting_client_that_leaves_gives_its_place_to_another() -> None:
@@ -113,8 +114,9 @@ async def test_waiting_client_that_leaves_gives_its_place_to_another() -> None:
     async with listening(gate, Limits(runs_max=1, waiting_max=1)) as (listener, port):
         first = await ask(port)
         await until_in_flight(listener, 1)
-        with trio.move_on_after(0.05):
-            await (await ask(port)).finish()  # leaves while it waits
+        second = await ask(port)
+        await until_in_flight(listener, 2)
+        await second.stream.aclose()
         gate.opened.set()
         assert (await first.finish()).startswith(b"HTTP/1.1 200 ")
         assert (await (await ask(port)).finish()).startswith(b"HTTP/1.1 200 ")

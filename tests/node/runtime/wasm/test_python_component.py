@@ -10,12 +10,17 @@ import trio
 
 from orca.model.spec import PortSpec
 from tests.node.runtime.wasm.guests import WasmSubject
-from tests.node.runtime.wasm.test_requests import connect, log_text, serving
+from tests.node.runtime.wasm.test_requests import connect, log_text, serving, time_limit, until_logged
 
 pytest.importorskip("componentize_py")
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SOURCES = Path(__file__).parent / "component"
+
+
+@pytest.fixture(autouse=True)
+def time_to_compile(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.contracts.runtime.PATIENCE_S", 240.0)
 
 
 @pytest.fixture(scope="session")
@@ -37,7 +42,7 @@ def subject(tmp_path_factory: pytest.TempPathFactory) -> WasmSubject:
 async def test_python_component_serves_requests_with_bodies_headers_and_clocks(
     subject: WasmSubject, python_component: bytes
 ) -> None:
-    workload = subject.workload(python_component, ports=(PortSpec(port=80),), timeout_s=5.0)
+    workload = subject.workload(python_component, ports=(PortSpec(port=80),), timeout_s=60.0)
     async with serving(subject, workload) as (runtime, client):
         body = b"z" * 300_000
         answer = await client.get("/a?b=c", method="POST", headers=(("x-a", "1"), ("x-a", "2")), body=body)
@@ -51,11 +56,12 @@ async def test_python_component_serves_requests_with_bodies_headers_and_clocks(
         assert facts["time"] > 1_500_000_000
         again = json.loads((await client.get("/a")).body)
         assert again["length"] == 0
-        assert "handling /a?b=c" in await log_text(runtime, workload)
+        await until_logged(runtime, workload, "handling /a?b=c")
         for path, status in (("/raise", 500), ("/sleep", 504), ("/", 201)):
             other = await connect(runtime, workload)
             async with other.stream:
-                assert (await other.get(path)).status == status
+                with time_limit(2.0 if status == 504 else 60.0):
+                    assert (await other.get(path)).status == status
 
 
 async def test_python_component_answers_several_clients_at_once(subject: WasmSubject, python_component: bytes) -> None:

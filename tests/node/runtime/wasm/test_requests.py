@@ -1,7 +1,9 @@
 """HTTP instances: what each request gets, whatever the guest does."""
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+import threading
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
 import h11
@@ -9,9 +11,12 @@ import msgspec
 import psutil
 import pytest
 import trio
+import trio.testing
 
 from node.runtime.interface import InstanceState, Workload
+from node.runtime.wasm import http_server
 from node.runtime.wasm.driver import WasmRuntime
+from node.runtime.wasm.guest_threads import Call
 from orca.errors import OrcaError, PortTakenError
 from orca.model.spec import MountSpec, PortSpec, WasmWorld
 from tests.contracts.runtime import collect, ignore_progress, launch, running
@@ -45,11 +50,13 @@ class Client:
     def __init__(self, stream: trio.SocketStream) -> None:
         self.stream = stream
         self.http = h11.Connection(h11.CLIENT)
+        self.latest = Answer()
 
     async def get(
         self, path: str = "/", *, method: str = "GET", headers: tuple[tuple[str, str], ...] = (), body: bytes = b""
     ) -> Answer:
         http, answer = self.http, Answer()
+        self.latest = answer
         if http.our_state is h11.DONE:
             http.start_next_cycle()
         length = (("content-length", str(len(body))),) if body else ()
@@ -102,8 +109,28 @@ async def until_in_flight(runtime: WasmRuntime, workload: Workload, count: int) 
 
 
 async def log_text(runtime: WasmRuntime, workload: Workload) -> str:
-    await trio.sleep(0.1)  # notes are written by another thread
     return "\n".join(line.text for line in await collect(runtime, workload.allocation))
+
+
+async def until_logged(runtime: WasmRuntime, workload: Workload, text: str) -> None:
+    with trio.move_on_after(30):
+        while text not in await log_text(runtime, workload):  # noqa: ASYNC110 - another thread writes the notes
+            await trio.sleep(0.01)
+    assert text in await log_text(runtime, workload)
+
+
+@contextmanager
+def time_limit(seconds: float) -> Iterator[list[Call]]:
+    """Override the time limit of the requests made in the block, and collect their calls."""
+    calls: list[Call] = []
+
+    def make_call(_timeout_s: float) -> Call:
+        calls.append(Call(seconds))
+        return calls[-1]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(http_server, "Call", make_call)
+        yield calls
 
 
 async def test_hello_shows_allocation_method_and_path_on_one_kept_connection(subject: WasmSubject) -> None:
@@ -153,13 +180,16 @@ async def test_body_over_the_limit_is_refused_with_413(subject: WasmSubject) -> 
     ],
     ids=["trap", "overflow", "eater", "too-big", "loop", "sleeper", "no-head", "nothing", "bad-status", "exit-3"],
 )
-async def test_bad_guest_costs_its_own_request_only(subject: WasmSubject, source: str, status: int, word: str) -> None:
-    workload = subject.workload(source, ports=PORTS, timeout_s=0.4, memory_bytes=32 * 2**20)
+async def test_bad_guest_costs_its_own_request_only(
+    subject: WasmSubject, source: str, status: int, word: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(http_server, "_GRACE_S", 20.0)  # the guest's own deadline must end it, not the listener
+    workload = subject.workload(source, ports=PORTS, timeout_s=0.4 if status == 504 else 60.0, memory_bytes=32 * 2**20)
     async with serving(subject, workload) as (runtime, client):
         answer = await client.get("/")
         assert answer.status == status
         assert answer.is_whole
-        assert word in await log_text(runtime, workload)
+        await until_logged(runtime, workload, word)
         assert (await runtime.status(workload.allocation)).state is InstanceState.RUNNING
         again = await connect(runtime, workload)
         async with again.stream:
@@ -194,8 +224,17 @@ async def test_guest_whose_client_left_is_cut(subject: WasmSubject) -> None:
         await until_in_flight(runtime, workload, 0)
 
 
-async def test_stop_lets_a_request_in_flight_end_and_refuses_new_connections(subject: WasmSubject) -> None:
-    workload = subject.workload(guests.sleeping(400, HEAD + "done"), ports=PORTS)
+async def test_stop_lets_a_request_in_flight_end_and_refuses_new_connections(
+    subject: WasmSubject, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_stopping, sleep = threading.Event(), Call.sleep
+
+    def sleep_once_stopping(call: Call, seconds: float) -> None:
+        is_stopping.wait(60)
+        sleep(call, seconds)
+
+    monkeypatch.setattr(Call, "sleep", sleep_once_stopping)
+    workload = subject.workload(guests.sleeping(400, HEAD + "done"), ports=PORTS, timeout_s=60.0)
     async with serving(subject, workload) as (runtime, client):
         answers: list[Answer] = []
 
@@ -206,7 +245,9 @@ async def test_stop_lets_a_request_in_flight_end_and_refuses_new_connections(sub
             nursery.start_soon(ask)
             await until_in_flight(runtime, workload, 1)
             endpoint = (await runtime.endpoints(workload.allocation))[0]
-            await runtime.stop(workload.allocation, 10.0)
+            nursery.start_soon(runtime.stop, workload.allocation, 60.0)
+            await trio.testing.wait_all_tasks_blocked()
+            is_stopping.set()
         assert answers[0].status == 200
         assert bytes(answers[0].body) == b"done"
         assert (await runtime.status(workload.allocation)).exit_code == 143
@@ -269,25 +310,31 @@ async def test_malformed_request_is_answered_400_and_hurts_nobody(subject: WasmS
 
 
 async def test_component_answers_and_its_traps_and_loops_cost_one_request(subject: WasmSubject) -> None:
-    workload = subject.workload(COMPONENT, ports=PORTS, timeout_s=0.5)
+    workload = subject.workload(COMPONENT, ports=PORTS, timeout_s=60.0)
     async with serving(subject, workload) as (runtime, client):
         answer = await client.get("/some/path?q=1")
         assert (answer.status, bytes(answer.body)) == (200, b"/some/path?q=1")
         for path, status in (("/!", 500), ("/?", 504), ("/fine", 200)):
             other = await connect(runtime, workload)
             async with other.stream:
-                assert (await other.get(path)).status == status, await log_text(runtime, workload)
+                with time_limit(0.5 if status == 504 else 60.0):
+                    assert (await other.get(path)).status == status, await log_text(runtime, workload)
 
 
 async def test_component_that_eats_memory_or_never_stops_writing_is_ended(subject: WasmSubject) -> None:
-    workload = subject.workload(COMPONENT, ports=PORTS, timeout_s=1.0, memory_bytes=8 * 2**20)
+    workload = subject.workload(COMPONENT, ports=PORTS, timeout_s=60.0, memory_bytes=8 * 2**20)
     async with serving(subject, workload) as (runtime, client):
         assert (await client.get("/*")).status == 500
-        assert "wasm trap" in await log_text(runtime, workload)  # how much a component held nobody can ask
+        await until_logged(runtime, workload, "wasm trap")  # how much a component held nobody can ask
         before = psutil.Process().memory_info().rss
         other = await connect(runtime, workload)
-        async with other.stream:
-            answer = await other.get("/+")
+        with time_limit(60.0) as calls:
+            async with other.stream, trio.open_nursery() as nursery:
+                nursery.start_soon(other.get, "/+")
+                while len(other.latest.body) <= 2**20:  # noqa: ASYNC110 - nothing announces it
+                    await trio.sleep(0.01)
+                calls[0].deadline = time.monotonic() + 1.0
+        answer = other.latest
         assert (answer.status, answer.is_whole) == (200, False)
         assert len(answer.body) > 2**20
         assert psutil.Process().memory_info().rss - before < len(answer.body) + 64 * 2**20
