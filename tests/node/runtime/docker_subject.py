@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import msgspec
+import pytest
 
 from node.runtime.docker import DockerLimits, DockerRuntime
 from node.runtime.interface import Workload
@@ -15,6 +16,14 @@ from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName, Service
 from orca.model.spec import ContainerImage, PortSpec, ServiceSpec
 from orca.model.units import Instant, WallMs
 from tests.images import WEB_IMAGE, remove_by_label
+
+ENGINE_TIMEOUTS = (
+    "engine_connection.CONNECT_TIMEOUT_S",
+    "event_watch.PING_TIMEOUT_S",
+    "runtime.CONNECT_TIMEOUT_S",
+    "runtime.INSPECT_TIMEOUT_S",
+    "runtime.PING_TIMEOUT_S",
+)
 
 
 class RealClock:
@@ -82,9 +91,15 @@ class DockerSubject:
 
 @contextmanager
 def docker_subject(base_url: str | None = None) -> Iterator[DockerSubject]:
-    """A subject whose containers, networks and volumes are removed in the end."""
+    """A subject whose containers, networks and volumes are removed in the end.
+
+    Its runtimes do not take a busy engine for a hung one; `test_docker_engine` covers that detection.
+    """
     subject = DockerSubject(base_url)
     try:
-        yield subject
+        with pytest.MonkeyPatch.context() as patch:
+            for name in ENGINE_TIMEOUTS:
+                patch.setattr(f"node.runtime.docker.{name}", 60.0)
+            yield subject
     finally:
         remove_by_label(f"orca.cluster={subject.cluster}", host=base_url or "")

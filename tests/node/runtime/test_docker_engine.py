@@ -14,8 +14,10 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from node.runtime.docker import DockerRuntime
+from node.runtime.docker.event_watch import PING_TIMEOUT_S
 from node.runtime.interface import InstanceExited, InstanceState, RuntimeStateChanged
 from orca.errors import InvalidConfigError, RuntimeUnavailableError
 from orca.model.ids import ClusterId, NodeId
@@ -49,6 +51,7 @@ class PlayedEngine:
     def __init__(self, answers: dict[bytes, bytes] | None = None) -> None:
         self.answers = {b"/_ping": b"OK", b"/version": VERSION, b"/containers/json": b"[]"} | (answers or {})
         self.is_hung = False
+        self.ignored_request = trio.Event()
 
     async def serve(self, stream: trio.SocketStream) -> None:
         request = b""
@@ -58,6 +61,7 @@ class PlayedEngine:
                 return
             request += chunk
         if self.is_hung:
+            self.ignored_request.set()
             await trio.sleep_forever()
         path = request.split(b" ")[1].split(b"?")[0]
         if path.startswith(b"/v1."):
@@ -139,16 +143,15 @@ async def test_engine_that_hangs_later_is_found_out_and_frees_all_callers(direct
             assert await runtime.list_instances() == ()
 
 
-async def test_loop_goes_on_while_the_engine_hangs(directory: Path) -> None:
+async def test_loop_goes_on_while_the_engine_hangs(directory: Path, autojump_clock: trio.testing.MockClock) -> None:
     engine = PlayedEngine()
     async with played(directory / "d.sock", engine), running(make_runtime(directory / "d.sock")) as recorder:
         engine.is_hung = True
-        longest, last = 0.0, trio.current_time()
         with trio.fail_after(PATIENCE_S):
-            while len(recorder.of(RuntimeStateChanged)) < 2:
-                await trio.sleep(0.01)
-                longest, last = max(longest, trio.current_time() - last), trio.current_time()
-    assert longest < 1.0
+            await engine.ignored_request.wait()
+        await trio.sleep(PING_TIMEOUT_S / 2)
+        assert len(recorder.of(RuntimeStateChanged)) == 1, "this task did not run until the ping had failed"
+        assert not (await recorder.wait_for(RuntimeStateChanged, count=2)).state.is_available
 
 
 @pytest.mark.parametrize("answer", [b"<html>no engine</html>", b"[]", b'{"ApiVersion": "many"}', b"\xff\xfe", b"null"])
@@ -217,7 +220,7 @@ class OwnEngine:
         ]  # fmt: skip
         self.process = subprocess.Popen(command, stdout=log, stderr=log)
         log.close()
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + PATIENCE_S
         engine_answers.cache_clear()
         while not engine_answers(self.socket):
             engine_answers.cache_clear()

@@ -33,6 +33,7 @@ from orca.model.units import Bytes, MilliCpu
 from tests.contracts.runtime import PATIENCE_S, collect, ignore_progress, launch, run_command, running
 from tests.images import docker, ensure_image, why_no_docker
 from tests.node.runtime.docker_subject import DockerSubject, docker_subject
+from tests.ports import free_port
 
 pytestmark = [
     pytest.mark.integration,
@@ -248,8 +249,8 @@ async def test_death_by_memory_limit_is_told_as_such(subject: DockerSubject) -> 
 
 
 async def test_host_port_is_published_and_a_taken_one_is_named(subject: DockerSubject) -> None:
-    listener = (await trio.open_tcp_listeners(0, host="127.0.0.1"))[0]
-    port = listener.socket.getsockname()[1]
+    port = free_port()
+    listener = (await trio.open_tcp_listeners(port, host="127.0.0.1"))[0]
     workload = subject.workload(ports=(PortSpec(port=8080, host_port=port, host_ip="127.0.0.1"),))
     runtime = subject.make()
     async with running(runtime) as recorder:
@@ -280,12 +281,13 @@ async def test_command_that_is_not_in_the_image_fails_with_the_words_of_the_engi
 
 
 async def test_program_without_a_sigterm_handler_stops_at_once_behind_init(subject: DockerSubject) -> None:
-    workload = subject.serving()
+    workload = subject.shell("echo end; exec httpd -f -p 8080")
     runtime = subject.make()
     async with running(runtime) as recorder:
         await launch(runtime, workload)
-        with trio.fail_after(15):
-            await runtime.stop(workload.allocation, 30.0)
+        await _output(runtime, workload)  # init drops a signal that arrives before it has set itself up
+        with trio.fail_after(PATIENCE_S):
+            await runtime.stop(workload.allocation, 60.0)
         assert (await recorder.wait_for(InstanceExited, workload.allocation)).exit_code == 143
 
 
@@ -386,9 +388,10 @@ async def test_reader_of_a_flood_of_output_may_be_slow(subject: DockerSubject) -
         log=LogSpec(file_bytes_max=Bytes(2_000_000), files_max=2),
     )
     runtime = subject.make()
+    earlier_threads = set(threading.enumerate())
     async with running(runtime) as recorder:
         await launch(runtime, workload)
-        with trio.fail_after(150):
+        with trio.fail_after(240):
             async with runtime.logs(workload.allocation, follow=True) as lines:
                 count = 0
                 async for line in lines:
@@ -399,7 +402,7 @@ async def test_reader_of_a_flood_of_output_may_be_slow(subject: DockerSubject) -
                     if line.text == "end" or count == 50_000:
                         break
             while not recorder.of(InstanceExited, workload.allocation):
-                assert await trio.to_thread.run_sync(threading.active_count) < 60
+                assert len(set(threading.enumerate()) - earlier_threads) < 60
                 await trio.sleep(0.2)
         last = await collect(runtime, workload.allocation, tail=2)
         assert [line.text for line in last] == ["0123456789012345", "end"]

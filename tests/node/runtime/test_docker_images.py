@@ -7,13 +7,12 @@ from pathlib import Path
 
 import pytest
 import trio
-import trio.testing
 
 from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.core_api_view import ImageBuild
 from orca.model.spec import PullPolicy
-from tests.contracts.runtime import ignore_progress, running
+from tests.contracts.runtime import PATIENCE_S, ignore_progress, running
 from tests.images import busybox_tar, docker, ensure_image, why_no_docker
 from tests.node.runtime.docker_subject import DockerSubject, docker_subject
 
@@ -107,9 +106,9 @@ async def test_waiters_of_one_image_share_one_pull(subject: DockerSubject) -> No
         async with trio.open_nursery() as nursery:
             for _ in range(5):
                 nursery.start_soon(prepare, subject.workload(source={"image": image}))
-            while runtime.calls.counts["registry_auth"] == 0 or runtime.calls.counts["inspect_image"] < 5:
-                await trio.testing.wait_all_tasks_blocked(cushion=0.1)
-            await trio.testing.wait_all_tasks_blocked(cushion=0.5)
+            with trio.fail_after(PATIENCE_S):
+                while sum(len(pull.listeners) for pull in runtime.images._pulls.values()) < 5:  # noqa: ASYNC110
+                    await trio.sleep(0.01)
             all_wait.set()
         registry.cancel_scope.cancel()
         assert runtime.calls.counts["registry_auth"] == 1
