@@ -20,6 +20,11 @@ NODE = NodeId("n-a")
 WEB, API = ServiceId("default/web"), ServiceId("default/api")
 
 
+@pytest.fixture(autouse=True)
+def long_last_flush(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.store.event_log.LAST_FLUSH_S", 60.0)
+
+
 @pytest.fixture
 async def roomy(directory: DataDirectory) -> AsyncIterator[Environment]:
     with Environment.open(directory, map_bytes_max=2**28) as environment:

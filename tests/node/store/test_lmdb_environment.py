@@ -196,12 +196,12 @@ def test_hung_disk_is_reported_after_the_time_limit(environment: Environment) ->
 
     def hang(view: WriteView) -> None:
         started.set()
-        release.wait(10)
+        release.wait(60)
 
     try:
         with pytest.raises(StoreStalledError, match="did not confirm"):
             environment.write_blocking(hang, timeout_s=0.05)
-        assert started.is_set()
+        assert started.wait(60)
         assert environment.usage().commit_running_s > 0
     finally:
         release.set()
@@ -210,6 +210,11 @@ def test_hung_disk_is_reported_after_the_time_limit(environment: Environment) ->
 
 def test_queue_that_is_full_refuses_more(environment: Environment) -> None:
     release = threading.Event()
+    started = threading.Event()
+
+    def hang(view: WriteView) -> None:
+        started.set()
+        release.wait(60)
 
     def write_without_waiting() -> None:
         with suppress(StoreStalledError):
@@ -217,7 +222,8 @@ def test_queue_that_is_full_refuses_more(environment: Environment) -> None:
 
     try:
         with pytest.raises(StoreStalledError):
-            environment.write_blocking(lambda view: release.wait(10), timeout_s=0.01)
+            environment.write_blocking(hang, timeout_s=0.01)
+        assert started.wait(60)
         for _ in range(QUEUE_MAX):
             write_without_waiting()
         with pytest.raises(NotAvailableError, match="1024 writes"):

@@ -15,9 +15,10 @@ import trio
 from node.alerts.local_model import driver
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.local_model.messages import Choice
-from node.core.clock_and_ids import SystemClock
+from node.alerts.local_model.restart_backoff import FIRST_S
 from orca.config import AiSection
 from orca.errors import NotAvailableError
+from tests.node.cluster.pki.cluster import SetClock
 
 pytestmark = pytest.mark.integration
 FAKE = (sys.executable, "-m", "tests.node.alerts.local_model.fake_child")
@@ -35,8 +36,10 @@ def config(tmp_path: Path) -> AiSection:
 
 
 @asynccontextmanager
-async def running(config: AiSection, answer_s: float = PATIENCE_S) -> AsyncGenerator[LocalModel, None]:
-    llama = LocalModel(config, SystemClock(), random.Random(1), command=FAKE, answer_s=answer_s)
+async def running(
+    config: AiSection, answer_s: float = PATIENCE_S, clock: SetClock | None = None
+) -> AsyncGenerator[LocalModel, None]:
+    llama = LocalModel(config, clock or SetClock(), random.Random(1), command=FAKE, answer_s=answer_s)
     with trio.fail_after(2 * PATIENCE_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(llama.run)
@@ -86,13 +89,15 @@ async def test_many_questions_at_once_are_answered_in_turn_and_more_are_refused(
 async def test_a_process_that_fails_says_why_and_is_started_again_after_a_while(
     config: AiSection, order: str, reason: str
 ) -> None:
-    async with running(config, 4.0 if order == "hang" else PATIENCE_S) as llama:
+    clock = SetClock()
+    async with running(config, 4.0 if order == "hang" else PATIENCE_S, clock) as llama:
         with pytest.raises(NotAvailableError, match=reason):
             await llama.ask(choice(order))
         await until(lambda: llama.process_id is None)
         with pytest.raises(NotAvailableError, match="retrying in"):
             await llama.ask(choice())
-        await until(lambda: not llama.unavailable_reason())
+        clock.now_s += 2 * FIRST_S
+        assert not llama.unavailable_reason()
         if order != "hang":  # there a start has little time, too, and may need more on a busy computer
             assert (await llama.ask(choice())).scores == ((1.0, 3.0),)
 

@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import cast
 
 import pytest
+import trio
+import trio.testing
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import AdmitNode, ChangeSettings, ClaimBackup, CommitPlan, WrapDataKey
@@ -192,10 +194,15 @@ async def test_the_last_words_of_a_program_say_why_it_failed(saved: Saved, scrip
 
 
 async def test_a_program_that_hangs_is_ended_with_all_that_it_started(
-    saved: Saved, place: Path, autojump_clock: object
+    saved: Saved, place: Path, mock_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
+    async def start_clock_once_begun() -> None:
+        await trio.to_thread.run_sync(select.select, [held], [], [], 60)
+        mock_clock.autojump_threshold = 0
+
     os.mkfifo(place / "held")
     held = os.open(place / "held", os.O_RDONLY | os.O_NONBLOCK)
+    nursery.start_soon(start_clock_once_begun)
     assert await saved.keeper(through(f"exec 9>{place}/held; echo begun >&9; sleep 1000 | sleep 1000")).run_due()
     assert "10 minutes" in saved.told[0][1]
     assert _read_to_end(held) == b"begun\n"

@@ -123,7 +123,10 @@ async def test_who_stands_between_is_found_out_and_hears_nothing(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_flood_of_wrong_tokens_is_limited_and_keeps_nobody_out(tmp_path: Path) -> None:
+async def test_a_flood_of_wrong_tokens_is_limited_and_keeps_nobody_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.cluster.pki.join_protocol.SEND_TIMEOUT_S", 60.0)  # every response is counted
     member = Member()
     token = member.make_token()
     proposed = len(member.replica.proposed)

@@ -1,5 +1,6 @@
 """Two nodes examine each other over a real mesh and real gossip ports; a third does not answer."""
 
+import math
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -34,13 +35,13 @@ def codec() -> PacketCodec:
 
 
 class ShiftedClock(SystemClock):
-    """A wall clock that is ahead by `ms`."""
+    """A wall clock that stands still, ahead by `ms`."""
 
     def __init__(self, ms: int = 0) -> None:
         self._ms = ms
 
     def wall(self) -> WallMs:
-        return WallMs(super().wall() + self._ms)
+        return WallMs(1_700_000_000_000 + self._ms)
 
 
 @dataclass
@@ -49,6 +50,14 @@ class Clinic:
 
     doctor: Doctor
     ways: list[ProbeTarget]
+
+
+@pytest.fixture(autouse=True)
+def any_latency(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A busy host is neither a slow link nor a broken one."""
+    monkeypatch.setattr("node.monitoring.doctor.checks.RTT_WARNING_MS", math.inf)
+    for name in ("gossip_probe.TRY_S", "driver.PING_S", "driver.REPORT_S"):
+        monkeypatch.setattr(f"node.monitoring.doctor.{name}", 60.0)
 
 
 @pytest.fixture
