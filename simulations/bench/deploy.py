@@ -74,11 +74,16 @@ class Engine:
     def wait_empty(self) -> None:
         """Wait until all containers and project networks are gone, so that cleanup does not slow the next run."""
 
-        def is_empty() -> bool:
-            networks = {network["Name"] for network in self.call("GET", "/networks")}
-            return networks <= _OWN_NETWORKS and not self.call("GET", "/containers/json?all=1")
+        def leftovers() -> list[str]:
+            networks = {network["Name"] for network in self.call("GET", "/networks")} - _OWN_NETWORKS
+            containers = self.call("GET", "/containers/json?all=1")
+            return [*networks, *(f"{one['Names']} ({one['State']})" for one in containers)]
 
-        until(is_empty, "all containers and networks are gone", pause_s=0.1)
+        try:
+            until(lambda: not leftovers(), "all containers and networks are gone", pause_s=0.1)
+        except TimeoutError as error:
+            error.add_note(f"left: {leftovers()}")
+            raise
 
 
 def raw_s(engine: Engine, replicas: int, concurrency: int) -> float:
@@ -184,6 +189,11 @@ def _start_swarm(engine: Engine) -> str:
     return ""
 
 
+def _has_docker(node: NodeProcess) -> bool:
+    runtimes = node.call("GET", "/v1/node")["facts"]["runtimes"]
+    return any(one["kind"] == "docker" and one["is_available"] for one in runtimes)
+
+
 def measure(directory: Path, _: EngineSocket) -> list[Measurement]:
     """Measure all three in alternation for each replica count."""
     engine = Engine(directory / "d.sock")
@@ -192,7 +202,7 @@ def measure(directory: Path, _: EngineSocket) -> list[Measurement]:
         print_progress(f"deploy: skipping Swarm, which cannot run here: {no_swarm}")
     lines: list[Measurement] = []
     with running_node(directory, docker_url=f"unix://{directory / 'd.sock'}") as node:
-        until(lambda: node.call("GET", "/v1/node")["facts"]["runtimes"][0]["is_available"], "Docker is available")
+        until(lambda: _has_docker(node), "Docker is available")
         orca_s(node, 1)
         for replicas, rounds in ROUNDS.items():
             tries: dict[str, Callable[[], float]] = {"orca": lambda n=replicas: orca_s(node, n)}  # type: ignore[misc]
