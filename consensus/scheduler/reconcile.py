@@ -271,9 +271,8 @@ def _reconcile_staged(
     missing = stage.free_slots(record.replicas)
     if UpdateOrder.STOP_FIRST in {effective_order(record.spec), effective_order(stage.base.spec)}:
         # Only while waiting for a pre-deploy job: the base starts only in slots where nothing runs or is stopping.
-        beside = [one for one in (*replicas.stopping, *stops) if not _is_terminal(statuses.get(one.id))] + useful[
-            :stays
-        ]
+        beside = [one for one in (*replicas.stopping, *stops) if not _is_terminal(statuses.get(one.id))]
+        beside += useful[:stays]
         room = record.replicas - len(stage.staying) - len(beside)
         missing = tuple(slot for slot in missing if all(one.slot != slot for one in beside))
     missing = missing[: max(0, room)]

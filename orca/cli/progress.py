@@ -16,7 +16,7 @@ from orca.commands.progress import (
     SpecWarning,
     Waiting,
 )
-from orca.commands.rollout_tracker import GoalKind, ReplicaChanged, ServiceProgress
+from orca.commands.rollout_tracker import GoalKind, ReplicaChanged, ServiceProgress, replica_change
 from orca.model.allocation import Phase
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import display_name
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.rollout_waiter import WaitOutcome
     from orca.model.allocation import PrepareProgress
-    from orca.model.core_api_view import AllocationView, ServiceView
+    from orca.model.core_api_view import ServiceView
 
 BAR_CELLS: Final = 20
 SPINNER: Final = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
@@ -138,7 +138,7 @@ class ProgressView:
                 and (replica.revision == progress.goal.revision or replica.phase is Phase.STOPPING)
             ]
             lines += [
-                "  " + replica_line(_change_of(replica), is_coloured=is_coloured)
+                "  " + replica_line(replica_change(replica), is_coloured=is_coloured)
                 for replica in sorted(shown, key=lambda replica: (replica.slot, replica.revision))
             ]
         return lines
@@ -199,20 +199,6 @@ def _coarse(change: ReplicaChanged) -> str:
     tenth = progress.current * 10 // progress.total if progress is not None and progress.total else 0
     step = progress.step if progress is not None else ""
     return f"{change.phase.value} {change.is_ready} {change.reason} {step if tenth else ''} {tenth}"
-
-
-def _change_of(replica: "AllocationView") -> ReplicaChanged:
-    return ReplicaChanged(
-        service=replica.service,
-        slot=replica.slot,
-        allocation=replica.id,
-        revision=replica.revision,
-        phase=replica.phase,
-        is_ready=replica.is_ready,
-        reason=replica.reason,
-        restarts=replica.restarts,
-        progress=replica.progress,
-    )
 
 
 def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> None:

@@ -232,7 +232,7 @@ class Rollout:
         for goal in self.goals:
             view = now.get(goal.service)
             for replica in view.allocations if view is not None else ():
-                change = _as_change(replica)
+                change = replica_change(replica)
                 before = self._replicas.get(replica.id)
                 self._replicas[replica.id] = change
                 # On the first update, report only the replicas of the new revision.
@@ -349,7 +349,8 @@ def _alive(view: ServiceView) -> tuple[AllocationView, ...]:
     return tuple(replica for replica in view.allocations if replica.phase not in TERMINAL_PHASES)
 
 
-def _as_change(replica: AllocationView) -> ReplicaChanged:
+def replica_change(replica: AllocationView) -> ReplicaChanged:
+    """Return the current state of `replica` as a change."""
     return ReplicaChanged(
         service=replica.service,
         slot=replica.slot,
