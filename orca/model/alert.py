@@ -57,12 +57,95 @@ class AlertState(enum.Enum):
     RESOLVED = "resolved"
 
 
+class CauseKind(enum.Enum):
+    """The category of a possible cause. The names are stable."""
+
+    APPLICATION_ERROR = "application-error"
+    AUTHENTICATION = "authentication"
+    CERTIFICATE = "certificate"
+    CONNECTION_LIMIT = "connection-limit"
+    CORRUPT_DATA = "corrupt-data"
+    CPU_LIMIT = "cpu-limit"
+    DEPENDENCY_DOWN = "dependency-down"
+    """A service of this cluster that it needs is stopped, removed or has no ready replica."""
+    DEPENDENCY_UNREACHABLE = "dependency-unreachable"
+    """Nothing accepts connections at the address or port that it uses."""
+    DISK_FULL = "disk-full"
+    EXITS_NORMALLY = "exits-normally"
+    HEALTH_CHECK = "health-check"
+    """The program works, but its health check has a wrong path, port or command."""
+    IMAGE_NOT_FOUND = "image-not-found"
+    INVALID_CONFIG = "invalid-config"
+    LOCKED = "locked"
+    LOOPBACK_LISTENER = "loopback-listener"
+    MISSING_FILE = "missing-file"
+    MISSING_LIBRARY = "missing-library"
+    MISSING_SECRET = "missing-secret"  # noqa: S105
+    MISSING_SETTING = "missing-setting"
+    OPEN_FILES_LIMIT = "open-files-limit"
+    OTHER = "other"
+    OUT_OF_MEMORY = "out-of-memory"
+    PERMISSION_DENIED = "permission-denied"
+    PORT_IN_USE = "port-in-use"
+    PROCESS_LIMIT = "process-limit"
+    REGISTRY_DENIED = "registry-denied"
+    REGISTRY_UNREACHABLE = "registry-unreachable"
+    SCHEMA_MISMATCH = "schema-mismatch"
+    TIMEOUT = "timeout"
+    UNKNOWN_HOST = "unknown-host"
+    WRONG_ARCHITECTURE = "wrong-architecture"
+    WRONG_PORT = "wrong-port"
+    """The program listens on another port than its spec says."""
+
+
 class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
     """A possible cause, its supporting evidence (`because`), and a command to check or fix it."""
 
     cause: str
     because: str
     command: str
+    kind: CauseKind = CauseKind.OTHER
+
+
+class EvidenceKind(enum.Enum):
+    """The source of a piece of evidence."""
+
+    LOG = "log"
+    RUNTIME = "runtime"
+    HEALTH_CHECK = "health-check"
+    CHANGE = "change"
+    DEPENDENCY = "dependency"
+    LISTENER = "listener"
+    IMAGE = "image"
+    LIMIT = "limit"
+
+
+class Evidence(msgspec.Struct, frozen=True, kw_only=True):
+    """One observation behind a diagnosis. `text` may quote program output, without known secrets."""
+
+    kind: EvidenceKind
+    text: str
+
+
+class SummaryAuthor(enum.Enum):
+    """What wrote a summary."""
+
+    TEMPLATE = "template"
+    MODEL = "model"
+
+
+class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """Two sentences: what broke and its likely cause, then the next step.
+
+    `model` names the language model that wrote it. For a template, `note` says why the model did not, and `is_pending`
+    means that the model is still writing.
+    """
+
+    text: str
+    by: SummaryAuthor
+    model: str = ""
+    note: str = ""
+    is_pending: bool = False
 
 
 class RankedBy(enum.Enum):
@@ -135,6 +218,9 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     lists the notified channels. `change` is as in `EarlierRun`. `earlier` lists previous occurrences, then the
     service's other alerts with the same most likely cause.
 
+    A firing alert has a `summary` and `evidence`. `root_service` is the service in which the incident started, and
+    `affected` are the services that fail because of it.
+
     `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
     """
 
@@ -162,6 +248,10 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     output: tuple[str, ...] = ()
     ranking: CauseRanking | None = None
     prose: AlertProse | None = None
+    summary: AlertSummary | None = None
+    evidence: tuple[Evidence, ...] = ()
+    root_service: ServiceId | None = None
+    affected: tuple[ServiceId, ...] = ()
 
 
 class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -135,6 +135,12 @@ class ServiceView(_View, frozen=True):
     image_volumes: tuple[str, ...] = ()
     has_lost_data: bool = False
     """A replica cannot start until a volume is restored or discarded; `blocked` names it."""
+    degraded: bool = False
+    """An error alert is firing for the service, whether or not its replicas are ready."""
+    alert: str = ""
+    """The ID of that alert. It belongs to another service if the incident started there."""
+    diagnosis: str = ""
+    """The summary of that alert."""
 
 
 class ServicesReply(_View, frozen=True):
