@@ -99,6 +99,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     is_oom_killed: bool = False
     detail: str = ""
     fence: LeaseEpoch | None = None
+    slot: int = 0
 
 
 class InstanceStarted(msgspec.Struct, frozen=True, kw_only=True):

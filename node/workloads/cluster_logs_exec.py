@@ -22,6 +22,8 @@ from node.core.state_freshness import StateReader
 from node.runtime.interface import ExecRequest, ExecSession
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.log_merge import merge_logs
+from node.workloads.previous_logs.cluster_reader import PreviousLogsRequest
+from node.workloads.previous_logs.keeper import PreviousLogs
 from node.workloads.remote_exec import remote_exec
 from orca.errors import NotFoundError, OrcaError
 from orca.model.core_api_view import LogRecord, NodeSilence, StatsView
@@ -42,6 +44,7 @@ class ClusterReplicas:
     observed: WatchedObservedTable
     reader: StateReader
     redactor: Callable[[AllocationId], Awaitable[Redact]]
+    previous: PreviousLogs
 
     def placed(self, selection: ReplicaSelector) -> tuple[PlacedReplica, ...]:
         """Return the selected replicas. Raises NotFoundError for an unknown name."""
@@ -56,9 +59,17 @@ class ClusterReplicas:
                 found.setdefault(one.node, []).append(one)
         return found
 
+    def logs(self, caller: Caller, query: LogsQuery) -> AbstractAsyncContextManager[AsyncIterator[LogRecord]]:
+        """Stream the logs of the selected replicas by time; with `follow`, live and including future replicas.
+
+        With `previous`, stream the stored logs of replaced replicas instead.
+        """
+        if query.previous:
+            return PreviousLogsRequest(self.previous, self.peers, self.reader, caller, query).open()
+        return self._current_logs(caller, query)
+
     @asynccontextmanager
-    async def logs(self, caller: Caller, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
-        """Stream the logs of the selected replicas by time; with `follow`, live and including future replicas."""
+    async def _current_logs(self, caller: Caller, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
         selection = _selection(caller, query)
         since_ms = None if query.since_ms is None else WallMs(query.since_ms)
         others = self.by_other_node(self.local.placed(selection))

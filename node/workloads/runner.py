@@ -19,6 +19,8 @@ from node.workloads.finished_job_disk_writer import JobJournal
 from node.workloads.health.machine import HealthTransition
 from node.workloads.health.probe_runner import HealthDriver, exec_through
 from node.workloads.health.probe_selection import ProbeSet, probes_of
+from node.workloads.previous_logs.keeper import PreviousLogs
+from node.workloads.previous_logs.store import LogFiles
 from node.workloads.reconciler.driver import ReconcilerDriver
 from node.workloads.reconciler.events_and_effects import (
     Assignment,
@@ -75,6 +77,14 @@ class ReplicaRunner:
         self._docker = docker
         self._builder = builder
         self._traffic = traffic
+        self.previous_logs = PreviousLogs(
+            node,
+            clock,
+            LogFiles(context.data_path / "previous-logs"),
+            runtimes,
+            state=lambda: cluster.replica.state,
+            redactor=cluster.secrets.values.redactor,
+        )
         self._assignments = AssignmentTracker(node)
         jobs = FinishedJobs(context.environment)
         finished = jobs.load()
@@ -126,6 +136,10 @@ class ReplicaRunner:
             return False
         return await self._docker.exits.was_interrupted(assignment.allocation.id)
 
+    async def keep_log(self, kind: RuntimeKind, allocation: AllocationId) -> None:
+        """Prepare a removal."""
+        await self.previous_logs.keep(kind, allocation)
+
     async def forget_files(self, allocation: AllocationId) -> None:
         """Clean up after a removal."""
         await self._builder.clean_up(allocation)
@@ -140,6 +154,8 @@ class ReplicaRunner:
         if not self._cluster.changes.is_live:
             return
         state = self._cluster.replica.state
+        if state.revision > 0:
+            self.previous_logs.on_state()
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
         changed = self._assignments.changed(state, permits)
         if changed is not None:

@@ -65,7 +65,9 @@ class Workloads:
         )
         self._runner = ReplicaRunner(context, cluster, runtimes.by_kind, builder, traffic, runtimes.docker)
         cluster.local_node.expect_runtimes(runtimes.by_kind)
-        self.replicas = ClusterReplicas(local, cluster.peers, observed, cluster.reader, secrets.values.redactor)
+        self.replicas = ClusterReplicas(
+            local, cluster.peers, observed, cluster.reader, secrets.values.redactor, self._runner.previous_logs
+        )
         self.gpus = GpuWatch(context.identity.name, find_nvml, cluster.local_node.set_gpus, context.record)
         self.images = ImageService(
             node,
@@ -114,6 +116,7 @@ class Workloads:
             early_tasks={"singleton leases": runner.singletons.run, "disconnect watch": runner.isolation.run},
             tasks={
                 "volume monitor": self._volume_monitor.run,
+                "previous logs": runner.previous_logs.run,
                 "GPU monitor": self.gpus.run,
                 **self.images.tasks(cluster.changes.decided, self._context.config.store.unused_images_kept_s),
             },

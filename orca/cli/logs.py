@@ -36,17 +36,21 @@ def since_ms_of(seconds: float | None) -> "WallMs | None":
         metavar="DURATION",
         help="Show only lines newer than this, such as 5m or 2h.",
     ),
+    option("--previous", "-p", "is_previous", is_flag=True, help="Show the last lines of replaced replicas."),
     option("--timestamps", "-t", "with_time", is_flag=True, help="Show timestamps."),
     option("--summarize", "is_summary", is_flag=True, help="Group similar lines and count them, most relevant first."),
     more=(
         "REPLICA is a name such as web.2 or a prefix of a replica ID. --json prints one JSON object per line. "
-        "--summarize groups lines that differ only in numbers, times, IDs and quoted text."
+        "--summarize groups lines that differ only in numbers, times, IDs and quoted text. --previous labels each line "
+        "with the replica's revision and ID; the output of a replica that restarted in place is in its current log."
     ),
 )
-async def logs_command(
+async def logs_command(  # noqa: PLR0913 - one parameter per option
     session: Session,
     name: str,
+    *,
     is_followed: bool,
+    is_previous: bool,
     tail: int | None,
     since_s: float | None,
     with_time: bool,
@@ -54,7 +58,7 @@ async def logs_command(
 ) -> None:
     """Print logs."""
     if is_summary:
-        await _summarize(session, name, tail, since_s, is_followed=is_followed)
+        await _summarize(session, name, tail, since_s, is_followed=is_followed, is_previous=is_previous)
         return
     from orca.cli.text_layout import paint
     from orca.commands.logs import read_logs
@@ -68,7 +72,12 @@ async def logs_command(
         if console.as_json:
             console.data(record, is_streamed=True)
             return
+        if not record.allocation:
+            console.problem(f"warning: {record.text}", "yellow")
+            return
         label = f"{display_name(record.service)}.{record.slot + 1}"
+        if record.revision is not None:
+            label += f" (revision {record.revision}, {record.allocation})"
         widest = max(widest, len(label))
         style = PREFIX_STYLES[record.slot % len(PREFIX_STYLES)]
         time_text = f"{_iso_timestamp(record.at_ms)} " if with_time else ""
@@ -78,11 +87,14 @@ async def logs_command(
             console.out.flush()
 
     async with session.client() as client:
-        await read_logs(client, name, show, follow=is_followed, tail=tail, since_ms=since_ms_of(since_s))
+        since_ms = since_ms_of(since_s)
+        await read_logs(client, name, show, follow=is_followed, tail=tail, since_ms=since_ms, is_previous=is_previous)
+    if is_previous and not widest:
+        console.note(f"no output of replaced replicas; for current replicas and their restarts, run: orca logs {name}")
 
 
 async def _summarize(
-    session: Session, name: str, tail: int | None, since_s: float | None, *, is_followed: bool
+    session: Session, name: str, tail: int | None, since_s: float | None, *, is_followed: bool, is_previous: bool
 ) -> None:
     from orca.cli.log_summary import show_digest
     from orca.commands.log_digest import Summary
@@ -93,7 +105,7 @@ async def _summarize(
         raise InvalidRequestError("--summarize and --follow are mutually exclusive")
     summary = Summary()
     async with session.client() as client:
-        await read_logs(client, name, summary.take, tail=tail, since_ms=since_ms_of(since_s))
+        await read_logs(client, name, summary.take, tail=tail, since_ms=since_ms_of(since_s), is_previous=is_previous)
     show_digest(summary.digest(), session.console)
 
 

@@ -384,8 +384,9 @@ class NodeClient(NodeReads):
         tail: int | None = None,
         since_ms: WallMs | None = None,
         is_redacted: bool = False,
+        is_previous: bool = False,
     ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
-        """Stream log lines merged by time. With `follow`, include future lines."""
+        """Stream log lines merged by time. `follow` includes future lines; `is_previous` reads replaced replicas."""
         query: Query = (
             ("service", service),
             ("allocation", allocation),
@@ -393,6 +394,7 @@ class NodeClient(NodeReads):
             ("tail", tail),
             ("since_ms", since_ms),
             ("redacted", is_redacted or None),
+            ("previous", is_previous or None),
         )
         async with (
             self._open(target_of("/v1/logs", query), "application/x-ndjson") as stream,

@@ -1,11 +1,23 @@
 """`orca logs`: read the logs of a service or replica."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+
+import msgspec
 
 from orca.client import NodeClient
-from orca.commands.name_resolution import OneReplica, resolve_target
-from orca.model.core_api_view import LogRecord
+from orca.commands.name_resolution import OneReplica, is_id_prefix, resolve_service, resolve_target, split_slot
+from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError
+from orca.model.allocation import DesiredStatus, Phase
+from orca.model.core_api_view import LogRecord, ServiceView
+from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import WallMs
+
+
+class _Selection(msgspec.Struct, frozen=True, kw_only=True):
+    service: ServiceId | None = None
+    allocation: AllocationId | None = None
+    slot: int | None = None
+    is_previous: bool = False
 
 
 async def read_logs(
@@ -16,19 +28,86 @@ async def read_logs(
     follow: bool = False,
     tail: int | None = None,
     since_ms: WallMs | None = None,
+    is_previous: bool = False,
 ) -> None:
     """Pass the logs of `name` to `show`, merged by time. With `follow`, continue until cancelled.
 
-    Raises NotFoundError or AmbiguousNameError.
+    `is_previous` selects replaced replicas instead of current ones; the ID of a replaced replica implies it. Raises
+    NotFoundError or AmbiguousNameError.
     """
-    target = resolve_target(name, (await client.services()).services)
-    is_copy = isinstance(target, OneReplica)
+    services = (await client.services()).services
+    try:
+        chosen = _select_previous(name, services) if is_previous else _select(name, services)
+    except NotFoundError:
+        replaced = await _find_replaced(client, name) if is_id_prefix(name) else None
+        if replaced is None:
+            raise
+        chosen = _Selection(allocation=replaced, is_previous=True)
+    try:
+        await _read(client, chosen, show, follow=follow, tail=tail, since_ms=since_ms)
+    except InvalidRequestError as error:
+        if not chosen.is_previous:
+            raise
+        if is_previous:
+            raise NotAvailableError(
+                f"{client.address} runs an older version of Orca, which does not keep the logs of replaced replicas",
+                hint="upgrade it, or select another node with --node",
+            ) from error
+
+
+async def _read(
+    client: NodeClient,
+    chosen: _Selection,
+    show: Callable[[LogRecord], None],
+    *,
+    follow: bool = False,
+    tail: int | None = None,
+    since_ms: WallMs | None = None,
+) -> None:
     async with client.logs(
-        service=None if is_copy else target.service.id,
-        allocation=target.copy.id if isinstance(target, OneReplica) else None,
+        service=chosen.service,
+        allocation=chosen.allocation,
         follow=follow,
         tail=tail,
         since_ms=since_ms,
+        is_previous=chosen.is_previous,
     ) as records:
         async for record in records:
-            show(record)
+            if chosen.slot in {None, record.slot} or not record.allocation:
+                show(record)
+
+
+def _select(name: str, services: Sequence[ServiceView]) -> _Selection:
+    target = resolve_target(name, services)
+    if not isinstance(target, OneReplica):
+        return _Selection(service=target.service.id)
+    is_removed = target.copy.desired is DesiredStatus.STOPPED and target.copy.phase is Phase.STOPPED
+    return _Selection(allocation=target.copy.id, is_previous=is_removed)
+
+
+def _select_previous(name: str, services: Sequence[ServiceView]) -> _Selection:
+    """A slot, or the ID of a current replica, selects the earlier replicas of that slot."""
+    slot = split_slot(name)
+    if slot is not None and not any(name in {one.id, one.name} for one in services):
+        return _Selection(service=resolve_service(slot[0], services).id, slot=slot[1], is_previous=True)
+    target = resolve_target(name, services)
+    if not isinstance(target, OneReplica):
+        return _Selection(service=target.service.id, is_previous=True)
+    if target.copy.desired is DesiredStatus.STOPPED:
+        return _Selection(allocation=target.copy.id, is_previous=True)
+    return _Selection(service=target.service.id, slot=target.copy.slot, is_previous=True)
+
+
+async def _find_replaced(client: NodeClient, prefix: str) -> AllocationId | None:
+    """Return the replaced replica whose ID starts with `prefix`, if its log was kept. Raises AmbiguousNameError."""
+    last_lines: list[LogRecord] = []
+    try:
+        await _read(client, _Selection(is_previous=True), last_lines.append, tail=1)
+    except InvalidRequestError:
+        return None  # an older node
+    found = sorted({one.allocation for one in last_lines if one.allocation.startswith(prefix)})
+    if len(found) > 1:
+        raise AmbiguousNameError(
+            f"{prefix!r} is ambiguous: matches {', '.join(found[:8])}", hint="use a longer prefix of the ID"
+        )
+    return found[0] if found else None

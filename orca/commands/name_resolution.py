@@ -37,6 +37,17 @@ def slot_name(copy: AllocationView) -> str:
     return f"{display_name(copy.service)}.{copy.slot + 1}"
 
 
+def split_slot(text: str) -> tuple[str, int] | None:
+    """Split `web.2` into the service name and the slot, which starts at 0. Return None for any other text."""
+    match = _SLOT.fullmatch(text)
+    return None if match is None else (match["service"], int(match["slot"]) - 1)
+
+
+def is_id_prefix(text: str) -> bool:
+    """Return whether `text` can be the start of a replica ID."""
+    return _ID_PART.fullmatch(text) is not None
+
+
 def resolve_service(text: str, services: Sequence[ServiceView]) -> ServiceView:
     """Resolve `shop/web`, or `web` if it is unambiguous.
 
@@ -73,11 +84,11 @@ def resolve_target(text: str, services: Sequence[ServiceView]) -> Target:
         return WholeService(service=resolve_service(text, services))
     except NotFoundError as error:
         unknown = error
-    match = _SLOT.fullmatch(text)
-    if match is not None:
-        service = resolve_service(match["service"], services)
-        return OneReplica(service=service, copy=_replica_in_slot(service, int(match["slot"]) - 1))
-    if _ID_PART.fullmatch(text):
+    slot = split_slot(text)
+    if slot is not None:
+        service = resolve_service(slot[0], services)
+        return OneReplica(service=service, copy=_replica_in_slot(service, slot[1]))
+    if is_id_prefix(text):
         fitting = [
             (service, replica) for service in services for replica in service.allocations if replica.id.startswith(text)
         ]

@@ -331,8 +331,11 @@ class EventsReply(_View, frozen=True):
     standing: tuple[NodeEvent, ...] = ()
 
 
-class LogRecord(_View, frozen=True):
-    """One log line of a replica."""
+class LogRecord(_View, frozen=True, omit_defaults=True):
+    """One log line of a replica. `revision` is set for the lines of a replaced replica.
+
+    The stream `orca` carries messages about missing output. Those about a whole node have an empty `allocation`.
+    """
 
     service: ServiceId
     allocation: AllocationId
@@ -340,6 +343,7 @@ class LogRecord(_View, frozen=True):
     at_ms: WallMs
     stream: str
     text: str
+    revision: SpecRevision | None = None
 
 
 class StatsView(_View, frozen=True):

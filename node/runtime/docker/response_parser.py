@@ -16,6 +16,7 @@ from node.runtime.docker.ownership import (
     LABEL_PORTS,
     LABEL_REVISION,
     LABEL_SERVICE,
+    LABEL_SLOT,
     LABEL_TEMPLATE,
 )
 from node.runtime.image_identity import LocalImage, declared_healthcheck, declared_volumes, fingerprint
@@ -146,6 +147,7 @@ def read_instance(reply: dict[str, Any]) -> Instance:
         is_oom_killed=is_oom_killed,
         detail=OUT_OF_MEMORY if is_oom_killed else str(state.get("Error") or ""),
         fence=LeaseEpoch(int(fence)) if fence.isdigit() else None,
+        slot=int(slot) - 1 if (slot := labels.get(LABEL_SLOT, "")).isdigit() else 0,
     )
 
 

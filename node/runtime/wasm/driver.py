@@ -102,6 +102,7 @@ class _Record:
             is_oom_killed=self.is_oom_killed,
             detail=self.detail,
             fence=self.workload.fence,
+            slot=self.workload.slot,
         )
 
 

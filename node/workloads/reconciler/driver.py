@@ -73,6 +73,10 @@ class ReconcilerHost(Protocol):
         """Return whether the replica's last run was ended from outside."""
         ...
 
+    async def keep_log(self, kind: RuntimeKind, allocation: AllocationId) -> None:
+        """Store the end of the log of an instance that is about to be removed."""
+        ...
+
     async def forget_files(self, allocation: AllocationId) -> None:
         """Delete the files of a removed instance."""
         ...
@@ -253,6 +257,7 @@ class ReconcilerDriver:
         return ActionResult()
 
     async def _remove(self, order: RunAction) -> ActionResult:
+        await self._host.keep_log(order.kind, order.allocation)
         await self._runtimes[order.kind].remove(order.allocation)
         await self._host.forget_files(order.allocation)
         return ActionResult()

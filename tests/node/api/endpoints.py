@@ -1,5 +1,9 @@
 """Every endpoint and query class of a node, on top of the in-memory fake."""
 
+from contextlib import asynccontextmanager
+
+import trio
+
 from node.alerts.diagnosis import Diagnosis
 from node.alerts.endpoints.alerts import AlertEndpoints
 from node.alerts.endpoints.causes import CauseEndpoints
@@ -43,6 +47,19 @@ from node.workloads.storage.compose_adoption import ComposeAdoption
 from tests.node.api.fake_node import FakeControl
 
 
+class NoPreviousLogs:
+    """A node on which no replica has been replaced."""
+
+    def check_service(self, selection):
+        pass
+
+    @asynccontextmanager
+    async def logs(self, selection, **options):
+        send, receive = trio.open_memory_channel(0)
+        send.close()
+        yield receive
+
+
 class Endpoints:
     """The fake stands in for the state reader, the proposer and the service and replica classes."""
 
@@ -51,7 +68,7 @@ class Endpoints:
         self.events = EventQueries(fake, self.peers, fake)
         self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership)
         series = SeriesQueries("test", fake.figures, self.peers, fake)
-        replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor)
+        replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, NoPreviousLogs())
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
         self.routes = routes_of(
             GossipEndpoints(fake.membership, fake),

@@ -93,6 +93,9 @@ class Node:
         await trio.sleep(1)
         self.drained.append(assignment.allocation.id)
 
+    async def keep_log(self, kind, allocation):
+        await trio.lowlevel.checkpoint()
+
     async def forget_files(self, allocation: AllocationId) -> None:
         await trio.lowlevel.checkpoint()
         self.forgotten.append(allocation)
