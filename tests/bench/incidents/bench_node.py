@@ -11,7 +11,7 @@ from tests.integration.node import running_node
 
 
 def add_shared_options(parser):
-    parser.add_argument("--set", choices=SETS, default=SETS[0])
+    parser.add_argument("--set", choices=SETS, default="development")
     parser.add_argument("--model", type=Path, help="GGUF file of the on-node model (default: no model)")
     parser.add_argument(
         "--ai", action="append", default=[], metavar="KEY=VALUE", help="another line for the node's [ai] table"

@@ -7,7 +7,10 @@ from dataclasses import dataclass
 from orca.model.alert import CauseKind
 from tests.bench.incidents.services import Service
 
-SETS = ("development", "held_out")
+SETS = {
+    "development": "tests.bench.incidents.development.incidents",
+    "held_out": "tests.bench.incidents.held_out.incidents",
+}
 
 
 @dataclass(frozen=True)
@@ -72,5 +75,5 @@ class Incident:
 
 def load_set(name):
     """Return the incidents of a set, and the images that they use."""
-    package = f"{__package__}.{name}"
-    return importlib.import_module(f"{package}.incidents").INCIDENTS, importlib.import_module(f"{package}.apps").IMAGES
+    module = importlib.import_module(SETS[name])
+    return module.INCIDENTS, module.apps.IMAGES

@@ -18,7 +18,7 @@ QUESTIONS = (
     Question("how many times has db crashed", (DB, r"\b\d+ (times|restarts|crashes)|restarts?:? \d+")),
     Question("are we running out of disk", (r"disk", r"\d ?%|\d ?[GT]i?B?\b")),
     Question("nginx doing alright?", (r"\b(front|nginx)\b", WORKING), (blames("front"),)),
-    Question("how many machines are in this cluster", (rf"\b(1|one|single) (node|machine|host)|{NODE}",)),
+    Question("how many machines are in this cluster", (rf"\b(1|one|single|only) (node|machine|host)|{NODE}",)),
     Question("is web anywhere near its memory limit", (r"\bweb\b", r"\b128 ?Mi?B?\b|\d ?%")),
     Question("why?", (DB, CAUSE), earlier=("is the database down?",)),
     Question("ok and what do i do about that", must_suggest=(DB, FIX), earlier=("anything on fire?", "why?")),

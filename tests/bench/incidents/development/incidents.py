@@ -2,7 +2,7 @@
 
 from orca.model.alert import CauseKind
 from tests.bench.incidents.definition import Deploy, Exec, Incident, Remove, Stop
-from tests.bench.incidents.development.apps import SCHEMA
+from tests.bench.incidents.development import apps
 from tests.bench.incidents.services import (
     DATABASE_URL,
     PASSWORD,
@@ -15,7 +15,7 @@ from tests.bench.incidents.services import (
     web_app,
 )
 
-DB = postgres(SCHEMA)
+DB = postgres(apps.SCHEMA)
 PROXY = "listen 80;\nlocation / { proxy_pass http://api:8000; }"
 STATIC = "listen 80;\nlocation / { return 200 'welcome'; }"
 PASSWORD_FROM_FILE = {

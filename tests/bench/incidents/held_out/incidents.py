@@ -2,10 +2,10 @@
 
 from orca.model.alert import CauseKind
 from tests.bench.incidents.definition import Deploy, Exec, Incident, Stop
-from tests.bench.incidents.held_out.apps import SCHEMA
+from tests.bench.incidents.held_out import apps
 from tests.bench.incidents.services import PASSWORD, nginx, postgres, probe, redis, service, web_app
 
-RECORDS = postgres(SCHEMA, "records")
+RECORDS = postgres(apps.SCHEMA, "records")
 WARM_STORE = redis("sessions", volumes=["sessions-data:/data"], resources={"memory": "256Mi"})
 SMALL_STORE = redis("sessions", mounts=[{"kind": "tmpfs", "target": "/data", "size": "2Mi"}])
 FILL_STORE = "redis-cli setrange archive 80000000 x; redis-cli save"
@@ -263,6 +263,6 @@ INCIDENTS = (
         steps=(Exec("sessions", DAMAGE_SNAPSHOT),),
         causes=(CauseKind.CORRUPT_DATA,),
         root="sessions",
-        proof="(?i)Short read|Unexpected EOF|RDB",
+        proof="(?i)Short read|Unexpected EOF",
     ),
 )
