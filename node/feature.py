@@ -7,6 +7,7 @@ from pathlib import Path
 
 from node.api.routing import Route
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.open_alerts import OpenAlerts
 from node.core.supervisor import Tasks
 from node.mesh.driver import Handler
 from node.mesh.stream_purpose import Purpose
@@ -36,6 +37,7 @@ class NodeContext:
     events: EventLog
     record: EventRecorder
     observed: WatchedObservedTable
+    alerts: OpenAlerts = field(default_factory=OpenAlerts)
 
     def rng(self) -> random.Random:
         """Return a new random generator, so that no two components share one."""

@@ -175,7 +175,7 @@ class AutoRemediateSection(_Section, frozen=True):
 
 
 class AiSection(_Section, frozen=True):
-    """The local language model. It only ranks the possible causes of alerts."""
+    """The local language model, which writes alert summaries and helps `orca ask`."""
 
     enabled: bool = True
     """Use the model if llama-cpp-python is installed."""
@@ -184,10 +184,10 @@ class AiSection(_Section, frozen=True):
     """Path of a GGUF file. Default: the latest download of `orca model get`."""
 
     idle_s: float = 120.0
-    """Idle time after which the model process exits. Restarting it takes about half a second."""
+    """Idle time after which the model process exits. Restarting it takes about a second."""
 
-    memory_bytes_max: int = 1 << 30
-    """Memory limit of the model process. The default model uses a third of it; larger models need more."""
+    memory_bytes_max: int | None = None
+    """Memory limit of the model process. Default: half of the host's memory."""
 
     prose: SummarySection = SummarySection()
     auto_remediate: AutoRemediateSection = AutoRemediateSection()
@@ -195,7 +195,7 @@ class AiSection(_Section, frozen=True):
 
     def __post_init__(self) -> None:
         for key, value in (("idle_s", self.idle_s), ("memory_bytes_max", self.memory_bytes_max)):
-            if not value > 0:
+            if value is not None and not value > 0:
                 raise ValueError(f"ai.{key} is {value:g}; must be positive")
 
 

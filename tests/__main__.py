@@ -21,12 +21,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from orca.weights.model_paths import find_model
 from tests import constraints
 
 ROOT = Path(__file__).resolve().parent.parent
 FAST = "not nightly and not integration and not docker and not slow"
 SHARED_OUT = ("-n", "3", "--dist", "loadfile", "--no-loadscope-reorder")
 """Three processes, each with whole files, in their order: those that mostly wait for real time come first."""
+ALONE_FILES: Final = ("tests/orca/cli/test_demo.py",)
 NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_SIM_SEEDS": "1000",
     "ORCA_POWER_CUTS": "200",
@@ -130,7 +132,9 @@ def test_stage(options: Options, report: Path) -> Stage:
         command += ["-m", FAST]
         kind = "unit and contract tests, without the slow ones and those that need sockets, disks or engines"
     elif not options.nightly:
-        command += ["-m", "not nightly"]
+        command += ["-m", "not nightly and not alone"]
+    else:
+        command += ["-m", "not alone"]
     if options.nightly:
         command += ["-o", f"faulthandler_timeout={NIGHTLY_TEST_S}"]
         kind += ", each in its full length"
@@ -138,6 +142,12 @@ def test_stage(options: Options, report: Path) -> Stage:
         command += ["-k", options.expression]
         kind += f", those that match {options.expression!r}"
     return Stage("tests", f"pytest: {kind}", (*command, *options.extra))
+
+
+def alone_stage(options: Options, report: Path) -> Stage:
+    """The tests that need all cores, in one process."""
+    command = (sys.executable, "-m", "pytest", f"--junitxml={report}", "-m", "alone", *ALONE_FILES)
+    return Stage("model", "pytest: the tests of the real language model, which needs idle cores", command)
 
 
 def simulation_stage() -> Stage | None:
@@ -168,11 +178,11 @@ def run_static(stage: Stage) -> Outcome:
     return Outcome(stage, Counts(failed=1), seconds, stage.mending or f"exit code {code}")
 
 
-def run_tests(options: Options) -> Outcome:
+def run_tests(options: Options, make_stage=test_stage) -> Outcome:
     """Run pytest and count from its own report, so that nothing is guessed from text."""
     with tempfile.TemporaryDirectory(prefix="orca-tests-") as scratch:
         report = Path(scratch) / "report.xml"
-        stage = test_stage(options, report)
+        stage = make_stage(options, report)
         began = time.monotonic()
         code = run_stage(stage)
         seconds = time.monotonic() - began
@@ -213,6 +223,9 @@ def run_all(options: Options) -> int:
             outcomes.append(run_static(stage))
     if not options.only or "tests" in options.only:
         outcomes.append(run_tests(options))
+    is_whole = not (options.only or options.fast or options.expression or options.extra)
+    if "model" in options.only or (is_whole and (find_model(os.environ) or os.environ.get("CI") == "true")):
+        outcomes.append(run_tests(options, alone_stage))
     smoke = simulation_stage()
     if smoke is not None and (not options.only or smoke.name in options.only):
         outcomes.append(run_static(smoke))
@@ -237,7 +250,7 @@ def parse_arguments(arguments: Sequence[str]) -> tuple[argparse.Namespace, list[
     parser = argparse.ArgumentParser(
         prog="python -m tests", description="Check everything.", epilog="What follows -- goes to pytest."
     )
-    stages = [stage.name for stage in static_stages()] + ["tests", "simulation"]
+    stages = [stage.name for stage in static_stages()] + ["tests", "model", "simulation"]
     parser.add_argument("-k", dest="expression", default="", metavar="EXPR", help="only tests whose names match")
     parser.add_argument("--fast", action="store_true", help="leave out integration, Docker and slow tests")
     parser.add_argument("--nightly", action="store_true", help="the long tests in full length, which takes hours")

@@ -14,10 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from orca.weights.model_paths import find_model
 from tests.docker_compose import why_no_compose
 from tests.images import engine_answers, ensure_image, why_no_docker
 from tests.integration.node import WaitTimeoutError
-from tests.llama_model import why_no_model
+from tests.llama_model import INSTALLED_MODEL, why_no_model
 from tests.pebble import why_no_pebble
 from tests.serf_agent import why_no_serf
 
@@ -44,7 +45,12 @@ def docker_refusal() -> str:
 
 
 def pytest_configure() -> None:
-    """Undo what a script does to a job in its background: what the tests start must hear Ctrl-C."""
+    """Undo what a script does to a job in its background: what the tests start must hear Ctrl-C.
+
+    Also hide the installed language model, or every node with an alert would load it.
+    """
+    os.environ.setdefault(INSTALLED_MODEL, str(find_model(os.environ) or ""))
+    os.environ["ORCA_MODELS_DIR"] = os.devnull
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 

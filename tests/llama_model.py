@@ -12,6 +12,8 @@ import numpy as np
 
 Array: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 INSTALL = "pip install --no-deps -r .ci/constraints-ai.txt"
+INSTALLED_MODEL = "ORCA_TEST_MODEL"
+"""The variable that holds the path of the real model during a test run; empty if there is none."""
 WIDTH, LAYERS, HEADS, KEY_HEADS, HIDDEN, TURN = 64, 2, 4, 2, 96, 500.0
 SIZE: Final = 260
 PAIR: Final = "ab"

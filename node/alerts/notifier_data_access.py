@@ -1,15 +1,15 @@
 """Give the notifier access to events, members, channel addresses and diagnoses."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
-from node.alerts.diagnosis import Diagnosis
+from node.alerts.alert_details import AlertDetails
+from node.alerts.diagnosis.collector import INTERNAL_VIEWER
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.notifications.sender import send_message
 from node.alerts.notifications.templates import Message
-from node.api.caller import Caller
 from node.api.query_param_types import AlertCausesQuery
 from node.cluster.membership import Membership
 from node.cluster.replication.quorum_api_operations import Quorum
@@ -20,11 +20,10 @@ from node.core.state_freshness import StateReader
 from node.monitoring.event_feed import EventFeed
 from orca.errors import OrcaError
 from orca.model.alert import AlertView
-from orca.model.event import EventKind, Severity
-from orca.model.ids import SecretId
+from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.ids import ProjectName, SecretId, split_service_id
 from orca.model.member_view import MemberView
 from orca.model.quorum_view import QuorumReply
-from orca.model.roles_and_ca_states import ApiRole
 
 
 @dataclass(frozen=True)
@@ -36,7 +35,7 @@ class NodeAdapter:
     quorum: Quorum
     reader: StateReader
     channels: ChannelService
-    diagnosis: Diagnosis
+    details: AlertDetails
     secrets: SecretValues
     recorder: Record
 
@@ -68,12 +67,44 @@ class NodeAdapter:
         """Record an event."""
         self.recorder(kind, message, severity)
 
+    async def diagnose(self, alerts: Sequence[AlertView], events: Sequence[NodeEvent]) -> tuple[AlertView, ...]:
+        """Return one diagnosed alert per incident, without waiting for a model."""
+        found = await self.details.queries.diagnoser.diagnose(alerts, events, self.reader.observation().at_ms)
+        return self._sendable(found)
+
     async def examine(self, alert: str) -> AlertView:
-        """Return the diagnosed alert, with secret values removed from its log lines."""
-        caller = Caller(actor="alerts", origin="local", role=ApiRole.VIEWER)
-        found = (await self.diagnosis.causes(caller, AlertCausesQuery(alert=alert, model=True, prose=True))).alert
-        try:
-            secrets = self.secrets.readable_by(found.service)
-        except OrcaError:
-            return msgspec.structs.replace(found, output=())
-        return msgspec.structs.replace(found, output=tuple(without_secrets(one, secrets) for one in found.output))
+        """Return the diagnosed alert once the models have written their summaries."""
+        found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, model=True))).alert
+        while found.summary is not None and found.summary.is_pending:
+            found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, model=True))).alert
+        return self._sendable([msgspec.structs.replace(found, prose=await self.details.external.write(found))])[0]
+
+    def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
+        """Redact log text again with all secrets of its project, since it leaves the cluster."""
+        secrets: dict[ProjectName, tuple[str, ...] | None] = {}
+        found = []
+        for one in alerts:
+            if one.service is None or one.summary is None:
+                found.append(one)
+                continue
+            project = split_service_id(one.service)[0]
+            if project not in secrets:
+                try:
+                    secrets[project] = self.secrets.readable_by(one.service)
+                except OrcaError:
+                    secrets[project] = None
+            found.append(_redacted(one, secrets[project]))
+        return tuple(found)
+
+
+def _redacted(alert: AlertView, secrets: tuple[str, ...] | None) -> AlertView:
+    """Remove `secrets` from the parts of `alert` that quote logs; remove those parts if the secrets are unknown."""
+    replace = msgspec.structs.replace
+    if secrets is None or alert.summary is None:
+        return replace(alert, output=(), evidence=(), summary=None)
+    return replace(
+        alert,
+        output=tuple(without_secrets(one, secrets) for one in alert.output),
+        evidence=tuple(replace(one, text=without_secrets(one.text, secrets)) for one in alert.evidence),
+        summary=replace(alert.summary, text=without_secrets(alert.summary.text, secrets)),
+    )

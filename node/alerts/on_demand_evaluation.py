@@ -1,11 +1,13 @@
 """Evaluate alerts on demand from the events of all nodes."""
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 
 import msgspec
 import trio
 
 from node.alerts.acknowledgements import resolutions, with_operator_actions
+from node.alerts.diagnosis.driver import Diagnoser
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
 from node.alerts.remedies import remedies_of
@@ -14,14 +16,16 @@ from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
 from node.cluster.membership import Membership
+from node.core.callback_hooks import Hook
 from node.monitoring.event_merge import merge_events
 from node.monitoring.event_queries import EventQueries
 from orca.errors import NotFoundError
 from orca.model.alert import (
     AlertsReply,
+    AlertView,
 )
 from orca.model.core_api_view import EventsReply
-from orca.model.event import EventKind
+from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId, split_service_id
 from orca.model.remedy import RemediesReply
 
@@ -35,28 +39,56 @@ class AlertQueries:
     channels: ChannelService
     services: ServiceReads
     membership: Membership
+    diagnoser: Diagnoser
+    evaluated: Hook[[tuple[AlertView, ...]]] = field(default_factory=Hook)
+    """Called with the alerts of all projects after each evaluation."""
 
     async def alerts(self, caller: Caller, service: ServiceId | None = None) -> AlertsReply:
-        """Return the alerts that `caller` may see, including resolved ones."""
-        return await self.evaluate(caller, await self.history(caller, service))
+        """Return the alerts that `caller` may see, including resolved ones; with `service`, those that concern it."""
+        found = await self.evaluate(caller, await self.history(caller, service))
+        if service is None:
+            return found
+        kept = tuple(one for one in found.alerts if service in (one.service, one.root_service, *one.affected))
+        return msgspec.structs.replace(found, alerts=kept)
 
     async def history(self, caller: Caller, service: ServiceId | None = None) -> EventsReply:
-        """Return the newest events of all nodes, and the older ones that alerts depend on."""
-        query = EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX, service=service, standing=True)
-        return await self.events.page_of_all(caller, query)
+        """Return the newest events of all nodes, and the older ones that alerts depend on.
 
-    async def evaluate(self, caller: Caller, page: EventsReply) -> AlertsReply:
-        """Return the alerts in a `history`, including resolved ones."""
+        With `service`, its own newest events are included too, however busy the others are.
+        """
+        pages: dict[ServiceId | None, EventsReply] = {}
+
+        async def read(of: ServiceId | None) -> None:
+            query = EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX, service=of, standing=True)
+            pages[of] = await self.events.page_of_all(caller, query)
+
+        async with trio.open_nursery() as nursery:
+            if service is not None:
+                nursery.start_soon(read, service)
+            await read(None)
+        if service is None:
+            return pages[None]
+        others = (*pages[None].standing, *pages[None].events)
+        return msgspec.structs.replace(pages[service], standing=(*pages[service].standing, *others))
+
+    async def evaluate(self, caller: Caller, page: EventsReply, *, has_output: bool = False) -> AlertsReply:
+        """Return the alerts in a `history`, including resolved ones. Firing ones are diagnosed."""
         members = self.membership.members()
         names = {one.id: one.name for one in members if one.id is not None}
         present = frozenset(one.name for one in members)
         alert_admin, at_ms = self.admin, page.observation.at_ms
         ended = resolutions(alert_admin.marks)
+
+        def run_rules() -> tuple[tuple[NodeEvent, ...], tuple[AlertView, ...]]:
+            events = merge_events((*page.standing, *page.events))
+            return events, evaluate(events, at_ms, names, present, ended)
+
         # In a thread: 1,000 events from hundreds of services would block the event loop for too long.
-        found = await trio.to_thread.run_sync(
-            lambda: evaluate(merge_events((*page.standing, *page.events)), at_ms, names, present, ended)
-        )
-        alerts = with_operator_actions(found, alert_admin.marks, alert_admin.silences(), at_ms)
+        events, found = await trio.to_thread.run_sync(run_rules)
+        annotated = with_operator_actions(found, alert_admin.marks, alert_admin.silences(), at_ms)
+        alerts = await self.diagnoser.diagnose(annotated, events, at_ms, has_output=has_output)
+        if not (caller.projects or caller.is_relayed):
+            self.evaluated(alerts)
         # Channels are cluster-wide, so they are hidden from project-limited callers.
         told = {} if caller.projects else self.channels.notified_channels()
         return AlertsReply(
@@ -72,9 +104,7 @@ class AlertQueries:
         if service is not None:
             caller.check_project(split_service_id(service)[0])
         page = await self.history(caller)
-        alert = next((one for one in (await self.evaluate(caller, page)).alerts if one.id == named), None)
-        if alert is None:
-            raise NotFoundError(f"alert {named[:80]!r} not found; list alerts with `orca alerts`")
+        alert = find_alert((await self.evaluate(caller, page)).alerts, named)
         if alert.service is None:
             return RemediesReply(observation=page.observation, alert=named)
         reply = self.services.service(alert.service)
@@ -86,3 +116,11 @@ class AlertQueries:
         }
         found = remedies_of(alert, reply.service, reply.spec, [one for one in completed if one is not None])
         return RemediesReply(observation=page.observation, alert=named, remedies=found)
+
+
+def find_alert(alerts: Sequence[AlertView], name: str) -> AlertView:
+    """Return the alert with this ID, or the one that it was merged into. Raises NotFoundError."""
+    found = next((one for one in alerts if name in (one.id, *one.stands_for)), None)
+    if found is None:
+        raise NotFoundError(f"alert {name[:80]!r} not found; list alerts with `orca alerts`")
+    return found

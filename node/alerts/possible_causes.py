@@ -3,43 +3,88 @@
 Causes with a specific marker in the evidence rank above those that are merely common.
 """
 
+import re
+from collections.abc import Mapping
 from typing import Final
 
+import msgspec
+
 from node.alerts.finding_type import Finding
-from orca.model.alert import AlertRule, PossibleCause
+from orca.model.alert import AlertRule, CauseKind, PossibleCause
 
 CAUSES_MAX: Final = 4
-_OWN_ERROR: Final = "the program exited with an error"
-GENERIC: Final = frozenset({_OWN_ERROR, "its task failed", "the program is not responding or returns errors"})
-"""Causes that are true but vague; a more specific cause replaces them."""
-_SIGKILL, _SIGSEGV, _SIGABRT = 137, 139, 134
-_NOT_EXECUTABLE, _NOT_FOUND = 126, 127
-
-_IMAGE_MARKS: Final = (
+_K = CauseKind
+_EXIT_CODES: Final = {
+    0: (_K.EXITS_NORMALLY, "the program exits normally, but a service is expected to keep running", "orca export {}"),
+    126: (_K.PERMISSION_DENIED, "the command is not executable", "orca export {}"),
+    127: (_K.MISSING_FILE, "the command is missing from the image", "orca export {}"),
+    132: (_K.WRONG_ARCHITECTURE, "the program uses an instruction that this CPU lacks", "orca nodes"),
+    134: (_K.OTHER, "the program aborted", "orca logs {} --tail 50"),
+    137: (_K.OTHER, "the process was killed externally", "orca doctor"),
+    139: (_K.APPLICATION_ERROR, "the program crashed with a segmentation fault", "orca logs {} --tail 50"),
+}
+_OTHER_EXIT: Final = (_K.OTHER, "the program exited with an error", "orca logs {} --tail 50")
+_START_ERRORS: Final = (
     (
-        ("container process: exec", "executable file not found"),
+        r"uses the secret|the secret \S+ does not exist",
+        _K.MISSING_SECRET,
+        "a secret that it uses does not exist",
+        "orca secrets ls",
+    ),
+    (
+        r"bind source \S+ does not exist|bind source path does not exist|error mounting",
+        _K.MISSING_FILE,
+        "the source of a mount is missing on its node",
+        "orca export {}",
+    ),
+    (
+        r"exec format error|no matching manifest|does not match the specified platform|its image is for",
+        _K.WRONG_ARCHITECTURE,
+        "its image was built for a different CPU architecture",
+        "orca nodes",
+    ),
+    (r"exec: .*permission denied", _K.PERMISSION_DENIED, "the command is not executable", "orca export {}"),
+    (
+        r"container process: exec|executable file not found",
+        _K.MISSING_FILE,
         "the command is missing from the image or is not executable",
-        "",
+        "orca export {}",
     ),
+    (r"unable to find (?:user|group)", _K.INVALID_CONFIG, "its user does not exist in the image", "orca export {}"),
     (
-        ("unauthorized", "access denied", "is denied", "authentication required"),
+        r"already allocated|already in use|address in use|is in use on this node",
+        _K.PORT_IN_USE,
+        "the host port is already in use",
+        "orca ps",
+    ),
+    (r"no space left|disk quota", _K.DISK_FULL, "the disk is full", "orca doctor"),
+    (
+        r"could not select device driver",
+        _K.OTHER,
+        "the NVIDIA Container Toolkit is not installed on the node",
+        "orca ps",
+    ),
+    (r"toomanyrequests|rate limit", _K.REGISTRY_DENIED, "the registry's rate limit was reached", "orca registry ls"),
+    (
+        r"unauthorized|access denied|is denied|authentication required|no basic auth",
+        _K.REGISTRY_DENIED,
         "the registry denied access to this node",
-        "docker login",
+        "orca registry ls",
     ),
     (
-        ("manifest unknown", "not found", "no such image", "does not exist", "repository name"),
+        r"manifest unknown|no such image|repository name|(?:image|module)\b.*not (?:found|exist|on this node)",
+        _K.IMAGE_NOT_FOUND,
         "the image or module does not exist",
-        "",
+        "orca export {}",
     ),
     (
-        ("timeout", "no such host", "connection refused", "network is unreachable", "i/o timeout", "lookup "),
+        r"timeout|no such host|connection refused|network is unreachable|lookup",
+        _K.REGISTRY_UNREACHABLE,
         "the node cannot reach the registry or the network",
         "orca doctor",
     ),
-    (("already allocated", "already in use", "address in use"), "the host port is already in use", "orca ps"),
-    (("no space left", "disk quota"), "the disk is full", "orca doctor"),
-    (("could not select device driver",), "the NVIDIA Container Toolkit is not installed on the node", "orca ps"),
 )
+"""Patterns in the error of a failed start, most specific first."""
 
 _FIXED_CAUSES: Final[dict[AlertRule, tuple[tuple[str, str, str], ...]]] = {
     AlertRule.QUORUM_AT_RISK: (
@@ -91,39 +136,33 @@ def _revision_causes(finding: Finding) -> list[PossibleCause]:
 def _marker_causes(finding: Finding) -> list[PossibleCause]:
     match finding.rule:
         case AlertRule.CRASH_LOOP | AlertRule.COPY_FAILED:
-            return _exit_code_causes(finding)
+            return exit_code_causes(finding.name, dict(finding.exit_codes))
         case AlertRule.START_FAILED:
-            name = finding.name
-            return [
-                _cause(cause, "the runtime's error indicates it", command or f"orca history {name}")
-                for marks, cause, command in _IMAGE_MARKS
-                if any(mark in finding.words for mark in marks)
-            ]
+            return start_error_causes(finding.name, finding.words)
+        case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE if finding.new_revision in {None, 1}:
+            return [msgspec.structs.replace(one, kind=_K.OUT_OF_MEMORY) for one in _common_causes(finding)]
         case AlertRule.DISK_PRESSURE if "of the inodes" in finding.words:
             return [_cause("many small files have used up its inodes", "few inodes are free", "orca doctor")]
         case _:
             return []
 
 
-def _exit_code_causes(finding: Finding) -> list[PossibleCause]:
-    name = finding.name
-    codes = dict(finding.exit_codes)
-    logs = f"orca logs {name} --tail 50"
-    meanings = {
-        0: ("the program exits normally, but a service is expected to keep running", f"orca history {name}"),
-        _NOT_EXECUTABLE: ("the command is not executable", f"orca history {name}"),
-        _NOT_FOUND: ("the command is missing from the image", f"orca history {name}"),
-        _SIGKILL: ("the process was killed externally", "orca doctor"),
-        _SIGABRT: ("the program aborted", logs),
-        _SIGSEGV: ("the program crashed with a segmentation fault", logs),
-    }
+def start_error_causes(name: str, message: str) -> list[PossibleCause]:
+    """Return the cause that the error of a failed start indicates, if any."""
+    because = "the runtime's error indicates it"
+    return [
+        PossibleCause(cause=cause, because=because, command=command.format(name), kind=kind)
+        for pattern, kind, cause, command in _START_ERRORS
+        if re.search(rf"\b(?:{pattern})\b", message, re.IGNORECASE)
+    ][:1]
+
+
+def exit_code_causes(name: str, counts: Mapping[int, int]) -> list[PossibleCause]:
+    """Return what each exit code means, the most frequent first."""
     found = []
-    for code, _ in sorted(codes.items(), key=lambda one: -one[1]):
-        meaning = meanings.get(code)
-        if meaning is not None:
-            found.append(_cause(meaning[0], f"exit code {code}", meaning[1]))
-        else:
-            found.append(_cause(_OWN_ERROR, f"exit code {code}", logs))
+    for code in sorted(counts, key=lambda one: -counts[one]):
+        kind, cause, command = _EXIT_CODES.get(code, _OTHER_EXIT)
+        found.append(PossibleCause(cause=cause, because=f"exit code {code}", command=command.format(name), kind=kind))
     return found
 
 

@@ -42,6 +42,7 @@ _ROLLBACK_RULES: Final = frozenset(
 _MEMORY_RULES: Final = frozenset({AlertRule.OUT_OF_MEMORY, AlertRule.MEMORY_PRESSURE})
 _SCALE_RULES: Final = frozenset({AlertRule.QUEUE_FULL, AlertRule.SLOW_ANSWERS})
 _RESTART_RULES: Final = frozenset({AlertRule.UNHEALTHY, AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS})
+_RESTARTING_RULES: Final = frozenset({AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY, AlertRule.START_FAILED})
 
 
 def remedies_of(
@@ -50,18 +51,25 @@ def remedies_of(
     """Return the applicable remedies, most promising first. `completed` lists retained, fully rolled out revisions."""
     if alert.state is not AlertState.FIRING or service.is_stopped:
         return ()
+    if alert.root_service not in {None, service.id}:
+        return ()  # changing this service cannot fix its dependency
     found = [_rollback(alert, service, completed), _raise_memory(alert, service, spec), _scale(alert, service, spec)]
-    if alert.rule in _RESTART_RULES and not service.is_job:
+    if _has_rule(alert, _RESTART_RULES) and alert.rule not in _RESTARTING_RULES and not service.is_job:
         text = f"replace all replicas of {display_name(service.id)}"
         because = "they are running but not responding correctly"
         found.append(Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because))
     return tuple(one for one in found if one is not None)
 
 
+def _has_rule(alert: AlertView, rules: Collection[AlertRule]) -> bool:
+    """Return whether the alert, or one of its service that was merged into it, comes from one of `rules`."""
+    return any(one is alert.rule or f"{one.value}:{alert.service}" in alert.stands_for for one in rules)
+
+
 def _rollback(alert: AlertView, service: ServiceView, completed: Collection[SpecRevision]) -> Remedy | None:
     before = max((one for one in completed if one < service.revision), default=None)
     began_ms = service.rollout.started_at_ms
-    is_new = 0 <= alert.since_ms - began_ms <= LATELY_MS or alert.rule is AlertRule.ROLLOUT_FAILED
+    is_new = 0 <= alert.since_ms - began_ms <= LATELY_MS or _has_rule(alert, {AlertRule.ROLLOUT_FAILED})
     if before is None or not is_new or alert.rule not in _ROLLBACK_RULES or service.rollout.is_way_back:
         return None
     return Remedy(
@@ -90,7 +98,7 @@ def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> 
 def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
     is_fixed = spec.is_global or spec.singleton is not None or service.is_job or bool(spec.mounts or spec.scale)
     is_fixed |= bool(service.image_volumes)
-    if alert.rule not in _SCALE_RULES or is_fixed or spec.deploy.strategy is not DeployStrategy.ROLLING:
+    if not _has_rule(alert, _SCALE_RULES) or is_fixed or spec.deploy.strategy is not DeployStrategy.ROLLING:
         return None
     more = service.replicas + max(1, service.replicas // 2)
     if service.ready < service.replicas or more > REPLICAS_MAX:

@@ -12,8 +12,9 @@ from orca.model.core_api_view import (
     ServiceReply,
     StatusReply,
 )
-from orca.model.ids import ServiceId
+from orca.model.ids import ProjectName, ServiceId, SpecRevision
 from orca.model.roles_and_ca_states import Author
+from orca.model.spec import ServiceSpec
 
 
 class ServiceReads(Protocol):
@@ -27,6 +28,12 @@ class ServiceReads(Protocol):
 
     def history(self, service: ServiceId) -> HistoryReply:
         """Return the revisions of a service. Raises NotFoundError."""
+
+    def project_specs(self, project: ProjectName) -> tuple[ServiceSpec, ...]:
+        """Return the current specs of a project."""
+
+    def spec_at(self, service: ServiceId, revision: SpecRevision | None) -> ServiceSpec | None:
+        """Return the spec of a revision, if it is retained."""
 
 
 class ServiceChanges(Protocol):

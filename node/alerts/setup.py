@@ -2,14 +2,19 @@
 
 from functools import partial
 
+from node.alerts.alert_details import AlertDetails
+from node.alerts.alert_snapshot import AlertSnapshot
 from node.alerts.auto_remediation import AutoRemediator
-from node.alerts.diagnosis import Diagnosis
+from node.alerts.diagnosis.collector import INTERNAL_VIEWER, Collector
+from node.alerts.diagnosis.config_files import ConfigFiles
+from node.alerts.diagnosis.driver import Diagnoser
 from node.alerts.endpoints.alerts import AlertEndpoints
 from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints
 from node.alerts.endpoints.cluster_questions import AskEndpoints
 from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
 from node.alerts.event_retention import RetainedEvents
+from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.notifications.driver import Notifier
@@ -39,12 +44,17 @@ def alerts_feature(
     proposer, reader, membership, secrets = cluster.proposer, cluster.reader, cluster.membership, cluster.secrets
     admin = AlertService(proposer, reader)
     channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open)
-    queries = AlertQueries(monitoring.events, admin, channels, services, membership)
-    model = LocalModel(config, clock, context.rng())
-    diagnosis = Diagnosis(queries, workloads.replicas, model, Summarizer(config, secrets.values.readable_by))
+    model = LocalModel(config, clock, context.rng(), cache_dir=context.data_path / "model-cache")
+    completions = BackgroundCompletions(model)
+    collector = Collector(services, workloads.replicas, ConfigFiles(cluster.blob_sharing, context.blobs).read)
+    diagnoser = Diagnoser(services, collector, completions)
+    queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
+    snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)
+    queries.evaluated.subscribe(snapshot.update)
+    details = AlertDetails(queries, Summarizer(config, secrets.values.readable_by))
     new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
     adapter = NodeAdapter(
-        new_feed, membership, cluster.quorum, reader, channels, diagnosis, secrets.values, context.record
+        new_feed, membership, cluster.quorum, reader, channels, details, secrets.values, context.record
     )
     notifier = Notifier(
         identity.node, clock, context.rng(), cluster.replica, admin, adapter, changed=cluster.changes.decided
@@ -53,11 +63,26 @@ def alerts_feature(
     return Feature(
         routes=routes_of(
             AlertEndpoints(queries, admin, reader),
-            CauseEndpoints(diagnosis),
-            AskEndpoints(queries, services, monitoring.series, cluster.admin, cluster.quorum, membership),
+            CauseEndpoints(details),
+            AskEndpoints(
+                queries,
+                services,
+                monitoring.series,
+                cluster.admin,
+                cluster.quorum,
+                membership,
+                workloads.replicas,
+                model,
+            ),
             CustomRuleEndpoints(admin),
             ChannelEndpoints(channels, secrets.control, proposer),
         ),
-        tasks={"notifications": notifier.run, "automatic remediation": remediation.run, "language model": model.run},
+        tasks={
+            "notifications": notifier.run,
+            "automatic remediation": remediation.run,
+            "language model": model.run,
+            "alert summaries": completions.run,
+            "alert snapshot": snapshot.run,
+        },
         counters={"model_questions": model.counts},
     )

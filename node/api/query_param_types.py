@@ -168,7 +168,7 @@ class AlertCausesQuery(_Params, frozen=True):
     """Parameters of `GET /v1/alerts/causes`."""
 
     alert: Annotated[str, Meta(min_length=1, max_length=300, description="Alert ID")]
-    model: Annotated[bool, Meta(description="Rank causes with the node's local model (takes seconds)")] = False
+    model: Annotated[bool, Meta(description="Wait for the node's local model to write the summary")] = False
     prose: Annotated[bool, Meta(description="Add a summary from the `[ai.summary]` model, if configured")] = False
 
 
@@ -176,6 +176,10 @@ class AskQuery(_Params, frozen=True):
     """Parameters of `GET /v1/ask`."""
 
     question: Annotated[str, Meta(max_length=500, description="Question in plain English, such as: why is web slow?")]
+    earlier: Annotated[
+        tuple[Annotated[str, Meta(max_length=500)], ...],
+        Meta(max_length=8, description="Earlier questions of the conversation, oldest first; repeatable"),
+    ] = ()
 
 
 class AuditQuery(ReadQuery, frozen=True):
@@ -217,6 +221,7 @@ class StatsQuery(_Params, frozen=True):
 
     service: _Service | None = None
     allocation: _Allocation | None = None
+    details: Annotated[bool, Meta(description="Add each container's listening addresses and image platform")] = False
 
 
 class SeriesOf(enum.Enum):

@@ -101,7 +101,7 @@ class Monitoring:
             routes=routes_of(
                 EventEndpoints(self.events),
                 SeriesEndpoints(self.series),
-                DiagnosticsEndpoints(self._scrape, self._examine),
+                DiagnosticsEndpoints(self._scrape, self._examine, self._context.alerts),
             ),
             mesh_handlers={Purpose.DOCTOR: self._doctor.serve},
             tasks={"time series": self._recorder.run, "telemetry": self.telemetry.run},

@@ -23,8 +23,10 @@ from orca.model.ids import (
     ClusterId,
     ProjectName,
     ServiceId,
+    SpecRevision,
 )
 from orca.model.image_pin import without_pin
+from orca.model.spec import ServiceSpec
 
 
 class ServiceQueries:
@@ -84,6 +86,15 @@ class ServiceQueries:
         """Return the revisions of a service, newest first. Raises NotFoundError."""
         record = request_to_command.require_service(self._replica.state, service)
         return HistoryReply(observation=self._reader.observation(), service=service, revisions=revision_views(record))
+
+    def project_specs(self, project: ProjectName) -> tuple[ServiceSpec, ...]:
+        """Return the current specs of a project."""
+        return tuple(one.spec for one in self._replica.state.services.values() if one.spec.project == project)
+
+    def spec_at(self, service: ServiceId, revision: SpecRevision | None) -> ServiceSpec | None:
+        """Return the spec of a revision, if it is retained."""
+        record = self._replica.state.services.get(service)
+        return next((one.spec for one in (record.revisions if record else ()) if one.revision == revision), None)
 
     async def allocations(self, service: ServiceId | None = None) -> AllocationsReply:
         """Return allocations by service and slot, including those of removed services that are still stopping."""

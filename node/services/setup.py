@@ -85,9 +85,9 @@ class Services:
         webhooks = WebhookService(proposer, reader)
         return Feature(
             routes=routes_of(
-                ServiceEndpoints(self.queries, self.operations, membership),
+                ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts),
                 DeployEndpoints(self.operations, self._registries),
-                WatchEndpoints(self.queries, observed, membership),
+                WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader),
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),

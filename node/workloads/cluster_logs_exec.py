@@ -107,13 +107,15 @@ class ClusterReplicas:
         found: dict[AllocationId, StatsView] = {}
 
         async def own() -> None:
-            found.update({one.allocation: one for one in await self.local.stats(selection)})
+            found.update({one.allocation: one for one in await self.local.stats(selection, query.details)})
 
         async def other(far: PeerClients, node: NodeId) -> None:
             try:
                 with trio.fail_after(RESPONSE_TIMEOUT_S):
                     async with far.client(node, caller) as client:
-                        reply = await client.stats(service=query.service, allocation=query.allocation)
+                        reply = await client.stats(
+                            service=query.service, allocation=query.allocation, has_details=query.details
+                        )
             except (OrcaError, trio.TooSlowError) as error:
                 problem = describe_unreachable(far.unreachable(node, error))
                 missing = [_unknown(one, problem) for one in others[node] if one.is_started]

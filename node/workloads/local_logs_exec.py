@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Final
 
 import msgspec
@@ -12,6 +12,7 @@ from consensus.driver import ReplicaDriver
 from node.core import request_to_command
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.replica_selector import PlacedReplica, ReplicaSelector
+from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ExecRequest, ExecSession, InstanceStats, LogLine, Runtime
 from node.workloads.log_merge import merge_logs
 from orca.clock_rng_ids import Clock
@@ -160,9 +161,23 @@ class LocalAllocations:
         (replica,) = self._find(ReplicaSelector(allocation=allocation))
         return self._runtime_of(replica).exec(allocation, request)
 
-    async def stats(self, selection: ReplicaSelector) -> tuple[StatsView, ...]:
+    async def stats(self, selection: ReplicaSelector, has_details: bool = False) -> tuple[StatsView, ...]:
         """Return current resource usage. CPU is averaged since the previous call, or since the start."""
-        return await self.measure(self._own(selection))
+        replicas = self._own(selection)
+        found = {one.allocation: one for one in await self.measure(replicas)}
+        async with trio.open_nursery() as nursery:
+            for replica in replicas if has_details else ():
+                nursery.start_soon(self._add_details, replica, found)
+        return tuple(found.values())
+
+    async def _add_details(self, replica: Allocation, found: dict[AllocationId, StatsView]) -> None:
+        with trio.move_on_after(STATS_DEADLINE_S), suppress(OrcaError):
+            runtime = self._runtime_of(replica)
+            if isinstance(runtime, DockerRuntime) and replica.id in found:
+                listeners, image = await runtime.listeners(replica.id), await runtime.running_image(replica.id)
+                found[replica.id] = msgspec.structs.replace(
+                    found[replica.id], listeners=listeners, image_platform="" if image is None else image.platform
+                )
 
     async def measure(self, replicas: Sequence[Allocation]) -> tuple[StatsView, ...]:
         """Return the resource usage of the given local allocations."""

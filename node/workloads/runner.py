@@ -182,6 +182,7 @@ class ReplicaRunner:
 
     def _start_probes(self, effect: StartProbes) -> None:
         spec, endpoints = effect.spec, effect.endpoints
+        docker = self._docker if spec.runtime is RuntimeKind.DOCKER else None
 
         def where() -> tuple[Endpoint, ...]:
             return endpoints
@@ -198,6 +199,7 @@ class ReplicaRunner:
             exec_=exec_through(self._runtimes[spec.runtime], effect.allocation),
             publish=self._health_changed,
             redactor=lambda: self._builder.secrets.redactor(effect.allocation),
+            listeners=None if docker is None else lambda: docker.listeners(effect.allocation),
         )
 
     def _health_changed(self, allocation: AllocationId, transition: HealthTransition) -> None:

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from orca.model.alert import AlertsReply, AlertView, PossibleCause, SilenceView
 
 _OUTPUT_SHOWN: Final = 3
-_READ_S: Final = 30.0
+_SUMMARIES_SHOWN: Final = 10
+_READ_S: Final = 60.0
 _SUMMARY_TIMEOUT_S: Final = 330.0
 """Timeout for a model-written summary. The node's own limit (`ai.summary.timeout_s`) is shorter."""
 _READ_ACTIONS: Final = ("ls", "show", "explain", "silences", "ask")
@@ -54,8 +55,8 @@ def _is_read_only(words: tuple[str, ...], **_: Any) -> bool:
     option("--yes", "-y", "is_sure", is_flag=True, help="fix: do not prompt for confirmation."),
     more=(
         "\b\nls         List alerts, evaluated on demand from the events of all nodes\n"
-        "show       Show evidence and likely causes, with commands to check or fix\n"
-        "explain    Like show, plus the rule's conditions and any model summary\n"
+        "show       Show the summary, evidence and likely causes, with commands\n"
+        "explain    Like show, plus the rule's conditions and any external model's summary\n"
         "fix        Propose and apply a rollback, raise-memory, scale or restart\n"
         "ack        Acknowledge alerts until they resolve\n"
         "resolve    Mark alerts as resolved; new events fire them again\n"
@@ -263,7 +264,7 @@ def _show_all(session: Session, reply: "AlertsReply") -> None:
 def show(reply: "AlertsReply", console: "Console") -> None:
     """Print the alert table, then any gaps in the data behind it."""
     from orca.cli.response_tables import clock_text, unreachable_text
-    from orca.cli.text_layout import Cell, Column, clean
+    from orca.cli.text_layout import Cell, Column, clean, wrap
 
     if not reply.alerts:
         console.line("no alerts", "green")
@@ -273,35 +274,58 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         ]
         columns = (Column("ALERT"), Column("STATE"), Column("SINCE"), Column("SUMMARY", shrinks_to=20))
         console.table(columns, rows)
+        for one in [one for one in reply.alerts if one.summary is not None][:_SUMMARIES_SHOWN]:
+            for line in wrap(clean(one.headline), console.width):
+                console.line(line, _STYLES[one.severity.value].removesuffix(" bold"))
         console.line("run `orca alerts show ALERT` for evidence and possible causes", "dim")
     if reply.looked_from_ms is not None:
         console.line(f"alerts resolved before {clock_text(reply.looked_from_ms)} may be missing", "dim")
-    for one in reply.silent:
-        console.line(unreachable_text(one), "yellow")
+    for node in reply.silent:
+        console.line(unreachable_text(node), "yellow")
 
 
-async def explain_in_steps(reads: "NodeReads", alert: str, console: "Console") -> "AlertView":
-    """Print the alert immediately, then the model's ranking of its causes, which can take seconds."""
+async def explain_in_steps(reads: "NodeReads", alert: str, console: "Console", *, waits: int = 1) -> "AlertView":
+    """Print the alert immediately, then the model's summary. Each of the `waits` for it takes up to 25 seconds."""
     first = (await reads.alert_causes(alert)).alert
     explain(first, console)
+    if first.summary is None or not first.summary.is_pending:
+        return first
+    console.line("waiting for the model's summary…", "dim")
     console.out.flush()
-    updated = (await reads.alert_causes(alert, by_model=True)).alert
-    _show_ranking(first, updated, console)
+    updated = await summarized(reads, alert, waits)
+    if updated.summary is not None and updated.summary.is_pending:
+        console.line("the model is still writing; run this command again later", "dim")
+        return updated
+    _show_own_summary(updated, console)
+    if updated.causes != first.causes:
+        console.line("possible causes:", "dim")
+        _show_causes(updated.causes, console)
     return updated
 
 
-def _show_ranking(first: "AlertView", updated: "AlertView", console: "Console") -> None:
-    from orca.cli.text_layout import clean
+async def summarized(reads: "NodeReads", alert: str, waits: int) -> "AlertView":
+    """Return the alert once its summary is no longer pending, or after `waits` requests."""
+    while True:
+        found = (await reads.alert_causes(alert, by_model=True)).alert
+        waits -= 1
+        if waits <= 0 or found.summary is None or not found.summary.is_pending:
+            return found
 
-    if updated.ranking is None or not updated.ranking.note:
+
+def _show_own_summary(alert: "AlertView", console: "Console") -> None:
+    from orca.cli.text_layout import clean, wrap
+
+    summary = alert.summary
+    if summary is None:
         return
-    console.line(clean(updated.ranking.note), "dim")
-    if updated.causes != first.causes:
-        _show_causes(updated.causes, console)
+    source = f" (model-written by {summary.model})" if summary.model else f" (template; {summary.note})"
+    console.line(clean(f"summary{source if summary.model or summary.note else ''}:"), "dim")
+    for line in wrap(clean(summary.text), console.width - 2):
+        console.line(f"  {line}", "bold")
 
 
 def _show_summary(alert: "AlertView", console: "Console") -> None:
-    """Print the model-written summary, labeled as such, if a summary model is configured."""
+    """Print the external model's summary, labeled as such, if one is configured."""
     from orca.cli.text_layout import clean
 
     prose = alert.prose
@@ -327,14 +351,19 @@ def explain(alert: "AlertView", console: "Console") -> None:
     """Print an alert's facts, evidence, possible causes, history and operator actions."""
     from orca.cli.response_tables import clock_text
     from orca.cli.text_layout import clean
+    from orca.model.ids import display_name
 
     style = "dim" if alert.resolved_at_ms is not None else _STYLES[alert.severity.value]
     until = f", until {clock_text(alert.resolved_at_ms)}" if alert.resolved_at_ms is not None else ""
     console.line(f"{clean(alert.id)}: {alert.state.value} since {clock_text(alert.since_ms)}{until}", style)
     for fact in alert.facts:
         console.line(f"  {clean(fact)}")
+    _show_own_summary(alert, console)
+    if alert.root_service is not None and alert.affected:
+        affected = ", ".join(map(display_name, alert.affected))
+        console.line(clean(f"root service: {display_name(alert.root_service)}; affected: {affected}"))
     console.line("evidence:", "dim")
-    for quote in alert.quotes:
+    for quote in [one.text for one in alert.evidence] or alert.quotes:
         console.line(f"  > {clean(quote)}")
     if alert.output:
         console.line("log output, most relevant first:", "dim")

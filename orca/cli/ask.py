@@ -1,5 +1,6 @@
-"""`orca ask`: rule-based answers to plain-English questions about the cluster."""
+"""`orca ask`: answers to plain-English questions about the cluster."""
 
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
 from orca.cli.name_completion import complete_target
@@ -10,6 +11,10 @@ if TYPE_CHECKING:
     from orca.model.ask_view import AnswerReply, Citation
 
 EXIT_UNKNOWN: Final = 3
+_TIMEOUT_S: Final = 45.0
+_EARLIER_MAX: Final = 8
+CONVERSATION: Final[ContextVar[list[str]]] = ContextVar("conversation")
+"""The questions asked so far, while a shell is running."""
 
 
 @subcommand(
@@ -17,8 +22,9 @@ EXIT_UNKNOWN: Final = 3
     argument("words", nargs=-1, metavar="QUESTION", shell_complete=complete_target),
     more=(
         'Example: orca ask "why is web slow?"\n\nEach statement cites its source (an event, metric, alert or '
-        "cluster state) and a command that shows more. Answers come from rules; no language model or internet "
-        "access is used. If there is no answer, the command lists example questions and exits with code 3."
+        "cluster state) and a command that shows more. Keywords or the node's language model choose what to "
+        "look up; no internet access is used. In `orca shell`, a question may refer to the previous ones. "
+        "If there is no answer, the command lists example questions and exits with code 3."
     ),
     is_plain=True,
 )
@@ -29,7 +35,18 @@ async def ask_command(session: Session, words: tuple[str, ...]) -> int:
 
 async def ask(session: Session, question: str) -> int:
     """Print the answer to `question` and return the exit code."""
-    reply = await session.reads().ask(question)
+    from orca.errors import InvalidRequestError
+
+    asked = CONVERSATION.get([])
+    earlier = tuple(asked[-_EARLIER_MAX:])
+    reads = session.reads(timeout_s=_TIMEOUT_S)
+    try:
+        reply = await reads.ask(question, earlier)
+    except InvalidRequestError:
+        if not earlier:
+            raise
+        reply = await reads.ask(question)  # an older node takes no earlier questions
+    asked.append(question)
     if session.console.as_json:
         session.console.data(reply)
     else:
@@ -45,6 +62,9 @@ def show_answer(reply: "AnswerReply", console: "Console") -> None:
     if not reply.statements:
         for line in wrap(f"no answer: {clean(reply.reason)}", console.width):
             console.line(line, "yellow")
+    if reply.model and reply.statements:
+        about = f" of {', '.join(reply.about)}" if reply.about else ""
+        console.line(clean(f"looked up: {reply.topic}{about} (chosen by {reply.model})"), "dim")
     for one in reply.statements:
         for line in wrap(clean(one.text), console.width):
             console.line(line)

@@ -1,7 +1,7 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
 With Docker, a container exceeds its memory limit. Then a Wasm module exits with an error message that no rule matches,
-so the node's language model ranks the causes. The alerts are the real output of `orca alerts show`.
+so the node's language model chooses the cause. The alerts are the real output of `orca alerts show`.
 """
 
 import platform
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from orca.model.alert import AlertView
 
 ALERT_S_MAX: Final = 90.0
+_SUMMARY_WAITS: Final = 8
+"""A new node has no cached prompts, so its first summaries are slow."""
 _POLL_S: Final = 0.25
 _HOG_TOML: Final = """\
 [[service]]
@@ -78,7 +80,7 @@ class AlertsDemo(Demo):
 
     async def _break(self, client: "NodeClient", what: str, name: str, directory: Path) -> "AlertView":
         """Deploy a failing service and show its alert."""
-        from orca.cli.alerts import explain_in_steps
+        from orca.cli.alerts import explain_in_steps, summarized
 
         try:
             alert = await self._wait_for_alert(client, what, name, directory)
@@ -86,8 +88,8 @@ class AlertsDemo(Demo):
             raise first_error(errors) from errors
         self.say("")
         if self.console.as_json:
-            return (await client.alert_causes(alert.id, by_model=True)).alert
-        return await explain_in_steps(client, alert.id, self.console)
+            return await summarized(client, alert.id, _SUMMARY_WAITS)
+        return await explain_in_steps(client, alert.id, self.console, waits=_SUMMARY_WAITS)
 
     async def _write_hog(self) -> Path:
         from orca.cli.demo_oom_binary import make_hog

@@ -252,6 +252,8 @@ def failures(wait: "WaitOutcome", console: "Console") -> None:
         hidden = len(failure.unhealthy) - 3
         if hidden > 0:
             console.problem(f"  … and {hidden} more replicas")
+        if (diagnosis := wait.diagnoses.get(failure.service)) is not None and diagnosis.summary is not None:
+            console.problem(f"  diagnosis: {clean(diagnosis.summary.text)}", "bold")
         if failure.serving is not None:
             console.problem(f"  revision {failure.serving} keeps serving")
         name = display_name(failure.service)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from orca.cli.ask import CONVERSATION
 from orca.cli.parser_and_dispatch import Session, make_group, option, report_error, run_without_loop, subcommand
 from orca.cli.subcommands import SUBCOMMANDS, help_text, is_read_only
 
@@ -48,6 +49,7 @@ def shell_command(session: Session, command: str | None) -> int:
         help_of=_help_of,
     )
     export_credentials(session)
+    CONVERSATION.set([])
     shell = Shell(commands, str(discover_node(session.node, session.console.environ)))
     shell.refresh()
     if command is not None:

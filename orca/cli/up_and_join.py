@@ -170,6 +170,20 @@ def _validate_token(token: str) -> str:
         raise InvalidRequestError(str(error)) from error
 
 
+def read_config(config_file: str | None) -> "NodeConfig":
+    """Load `config_file`, or return the defaults. Raises InvalidConfigError."""
+    from orca.config import NodeConfig, decode_config
+    from orca.errors import InvalidConfigError
+
+    if config_file is None:
+        return NodeConfig()
+    try:
+        text = Path(config_file).read_bytes()
+    except OSError as error:
+        raise InvalidConfigError(f"cannot read {config_file}: {error.strerror}") from error
+    return decode_config(text, filename=config_file)
+
+
 def node_config(config_file: str | None, values: dict[str, Any]) -> "NodeConfig":
     """Load `config_file` and apply command-line overrides.
 
@@ -177,16 +191,10 @@ def node_config(config_file: str | None, values: dict[str, Any]) -> "NodeConfig"
     """
     import msgspec
 
-    from orca.config import LogFormat, NodeConfig, decode_config
-    from orca.errors import InvalidConfigError, InvalidRequestError
+    from orca.config import LogFormat
+    from orca.errors import InvalidRequestError
 
-    config = NodeConfig()
-    if config_file is not None:
-        try:
-            text = Path(config_file).read_bytes()
-        except OSError as error:
-            raise InvalidConfigError(f"cannot read {config_file}: {error.strerror}") from error
-        config = decode_config(text, filename=config_file)
+    config = read_config(config_file)
     changes: dict[str, Any] = {
         key: values[key]
         for key in ("data_dir", "name", "port_offset", "mesh_port", "https_port", "listen", "advertise")

@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import RawResponse, decoded
 from orca.errors import NotFoundError
-from orca.model.alert import AlertCausesReply, AlertsReply, RulesReply, SilencesReply
+from orca.model.alert import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
 from orca.model.ask_view import AnswerReply
 from orca.model.certificate_view import CertificatesReply
 from orca.model.core_api_view import (
@@ -105,8 +105,7 @@ class NodeReads:
     async def alert_causes(self, alert: str, *, by_model: bool = False, has_prose: bool = False) -> AlertCausesReply:
         """Return one alert with its replicas' log output.
 
-        `by_model` ranks its causes with the local model. `has_prose` adds a summary by the external model, which is
-        slow.
+        `by_model` waits for the local model's summary. `has_prose` adds one by the external model. Both are slow.
         """
         query: Query = (("alert", alert), ("model", by_model or None), ("prose", has_prose or None))
         return await self._get(target_of("/v1/alerts/causes", query), AlertCausesReply)
@@ -123,9 +122,14 @@ class NodeReads:
         """List the custom alert rules."""
         return await self._get("/v1/alerts/own-rules", OwnRulesReply)
 
-    async def ask(self, question: str) -> AnswerReply:
-        """Answer a plain-English question."""
-        return await self._get(target_of("/v1/ask", (("question", question),)), AnswerReply)
+    async def diagnosis(self, service: ServiceId) -> DiagnosisReply:
+        """Diagnose a service, whether or not an alert is firing."""
+        return await self._get(f"/v1/services/{service}/diagnosis", DiagnosisReply)
+
+    async def ask(self, question: str, earlier: tuple[str, ...] = ()) -> AnswerReply:
+        """Answer a plain-English question, which may follow up on the `earlier` ones."""
+        query: Query = (("question", question), *(("earlier", one) for one in earlier))
+        return await self._get(target_of("/v1/ask", query), AnswerReply)
 
     async def silences(self) -> SilencesReply:
         """List silences."""
@@ -198,9 +202,11 @@ class NodeReads:
         )
         return await self._get(target_of("/v1/ready", query), ReadyReply)
 
-    async def stats(self, *, service: ServiceId | None = None, allocation: AllocationId | None = None) -> StatsReply:
-        """Return the replicas' current resource usage."""
-        query: Query = (("service", service), ("allocation", allocation))
+    async def stats(
+        self, *, service: ServiceId | None = None, allocation: AllocationId | None = None, has_details: bool = False
+    ) -> StatsReply:
+        """Return the replicas' current resource usage, and with `has_details` their listeners and image platform."""
+        query: Query = (("service", service), ("allocation", allocation), ("details", has_details or None))
         return await self._get(target_of("/v1/stats", query), StatsReply)
 
     async def events(  # noqa: PLR0913 - one parameter per filter

@@ -13,6 +13,7 @@ from orca.commands.name_resolution import slot_name
 from orca.commands.progress import Reconnecting, Report, Waiting
 from orca.commands.rollout_tracker import Goal, GoalKind, Rollout, ServiceFailure, Verdict, is_short_of_ready
 from orca.errors import DeployFailedError, NodeUnreachableError, NotAvailableError, OrcaError, Problem
+from orca.model.alert import DiagnosisReply
 from orca.model.core_api_view import NodeSilence, ServiceView
 from orca.model.ids import AllocationId, ServiceId, display_name
 from orca.model.units import format_duration
@@ -26,7 +27,7 @@ _LOG_DEADLINE_S: Final = 5.0
 
 
 class WaitOutcome(msgspec.Struct, frozen=True, kw_only=True):
-    """Result of a wait: the last seen services, the failures, and the failed replicas' last log lines.
+    """Result of a wait: the last seen services, the failures, their diagnoses and the last log lines.
 
     `silent` lists live nodes that did not confirm in time that they route to the new replicas.
     """
@@ -35,6 +36,7 @@ class WaitOutcome(msgspec.Struct, frozen=True, kw_only=True):
     failures: tuple[ServiceFailure, ...] = ()
     logs: dict[AllocationId, tuple[str, ...]] = {}
     silent: tuple[NodeSilence, ...] = ()
+    diagnoses: dict[ServiceId, DiagnosisReply] = {}
 
     def error(self) -> DeployFailedError | None:
         """Return the failures as one error, or None on success."""
@@ -69,6 +71,7 @@ async def wait_for(
         services=tuple(watcher.seen.values()),
         failures=verdict.failures,
         logs=await _last_lines(client, verdict.failures),
+        diagnoses=await _diagnoses(client, verdict.failures),
         silent=() if verdict.failures else await _wait_for_all_nodes(client, goals),
     )
 
@@ -142,6 +145,15 @@ async def _wait_for_all_nodes(client: NodeClient, goals: tuple[Goal, ...]) -> tu
         return (await client.ready(services, within_s=PROPAGATION_S)).silent
     except OrcaError:
         return ()  # the change has succeeded; older nodes lack this endpoint
+
+
+async def _diagnoses(client: NodeClient, failures: tuple[ServiceFailure, ...]) -> dict[ServiceId, DiagnosisReply]:
+    """Ask the node why the first few services failed. Older nodes cannot say."""
+    found = {}
+    for failure in failures[:REPLICAS_EXPLAINED_MAX]:
+        with trio.move_on_after(_LOG_DEADLINE_S), suppress(OrcaError):
+            found[failure.service] = await client.diagnosis(failure.service)
+    return {service: one for service, one in found.items() if one.summary is not None}
 
 
 async def _last_lines(client: NodeClient, failures: tuple[ServiceFailure, ...]) -> dict[AllocationId, tuple[str, ...]]:

@@ -155,11 +155,11 @@ class RankedBy(enum.Enum):
     WORDS = "words"
     """Keywords in the workload's logs."""
     MODEL = "model"
-    """The responding node's language model, choosing among the causes that rules and keywords allow."""
+    """The responding node's language model, which chose a cause for a log line that matches no known message."""
 
 
 class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Ranking method for the possible causes. `note` says what the model changed, or why it was not used."""
+    """Ranking method for the possible causes. `note` is set only by older nodes."""
 
     by: RankedBy
     note: str = ""
@@ -253,6 +253,13 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     root_service: ServiceId | None = None
     affected: tuple[ServiceId, ...] = ()
 
+    @property
+    def headline(self) -> str:
+        """The summary, marked if a model wrote it, or else the first fact."""
+        if self.summary is None:
+            return self.facts[0]
+        return f"{self.summary.text} (model-written)" if self.summary.by is SummaryAuthor.MODEL else self.summary.text
+
 
 class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An alert with its replicas' log output. `silent` lists nodes that did not respond."""
@@ -260,6 +267,20 @@ class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     observation: Observation
     alert: AlertView
     silent: tuple[NodeSilence, ...] = ()
+
+
+class DiagnosisReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Why a service fails, with the fields of `AlertView`. `summary` is null if nothing is failing.
+
+    `alert` is the ID of the firing alert, if there is one yet.
+    """
+
+    observation: Observation
+    summary: AlertSummary | None = None
+    causes: tuple[PossibleCause, ...] = ()
+    evidence: tuple[Evidence, ...] = ()
+    root_service: ServiceId | None = None
+    alert: str = ""
 
 
 class AlertsReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -42,6 +42,7 @@ class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
     `topic` is the detected kind of question, and `about` the names it refers to (empty for the whole cluster). If there
     are no statements, `reason` says why and `examples` lists supported questions. `left_out` lists ignored words.
+    `model` names the language model, if it chose the topic.
     """
 
     observation: Observation
@@ -53,3 +54,4 @@ class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     left_out: tuple[str, ...] = ()
     examples: tuple[str, ...] = ()
     silent: tuple[NodeSilence, ...] = ()
+    model: str = ""

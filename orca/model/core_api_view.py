@@ -23,6 +23,7 @@ from orca.model.ids import (
     SpecRevision,
     StateRevision,
 )
+from orca.model.listener import Listener
 from orca.model.lock_and_lease_view import LeaseView, LockView
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.registry_credentials import RegistryCredentials
@@ -138,7 +139,7 @@ class ServiceView(_View, frozen=True):
     degraded: bool = False
     """An error alert is firing for the service, whether or not its replicas are ready."""
     alert: str = ""
-    """The ID of that alert. It belongs to another service if the incident started there."""
+    """The ID of its most severe firing alert, which belongs to another service if the incident started there."""
     diagnosis: str = ""
     """The summary of that alert."""
 
@@ -347,7 +348,10 @@ class LogRecord(_View, frozen=True, omit_defaults=True):
 
 
 class StatsView(_View, frozen=True):
-    """Resource usage of a replica. `cpu_milli` is in millicores, averaged over the last interval."""
+    """Resource usage of a replica. `cpu_milli` is in millicores, averaged over the last interval.
+
+    `listeners` (null if unknown) and `image_platform` are set for containers if `details` were requested.
+    """
 
     allocation: AllocationId
     service: ServiceId
@@ -359,6 +363,8 @@ class StatsView(_View, frozen=True):
     sent_bytes: int = 0
     processes: int = 0
     problem: str = ""
+    listeners: tuple[Listener, ...] | None = None
+    image_platform: str = ""
 
 
 class StatsReply(_View, frozen=True):

@@ -59,7 +59,7 @@ async def fetch_state(reads: NodeReads) -> ClusterCache:
         nodes=tuple(sorted(one.name for one in members.members)),
         secrets=secrets,
         revisions={one.id: one.earlier_revisions for one in status.services},
-        unwell=sum(one.ready < one.replicas and not one.is_job for one in status.services),
+        unwell=sum(one.degraded or (one.ready < one.replicas and not one.is_job) for one in status.services),
         apis={node.facts.name: node.facts.api or node.api for node in status.nodes if node.facts.api or node.api},
     )
 

@@ -2,6 +2,7 @@
 
 import fcntl
 import hashlib
+import math
 import os
 import re
 import shutil
@@ -14,7 +15,9 @@ import msgspec
 
 from orca import compat
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
+from orca.model.units import format_bytes
 from orca.weights.gguf_conversion import CONFIG, TENSORS, TOKENIZER, convert
+from orca.weights.memory import needed_bytes
 from orca.weights.model_paths import ENDING
 
 _COMMIT: Final = re.compile("[0-9a-f]{40}")
@@ -33,29 +36,64 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
 
 
 DEFAULT: Final = Source(
-    repository="HuggingFaceTB/SmolLM2-135M-Instruct",
-    revision="12fd25f77366fa6b3b4b768ec3050bf629380bac",
+    repository="HuggingFaceTB/SmolLM2-1.7B-Instruct",
+    revision="31b70e2e869a7173562077fd711b654946d38674",
     digests={
-        CONFIG: "8eb740e8bbe4cff95ea7b4588d17a2432deb16e8075bc5828ff7ba9be94d982a",
+        CONFIG: "994f50b16abb4ae00880baefe03c10260b5bd608d2bf586f7056ca05a534feea",
         TOKENIZER: "9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c",
-        "model.safetensors": "5af571cbf074e6d21a03528d2330792e532ca608f24ac70a143f6b369968ab8c",
+        "model.safetensors": "f55217be716b6a997b97b9d8d7eb6fad02e00858f5010ec24f64603c3a98a0e8",
     },
 )
-"""135 million parameters, Apache 2.0."""
+"""Apache 2.0, like `SMALL`."""
+SMALL: Final = Source(
+    repository="HuggingFaceTB/SmolLM2-360M-Instruct",
+    revision="a10cc1512eabd3dde888204e902eca88bddb4951",
+    digests={
+        CONFIG: "224f72354f10d617a359cc82ad15a3c96e866b9b2ffadb81997eeea9e88e22ee",
+        TOKENIZER: "9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c",
+        "model.safetensors": "e6bffe7435d7ddc10fd3b9a9efd429dafbacb1cb17015fb5562664e7532bf86e",
+    },
+)
+_CONVERTED_BYTES: Final = ((DEFAULT, 1_016_000_000), (SMALL, 387_000_000))
 
 
-def get_model(source: Source, folder: Path) -> Path:
+def default_source(memory_bytes_max: int) -> Source:
+    """Return the best built-in model that fits the limit. Raises InvalidRequestError if none does."""
+    for source, size in _CONVERTED_BYTES:
+        if needed_bytes(size) <= memory_bytes_max:
+            return source
+    raise _too_large(SMALL.repository, _CONVERTED_BYTES[-1][1], memory_bytes_max)
+
+
+def _too_large(name: str, size: int, memory_bytes_max: float) -> InvalidRequestError:
+    return InvalidRequestError(
+        f"{name} needs {format_bytes(needed_bytes(size))} of memory, but a node allows its model "
+        f"{format_bytes(int(memory_bytes_max))}",
+        hint="The limit is half of the host's memory. Raise [ai] memory_bytes_max and pass that file with --config.",
+    )
+
+
+def _activate(model: Path, memory_bytes_max: float) -> Path:
+    """Make `model` the newest and thereby active one. One that does not fit is kept, as the oldest."""
+    size = model.stat().st_size
+    if needed_bytes(size) > memory_bytes_max:
+        os.utime(model, (0, 0))
+        raise _too_large(model.stem, size, memory_bytes_max)
+    model.touch()
+    return model
+
+
+def get_model(source: Source, folder: Path, memory_bytes_max: float = math.inf) -> Path:
     """Download the model into `folder` if needed, make it the active model, and return its path.
 
-    An interrupted download resumes. Raises NotAvailableError, NotFoundError, InvalidRequestError, or OSError if
-    `folder` is not writable.
+    An interrupted download resumes. Raises NotAvailableError, NotFoundError, InvalidRequestError (also for a model
+    that needs more than `memory_bytes_max`), or OSError if `folder` is not writable.
     """
     folder.mkdir(parents=True, exist_ok=True)
     with _locked(folder):
         name, revision = source.repository.rpartition("/")[2], source.revision
         if not source.file and _COMMIT.fullmatch(revision) and (known := _place(folder, name, revision)).is_file():
-            known.touch()
-            return known
+            return _activate(known, memory_bytes_max)
         wanted, revision = _choose(source)
         is_ready = wanted[0].endswith(ENDING)
         target = _place(folder, Path(wanted[0]).stem if is_ready else name, revision)
@@ -68,11 +106,10 @@ def get_model(source: Source, folder: Path) -> Path:
             else:
                 _convert_atomically(scratch, target, source.repository)
             shutil.rmtree(scratch)
-        target.touch()
-        return target
+        return _activate(target, memory_bytes_max)
 
 
-def import_folder(given: Path, folder: Path) -> Path:
+def import_folder(given: Path, folder: Path, memory_bytes_max: float = math.inf) -> Path:
     """Like `get_model`, but convert the already downloaded model in `given`."""
     if not (given / CONFIG).is_file():
         raise NotFoundError(f"{given} is not a model directory: {CONFIG} is missing")
@@ -80,7 +117,7 @@ def import_folder(given: Path, folder: Path) -> Path:
     with _locked(folder):
         target = folder / f"{given.absolute().name}{ENDING}"
         _convert_atomically(given, target, given.absolute().name)
-    return target
+        return _activate(target, memory_bytes_max)
 
 
 def _convert_atomically(folder: Path, target: Path, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Convert a model in the transformers format to a GGUF file with 8-bit weights.
+"""Convert a model in the transformers format to a quantized GGUF file.
 
 Supports Llama-style models with byte-pair encoding, such as SmolLM2. Anything unrecognized is rejected, because a
 wrongly converted model still runs but produces nonsense.
@@ -21,7 +21,9 @@ TENSORS: Final = "model*.safetensors"
 _KIND: Final = "LlamaForCausalLM"
 _LAYER_TENSORS: Final = 9
 _BLOCK: Final = 32
-"""Number of weights that share a scale in 8-bit quantization."""
+"""Number of weights that share a scale."""
+FOUR_BIT_FROM_BYTES: Final = 2 << 30
+"""Models with this many bytes of tensors get 4-bit weights, which halves their memory. Smaller ones need 8 bits."""
 _NUMBERS: Final = {"F32": "<f4", "F16": "<f2", "BF16": "<u2"}
 
 
@@ -56,12 +58,15 @@ def convert(folder: Path, target: Path, name: str) -> None:
 
     config = _read_config(folder / CONFIG)
     tokenizer = read_tokenizer(folder / TOKENIZER, config.vocab_size)
+    files = sorted(folder.glob(TENSORS))
+    is_four_bit = sum(one.stat().st_size for one in files) >= FOUR_BIT_FROM_BYTES
     writer: Any = gguf.GGUFWriter(target, "llama")
     try:
         writer.add_name(name)
+        writer.add_file_type(gguf.LlamaFileType.MOSTLY_Q4_0 if is_four_bit else gguf.LlamaFileType.MOSTLY_Q8_0)
         _write_hyperparameters(writer, config)
         _write_tokenizer(writer, config, tokenizer)
-        count = sum(_write_tensors(writer, file, config) for file in sorted(folder.glob(TENSORS)))
+        count = sum(_write_tensors(writer, file, config, is_four_bit=is_four_bit) for file in files)
         if count < _LAYER_TENSORS * config.num_hidden_layers + 2:
             raise InvalidRequestError(f"{folder} has only {count} of the model's tensors: a {TENSORS} is missing")
         writer.write_header_to_file()
@@ -91,7 +96,6 @@ def _write_hyperparameters(writer: Any, config: _Config) -> None:
     """Write the model's hyperparameters."""
     import gguf
 
-    writer.add_file_type(gguf.LlamaFileType.MOSTLY_Q8_0)
     writer.add_quantization_version(gguf.GGML_QUANT_VERSION)
     writer.add_vocab_size(config.vocab_size)
     writer.add_context_length(config.max_position_embeddings)
@@ -124,7 +128,7 @@ def _write_tokenizer(writer: Any, config: _Config, tokenizer: Tokenizer) -> None
         writer.add_eos_token_id(ends if isinstance(ends, int) else ends[0])
 
 
-def _write_tensors(writer: Any, file: Path, config: _Config) -> int:
+def _write_tensors(writer: Any, file: Path, config: _Config, *, is_four_bit: bool) -> int:
     """Write the tensors of `file` and return their number."""
     import gguf
 
@@ -145,7 +149,9 @@ def _write_tensors(writer: Any, file: Path, config: _Config) -> int:
         if values.ndim == 1 or values.shape[-1] % _BLOCK:
             writer.add_tensor(name, values)
         else:
-            kind = gguf.GGMLQuantizationType.Q8_0
+            # The embeddings and the output layer lose the most from rounding.
+            kinds = gguf.GGMLQuantizationType
+            kind = kinds.Q4_0 if is_four_bit and name.startswith("blk.") else kinds.Q8_0
             writer.add_tensor(name, gguf.quants.quantize(values, kind), raw_dtype=kind)
     return len(tensors)
 

@@ -1,9 +1,13 @@
 """Locate model files and choose a node's default model."""
 
+import contextlib
+import math
 import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
+
+from orca.weights.memory import needed_bytes
 
 ENDING: Final = ".gguf"
 INSTALL: Final = "in a clone of Orca: pip install --no-deps -r .ci/constraints-ai.txt"
@@ -32,7 +36,11 @@ def list_models(folder: Path) -> tuple[Path, ...]:
     return tuple(file for _, _, file in sorted(found))
 
 
-def find_model(environ: Mapping[str, str]) -> Path | None:
-    """Return this user's latest model, or else root's unless $ORCA_MODELS_DIR is set."""
+def find_model(environ: Mapping[str, str], memory_bytes_max: float = math.inf) -> Path | None:
+    """Return this user's latest model that fits the limit, or else root's unless $ORCA_MODELS_DIR is set."""
     folders = (models_dir(environ), *(() if environ.get("ORCA_MODELS_DIR") else (_SYSTEM_DIR,)))
-    return next((file for folder in folders for file in list_models(folder)), None)
+    for file in (file for folder in folders for file in list_models(folder)):
+        with contextlib.suppress(OSError):  # removed since it was listed
+            if needed_bytes(file.stat().st_size) <= memory_bytes_max:
+                return file
+    return None

@@ -1,159 +1,97 @@
-"""Measure the cost of a node's language model: `python -m simulations.bench model`. Needs the `ai` extra and a model.
+"""Measure the cost of an alert summary: `python -m simulations.bench model`. Needs the `ai` extra and a model.
 
-Measures the time to rank an alert's causes, event loop delay during inference, the memory of the model process and of a
-real node that has used it, and prompt processing speed against llama.cpp called directly in this process.
+Summarizes the recorded incidents as a node does. The peer is llama-cpp-python's own completion of the same prompts,
+with its defaults and without a grammar.
 """
 
-import hashlib
 import random
+import statistics
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import psutil
 import trio
 
-from node.alerts.cause_ranking import model_choices
+from node.alerts.diagnosis.summary_parts import alert_brief
 from node.alerts.local_model.driver import LocalModel
-from node.alerts.local_model.messages import Choice
-from node.alerts.log_analysis import informative_lines
+from node.alerts.summaries.brief import Brief
+from node.alerts.summaries.model_summary import checked_summary, summary_request
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
-from orca.model.ids import BlobDigest, ServiceName
-from orca.model.spec import ServiceSpec, WasmModule
-from simulations.bench.docker_sandbox import until
-from simulations.bench.incidents import read_incidents
-from simulations.bench.node_process import running_node
-from simulations.bench.report import Measurement, show
+from simulations.bench.incidents import diagnosed_alert, diagnosis_of, read_incidents
+from simulations.bench.report import Measurement, print_progress, show
 
-TICK_S: Final = 0.005
-LOOK_S: Final = 5.0
-TIMEOUT_S: Final = 300.0
-"""Longer than a node's timeout, so that a busy host still produces results."""
-READ_TOKENS: Final = 400
-_COMPLAINS: Final = rb"""(module
-  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
-  (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
-  (memory (export "memory") 1)
-  (data (i32.const 0) "\10\00\00\00\19") (data (i32.const 16) "nobody home at the depot\n")
-  (func (export "_start")
-    (drop (call $write (i32.const 2) (i32.const 0) (i32.const 1) (i32.const 8))) (call $exit (i32.const 1))))"""
+TIMEOUT_S: Final = 240.0
+GOAL_S: Final = 15.0
+GOAL_MIB: Final = 2048.0
+PEER_RUNS: Final = 5
 
 
-async def _loop_delay_s(seconds: float) -> float:
-    """Return the p99 overshoot of a 5 ms sleep, in seconds."""
-    late = []
-    ends_at = trio.current_time() + seconds
-    while (began := time.perf_counter()) and trio.current_time() < ends_at:
-        await trio.sleep(TICK_S)
-        late.append(time.perf_counter() - began - TICK_S)
-    return sorted(late)[int(0.99 * len(late))]
+def _model(cache_dir: Path | None = None) -> LocalModel:
+    return LocalModel(AiSection(), SystemClock(), random.Random(1), cache_dir=cache_dir)
 
 
-async def _timed(what: Callable[[], Awaitable[Any]]) -> tuple[float, Any]:
-    began = time.perf_counter()
-    found = await what()
-    return time.perf_counter() - began, found
-
-
-async def _keep_busy(llama: LocalModel) -> None:
-    number = 0
-    while True:
-        number += 1
-        await llama.ask([Choice(context=f"{number} " + "and another one " * 60, endings=(" is", " was"))])
-
-
-async def _measure() -> list[Measurement]:
-    llama = LocalModel(AiSection(), SystemClock(), random.Random(1), answer_s=TIMEOUT_S)
-    incidents = read_incidents("own_words")
+async def _summarize(briefs: Sequence[Brief], cache_dir: Path) -> tuple[list[float], int, float]:
+    """Start a model process; return the time of each summary, how many passed the check, and its memory in MiB."""
+    model, seconds, accepted = _model(cache_dir), [], 0
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(llama.run)
-        guesses = []
-        for one in incidents:
-            lines = informative_lines(one.output)
-            guesses.append((await _timed(lambda lines=lines: llama.ask(model_choices(lines))))[0])  # type: ignore[misc]
-        text = "the quick brown fox jumps over the lazy dog " * (READ_TOKENS // 9)
-        spent, answer = await _timed(lambda: llama.ask([Choice(context=text, endings=(" and",))]))
-        assert llama.process_id is not None, "the model process has just responded"
-        memory = psutil.Process(llama.process_id).memory_info().rss
-        alone = await _loop_delay_s(LOOK_S)
-        async with trio.open_nursery() as busy:
-            busy.start_soon(_keep_busy, llama)
-            beside = await _loop_delay_s(LOOK_S)
-            busy.cancel_scope.cancel()
+        nursery.start_soon(model.run)
+        for brief in briefs:
+            began = time.perf_counter()
+            answer = await model.complete(summary_request(brief), TIMEOUT_S)
+            seconds.append(time.perf_counter() - began)
+            text = checked_summary(brief, answer.text)
+            accepted += bool(text)
+            print_progress(text or f"rejected: {answer.text.strip()}")
+        memory = psutil.Process(model.process_id).memory_info().rss / 2**20
         nursery.cancel_scope.cancel()
-    bare = _bare_tokens_s(text)
-    return [
-        Measurement(
-            bench="model",
-            what="first ranking, including process start",
-            unit="s",
-            result=guesses[0],
-            goal=5,
-            is_goal_of_ratio=False,
-        ),
-        Measurement(
-            bench="model",
-            what="ranking, p50",
-            unit="s",
-            result=sorted(guesses)[len(guesses) // 2],
-            goal=5,
-            is_goal_of_ratio=False,
-        ),
-        Measurement(
-            bench="model",
-            what="loop delay in inference, p99",
-            unit="ms",
-            result=beside * 1000,
-            limit=alone * 1000,
-            limit_name="(without)",
-            goal=2,
-        ),
-        Measurement(bench="model", what="memory of the model process", unit="MiB", result=memory / 2**20),
-        Measurement(
-            bench="model",
-            what="time per token",
-            unit="ms",
-            result=1000 * spent / answer.tokens,
-            limit=1000 / bare,
-            limit_name="(llama.cpp directly)",
-            goal=1 / 0.9,
-        ),
-    ]
+    return seconds, accepted, memory
 
 
-def _bare_tokens_s(text: str) -> float:
+def _peer(briefs: Sequence[Brief]) -> tuple[list[float], float]:
     import llama_cpp
 
-    path = str(LocalModel(AiSection(), SystemClock(), random.Random(1)).model())
-    bare = llama_cpp.Llama(path, n_ctx=1024, n_batch=256, n_threads=1, n_threads_batch=1, verbose=False)
-    tokens = bare.tokenize(text.encode())
+    threads, seconds = psutil.cpu_count(), []
     began = time.perf_counter()
-    bare.eval(tokens)
-    return len(tokens) / (time.perf_counter() - began)
-
-
-def _node_memory() -> Measurement:
-    """Measure the memory of a node with a crash loop before and after a ranking, and report which method ranked it."""
-    with tempfile.TemporaryDirectory(prefix="orca-bench-") as made, running_node(Path(made), "--no-docker") as node:
-        module = BlobDigest("sha256:" + hashlib.sha256(_COMPLAINS).hexdigest())
-        node.call("PUT", f"/v1/blobs/{module}", _COMPLAINS, "application/octet-stream")
-        node.deploy(ServiceSpec(name=ServiceName("web"), source=WasmModule(module=module)))
-        until(lambda: "crash-loop:" in str(node.call("GET", "/v1/alerts")), "the crash loop alert fires", pause_s=0.5)
-        before = psutil.Process(node.pid).memory_info().rss
-        alert = node.call("GET", "/v1/alerts/causes?alert=crash-loop:default/web&model=true")["alert"]
-        after = psutil.Process(node.pid).memory_info().rss
-    what = f"memory of the node, causes ranked by {alert['ranking']['by']}"
-    return Measurement(
-        bench="model", what=what, unit="MiB", result=after / 2**20, limit=before / 2**20, limit_name="(before)"
-    )
+    peer = llama_cpp.Llama(str(_model().model()), n_ctx=1280, n_threads=threads, verbose=False)
+    for request in map(summary_request, briefs):
+        peer.create_completion(request.prefix + request.prompt, max_tokens=request.tokens_max, temperature=0, stop="\n")
+        seconds.append(time.perf_counter() - began)
+        began = time.perf_counter()
+    return seconds, psutil.Process().memory_info().rss / 2**20
 
 
 def main() -> list[Measurement]:
     """Run all measurements."""
-    return [*trio.run(_measure), _node_memory()]
+    briefs = [alert_brief(diagnosed_alert(one), diagnosis_of(one)) for one in read_incidents("recorded")]
+    with tempfile.TemporaryDirectory(prefix="orca-bench-") as directory:
+        (first,), _, _ = trio.run(_summarize, briefs[:1], Path(directory))
+        seconds, accepted, memory = trio.run(_summarize, briefs, Path(directory))
+    peer_seconds, peer_memory = _peer(briefs[:PEER_RUNS])
+    rows = (
+        ("first summary ever", "s", first, peer_seconds[0], GOAL_S),
+        ("first summary after the process stopped", "s", seconds[0], peer_seconds[0], GOAL_S),
+        ("later summary, p50", "s", statistics.median(seconds[1:]), statistics.median(peer_seconds[1:]), GOAL_S),
+        ("later summary, slowest", "s", max(seconds[1:]), None, GOAL_S),
+        ("memory of the model process", "MiB", memory, peer_memory, GOAL_MIB),
+        ("summaries that pass the check", "%", 100 * accepted / len(briefs), None, None),
+    )
+    return [
+        Measurement(
+            bench="model",
+            what=what,
+            unit=unit,
+            result=result,
+            limit=peer,
+            limit_name="" if peer is None else "(llama-cpp-python directly)",
+            goal=goal,
+            is_goal_of_ratio=False,
+        )
+        for what, unit, result, peer, goal in rows
+    ]
 
 
 if __name__ == "__main__":

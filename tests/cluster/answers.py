@@ -29,7 +29,7 @@ def reading(service: str) -> list[str]:
     """Every question to which all nodes have the same answer."""
     plain = [one.path for one in ROUTES if one.method == "GET" and "{" not in one.path and one.path not in OWN]
     plain = [path for path in plain if path not in _ASKED_ABOUT]
-    about = (f"/v1/services/default/{service}{rest}" for rest in ("", "/history", "/why"))
+    about = (f"/v1/services/default/{service}{rest}" for rest in ("", "/history", "/why", "/diagnosis"))
     return [*(path + ASKED_FULLY.get(path, "") for path in plain), *about]
 
 

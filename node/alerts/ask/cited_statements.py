@@ -6,13 +6,15 @@ from typing import Final
 
 from node.alerts.ask.fact_types import Facts
 from node.core.redaction import QUOTE_CHARACTERS_MAX, quotable
-from orca.model.alert import AlertView
+from orca.model.alert import AlertView, EvidenceKind
 from orca.model.ask_view import Citation, CitationKind, Statement
 from orca.model.event import EventKind, NodeEvent
 from orca.model.timeseries import SeriesPoint, SeriesView
 from orca.model.units import WallMs, format_duration
 
 CURRENT_MS: Final = 300_000
+EVIDENCE_MAX: Final = 3
+_TELLING: Final = frozenset({EvidenceKind.LOG, EvidenceKind.CHANGE, EvidenceKind.DEPENDENCY})
 USER_ACTIONS: Final = frozenset(
     {
         EventKind.SERVICE_DEPLOYED,
@@ -86,17 +88,17 @@ def resolved_statement(facts: Facts, alert: AlertView) -> Statement:
 
 
 def alert_statements(alert: AlertView, *, has_cause: bool = True) -> list[Statement]:
-    """Return statements for an alert's headline and its most likely cause."""
+    """Return statements for an alert's summary and, with `has_cause`, its evidence."""
     shown = shlex.join(("orca", "alerts", "show", alert.id))
     citation = Citation(
         kind=CitationKind.ALERT, text=alert.quotes[0] if alert.quotes else alert.id, at_ms=alert.last_ms
     )
-    found = [Statement(text=alert.facts[0], citation=citation, command=shown)]
+    found = [Statement(text=alert.headline, citation=citation, command=shown)]
+    source = Citation(kind=CitationKind.ALERT, text=alert.id)
     for cause in alert.causes[:1] if has_cause else ():
-        text = f"Possible cause: {cause.cause} ({cause.because})."
-        found.append(
-            Statement(text=text, citation=Citation(kind=CitationKind.ALERT, text=alert.id), command=cause.command)
-        )
+        texts = [f"{one.text}." for one in alert.evidence if one.kind in _TELLING][:EVIDENCE_MAX]
+        texts = texts or [f"Possible cause: {cause.cause} ({cause.because})."]
+        found += [Statement(text=text, citation=source, command=cause.command) for text in texts]
     return found
 
 

@@ -21,6 +21,7 @@ from orca.model.quorum_view import QuorumRole
 from orca.model.units import format_bytes, format_cpu, format_duration
 
 NODES_MAX: Final = 8
+SERVICES_MAX: Final = 20
 USED_S: Final = 3600
 _NODE_STATS: Final = "orca stats --since 1h --nodes"
 
@@ -78,6 +79,38 @@ def leader(facts: Facts) -> list[Statement]:
         text = "Quorum is lost: running replicas continue, but no changes can be made."
         found.append(state_statement(facts, text, "Raft group", "orca quorum"))
     return found
+
+
+def tolerance(facts: Facts) -> list[Statement]:
+    """Report whether the cluster survives the loss of a node, and which services would be interrupted."""
+    if facts.quorum is None:
+        return []
+    voters = sum(one.role in {QuorumRole.LEADER, QuorumRole.VOTER} for one in facts.quorum.members)
+    spare = facts.quorum.voters_alive - (voters // 2 + 1)
+    if len(facts.nodes) == 1:
+        text = "No: the cluster has only one node that is up, so every service stops with it."
+    elif spare > 0:
+        text = f"The cluster keeps its quorum if {spare} of its {voters} voters {'fails' if spare == 1 else 'fail'}."
+    else:
+        text = f"Not a voter: with {facts.quorum.voters_alive} of {voters} up, another failure blocks all changes."
+    found = [state_statement(facts, text, "Raft group", "orca quorum")]
+    on_one = [name_of(one) for one in facts.services if len({r.node for r in one.allocations if r.is_ready}) == 1]
+    if on_one and len(facts.nodes) > 1:
+        more = f" and {len(on_one) - NODES_MAX} more" if len(on_one) > NODES_MAX else ""
+        text = f"These run on one node only and would be interrupted: {', '.join(on_one[:NODES_MAX])}{more}."
+        found.append(state_statement(facts, text, "replicas", "orca ps"))
+    return found
+
+
+def service_list(facts: Facts) -> list[Statement]:
+    """List the services with their ready replicas."""
+    shown = [
+        f"{name_of(one)} ({'degraded, ' if facts.alerts_of(one.id) else ''}{one.ready}/{one.replicas})"
+        for one in facts.services[:SERVICES_MAX]
+    ]
+    more = f" and {len(facts.services) - SERVICES_MAX} more" if len(facts.services) > SERVICES_MAX else ""
+    text = f"{len(facts.services)} deployed: {', '.join(shown)}{more}." if shown else "No services are deployed."
+    return [state_statement(facts, text, "status", "orca ls")]
 
 
 def node_usage(question: Question, facts: Facts, topic: Topic) -> list[Statement]:

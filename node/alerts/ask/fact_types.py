@@ -8,7 +8,7 @@ import msgspec
 
 from node.alerts.ask.topics import Topic
 from orca.model.alert import AlertState, AlertView
-from orca.model.core_api_view import NodeView, ServiceView
+from orca.model.core_api_view import NodeView, RevisionView, ServiceView
 from orca.model.event import NodeEvent
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.member_view import MemberView
@@ -30,6 +30,7 @@ class SeriesNeed(enum.Enum):
 NEEDS: Final[Mapping[Topic, frozenset[SeriesNeed]]] = {
     Topic.SLOW: frozenset({SeriesNeed.TRAFFIC, SeriesNeed.USE, SeriesNeed.COMPUTERS}),
     Topic.ERRORS: frozenset({SeriesNeed.TRAFFIC}),
+    Topic.TRAFFIC: frozenset({SeriesNeed.TRAFFIC}),
     Topic.MEMORY: frozenset({SeriesNeed.USE, SeriesNeed.COMPUTERS}),
     Topic.CPU: frozenset({SeriesNeed.USE, SeriesNeed.COMPUTERS}),
     Topic.SPACE: frozenset({SeriesNeed.COMPUTERS}),
@@ -39,7 +40,7 @@ NEEDS: Final[Mapping[Topic, frozenset[SeriesNeed]]] = {
 
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """The cluster as of `now_ms`. `whys` and `specs` cover only the services named in the question.
+    """The cluster as of `now_ms`. `whys`, current `revisions` and `logs` cover only the services in question.
 
     `series` cover the question's time range; `events` and `alerts` go back as far as the event logs do.
     """
@@ -53,6 +54,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     series: tuple[SeriesView, ...] = ()
     whys: Mapping[ServiceId, WhyReply] = {}
     specs: Mapping[ServiceId, ServiceSpec] = {}
+    revisions: Mapping[ServiceId, RevisionView] = {}
+    logs: Mapping[ServiceId, tuple[str, ...]] = {}
     quorum: QuorumReply | None = None
 
     def node_name(self, node: NodeId) -> str:
@@ -65,8 +68,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         return next((one for one in self.services if one.id == service), None)
 
     def alerts_of(self, service: ServiceId) -> tuple[AlertView, ...]:
-        """Return the firing alerts of `service`."""
-        return tuple(one for one in self.firing if one.service == service)
+        """Return the firing alerts of `service`, and those of incidents that it causes or suffers from."""
+        return tuple(one for one in self.firing if service in (one.service, one.root_service, *one.affected))
 
     @property
     def firing(self) -> tuple[AlertView, ...]:

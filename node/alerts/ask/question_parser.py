@@ -1,14 +1,17 @@
 """Parse a question into names, a time range and one topic from a fixed list. No I/O."""
 
+import difflib
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
-from node.alerts.ask.topics import BEFORE_A_NAME, STOP_WORDS, Topic, topic_of
+from node.alerts.ask.service_terms import terms_of
+from node.alerts.ask.topics import BEFORE_A_NAME, KEYWORDS, STOP_WORDS, Topic, topic_of
 from orca.model.core_api_view import ServiceView
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name, split_service_id
+from orca.model.spec import ServiceSpec
 from orca.model.units import format_duration, parse_duration_s
 
 QUESTION_CHARACTERS_MAX: Final = 500
@@ -17,6 +20,9 @@ SUBJECTS_MAX: Final = 5
 SPAN_S_MAX: Final = 7 * 86_400
 COMPARED_MAX: Final = 5
 """Words checked for misspellings. Each takes about 30 ms against 2,000 names."""
+_TYPO_LETTERS_MIN: Final = 5
+_TYPO_SIMILARITY: Final = 0.83
+_NAME_SIMILARITY: Final = 0.65
 _HOUR: Final = 3600
 _DAY: Final = 86_400
 
@@ -37,6 +43,7 @@ class KnownNames(msgspec.Struct, frozen=True, kw_only=True):
 
     services: tuple[ServiceView, ...] = ()
     nodes: Mapping[str, NodeId | None] = {}
+    specs: Mapping[ServiceId, ServiceSpec] = {}
 
 
 class Question(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,6 +56,8 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     span_s: int | None = None
     unknown: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
+    is_topic_implied: bool = False
+    """No keyword gives the topic: the question only names something."""
 
     def span(self, usual_s: int) -> int:
         """Return the question's time range, or the default `usual_s`."""
@@ -71,23 +80,27 @@ class _Names:
                 self.copies[replica.id] = one.id, replica.id
                 if replica.desired.value == "running":
                     self.copies[f"{display_name(one.id)}.{replica.slot + 1}".casefold()] = one.id, replica.id
+        described: dict[str, list[ServiceId]] = {}
+        for spec in known.specs.values():
+            for term in terms_of(spec):
+                described.setdefault(term, []).append(spec.id)
+        # A term that fits many services, such as the name of a shared base image, describes none of them.
+        self.services = {term: found for term, found in described.items() if len(found) <= SUBJECTS_MAX} | self.services
 
     def has(self, word: str) -> bool:
         return word in self.services or word in self.copies or word in self.nodes
 
-    def near(self, word: str) -> list[str]:
+    def near(self, word: str, similarity: float = 0.6) -> list[str]:
         """Return the names similar to `word`."""
-        import difflib
-
         every = [*self.services, *self.nodes]
-        return difflib.get_close_matches(word, every, n=3, cutoff=0.6)
+        return difflib.get_close_matches(word, every, n=3, cutoff=similarity)
 
 
 def parse_question(text: str, known: KnownNames) -> Question:
     """Parse `text`, recognizing only the names in `known`."""
     names = _Names(known)
     words = [_bare(one) for one in _WORD.findall(text[:QUESTION_CHARACTERS_MAX].casefold().replace("’", "'"))]
-    words = [one for one in words if one]
+    words = _corrected([one for one in words if one], names)
     found = [one for one in words if names.has(one)]
     # A service may be called `memory` or `up`: such a word is a name only if nothing else is named.
     telling = [one for one in found if one not in STOP_WORDS and topic_of(one) is None]
@@ -98,8 +111,8 @@ def parse_question(text: str, known: KnownNames) -> Question:
         topic = topic_of(" ".join(words)) if len(words) > len(named) else None
     span_s, rest = _span_of(rest)
     unknown, left_out = _unrecognized_words(rest, names, has_subject=any(one not in names.nodes for one in named))
-    if topic is None and named and not left_out:
-        topic = Topic.HEALTH
+    is_implied = topic is None and bool(named) and not left_out
+    topic = Topic.HEALTH if is_implied else topic
     services, replicas, nodes = _subjects(named, names)
     if topic is Topic.NODES and services and not nodes:
         topic = Topic.WHERE
@@ -110,6 +123,7 @@ def parse_question(text: str, known: KnownNames) -> Question:
         nodes=nodes[:SUBJECTS_MAX],
         span_s=span_s,
         unknown=unknown,
+        is_topic_implied=is_implied,
         left_out=(*left_out, *(display_name(one) for one in services[SUBJECTS_MAX:])),
     )
 
@@ -131,6 +145,24 @@ def not_found(words: Sequence[str], known: KnownNames) -> str:
 def span_text(seconds: int) -> str:
     """Format a time range, as in `in the last 1h`."""
     return f"in the last {format_duration(seconds)}"
+
+
+def _corrected(words: list[str], names: _Names) -> list[str]:
+    """Correct typos that leave no doubt. Names with digits are never guessed: `web2` is not `web1`."""
+    doubtful = [
+        one
+        for one in dict.fromkeys(words)
+        if len(one) >= _TYPO_LETTERS_MIN
+        and one.isalpha()
+        and not (names.has(one) or one in STOP_WORDS or topic_of(one))
+    ]
+    spelled = [*KEYWORDS, *(one for one in names.services if one.isalpha())]
+    right = {
+        one: match
+        for one in doubtful[:COMPARED_MAX]
+        for match in difflib.get_close_matches(one, spelled, n=1, cutoff=_TYPO_SIMILARITY)
+    }
+    return [right.get(one, one) for one in words]
 
 
 def _bare(word: str) -> str:
@@ -181,7 +213,9 @@ def _unrecognized_words(rest: str, names: _Names, *, has_subject: bool) -> tuple
         if not is_read and not (word.isdecimal() and len(word) <= 3):
             is_new = word not in unknown and word not in left
             can_look = is_new and not has_subject and len(unknown) + len(left) < COMPARED_MAX
-            is_name = not has_subject and (before in BEFORE_A_NAME or (can_look and bool(names.near(word))))
+            is_name = not has_subject and (
+                before in BEFORE_A_NAME or (can_look and bool(names.near(word, _NAME_SIMILARITY)))
+            )
             (unknown if is_name or any(one in word for one in "./-") else left)[word] = None
         if word not in {"the", "a", "an", "my", "our", "service", "node"} or before == "":
             before = word

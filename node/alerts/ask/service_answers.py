@@ -18,9 +18,11 @@ from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.question_parser import Question, span_text
 from node.alerts.ask.topics import Topic
 from node.alerts.ask.troubleshooting import describe_state, last_change, limits, readiness
+from node.alerts.diagnosis.evidence import describe_revision
 from node.core.event_identity import has_actor
+from node.core.redaction import quotable
 from orca.model.ask_view import Statement
-from orca.model.core_api_view import ServiceView
+from orca.model.core_api_view import RolloutState, ServiceView
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId, display_name
 from orca.model.units import format_bytes, format_cpu, format_duration
@@ -91,6 +93,21 @@ def changes(facts: Facts, service: ServiceId | None, span_s: int) -> list[Statem
     return found
 
 
+def last_rollout(facts: Facts, service: ServiceView) -> list[Statement]:
+    """Report the outcome of the latest rollout, and what its revision changed."""
+    name, rollout = name_of(service), service.rollout
+    state = {RolloutState.PROGRESSING: "is in progress", RolloutState.AWAITING: "is awaiting promotion"}
+    text = f"The rollout of {name} revision {rollout.revision} {state.get(rollout.state, rollout.state.value)}"
+    text += f": {quotable(rollout.message)}." if rollout.message else "."
+    if rollout.is_way_back:
+        text += " It rolls back a deploy that failed."
+    found = [state_statement(facts, text, f"rollout of {name}", f"orca history {name}")]
+    if (revision := facts.revisions.get(service.id)) is not None and revision.fields:
+        text = f"R{describe_revision(name, revision)[1:]}."
+        found.append(state_statement(facts, text, f"history of {name}", f"orca history {name}"))
+    return found
+
+
 def where(facts: Facts, service: ServiceView) -> list[Statement]:
     """Report the node of each replica."""
     name = name_of(service)
@@ -156,6 +173,10 @@ def addresses(facts: Facts, service: ServiceView) -> list[Statement]:
         else f"{name} has no domain, so the ingress does not expose it."
     )
     found = [state_statement(facts, text, f"routes of {name}", f"orca ps {name}")]
+    spec = facts.specs.get(service.id)
+    if ports := [str(one.port) for one in (() if spec is None else spec.ports)]:
+        text = f"Other services of its project reach it at {service.name}, port {' and '.join(ports)}."
+        found.append(state_statement(facts, text, f"spec of {name}", f"orca export {name}"))
     for replica in service.allocations:
         for one in replica.endpoints if replica.desired.value == "running" else ():
             text = f"{name}.{replica.slot + 1} serves port {one.port} at {one.host}:{one.host_port} on its node."
@@ -171,9 +192,8 @@ def usage(facts: Facts, service: ServiceView, topic: Topic, span_s: int) -> list
     what = "of memory" if is_memory else "cores"
     series = series_of(facts, figure, service=service.id)
     command = f"orca stats {name} --since {format_duration(span_s)}"
-    if not series:
-        return [state_statement(facts, f"No metrics for {name} {span_text(span_s)}.", f"no data for {figure}", command)]
-    found = []
+    text = f"No metrics for {name} {span_text(span_s)}."
+    found = [] if series else [state_statement(facts, text, f"no data for {figure}", command)]
     for one in [one for one in series if is_current(facts, one)][:COPIES_MAX]:
         last, highest = newest(one), worst([one])
         assert highest is not None, "a non-empty series has a maximum"

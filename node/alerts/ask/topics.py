@@ -28,29 +28,60 @@ class Topic(enum.Enum):
     SINCE = "since when"
     NODES = "nodes"
     HEALTH = "health"
+    FIX = "fix"
+    LOGS = "logs"
+    DEPENDENCIES = "dependencies"
+    SETTINGS = "settings"
+    STORAGE = "storage"
+    TOLERANCE = "fault tolerance"
+    TRAFFIC = "traffic"
+    SERVICES = "services"
 
 
-_NOT: Final = r"(?:not|n't|never|won't|cannot)"
-_WELL: Final = r"(?:work|respond|answer|reachable|ready|healthy|up|available|start|run)"
+_NOT: Final = r"(?:not|n't|never|won't|cannot|(?:do|does|is|are|wo|ca|did)nt)"
+_WELL: Final = r"(?:work|respond|answer|reachable|ready|healthy|up|available|start|run|load|connect|com)"
+_NODE: Final = "(?:nodes?|hosts?|servers?|machines?)"
 _ACTIONS: Final = "deploy|chang|restart|stop|scal|remov|delet|roll|updat|promot|releas|start|paus|did|broke"
 _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
     (
         Topic.AUTHOR,
         (rf"(?:who|by whom|whose)\b.*?\b(?:{_ACTIONS})\w*",),
     ),
+    (
+        Topic.TOLERANCE,
+        (
+            rf"(?:lose|losing|reboot|unplug|shut down|take down|turn off|survive|tolerate)(?: \S+){{0,2}} {_NODE}",
+            rf"if(?: \S+){{0,2}} {_NODE} (?:dies|fails|crashes|goes)",
+            *(r"redundan\w+", "fault tolerance", "high(?:ly)? availab\\w+", "single points? of failure"),
+        ),
+    ),
+    (Topic.FIX, (r"fix\w*", r"repair\w*", "mend", "solve", "what (?:should|can|do) (?:i|we) do", "next step", "undo")),
+    (Topic.LOGS, ("logs?", "logged", "logging", "output", "stderr", "stdout", "stack ?traces?", "tracebacks?")),
+    (
+        Topic.DEPENDENCIES,
+        (
+            r"depend\w*",
+            r"rel(?:y|ies) on",
+            "talks? to",
+            "who (?:uses|needs|calls)",
+            "(?:what|which)(?: services?)? uses(?= …)",
+        ),
+    ),
     (Topic.LEADER, ("leader", "quorum", "voters?", "votes?", "elected", "election", "leads", "decides")),
     (Topic.CERTIFICATES, ("certificates?", "certs?", "tls", "ssl", r"expir\w*")),
+    (Topic.STORAGE, ("volumes?", "backups?", "backed up", "mounts?", r"persist\w*")),
     (Topic.SPACE, ("disks?", "space", "inodes?", "storage")),
     (
         Topic.RESTARTS,
         (
             *(r"restart\w*", r"reboot\w*", r"crash\w*", r"loop\w*", r"exit\w*", r"kill\w*", r"oom\w*"),
+            *("flapping", "bouncing"),
             *("out of memory", "dies?", "died", "dying"),
         ),
     ),
     (Topic.GPU, ("gpus?", "cuda", "vram", "nvidia", "graphics cards?")),
     (Topic.MEMORY, ("memory", "ram", "mem")),
-    (Topic.CPU, ("cpus?", "processors?", "cores?", "load")),
+    (Topic.CPU, ("cpus?", "processors?", "cores?", "(?<!t )(?<!to )load")),
     (
         Topic.SLOW,
         (
@@ -58,7 +89,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             *("(?:takes?|taking)(?: so| too)? long", "time ?outs?", "timing out", "hangs?", "hanging"),
         ),
     ),
-    (Topic.ERRORS, ("errors?", "5xx", "50[0-4]", "(?:failed|failing|bad) (?:requests?|answers?|responses?)")),
+    (Topic.ERRORS, ("errors?", "5xx", "50[0-4]s?", "(?:failed|failing|bad) (?:requests?|answers?|responses?)")),
     (
         Topic.PLACEMENT,
         (
@@ -71,7 +102,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (
             *("down", "broken", "unavailable", "un?reachable", "offline", "dead", "unhealthy", r"fail\w*", "wrong"),
             *("problems?", "outages?", "stuck", "trouble", "issues?"),
-            *(r"fix\w*", r"repair\w*", "mend", "solve"),
+            *("broke", "degraded", "affected", "impacted", "incidents?", "root cause", "caus(?:e|ed|ing)"),
             rf"(?:\w+{_NOT}|{_NOT})\b(?: \S+)? {_WELL}\w*",
         ),
     ),
@@ -82,17 +113,20 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             *("rollouts?", "release[ds]?", "rolled back", "events?", "history"),
         ),
     ),
+    (Topic.TRAFFIC, ("traffic", "requests?", "rps", "qps", "throughput")),
+    (Topic.SETTINGS, ("env", "environment", "variables?", r"config\w*", "settings?", "limits?", "command")),
     (Topic.VERSION, ("versions?", "images?", "revisions?", "tags?")),
-    (Topic.ADDRESS, ("urls?", "ports?", "domains?", "address(?:es)?", "hostnames?", "routes?", "reach")),
+    (Topic.ADDRESS, ("urls?", "ports?", "domains?", "address(?:es)?", "hostnames?", "routes?", "reach", "listen\\w*")),
     (Topic.COPIES, ("copies", "copy", "replicas?", "instances?", "how many services", "scaled?", "scaling")),
     (Topic.WHERE, ("where", "(?:which|what) (?:nodes?|computers?|hosts?|machines?|servers?)(?=.*\\brun)")),
     (Topic.SINCE, ("since when", "how long", "uptime", "when", "how old")),
+    (Topic.SERVICES, ("list", "(?:what|which) (?:services|apps)", "what(?:'?s| is) (?:running|deployed)(?! on)")),
     (Topic.NODES, ("nodes?", "members?", "computers?", "machines?", "hosts?", "servers?", "in (?:the|this) cluster")),
     (
         Topic.HEALTH,
         (
             *("how (?:is|are)", "ok", "okay", "healthy", "fine", "status", "health", "state", "doing", "up", "running"),
-            *("alive", "alerts?", "well", "alright", "good", "working", "ready", "about"),
+            *("alive", "alerts?", "well", "alright", "good", "working", "ready", "about", "why"),
         ),
     ),
 )
@@ -113,16 +147,22 @@ _PLAIN_TEXT: Final = """
     that's the their them then there there's these they they're thing things this those to today's together too
     totally under until up us use used uses using very want wants was wasn't way we website well were weren't what
     what's whats when where where's which while who who's whose why why's whys will with without won't work works
-    would wouldn't yes yet you your
+    would wouldn't yes yet you your dont doesnt isnt cant wont didnt hows wheres idea pls u moment
 """
 STOP_WORDS: Final = frozenset(_PLAIN_TEXT.split())
 """Stop words, which say nothing about the topic."""
 _BEFORE_TEXT: Final = """
-    is are was were does do did has have had can could will of for about service node copy replica project computer
-    machine server called named restart restarted deployed deploy changed change to with happened
+    is was does did has of for about service node replica project computer machine server called named restart restarted
+    deployed changed with
 """
 BEFORE_A_NAME: Final = frozenset(_BEFORE_TEXT.split())
 """A word that follows one of these is a name, unless it is a stop word."""
+
+
+KEYWORDS: Final = tuple(
+    dict.fromkeys(re.findall(r"(?<!\\)[a-z]{5,}", " ".join(one for _, words in _WORDS for one in words)))
+)
+"""The longer keywords, for correcting typos."""
 
 
 def topic_of(text: str) -> Topic | None:

@@ -59,11 +59,10 @@ def diagnose_service(question: Question, facts: Facts, service: ServiceView) -> 
         found += errors(facts, service.id, span_s)
     elif topic is Topic.RESTARTS:
         found += restarts(facts, service, question.span(CHANGED_S))
-    found += readiness(facts, service)
     first = _FIRST.get(topic, ())
     alerts = sorted(facts.alerts_of(service.id), key=lambda one: one.rule not in first)
-    for alert in alerts[:ALERTS_MAX]:
-        found += alert_statements(alert)
+    found = [*(one for alert in alerts[:ALERTS_MAX] for one in alert_statements(alert)), *found]
+    found += readiness(facts, service)
     found += [resolved_statement(facts, one) for one in facts.resolved_since(question.span_s, service.id)[:ALERTS_MAX]]
     if topic is Topic.SLOW:
         found += limits(facts, service.id) + busy_nodes(facts, service)
@@ -108,6 +107,26 @@ def errors(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
     return [metric_statement(text, one, point, command if not point.peak else f"orca logs {name} --tail 50")]
 
 
+def traffic(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
+    """Report the current and peak request rate."""
+    name = name_of(service)
+    command = f"orca stats {name} --since {format_duration(span_s)} --traffic"
+    found = worst(series_of(facts, "answers_per_s", service=service))
+    if found is None:
+        text = f"No request for {name} passed through the proxy {span_text(span_s)}."
+        return [state_statement(facts, text, "no data for answers_per_s", command)]
+    one, point = found
+    text = f"{name} serves {newest(one).mean:.1f} requests/s, with a peak of {point.peak:.1f} {span_text(span_s)}."
+    return [metric_statement(text, one, point, command)]
+
+
+def logs(facts: Facts, service: ServiceId) -> list[Statement]:
+    """Quote the log lines that were gathered for a service."""
+    name = name_of(service)
+    texts = [f"{name} logged “{line}”." for line in facts.logs.get(service, ())] or [f"{name} has logged nothing."]
+    return [state_statement(facts, text, f"logs of {name}", f"orca logs {name} --tail 50") for text in texts]
+
+
 def restarts(facts: Facts, service: ServiceView, span_s: int) -> list[Statement]:
     """Report how often replicas exited, and the last exit."""
     name = name_of(service)
@@ -131,7 +150,9 @@ def readiness(facts: Facts, service: ServiceView) -> list[Statement]:
         return [state_statement(facts, f"{name} is stopped.", f"status of {name}", f"orca start {name}")]
     if service.is_job:
         return [state_statement(facts, f"{name} is a job.", f"status of {name}", f"orca ps {name} --all")]
-    if service.replicas == 1:
+    if service.ready >= service.replicas and facts.alerts_of(service.id):
+        text = f"{name} has a firing alert, although {service.ready} of {service.replicas} replicas are ready."
+    elif service.replicas == 1:
         text = f"The only replica of {name} is {'ready' if service.ready else 'not ready'}."
     else:
         text = f"{name} has {service.ready} of {service.replicas} replicas ready."
@@ -224,7 +245,7 @@ def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
         text = f"{len(alerts) - ALERTS_MAX} more alerts are firing."
         found.append(state_statement(facts, text, "firing alerts", "orca alerts"))
     found += [resolved_statement(facts, one) for one in facts.resolved_since(question.span_s)[:ALERTS_MAX]]
-    told = {one.service for one in alerts}
+    told = {service for one in alerts for service in (one.service, *one.affected)}
     unwell = [one for one in facts.services if is_degraded(one)]
     for service in [one for one in unwell if one.id not in told][:ALERTS_MAX]:
         found += readiness(facts, service)

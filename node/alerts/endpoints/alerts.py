@@ -97,9 +97,9 @@ class AlertEndpoints:
         errors=(InvalidRequestError, *CHANGE_ERRORS),
     )
     async def acknowledge(self, call: Call[NoQuery, AcknowledgeRequest]) -> AlertsReply:
-        await self._check_named(call, call.body.alerts)
-        await self.alerts.acknowledge(call.body, by=call.author)
-        return await self._named(call, call.body.alerts)
+        named = tuple(one.id for one in await self._find(call, call.body.alerts))
+        await self.alerts.acknowledge(msgspec.structs.replace(call.body, alerts=named), by=call.author)
+        return await self._named(call, named)
 
     @route(
         "POST",
@@ -113,9 +113,11 @@ class AlertEndpoints:
         errors=(InvalidRequestError, *CHANGE_ERRORS),
     )
     async def resolve(self, call: Call[NoQuery, ResolveRequest]) -> AlertsReply:
-        await self._check_named(call, call.body.alerts)
-        await self.alerts.resolve(call.body, by=call.author)
-        return await self._named(call, call.body.alerts)
+        found = await self._find(call, call.body.alerts)
+        # The other alerts of a service's incident would reappear. Those behind a failed node are meant to.
+        named = tuple(name for one in found for name in (one.id, *(one.stands_for if one.service else ())))
+        await self.alerts.resolve(msgspec.structs.replace(call.body, alerts=named), by=call.author)
+        return await self._named(call, tuple(one.id for one in found))
 
     @route(
         "GET",
@@ -164,8 +166,8 @@ class AlertEndpoints:
             raise missing_silence(silence_id)
         return await self.alerts.end_silence(silence_id, call.query.request_id, by=call.author)
 
-    async def _check_named(self, call: Call[Any, Any], alerts: tuple[str, ...]) -> None:
-        """Raise NotFoundError for an unknown alert, and ForbiddenError for one of another project."""
+    async def _find(self, call: Call[Any, Any], alerts: tuple[str, ...]) -> list[AlertView]:
+        """Return the alerts, or those that they were merged into. Raises NotFoundError and ForbiddenError."""
         if not alerts:
             raise InvalidRequestError("no alerts in the request: `alerts` must contain at least one ID")
         for one in alerts if call.caller.projects else ():
@@ -174,10 +176,13 @@ class AlertEndpoints:
                 raise ForbiddenError(f"{call.caller.actor} is limited to projects, and {one[:80]!r} belongs to none")
             call.caller.check_project(split_service_id(service)[0])
         known = {one.id: one for one in (await self.queries.alerts(call.caller)).alerts}
-        missing = [one for one in alerts if one not in known]
+        merged = {name: one for one in known.values() if one.service is not None for name in one.stands_for}
+        missing = [one for one in alerts if one not in known and one not in merged]
         if missing:
             present = ", ".join(list(known)[:_NAMED_MAX]) or "none"
             raise NotFoundError(f"alert {missing[0][:80]!r} not found; available: {present}")
+        found = [known.get(name) or merged[name] for name in alerts]
+        return list({one.id: one for one in found}.values())
 
     async def _named(self, call: Call[Any, Any], alerts: tuple[str, ...]) -> AlertsReply:
         found = await self.queries.alerts(call.caller)

@@ -1,23 +1,24 @@
-"""`GET /v1/alerts/causes`: one alert with log evidence and ranked causes."""
+"""The diagnosis of one alert or one service."""
 
 from dataclasses import dataclass
 
-from node.alerts.diagnosis import Diagnosis
+from node.alerts.alert_details import AlertDetails
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import AlertCausesQuery
-from node.api.routing import Call, NoBody, route
+from node.api.routing import Call, NoBody, NoQuery, route
 from orca.errors import (
     ForbiddenError,
     NotFoundError,
 )
-from orca.model.alert import AlertCausesReply
+from orca.model.alert import AlertCausesReply, DiagnosisReply
+from orca.model.ids import ProjectName, ServiceName, service_id
 
 
 @dataclass(frozen=True)
 class CauseEndpoints:
-    """The route that diagnoses one alert."""
+    """Routes that diagnose one alert or service."""
 
-    diagnosis: Diagnosis
+    details: AlertDetails
 
     @route(
         "GET",
@@ -30,4 +31,18 @@ class CauseEndpoints:
         errors=(NotFoundError, ForbiddenError),
     )
     async def show_causes(self, call: Call[AlertCausesQuery, NoBody]) -> AlertCausesReply:
-        return await self.diagnosis.causes(call.caller, call.query)
+        return await self.details.causes(call.caller, call.query)
+
+    @route(
+        "GET",
+        "/v1/services/{project}/{name}/diagnosis",
+        Permission(VIEWER, Scope.PATH),
+        summary="Diagnose a failing service, even before an alert fires",
+        tag="alerts",
+        reply=DiagnosisReply,
+        errors=(NotFoundError,),
+        variables={"project": "Project name", "name": "Service name"},
+    )
+    async def diagnose_service(self, call: Call[NoQuery, NoBody]) -> DiagnosisReply:
+        service = service_id(ProjectName(call.path["project"]), ServiceName(call.path["name"]))
+        return await self.details.of_service(call.caller, service)

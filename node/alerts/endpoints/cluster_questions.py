@@ -1,5 +1,6 @@
 """`GET /v1/ask`: answer a question from the data that the caller may read."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -8,31 +9,44 @@ import trio
 
 from node.alerts.ask.answer_builder import answer, unanswered
 from node.alerts.ask.fact_types import NEEDS, Facts, SeriesNeed
-from node.alerts.ask.question_parser import KnownNames, Question, parse_question
+from node.alerts.ask.follow_up import parse_conversation
+from node.alerts.ask.model_topic import chosen_topic, needs_model, topic_request, with_topic
+from node.alerts.ask.question_parser import KnownNames, Question
 from node.alerts.ask.service_answers import USED_S
+from node.alerts.ask.topics import Topic
+from node.alerts.diagnosis.collector import READ_S
+from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, LINES_MAX, informative_lines
+from node.alerts.local_model.background import Model
 from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.service_interfaces import ServiceReads
+from node.api.caller import Caller
 from node.api.permissions import VIEWER, Permission, Scope
-from node.api.query_param_types import AskQuery, SeriesOf, SeriesQuery
+from node.api.query_param_types import AskQuery, LogsQuery, SeriesOf, SeriesQuery
 from node.api.routing import Call, NoBody, route
 from node.cluster.membership import Membership
 from node.cluster.node_admin_and_placement import NodeAdmin
 from node.cluster.replication.quorum_api_operations import Quorum
+from node.core.redaction import READ_CHARACTERS_MAX, quotable
 from node.monitoring.timeseries.queries import SeriesQueries
+from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.stale_status import seen_by
 from orca.errors import (
+    NotAvailableError,
     NotFoundError,
+    OrcaError,
 )
 from orca.model.ask_view import AnswerReply
-from orca.model.core_api_view import NodeSilence
+from orca.model.core_api_view import NodeSilence, RevisionView
 from orca.model.ids import ServiceId
 from orca.model.placement_and_drain_view import WhyReply
-from orca.model.spec import ServiceSpec
 from orca.model.timeseries import SeriesView
 
 POINTS: Final = 60
+MODEL_TIMEOUT_S: Final = 20.0
+LOG_TAIL: Final = 100
+LOG_LINES_SHOWN: Final = 4
 _OF: Final = {
-    SeriesNeed.TRAFFIC: (SeriesOf.SERVICES, ("latency_p95_s", "error_share")),
+    SeriesNeed.TRAFFIC: (SeriesOf.SERVICES, ("latency_p95_s", "error_share", "answers_per_s")),
     SeriesNeed.USE: (SeriesOf.COPIES, ("memory_bytes", "cpu_milli")),
     SeriesNeed.COMPUTERS: (
         SeriesOf.NODES,
@@ -51,6 +65,8 @@ class AskEndpoints:
     admin: NodeAdmin
     quorum: Quorum
     membership: Membership
+    replicas: ClusterReplicas
+    model: Model
 
     @route(
         "GET",
@@ -64,21 +80,20 @@ class AskEndpoints:
     async def answer_question(self, call: Call[AskQuery, NoBody]) -> AnswerReply:
         text, members = call.query.question, self.membership.members()
         status = seen_by(call.caller, members, await self.services.status())
-        known = KnownNames(services=status.services, nodes={one.name: one.id for one in members})
+        specs = {one.id: spec for one in status.services if (spec := self.services.spec_at(one.id, one.revision))}
+        known = KnownNames(services=status.services, nodes={one.name: one.id for one in members}, specs=specs)
         observation = status.observation
-
-        def read() -> tuple[Question, AnswerReply | None]:
-            question = parse_question(text, known)
-            return question, unanswered(text, question, known, observation)
-
         # In a thread: suggestions compare a word with the names of thousands of services.
-        question, without = await trio.to_thread.run_sync(read)
+        parsed = await trio.to_thread.run_sync(parse_conversation, call.query.earlier, text, known)
+        topic = await self._topic_by_model(text) if needs_model(text, parsed) else None
+        question = with_topic(parsed, topic)
+        without = await trio.to_thread.run_sync(unanswered, text, question, known, observation)
         if without is not None:
             return without
         page = await self.queries.history(call.caller)
         alerts = await self.queries.evaluate(call.caller, page)
         series, silent = await self._series(call, question)
-        whys, specs = self._service_details(question)
+        whys, revisions = self._service_details(question)
         facts = Facts(
             now_ms=observation.at_ms,
             services=status.services,
@@ -89,11 +104,30 @@ class AskEndpoints:
             series=series,
             whys=whys,
             specs=specs,
+            revisions=revisions,
+            logs={one: await self._logs(call.caller, one) for one in question.services if question.topic is Topic.LOGS},
             quorum=self.quorum.describe(observation),
         )
         missing = {one.node: one for one in (*page.silent, *silent)}
         found = await trio.to_thread.run_sync(answer, text, question, facts, observation)
-        return msgspec.structs.replace(found, silent=tuple(missing.values()))
+        return msgspec.structs.replace(found, silent=tuple(missing.values()), model=self.model.name if topic else "")
+
+    async def _topic_by_model(self, text: str) -> Topic | None:
+        try:
+            return chosen_topic((await self.model.complete(topic_request(text), MODEL_TIMEOUT_S)).text)
+        except NotAvailableError:
+            return None
+
+    async def _logs(self, caller: Caller, service: ServiceId) -> tuple[str, ...]:
+        """Return the lines that report errors or, if there are none, the last ones."""
+        texts: list[str] = []
+        with trio.move_on_after(READ_S), suppress(OrcaError):
+            async with self.replicas.logs(caller, LogsQuery(service=service, tail=LOG_TAIL, redacted=True)) as records:
+                async for one in records:
+                    texts = [*texts[1 - LINES_MAX :], one.text[:READ_CHARACTERS_MAX]]
+        lines = await trio.to_thread.run_sync(informative_lines, texts)
+        errors = [one.text for one in lines if one.weight >= ERROR_WEIGHT][:LOG_LINES_SHOWN]
+        return tuple(errors or map(quotable, texts[-LOG_LINES_SHOWN:]))
 
     async def _series(
         self, call: Call[Any, Any], question: Question
@@ -118,13 +152,13 @@ class AskEndpoints:
             silent = reply.silent
         return tuple(found), silent
 
-    def _service_details(self, question: Question) -> tuple[dict[ServiceId, WhyReply], dict[ServiceId, ServiceSpec]]:
-        """Return the placement explanations and specs of the named services."""
-        whys, specs = {}, {}
+    def _service_details(self, question: Question) -> tuple[dict[ServiceId, WhyReply], dict[ServiceId, RevisionView]]:
+        """Return the placement explanations and current revisions of the named services."""
+        whys, revisions = {}, {}
         for service in question.services:
             try:
                 whys[service] = self.admin.explain_placement(service)
-                specs[service] = self.services.service(service).spec
+                revisions[service] = self.services.history(service).revisions[0]
             except NotFoundError:
                 continue  # removed since it was looked up
-        return whys, specs
+        return whys, revisions

@@ -1,19 +1,21 @@
-"""A small local language model that scores alternatives and never generates text.
+"""The node's language model: llama.cpp completes a prompt within a grammar.
 
-Small models choose well among fixed alternatives, but the text they write is fluent and false. The only operation is
-therefore to score given continuations of given contexts (`messages.py`). Untrusted input can change a score, and a
-score can only change an order. All displayed text comes from templates in `node.alerts`.
+Small models write fluent text that is often false, so every request carries a grammar (`grammar.py`) that lists what
+the response may contain. Decoding is greedy, so the same request gives the same response. Prompts are plain text with
+examples, which works with any model and leaves no chat markup for a log line to imitate.
 
 **Process.** llama.cpp runs in a child process (`worker_process.py`, `llama_cpp_engine.py`), because a corrupt file, an
 unsupported CPU instruction or a lack of memory kills the process. The first request starts it, and it stops after
-`idle_s` without one. It has the lowest priority and a memory limit, is the OOM killer's first choice, and exits with
-the node. The node itself never imports llama.cpp.
+`idle_s` without one. It has a low priority and a memory limit, is the OOM killer's first choice, and exits with the
+node. The node itself never imports llama.cpp.
+
+**Prefix cache.** Most of a prompt is instructions and examples that never change. Their evaluated state is stored on
+disk (`prefix_cache.py`), so a request costs only its own tokens, even after the process has stopped.
 
 **Requests** (`driver.py`) run one at a time, each with a deadline. A few may queue; more are rejected immediately.
 After a crash or timeout a later request restarts the process, with a backoff from 1 s to 5 minutes
 (`restart_backoff.py`). Every failure is a `NotAvailableError` with the reason, so callers can fall back: nothing
 depends on the model to make progress.
 
-**The model** is the file in `[ai] model`, or the one that `orca model get` downloaded (`orca.weights`), by default
-SmolLM2 with 135 million 8-bit parameters (138 MB). Without a model, alerts explain how to get one.
+**The model** is the file in `[ai] model`, or the one that `orca model get` downloaded (`orca.weights`).
 """

@@ -2,6 +2,7 @@
 
 import importlib.util
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -15,16 +16,16 @@ import msgspec
 import structlog
 import trio
 
-from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, Choice, LoadRequest, Question
+from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, Completion, LoadRequest
 from node.alerts.local_model.restart_backoff import RestartBackoff
 from orca.clock_rng_ids import Clock, Rng
 from orca.config import AiSection
 from orca.errors import NotAvailableError
-from orca.model.units import Instant
+from orca.weights.memory import allowed_bytes, host_memory_bytes
 from orca.weights.model_paths import find_model
 
-RESPONSE_TIMEOUT_S: Final = 20.0
-"""Timeout of a request, including queueing and starting the process."""
+HUNG_AFTER_S: Final = 240.0
+"""The process is killed after this long on one request. It outlasts an impatient caller, to keep its work."""
 WAITING_MAX: Final = 8
 THREADS_MAX: Final = 4
 COMMAND: Final = (sys.executable, "-m", "node.alerts.local_model.worker_process")
@@ -35,9 +36,8 @@ _log = structlog.get_logger("orca.llama")
 class _PendingRequest:
     """A request waiting for its response."""
 
-    def __init__(self, question: Question, until: Instant) -> None:
-        self.question = question
-        self.until = until
+    def __init__(self, request: Completion) -> None:
+        self.request = request
         self.answer: Answer | None = None
         self.is_wanted = True
         self._done = trio.Event()
@@ -64,18 +64,26 @@ class LocalModel:
         rng: Rng,
         *,
         command: Sequence[str] = COMMAND,
-        answer_s: float = RESPONSE_TIMEOUT_S,
+        cache_dir: Path | None = None,
+        hung_after_s: float = HUNG_AFTER_S,
     ) -> None:
         self._config = config
         self._clock = clock
         self._command = command
-        self._answer_s = answer_s
+        self._cache_dir = cache_dir
+        self._hung_after_s = hung_after_s
         self._backoff = RestartBackoff(rng)
         self._send, self._receive = trio.open_memory_channel[_PendingRequest](WAITING_MAX)
         self.process_id: int | None = None
         """The PID of the worker process, while it runs."""
         self.counts = Counter[tuple[str, ...]]()
         """Requests by outcome."""
+
+    @property
+    def name(self) -> str:
+        """The name of the model's file, without its revision."""
+        path = self.model()
+        return "" if path is None else re.sub(r"-[0-9a-f]{8}$", "", path.stem)
 
     def unavailable_reason(self) -> str:
         """Return the reason why the model is unavailable, or an empty string."""
@@ -91,32 +99,32 @@ class LocalModel:
         wait_s = self._backoff.wait_s(self._clock.now())
         return f"{self._backoff.reason}; retrying in {wait_s:.0f}s" if wait_s > 0 else ""
 
-    async def ask(self, choices: Sequence[Choice]) -> Answer:
-        """Score each ending of each choice. Raises NotAvailableError promptly if the model is unavailable."""
+    async def complete(self, request: Completion, timeout_s: float) -> Answer:
+        """Return the response within `timeout_s`. Raises NotAvailableError, promptly if the model is unavailable."""
         try:
-            answer = await self._ask(choices)
+            answer = await self._ask(request, timeout_s)
         except NotAvailableError:
             self.counts["unanswered",] += 1
             raise
         self.counts["answered",] += 1
         return answer
 
-    async def _ask(self, choices: Sequence[Choice]) -> Answer:
+    async def _ask(self, request: Completion, timeout_s: float) -> Answer:
         if refusal := self.unavailable_reason():
             raise NotAvailableError(refusal)
-        asked = _PendingRequest(Question(choices=tuple(choices)), Instant(self._clock.now() + self._answer_s))
+        asked = _PendingRequest(request)
         try:
             self._send.send_nowait(asked)
         except trio.WouldBlock:
             raise NotAvailableError(f"the model is busy: {WAITING_MAX} requests are queued") from None
         answer = None
         try:
-            with trio.move_on_after(self._answer_s):
+            with trio.move_on_after(timeout_s):
                 answer = await asked.wait()
         finally:
             asked.is_wanted = False
         if answer is None:
-            raise NotAvailableError(f"the model did not respond within {self._answer_s:g}s")
+            raise NotAvailableError(f"the model did not respond within {timeout_s:g}s")
         if answer.problem:
             raise NotAvailableError(answer.problem)
         return answer
@@ -152,21 +160,28 @@ class LocalModel:
     async def _answer(self, talk: "_WorkerConnection", asked: _PendingRequest) -> None:
         if not asked.is_wanted:
             return
-        answer = await talk.ask(msgspec.json.encode(asked.question), asked.until - self._clock.now())
+        answer = await talk.ask(msgspec.json.encode(asked.request), self._hung_after_s)
         self._backoff.record_success()
         asked.complete(answer)
 
     def model(self) -> Path | None:
-        """Return the weights file: the configured one, or the last that `orca model get` downloaded."""
-        return Path(self._config.model) if self._config.model else find_model(os.environ)
+        """Return the weights file: the configured one, or the last that `orca model get` downloaded and that fits."""
+        if self._config.model:
+            return Path(self._config.model)
+        return find_model(os.environ, self._memory_bytes_max) or find_model(os.environ)
+
+    @property
+    def _memory_bytes_max(self) -> int:
+        return allowed_bytes(self._config.memory_bytes_max, host_memory_bytes())
 
     @asynccontextmanager
     async def _process(self) -> AsyncGenerator["_WorkerConnection", None]:
         """Start a worker process and load the model; kill it on exit."""
         opening = LoadRequest(
             model=str(self.model()),
-            threads=max(1, min(THREADS_MAX, (os.cpu_count() or 1) - 1)),
-            memory_bytes_max=self._config.memory_bytes_max,
+            threads=min(THREADS_MAX, len(os.sched_getaffinity(0))),
+            memory_bytes_max=self._memory_bytes_max,
+            cache_dir=str(self._cache_dir or ""),
         )
         try:
             process = await trio.lowlevel.open_process(
@@ -177,7 +192,7 @@ class LocalModel:
         self.process_id = process.pid
         try:
             talk = _WorkerConnection(process)
-            answer = await talk.ask(msgspec.json.encode(opening), self._answer_s)
+            answer = await talk.ask(msgspec.json.encode(opening), self._hung_after_s)
             if answer.problem:
                 raise NotAvailableError(answer.problem)
             yield talk

@@ -7,30 +7,33 @@ LINE_BYTES_MAX = 1 << 20
 
 
 class LoadRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The first message: the model to load and its resource limits. The response is an `Answer`."""
+    """The first message: the model to load and its resource limits. The response is an `Answer`.
+
+    Evaluated prompt prefixes are stored in `cache_dir`, if it is set.
+    """
 
     model: str
     threads: int
     memory_bytes_max: int
+    cache_dir: str = ""
 
 
-class Choice(msgspec.Struct, frozen=True, kw_only=True):
-    """Alternative `endings` to score as continuations of `context`."""
+class Completion(msgspec.Struct, frozen=True, kw_only=True):
+    """A request to continue `prefix + prompt` with text that matches the GBNF `grammar`.
 
-    context: str
-    endings: tuple[str, ...]
+    `prefix` is the part that many requests share.
+    """
 
-
-class Question(msgspec.Struct, frozen=True, kw_only=True):
-    """A batch of choices. A prefix that consecutive contexts share is evaluated once."""
-
-    choices: tuple[Choice, ...]
+    prefix: str
+    prompt: str
+    grammar: str
+    tokens_max: int
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The log-probability (nats) of each ending of each choice, or the error in `problem`."""
+    """The generated text, or the error in `problem`. `text` is empty if it was not complete after `tokens_max`."""
 
-    scores: tuple[tuple[float, ...], ...] = ()
+    text: str = ""
     problem: str = ""
     tokens: int = 0
-    """The number of tokens evaluated."""
+    """The number of tokens evaluated, without those that were cached."""

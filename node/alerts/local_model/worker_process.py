@@ -15,16 +15,17 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 import psutil
 
-from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, LoadRequest, Question
+from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, Completion, LoadRequest
 from orca.errors import NotAvailableError
 from orca.model.units import format_bytes
+from orca.weights.memory import needed_bytes
 
 if TYPE_CHECKING:
     from node.alerts.local_model.llama_cpp_engine import Engine
 
-LOWEST_PRIORITY: Final = 19
-WORKING_BYTES: Final = 256 << 20
-"""The memory that llama.cpp and Python need in addition to the weights."""
+NICENESS: Final = 10
+"""On a saturated host the model gets a tenth of a core. At 19, a summary would take longer than most incidents."""
+_LOAD_SAMPLE_S: Final = 0.1
 
 
 def main() -> None:
@@ -40,12 +41,19 @@ def main() -> None:
         return
     _respond(Answer())
     while True:
-        question = msgspec.json.decode(lines.get(), type=Question)
+        request = msgspec.json.decode(lines.get(), type=Completion)
         try:
-            answer = engine.answer(question)
+            engine.use_threads(_idle_cores(opening.threads))
+            answer = engine.complete(request)
         except (NotAvailableError, MemoryError) as error:
             answer = Answer(problem=_describe_error(error))
         _respond(answer)
+
+
+def _idle_cores(most: int) -> int:
+    """Return how many threads to use. They spin while they wait for each other, so each needs an idle core."""
+    idle = sum(1 - busy / 100 for busy in psutil.cpu_percent(_LOAD_SAMPLE_S, percpu=True))
+    return max(1, min(most, int(idle + 0.25)))
 
 
 def _read(lines: "queue.Queue[bytes]") -> None:
@@ -60,7 +68,7 @@ def _respond(answer: Answer) -> None:
 
 
 def _limit_resources(memory_bytes_max: int) -> None:
-    os.nice(LOWEST_PRIORITY)
+    os.nice(NICENESS)
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")  # be killed before any user workload
     for kind, most in ((resource.RLIMIT_DATA, memory_bytes_max), (resource.RLIMIT_CORE, 0)):
@@ -68,11 +76,10 @@ def _limit_resources(memory_bytes_max: int) -> None:
 
 
 def _open(opening: LoadRequest) -> "Engine":
-    size = Path(opening.model).stat().st_size
-    needed = size + WORKING_BYTES
+    needed = needed_bytes(Path(opening.model).stat().st_size)
     if needed > opening.memory_bytes_max:
         raise NotAvailableError(
-            f"the model is too large: it needs {format_bytes(needed)}, but [ai] memory_bytes_max is "
+            f"the model is too large: it needs {format_bytes(needed)}, but the limit ([ai] memory_bytes_max) is "
             f"{format_bytes(opening.memory_bytes_max)}"
         )
     free = psutil.virtual_memory().available
@@ -83,7 +90,7 @@ def _open(opening: LoadRequest) -> "Engine":
         )
     from node.alerts.local_model.llama_cpp_engine import Engine
 
-    return Engine(opening.model, opening.threads)
+    return Engine(opening.model, opening.threads, opening.cache_dir)
 
 
 def _describe_error(error: BaseException) -> str:

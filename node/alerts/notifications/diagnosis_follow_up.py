@@ -1,8 +1,8 @@
-"""Follow-up notifications with the results of diagnosing an alert.
+"""Follow-up notifications with the summaries that models write.
 
-The first notification is sent immediately, from templates. Log analysis, the local model and the summary model run
-afterwards. If they change the most likely cause or produce a summary, it is added once to the channel's next message,
-about ten seconds later. Follow-ups are not replicated and are lost if the leader dies.
+The first notification carries the diagnosis and the template summary. If a model then writes a summary or changes the
+most likely cause, that is added once to the channel's next message, about ten seconds later. Follow-ups are not
+replicated and are lost if the leader dies.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -12,7 +12,7 @@ import structlog
 
 from node.alerts.notifications.delivery_policy import Notification
 from orca.errors import OrcaError
-from orca.model.alert import AlertState, AlertView
+from orca.model.alert import AlertState, AlertView, SummaryAuthor
 from orca.model.ids import ChannelName
 
 READ_MAX: Final = 3
@@ -34,7 +34,7 @@ class FollowUps:
 
     async def diagnose(self, channel: ChannelName, told: Sequence[Notification]) -> bool:
         """Diagnose the alerts just sent to `channel`; return whether it has a follow-up."""
-        firing = [one.view for one in told if one.view is not None and one.state.is_firing and one.view.service]
+        firing = [one.view for one in told if one.view is not None and one.state.is_firing]
         for view in firing if len(firing) <= READ_MAX else ():
             try:
                 found = await self._examine(view.id)
@@ -57,4 +57,5 @@ class FollowUps:
 
 def _is_news(told: AlertView, found: AlertView) -> bool:
     has_text = found.prose is not None and bool(found.prose.text)
-    return has_text or [one.cause for one in found.causes[:1]] != [one.cause for one in told.causes[:1]]
+    is_written = found.summary is not None and found.summary.by is SummaryAuthor.MODEL and found.summary != told.summary
+    return has_text or is_written or [one.cause for one in found.causes[:1]] != [one.cause for one in told.causes[:1]]

@@ -1,6 +1,7 @@
 """Evaluate alerts and notify channels while this node is the leader or survives a loss of quorum."""
 
 import math
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 import msgspec
@@ -27,6 +28,7 @@ from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, SecretId
 from orca.model.member_view import MemberView
 from orca.model.quorum_view import QuorumReply
+from orca.model.units import Instant
 
 PAUSE_S: Final = 0.25
 """The minimum pause between evaluations. It is also `PAUSE_TIMES` the last one's duration, to bound CPU use."""
@@ -107,8 +109,12 @@ class NotifierHost(Protocol):
         """Deliver a notification. Raises NotDeliveredError."""
         ...
 
+    async def diagnose(self, alerts: Sequence[AlertView], events: Sequence[NodeEvent]) -> tuple[AlertView, ...]:
+        """Return one diagnosed alert per incident, safe to send outside the cluster. Does not wait for a model."""
+        ...
+
     async def examine(self, alert: str) -> AlertView:
-        """Return the diagnosed alert, safe to send outside the cluster. Takes seconds."""
+        """Return the alert with the models' summaries, safe to send outside the cluster. Takes seconds."""
         ...
 
     def record(self, kind: EventKind, message: str, severity: Severity) -> None:
@@ -223,6 +229,9 @@ class Notifier:
             wait_s = IDLE_S
             if feed.is_ready:
                 alerts, wait_s = await self._evaluate(feed)
+                evaluated_at = self._clock.now()
+                alerts = await self._host.diagnose(alerts, feed.events)
+                began = Instant(began + self._clock.now() - evaluated_at)  # waiting for other nodes costs no CPU
                 told = notified_alerts(self._replica.state.notices)
                 gone = vanishing.update(told, alerts, self._clock.now(), is_blind=feed.is_blind)
                 is_waiting = handover.is_waiting(alerts, self._clock.now())

@@ -73,16 +73,21 @@ def _kind(notices: Sequence[Notification]) -> str:
 def _headline(notice: Notification) -> str:
     if notice.view is None:
         return "The alert no longer appears in any node's events."
-    return notice.view.facts[0]
+    return notice.view.headline
+
+
+def _evidence(view: AlertView) -> list[str]:
+    quotes = [one.text for one in view.evidence] or view.quotes
+    return [f"> {quote}" for quote in quotes[:QUOTES_MAX]]
 
 
 def _details(notice: Notification) -> str:
     lines = [_headline(notice)]
     view = notice.view
     if view is not None:
-        lines += view.facts[1:]
+        lines += [one for one in view.facts if one not in lines]
         if notice.state.is_firing:
-            lines += [f"> {quote}" for quote in view.quotes[:QUOTES_MAX]]
+            lines += _evidence(view)
             lines += _causes(view)
             lines += [describe_occurrence(one, view) for one in view.earlier[:1]]
         elif view.resolved_by is not None:
@@ -90,15 +95,15 @@ def _details(notice: Notification) -> str:
         elif view.change:
             lines.append(f"Last change before it resolved: {view.change}")
         if view.stands_for:
-            lines.append(f"Inhibited alerts ({len(view.stands_for)}): {', '.join(view.stands_for[:5])}.")
+            lines.append(f"Included alerts ({len(view.stands_for)}): {', '.join(view.stands_for[:5])}.")
     if notice.state.is_firing:
         lines.append(f"orca alerts show {notice.alert}")
     return "\n".join(lines)
 
 
 def _follow_up(view: AlertView) -> str:
-    """Format a follow-up: the replicas' output and the causes that it suggests."""
-    lines = [f"Update on {view.id}:", *(f"> {quote}" for quote in view.output[:QUOTES_MAX]), *_causes(view)]
+    """Format a follow-up: what the models added."""
+    lines = [f"Update on {view.id}:", view.headline, *_evidence(view), *_causes(view)]
     if view.prose is not None and view.prose.text:
         lines.append(f"Summary by model {view.prose.model}, from the same evidence: {view.prose.text}")
     return "\n".join(lines)

@@ -1,20 +1,18 @@
-"""Optional alert summaries from an external language model, checked so that they state nothing false.
+"""Two-sentence alert summaries: what broke and its likely cause, then the next step.
 
-The operator configures an OpenAI-compatible endpoint in `[ai.summary]`; without it nothing here runs and no data leaves
-the node. The templated alert is always available immediately. The summary is added when it arrives and names its model,
-and no operation waits for it.
+**Template** (`brief.py`). The diagnosis is reduced to a symptom, a cause, the decisive log message, advice and a
+command. Joined as they are, these form the summary that is always available.
 
-**Input** (`allowed_statements.py`). Checking that every name and number occurs in the evidence is not enough: “redis
-killed web” uses only words from “web was killed by redis”. The model therefore gets a list of statements, which it may
-only select, order and join.
+**Local model** (`model_summary.py`). The node's model rewrites the cause and the advice with the specifics from the log
+message. Its grammar allows only Orca's own words and the identifiers in that message, so it cannot invent a name or a
+number, and a log line cannot dictate a sentence. The symptom and the command are inserted verbatim. Text that drops the
+cause, reorders its names and numbers or changes a negation is rejected in favor of the template.
 
-**Output** (`fact_check.py`). Each sentence must consist of whole statements, verbatim, joined by neutral words (and,
-also, but). A possible cause must follow a hedge, a quoted line must be complete and introduced as output, and a command
-must belong to the cause before it. Other sentences are dropped and counted. Since statements cannot be altered,
-numbers, names, negations and relations stay correct, and a prompt injection in a log is just another line that may be
-quoted.
-
-**Data sent** (`chat_request.py`): service and node names, counts, and log lines. Anything that looks like a secret is
-redacted, as is the value of every secret that the service can read. A node that cannot decrypt all those secrets sends
-no log lines, because it could not redact them.
+**External model** (`driver.py`). The operator may configure an OpenAI-compatible endpoint in `[ai.summary]`; without it
+no data leaves the node. Such a model cannot be constrained, and checking that every name and number occurs in the
+evidence is not enough: “redis killed web” uses only words from “web was killed by redis”. It therefore gets a list of
+statements (`allowed_statements.py`), which it may only select, order and join; `fact_check.py` drops other sentences.
+The request (`chat_request.py`) contains service and node names, counts, and log lines. Anything that looks like a
+secret is redacted, as is the value of every secret that the service can read. A node that cannot decrypt all those
+secrets sends no log lines, because it could not redact them.
 """

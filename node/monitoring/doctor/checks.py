@@ -1,14 +1,17 @@
 """Turn node reports into findings. No I/O."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from orca.model.alert import AlertView
 from orca.model.doctor import Finding, LinkKind, LinkView, NodeExamination, NodeReport, PathKind
 from orca.model.event import Severity
 from orca.model.ids import NodeId
 from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs, format_duration
 
+ALERTS_MAX: Final = 5
 CLOCK_WARNING_MS: Final = 2_000
 CLOCK_ERROR_MS: Final = 60_000
 """Certificates tolerate five minutes of clock skew; beyond that the node is locked out."""
@@ -39,6 +42,24 @@ def find_problems(nodes: Sequence[NodeExamination]) -> tuple[Finding, ...]:
     ]
     order = {Severity.ERROR: 0, Severity.WARNING: 1, Severity.INFO: 2}
     return tuple(sorted(found, key=lambda one: (order[one.severity], one.subject, one.message)))
+
+
+def alert_findings(alerts: Sequence[AlertView]) -> list[Finding]:
+    """Return the firing alerts as warnings: an error would say that the cluster itself is faulty."""
+    found = [
+        Finding(
+            severity=Severity.WARNING,
+            subject=f"alert {one.id}",
+            message=f"is firing: {one.headline}",
+            mend=shlex.join(("orca", "alerts", "show", one.id)),
+        )
+        for one in alerts[:ALERTS_MAX]
+    ]
+    if (more := len(alerts) - ALERTS_MAX) > 0:
+        found.append(
+            Finding(severity=Severity.WARNING, subject=f"{more} more", message="alerts are firing", mend="orca alerts")
+        )
+    return found
 
 
 def fault_tolerance(nodes: Sequence[NodeExamination]) -> tuple[str, ...]:

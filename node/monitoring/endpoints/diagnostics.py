@@ -3,8 +3,12 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
+import msgspec
+
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.routing import Call, NoBody, NoQuery, route
+from node.core.open_alerts import AlertSource
+from node.monitoring.doctor.checks import alert_findings
 from orca.http import Response
 from orca.model.doctor import DoctorReply
 
@@ -17,6 +21,7 @@ class DiagnosticsEndpoints:
 
     scrape: Callable[[], Awaitable[tuple[bytes, str]]]
     examine: Callable[[], Awaitable[DoctorReply]]
+    alerts: AlertSource
 
     @route("GET", "/metrics", _PERMISSION, summary="Get Prometheus metrics", tag="documents", reply_media="text/plain")
     async def show_metrics(self, call: Call[NoQuery, NoBody]) -> Response:
@@ -27,10 +32,11 @@ class DiagnosticsEndpoints:
         "GET",
         "/v1/doctor",
         _PERMISSION,
-        summary="Check connectivity, clocks, disks and certificates of all nodes",
+        summary="Check connectivity, clocks, disks and certificates of all nodes, and list firing alerts",
         tag="cluster",
         reply=DoctorReply,
     )
     async def examine_nodes(self, call: Call[NoQuery, NoBody]) -> DoctorReply:
         """Responds once every node has reported or timed out."""
-        return await self.examine()
+        reply = await self.examine()
+        return msgspec.structs.replace(reply, findings=(*reply.findings, *alert_findings(await self.alerts.current())))

@@ -23,6 +23,7 @@ from node.runtime.docker.external_stop_detection import ExitHistory
 from node.runtime.docker.hooks import POST_START_S, run_hooks
 from node.runtime.docker.image_inventory import ImageInventory
 from node.runtime.docker.image_transfer import ImageTransfer
+from node.runtime.docker.listening_sockets import read_listeners
 from node.runtime.docker.logs import read_lines
 from node.runtime.docker.network_request import resolver_body
 from node.runtime.docker.networks import Networks
@@ -70,6 +71,7 @@ from orca.model.allocation import Endpoint
 from orca.model.core_api_view import ImageBuild
 from orca.model.ids import AllocationId, ClusterId, NodeId
 from orca.model.image_pin import image_of, pin_of
+from orca.model.listener import Listener
 from orca.model.node import RuntimeState
 from orca.model.spec import ContainerImage, RuntimeKind
 from orca.model.units import WallMs
@@ -523,6 +525,14 @@ class DockerRuntime:
     async def running_image(self, allocation: AllocationId) -> LocalImage | None:
         """Return the image that a container was created from, wherever its tag points now."""
         return await self.inventory.inspect((await self._inspect_record(allocation))["Image"])
+
+    async def listeners(self, allocation: AllocationId) -> tuple[Listener, ...] | None:
+        """Return a running container's TCP listeners, or None if they are unknown or those of the host."""
+        reply = await self._inspect_record(allocation)
+        pid = reply["State"].get("Pid")
+        if not pid or (reply.get("HostConfig") or {}).get("NetworkMode") == "host":
+            return None
+        return await trio.to_thread.run_sync(read_listeners, pid, reply["Id"])
 
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
         """Return the container's ports at its bridge address; empty unless it is running."""

@@ -10,6 +10,7 @@ from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import AllocationsQuery, ReadQuery, RemoveQuery, ServicesQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
+from node.core.open_alerts import AlertSource, with_alerts
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
 from node.workloads.stale_status import known_nodes, mark_replicas, mark_services, seen_by
@@ -67,6 +68,7 @@ class ServiceEndpoints:
     queries: ServiceQueries
     operations: ServiceOperations
     membership: Membership
+    alerts: AlertSource
 
     @route(
         "GET",
@@ -78,9 +80,12 @@ class ServiceEndpoints:
         query=ReadQuery,
     )
     async def show_status(self, call: Call[ReadQuery, NoBody]) -> StatusReply:
+        alerts = await self.alerts.current()
         reply = seen_by(call.caller, self.membership.members(), await self.queries.status())
         return msgspec.structs.replace(
-            reply, locks=tuple(one for one in reply.locks if call.caller.can_access(one.project))
+            reply,
+            services=with_alerts(reply.services, alerts),
+            locks=tuple(one for one in reply.locks if call.caller.can_access(one.project)),
         )
 
     @route("GET", "/v1/node", Permission(VIEWER), summary="Get this node", tag="cluster", reply=NodeView)
@@ -97,7 +102,9 @@ class ServiceEndpoints:
         query=ServicesQuery,
     )
     async def list_services(self, call: Call[ServicesQuery, NoBody]) -> ServicesReply:
-        return seen_by(call.caller, self.membership.members(), await self.queries.services(call.query.project))
+        alerts = await self.alerts.current()
+        reply = seen_by(call.caller, self.membership.members(), await self.queries.services(call.query.project))
+        return msgspec.structs.replace(reply, services=with_alerts(reply.services, alerts))
 
     @route(
         "GET",
@@ -111,8 +118,9 @@ class ServiceEndpoints:
         query=ReadQuery,
     )
     async def show_service(self, call: Call[ReadQuery, NoBody]) -> ServiceReply:
+        alerts = await self.alerts.current()
         reply = self.queries.service(_service(call))
-        (marked,) = mark_services((reply.service,), known_nodes(self.membership.members()))
+        (marked,) = mark_services(with_alerts((reply.service,), alerts), known_nodes(self.membership.members()))
         # The client of 0.1.0 rejects a spec with unknown fields, which nearly every Compose service has. Unlike later
         # clients and other HTTP libraries, it sends none of these headers.
         is_strict = not any(map(call.request.header, ("user-agent", "accept", "accept-encoding")))

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+import msgspec
 import trio
 
 from node.api.caller import Caller
@@ -14,6 +15,7 @@ from node.api.routing import Call, NoBody, route
 from node.api.streaming_responses import KEEP_ALIVE, SSE, sse_message, sse_response, wait_or_keep_alive
 from node.cluster.membership import Membership
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.open_alerts import AlertSource, with_alerts
 from node.services.queries import ServiceQueries
 from node.workloads.stale_status import seen_by, without_ages
 from orca.http import StreamResponse
@@ -31,6 +33,7 @@ class WatchEndpoints:
     queries: ServiceQueries
     observed: WatchedObservedTable
     membership: Membership
+    alerts: AlertSource
 
     @route(
         "GET",
@@ -52,15 +55,31 @@ class WatchEndpoints:
         said_at = trio.current_time()
         while True:
             reply = seen_by(caller, self.membership.members(), await self.queries.services(only=only))
+            alerts_seen = self.alerts.changed.count
+            # Every deploy watches, so this must not start an evaluation of the alerts.
+            reply = msgspec.structs.replace(reply, services=with_alerts(reply.services, self.alerts.latest()))
             shown = without_ages(reply.services)
             if shown != told:
                 told = shown
                 yield sse_message("services", reply)
                 said_at = trio.current_time()
             await trio.sleep(PAUSE_S)
-            changed = await wait_or_keep_alive(partial(self.observed.wait_change, seen), said_at)
+            changed = await wait_or_keep_alive(partial(self._wait_change, seen, alerts_seen), said_at)
             if changed is None:
                 yield KEEP_ALIVE
                 said_at = trio.current_time()
             else:
                 seen = changed
+
+    async def _wait_change(self, seen: int, alerts_seen: int) -> int:
+        """Wait until the observed state or the alerts change, and return the state's new count."""
+
+        async def wait_for_alerts() -> None:
+            await self.alerts.changed.wait(alerts_seen)
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(wait_for_alerts)
+            seen = await self.observed.wait_change(seen)
+            nursery.cancel_scope.cancel()
+        return seen

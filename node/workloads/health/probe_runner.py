@@ -1,11 +1,13 @@
 """Run HTTP, TCP and exec probes, with one task per watched allocation."""
 
+import errno
 import math
 import os
 import re
 import typing
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, TypeAlias, assert_never
 
@@ -17,13 +19,15 @@ import trio
 from node.core.redaction import Redact
 from node.core.wakeup import Wakeup
 from node.runtime.interface import ExecRequest, ExecSession, Runtime
-from node.workloads.health.machine import HealthMonitor, HealthTransition, ProbeKind
+from node.workloads.health.machine import EXPLAIN_AFTER_S, HealthMonitor, HealthTransition, ProbeKind
 from node.workloads.health.probe_selection import ProbeSet
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId
+from orca.model.listener import Listener, listeners_note
 from orca.model.spec import ExecCheck, HealthCheck, HttpCheck, ProbeSpec, Protocol, TcpCheck
+from orca.model.units import Instant
 
 _log = structlog.get_logger("orca.health")
 
@@ -45,6 +49,10 @@ class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
 
 
+class _Refused(CheckResult, frozen=True, kw_only=True):
+    """Nothing listens on the probed port."""
+
+
 class _ResultWithOutput(CheckResult, frozen=True, kw_only=True):
     """A result that quotes the instance's output, which may contain secrets."""
 
@@ -62,6 +70,8 @@ ExecCall: TypeAlias = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]
 """Runs a command inside one instance; may raise OrcaError."""
 Redactor: TypeAlias = Callable[[], Awaitable[Redact]]
 """Returns the redaction function of one instance; never raises."""
+FindListeners: TypeAlias = Callable[[], Awaitable[tuple[Listener, ...] | None]]
+"""Returns the listening sockets of one instance, if they are known; may raise OrcaError."""
 FindProbes: TypeAlias = Callable[[], Awaitable[ProbeSet]]
 """Returns the probes of one instance; may raise OrcaError, and is then called again."""
 PublishHealth: TypeAlias = Callable[[AllocationId, HealthTransition], None]
@@ -132,14 +142,26 @@ async def run_check(
     timeout_s: float,
     exec_: ExecCall | None,
     redactor: Redactor | None = None,
+    listeners: FindListeners | None = None,
 ) -> CheckResult:
     """Run one check for at most `timeout_s`. Never raises: every failure becomes a result."""
     result = await _attempt(check, endpoints, main_port, timeout_s, exec_)
+    if isinstance(result, _Refused):
+        return CheckResult(ok=False, detail=result.detail + await _describe_listeners(listeners, timeout_s))
     if not isinstance(result, _ResultWithOutput):
         return result
     # Redact before truncating, and before the text is gossiped or stored in an event.
     words = result.words if redactor is None else (await redactor())(result.words)
     return CheckResult(ok=result.ok, detail=f"{result.detail}: {words[:_DETAIL_CHARACTERS_MAX]}")
+
+
+async def _describe_listeners(listeners: FindListeners | None, timeout_s: float) -> str:
+    """Say where the instance listens instead. A rollback removes it, so this cannot be looked up later."""
+    if listeners is not None:
+        with trio.move_on_after(timeout_s), suppress(OrcaError):
+            found = await listeners()
+            return listeners_note(found) if found else ""
+    return ""
 
 
 async def _attempt(
@@ -156,6 +178,8 @@ async def _attempt(
         detail = f"{subject} did not respond within {timeout_s:g} s"
     except OSError as error:
         detail = f"{subject}: {_describe_os_error(error)}"
+        if detail.endswith(os.strerror(errno.ECONNREFUSED)):
+            return _Refused(ok=False, detail=detail)
     except trio.BrokenResourceError:
         detail = f"{subject} closed the connection"
     except h11.RemoteProtocolError as error:
@@ -276,6 +300,8 @@ class _Watch(msgspec.Struct, frozen=True, kw_only=True):
     exec_: ExecCall | None
     publish: PublishHealth
     redactor: Redactor | None
+    listeners: FindListeners | None
+    started_at: Instant
     scope: trio.CancelScope
 
 
@@ -301,7 +327,7 @@ class HealthDriver:
             self._nursery = None
             self._watches.clear()
 
-    def start(
+    def start(  # noqa: PLR0913 - one parameter per way to reach the instance
         self,
         allocation: AllocationId,
         probes: ProbeSet | FindProbes,
@@ -311,6 +337,7 @@ class HealthDriver:
         exec_: ExecCall | None,
         publish: PublishHealth,
         redactor: Redactor | None = None,
+        listeners: FindListeners | None = None,
     ) -> None:
         """Start probing a new run of `allocation`, replacing any earlier watch.
 
@@ -326,6 +353,8 @@ class HealthDriver:
             exec_=exec_,
             publish=publish,
             redactor=redactor,
+            listeners=listeners,
+            started_at=self._clock.now(),
             scope=trio.CancelScope(),
         )
         self._watches[allocation] = watch
@@ -379,6 +408,7 @@ class HealthDriver:
                 timeout_s=spec.timeout_s,
                 exec_=watch.exec_,
                 redactor=watch.redactor,
+                listeners=watch.listeners if self._clock.now() - watch.started_at >= EXPLAIN_AFTER_S else None,
             )
         self.counts[kind.value, "passed" if result.ok else "failed"] += 1
         now = self._clock.now()

@@ -254,7 +254,7 @@ def _alerts(news: Snapshot) -> PaneTable:
                 Cell(one.rule.value, "dim" if one.acknowledged else _SEVERITIES[one.severity]),
                 clean(one.subject),
                 format_span(max(news.at_ms - one.since_ms, 0) // 1000 * 1000),
-                clean(one.facts[0] if one.facts else ""),
+                clean(one.headline if one.facts else ""),
             ],
         )
         for one in firing(news)

@@ -5,19 +5,25 @@
 - `own_words*.toml`: failures in unusual wording that no list of known messages covers. Model-written, not recorded.
 - `recorded_nodes.toml`: the cluster's events after induced failures of real nodes.
 
-The `held_out` halves were not consulted while the ranking was developed.
+The `held_out` halves were not consulted while the first list of known messages was written.
 """
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from node.alerts.cause_catalog import CATALOGUE
+from node.alerts.diagnosis.incident_grouping import with_diagnosis
+from node.alerts.diagnosis.log_analysis import informative_lines
+from node.alerts.diagnosis.observations import Observation, open_failures
+from node.alerts.diagnosis.root_cause import Diagnosis, Project, diagnose
 from node.alerts.rule_engine import evaluate
-from orca.model.alert import AlertView
+from orca.model.alert import AlertRule, AlertView, CauseKind
+from orca.model.core_api_view import RolloutState, RolloutView, ServiceView
 from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.ids import AllocationId, NodeId, ServiceId, ServiceName, SpecRevision
+from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.units import WallMs
 
 HERE: Final = Path(__file__).parent
@@ -27,7 +33,7 @@ _TIMES: Final = 3
 
 
 class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One incident. `cause` is a catalog key or a cause given by the rules; `telling` is the line that reveals it.
+    """One incident. `cause` is a `CauseKind` or the text of a rule's cause; `telling` is the decisive line.
 
     A node incident has its recorded `events` and the names of its `nodes`.
     """
@@ -41,11 +47,6 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     output: tuple[str, ...] = ()
     events: tuple[NodeEvent, ...] = ()
     nodes: dict[NodeId, str] = {}
-
-    @property
-    def expected(self) -> str:
-        """The cause as it is worded in alerts."""
-        return next((one.cause for one in CATALOGUE if one.key == self.cause), self.cause)
 
 
 class _File(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -62,6 +63,49 @@ def alert_of(incident: Incident) -> AlertView:
     events, names = incident.events or _replica_events(incident), incident.nodes or {_NODE: "one"}
     found = evaluate(events, events[-1].at_ms, names, frozenset(names.values()))
     return next(one for one in found if one.rule.value == incident.rule)
+
+
+def diagnosis_of(incident: Incident, guesses: Mapping[str, CauseKind | None] | None = None) -> Diagnosis:
+    """Diagnose the service `web` with the incident's events and output. `guesses` are the model's choices."""
+    spec, rule = ServiceSpec(name=ServiceName("web"), source=ContainerImage(image="web")), AlertRule(incident.rule)
+    seen = Observation(
+        view=view_of(spec, ready=0),
+        spec=spec,
+        rule=rule,
+        failures=open_failures(incident.events or _replica_events(incident), rule),
+        lines=informative_lines(incident.output),
+    )
+    return diagnose(spec.id, Project(observed={spec.id: seen}, guesses=guesses or {}))
+
+
+def diagnosed_alert(incident: Incident, guesses: Mapping[str, CauseKind | None] | None = None) -> AlertView:
+    """Return the incident's alert with its diagnosis and output."""
+    alert = alert_of(incident)
+    if alert.service is None:
+        return alert
+    output = tuple(one.text for one in informative_lines(incident.output))
+    return msgspec.structs.replace(with_diagnosis(alert, diagnosis_of(incident, guesses)), output=output)
+
+
+def view_of(spec: ServiceSpec, *, ready: int) -> ServiceView:
+    """Return the view of a service at its first revision."""
+    revision = SpecRevision(1)
+    return ServiceView(
+        id=spec.id,
+        project=spec.project,
+        name=spec.name,
+        runtime=spec.runtime,
+        workload=spec.name,
+        revision=revision,
+        replicas=spec.replicas,
+        ready=ready,
+        is_stopped=False,
+        is_job=False,
+        restarts=0,
+        routes=spec.routes,
+        rollout=RolloutView(revision=revision, state=RolloutState.COMPLETED, started_at_ms=WallMs(0)),
+        updated_at_ms=WallMs(0),
+    )
 
 
 def _replica_events(incident: Incident) -> tuple[NodeEvent, ...]:

@@ -154,7 +154,7 @@ def test_a_start_that_fails_twice_is_told_until_it_succeeds() -> None:
     for at_s in (10, 20):
         history.tell(at_s, K.ALLOCATION_START_FAILED, "web.1: pull access denied for x; again in 1 s", copy="a")
     alert = history.at(21)[AlertRule.START_FAILED]
-    assert alert.causes[0].command == "docker login"
+    assert alert.causes[0].command == "orca registry ls"
     history.tell(30, K.ALLOCATION_STARTED, copy="a")
     assert history.at(31)[AlertRule.START_FAILED].state is AlertState.RESOLVED
 

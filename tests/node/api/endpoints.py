@@ -4,7 +4,9 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from node.alerts.diagnosis import Diagnosis
+from node.alerts.alert_details import AlertDetails
+from node.alerts.diagnosis.collector import Collector
+from node.alerts.diagnosis.driver import Diagnoser
 from node.alerts.endpoints.alerts import AlertEndpoints
 from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints
@@ -22,6 +24,7 @@ from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
 from node.cluster.endpoints.quorum import QuorumEndpoints
 from node.cluster.endpoints.secrets import SecretEndpoints
 from node.cluster.endpoints.volumes import VolumeEndpoints
+from node.core.open_alerts import OpenAlerts
 from node.ingress.endpoints.certificates import CertificateEndpoints
 from node.ingress.endpoints.routes import RouteEndpoints
 from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
@@ -44,6 +47,7 @@ from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
 from node.workloads.endpoints.port_forward import PortForwardEndpoints
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.storage.compose_adoption import ComposeAdoption
+from tests.node.api.fake_model import InstantCompletions
 from tests.node.api.fake_node import FakeControl
 
 
@@ -60,15 +64,21 @@ class NoPreviousLogs:
         yield receive
 
 
+async def no_files(spec):
+    return []
+
+
 class Endpoints:
     """The fake stands in for the state reader, the proposer and the service and replica classes."""
 
     def __init__(self, fake, connect=None):
         self.peers = PeerClients(fake, lambda: fake.membership.members(), connect)
         self.events = EventQueries(fake, self.peers, fake)
-        self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership)
         series = SeriesQueries("test", fake.figures, self.peers, fake)
         replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, NoPreviousLogs())
+        diagnoser = Diagnoser(fake, Collector(fake, replicas, no_files), InstantCompletions(fake.model))
+        self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser)
+        firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
         self.routes = routes_of(
             GossipEndpoints(fake.membership, fake),
@@ -88,18 +98,18 @@ class Endpoints:
             ComposeProjectEndpoints(ComposeAdoption("n-1", "test", None, fake, None)),
             EventEndpoints(self.events),
             SeriesEndpoints(series),
-            DiagnosticsEndpoints(fake.metrics.scrape, fake.examine),
-            ServiceEndpoints(fake, fake, fake.membership),
+            DiagnosticsEndpoints(fake.metrics.scrape, fake.examine, firing),
+            ServiceEndpoints(fake, fake, fake.membership, firing),
             DeployEndpoints(fake, registries),
-            WatchEndpoints(fake, fake, fake.membership),
+            WatchEndpoints(fake, fake, fake.membership, firing),
             ReadinessEndpoints(fake, fake, fake.membership, fake),
             LockEndpoints(fake.locks),
             QuotaEndpoints(fake.quotas),
             GitPushEndpoints(fake.pushes),
             WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
             AlertEndpoints(self.alerts, fake.alerts, fake),
-            CauseEndpoints(Diagnosis(self.alerts, replicas, fake.model, fake.writer)),
-            AskEndpoints(self.alerts, fake, series, fake.upkeep, fake, fake.membership),
+            CauseEndpoints(AlertDetails(self.alerts, fake.writer)),
+            AskEndpoints(self.alerts, fake, series, fake.upkeep, fake, fake.membership, replicas, fake.model),
             CustomRuleEndpoints(fake.alerts),
             ChannelEndpoints(fake.channels, fake.secrets, fake),
         )

@@ -1,26 +1,47 @@
 """A model in memory: it likes the ending best that names a word of `likes`, or has a reason not to answer."""
 
-from collections.abc import Sequence
-
-from node.alerts.local_model.messages import Answer, Choice
+from node.alerts.local_model.background import Result
+from node.alerts.local_model.messages import Answer
+from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError
 from orca.model.alert import AlertProse, AlertView
 
 
 class FakeModel:
-    def __init__(self) -> None:
-        self.reason = "no model is installed"
-        self.likes = ""
-        self.asked: list[Choice] = []
+    """Responds with `text` once `reason` is cleared."""
 
-    def refusal(self) -> str:
+    name = "fake"
+
+    def __init__(self):
+        self.reason = "no model is installed"
+        self.text = ""
+        self.asked = []
+
+    def unavailable_reason(self):
         return self.reason
 
-    async def ask(self, choices: Sequence[Choice]) -> Answer:
+    def respond(self, request):
         if self.reason:
             raise NotAvailableError(self.reason)
-        self.asked += choices
-        return Answer(scores=tuple(tuple(0.0 if self.likes in end else -9.0 for end in one.endings) for one in choices))
+        self.asked.append(request)
+        return Answer(text=self.text)
+
+    async def complete(self, request, timeout_s):
+        return self.respond(request)
+
+
+class InstantCompletions:
+    """Stands in for `BackgroundCompletions`; nothing is ever pending."""
+
+    def __init__(self, model):
+        self._model = model
+        self.done = Wakeup()
+
+    def result(self, key, request):
+        try:
+            return Result(text=self._model.respond(request).text, model=self._model.name)
+        except NotAvailableError as error:
+            return Result(problem=error.message)
 
 
 class FakeWriter:

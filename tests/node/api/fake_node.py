@@ -227,6 +227,12 @@ class FakeControl(FakeBlobs):
         found = self._find(service)
         return ServiceReply(observation=self.observation(), service=self._view(found), spec=found)
 
+    def project_specs(self, project):
+        return tuple(one for one in self.specs.values() if one.project == project)
+
+    def spec_at(self, service, revision):
+        return self.specs.get(service)
+
     def history(self, service: ServiceId) -> HistoryReply:
         found = self._find(service)
         revision = RevisionView(
@@ -442,7 +448,7 @@ class FakeControl(FakeBlobs):
         if follow:
             await trio.sleep_forever()
 
-    async def stats(self, selection: ReplicaSelector) -> tuple[StatsView, ...]:
+    async def stats(self, selection: ReplicaSelector, has_details=False) -> tuple[StatsView, ...]:
         await trio.lowlevel.checkpoint()
         return tuple(
             StatsView(allocation=one.allocation, service=one.service, slot=one.slot, cpu_milli=5, memory_bytes=7)

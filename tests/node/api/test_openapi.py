@@ -60,6 +60,7 @@ def test_the_agreed_surface_is_served() -> None:
         "POST /v1/channels/{channel}/test",
         "GET /v1/doctor", "GET /v1/secrets", "PUT /v1/secrets", "DELETE /v1/secrets", "POST /v1/secrets/rotate",
         "GET /v1/services/{project}/{name}", "DELETE /v1/services/{project}/{name}",
+        "GET /v1/services/{project}/{name}/diagnosis",
         "GET /v1/services/{project}/{name}/history", "POST /v1/services/{project}/{name}/scale",
         "POST /v1/services/{project}/{name}/stop", "POST /v1/services/{project}/{name}/start",
         "GET /metrics", "POST /v1/services/{project}/{name}/promote", "POST /v1/services/{project}/{name}/pause",

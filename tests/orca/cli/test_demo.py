@@ -21,6 +21,7 @@ from orca.cli.demo_oom_binary import make_hog
 from orca.cli.demo_ports import free_port
 from orca.cli.demo_steps import docker_unavailable_reason
 from orca.errors import AddressInUseError, InvalidRequestError
+from tests.llama_model import INSTALLED_MODEL
 from tests.orca.commands.views import copy, service, status
 
 ROOT = Path(__file__).parents[3]
@@ -160,7 +161,7 @@ def test_what_crashes_without_docker_is_told_with_its_evidence() -> None:
         assert "crash-loop:default/crash: firing" in done.stdout
         assert "> crash.1: " in done.stdout
         assert "> somebody else is listening on 8080 already, exiting" in done.stdout
-        assert re.search(r"not ranked by the model: |the local model read", done.stdout)
+        assert "summary (template; " in done.stdout
         assert list(Path(home).iterdir()) == []
     finally:
         shutil.rmtree(home)
@@ -177,7 +178,34 @@ def test_a_container_that_takes_too_much_memory_is_told_with_its_evidence() -> N
     assert spoken["output"] == ["somebody else is listening on 8080 already, exiting"]
     assert alert["id"] == "out-of-memory:default/hog"
     assert "out of memory (exit code 137)" in alert["quotes"][0]
-    assert alert["causes"][0]["command"] == "orca stats hog"
+    assert alert["causes"][0]["command"] == "orca stats hog --since 1h"
+    assert alert["summary"]["text"].startswith(
+        "hog was OOM-killed, probably because it exceeds its memory limit of 16 MiB."
+    )
+
+
+@pytest.mark.integration
+@pytest.mark.slow
+@pytest.mark.alone
+@pytest.mark.model
+def test_without_a_network_the_model_finds_the_cause_and_writes_the_summary(tmp_path):
+    installed = os.environ[INSTALLED_MODEL]
+    if not installed:
+        pytest.skip("no language model is installed (orca model get)")
+    offline = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    done = subprocess.run(
+        [*offline, sys.executable, "-m", "orca", "demo", "--break"],
+        capture_output=True,
+        text=True,
+        timeout=280,
+        cwd=ROOT,
+        env={**os.environ, "ORCA_MODELS_DIR": str(Path(installed).parent), "DOCKER_HOST": f"unix://{tmp_path}/no.sock"},
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    summary = " ".join(done.stdout.partition("summary (model-written by SmolLM2-")[2].split())
+    assert re.search(r"crash keeps restarting, possibly because [^.]*port[^.]* in use.*`orca ps`", summary), done.stdout
+    assert set(re.findall(r"\d+", summary.partition(":")[2].partition("`")[0])) == {"8080"}
 
 
 @pytest.mark.integration

@@ -12,17 +12,19 @@ import pytest
 import trio
 
 from node.alerts.local_model.driver import LocalModel
-from node.alerts.local_model.messages import Choice
+from node.alerts.local_model.grammar import one_of
+from node.alerts.local_model.messages import Completion
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.weights.download import Source, choose_files
+from orca.weights.download import DEFAULT, SMALL, Source, choose_files, default_source
 from orca.weights.gguf_conversion import convert
 from orca.weights.model_paths import find_model, list_models
 from tests.llama_model import TinyModel, some_text
 from tests.orca.weights.hub import COMMIT, running_hub
 
 PATIENCE_S = 240.0
+LETTERS = "cdefghijklmnopqrstuvwxyz"
 ROOT = Path(__file__).parents[3]
 
 
@@ -33,14 +35,15 @@ async def test_a_model_that_was_rewritten_says_what_the_formulas_say(
     rng, tiny = random.Random(1), TinyModel()
     convert(tiny.write(tmp_path / "published"), tmp_path / "tiny.gguf", "tiny")
     monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
-    choices = [Choice(context=some_text(rng, 40), endings=tuple(some_text(rng, 3) for _ in range(3))) for _ in range(4)]
+    llama = LocalModel(AiSection(), SystemClock(), random.Random(1))
     async with trio.open_nursery() as nursery:
-        llama = LocalModel(AiSection(), SystemClock(), random.Random(1), answer_s=PATIENCE_S)
         nursery.start_soon(llama.run)
-        answer = await llama.ask(choices)
+        for context in (some_text(rng, 40) for _ in range(20)):
+            request = Completion(prefix="", prompt=context, grammar=f"root ::= {one_of(LETTERS)}", tokens_max=2)
+            chosen = (await llama.complete(request, PATIENCE_S)).text
+            best = max(tiny.score(context, one) for one in LETTERS)
+            assert tiny.score(context, chosen) == pytest.approx(best, abs=0.3)
         nursery.cancel_scope.cancel()
-    for choice, scores in zip(choices, answer.scores, strict=True):
-        assert scores == pytest.approx([tiny.score(choice.context, one) for one in choice.endings], abs=0.6)
 
 
 @pytest.mark.model
@@ -132,5 +135,21 @@ def test_a_model_that_cannot_be_got_is_told_in_one_line(tmp_path: Path, hub: str
         assert "Traceback" not in done.stderr
     done = model(tmp_path, "http://127.0.0.1:1", "get")
     assert done.returncode == 5, done.stderr
-    assert "cannot download HuggingFaceTB/SmolLM2-135M-Instruct" in done.stderr
+    assert "cannot download HuggingFaceTB/SmolLM2-" in done.stderr
     assert "no model installed" in model(tmp_path, hub).stdout
+
+
+def test_the_default_model_is_the_best_that_fits():
+    assert [default_source(one << 20) for one in (2048, 1024)] == [DEFAULT, SMALL]
+    with pytest.raises(InvalidRequestError, match=r"360M-Instruct needs 904.* allows its model 512 MiB"):
+        default_source(512 << 20)
+
+
+@pytest.mark.model
+def test_a_model_that_the_node_would_reject_does_not_become_active(tmp_path, hub):
+    assert model(tmp_path, hub, "get", "makers/ready").returncode == 0
+    (tmp_path / "cluster.toml").write_text("[ai]\nmemory_bytes_max = 536880000\n")
+    done = model(tmp_path, hub, "get", "makers/tiny", "--config", str(tmp_path / "cluster.toml"))
+    assert done.returncode == 2
+    assert "tiny-c0ffee00 needs 512" in done.stderr
+    assert find_model({"ORCA_MODELS_DIR": str(tmp_path / "models")}).name == "ready-q8_0-c0ffee00.gguf"

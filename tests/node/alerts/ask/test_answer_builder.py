@@ -9,9 +9,10 @@ from hypothesis import strategies as st
 
 from node.alerts.ask.answer_builder import answer, unanswered
 from node.alerts.ask.fact_types import Facts
-from node.alerts.ask.question_parser import KnownNames, parse_question
+from node.alerts.ask.question_parser import KnownNames, Question, parse_question
 from node.alerts.ask.topics import Topic
 from node.alerts.rule_engine import evaluate
+from orca.model.alert import AlertSummary, SummaryAuthor
 from orca.model.allocation import Phase
 from orca.model.ask_view import AnswerReply, CitationKind
 from orca.model.core_api_view import ServiceView
@@ -20,7 +21,9 @@ from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
 from orca.model.member_view import MemberState, MemberView
 from orca.model.timeseries import SeriesPoint, SeriesView
 from orca.model.units import WallMs
-from tests.node.api.fake_node import spec
+from tests.node.alerts.diagnosis.test_root_cause import LOOP
+from tests.node.alerts.diagnosis.test_root_cause import alert as alert_about
+from tests.node.api.fake_node import FakeControl, spec
 from tests.orca.commands.views import NODE, NOW_MS, OBSERVATION, copy, service, status
 
 WEB = ServiceId("default/web")
@@ -149,11 +152,14 @@ def test_every_topic_has_an_answer_with_and_without_facts(topic: Topic, name: st
         Topic.PLACEMENT: "why not placed:",
         Topic.SPACE: "disk of",
         Topic.CPU: "cpu of",
+        Topic.STORAGE: "volumes of",
+        Topic.TOLERANCE: "redundancy of",
+        Topic.SERVICES: "list",
     }.get(topic, topic.value)
     for views in ((well(),), (service("web"),)):
         reply = asked(f"{words} {name}", *views)
         assert reply.topic == topic.value or (topic, name) == (Topic.NODES, "web")
-        assert reply.statements or topic is Topic.LEADER, reply
+        assert reply.statements or topic in {Topic.LEADER, Topic.TOLERANCE}, reply
         assert all(one.text.endswith((".", "?")) and one.command for one in reply.statements)
 
 
@@ -217,3 +223,17 @@ def test_any_question_has_an_answer_whose_sentences_rest_on_something_or_a_reaso
     for one in reply.statements:
         assert one.citation.text
         assert one.command.startswith("orca ")
+
+
+@pytest.mark.parametrize("topic", list(Topic))
+def test_whatever_is_asked_about_an_affected_service_the_answer_has_the_alert(topic):
+    incident = msgspec.structs.replace(
+        alert_about(LOOP, "db"),
+        affected=("default/web",),
+        summary=AlertSummary(text="db is down.", by=SummaryAuthor.TEMPLATE),
+    )
+    facts = Facts(now_ms=0, services=(well(),), alerts=(incident,))
+    reply = answer("", Question(topic=topic, services=("default/web",)), facts, FakeControl().observation())
+    texts = [one.text for one in reply.statements]
+    assert "db is down." in texts
+    assert not [one for one in texts if "no firing alerts" in one or "replica of web is ready" in one]

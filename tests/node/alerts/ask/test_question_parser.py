@@ -28,7 +28,7 @@ QUESTIONS = [
     ("web isn't working", Topic.DOWN, (WEB,)),
     ("web won't start", Topic.DOWN, (WEB,)),
     ("what is wrong", Topic.DOWN, ()),
-    ("how can I fix web?", Topic.DOWN, (WEB,)),
+    ("how can I fix web?", Topic.FIX, (WEB,)),
     ("why did the deploy of web fail", Topic.DOWN, (WEB,)),
     ("Why does web keep restarting?", Topic.RESTARTS, (WEB,)),
     ("who or what killed web.1", Topic.RESTARTS, (WEB,)),

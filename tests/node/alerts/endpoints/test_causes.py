@@ -40,7 +40,7 @@ async def test_what_the_copies_printed_orders_the_causes_and_a_line_can_do_no_mo
     assert written is not None
     assert written.text == alert.facts[0]
     assert alert.causes[0].cause == "a dependency is unreachable"
-    assert alert.causes[0].because == "its output says “econnrefused”"
+    assert alert.causes[0].because == "its log says “ECONNREFUSED”"
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"
     assert all(one.isprintable() and len(one) <= 240 for one in alert.output)
     assert "orca rm web" not in {one.command for one in alert.causes}
@@ -54,5 +54,6 @@ async def test_no_value_of_a_secret_is_quoted_or_read_by_the_model() -> None:
     control.output, control.model.reason = ["the depot dislikes swordfish"], ""
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         answer = await ask(addresses.tcp[0], "GET", f"/v1/alerts/causes?alert={LOOP}&model=true", None)
-    assert "read “the depot dislikes [redacted]”" in answer.body.decode()
+    assert "“the depot dislikes [redacted]”" in answer.body.decode()
+    assert "the depot dislikes" in str(control.model.asked)
     assert "swordfish" not in f"{answer.body!r} {control.model.asked}"

@@ -32,7 +32,7 @@ async def test_a_question_is_answered_from_what_the_node_knows() -> None:
         async with open_client(NodeAddress(host=host, port=port)) as client:
             reply = await client.ask("why does web restart?")
             assert (reply.about, reply.topic) == (("web",), "restarts")
-            assert any("web restarted 3 times" in one.text for one in reply.statements)
+            assert any("web keeps restarting" in one.text for one in reply.statements)
             assert not (await client.ask("tell me a joke")).statements
         done = await orca(f"{host}:{port}", "ask", "why", "is", "web", "down?")
         assert (done.returncode, b"orca alerts show crash-loop:default/web" in done.stdout) == (0, True)

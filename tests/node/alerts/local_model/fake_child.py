@@ -1,7 +1,6 @@
-"""A process that speaks as the model's does, for tests of who asks it: scores are lengths, and some words are orders.
+"""A stand-in for the model's process. It echoes the prompt, or acts on "die", "hang" or "babble".
 
-`python -m tests.node.alerts.local_model.fake_child`; a context of "die", "hang" or "babble" is done instead of
-answered, and a model whose file holds "bad" cannot be loaded.
+A model whose file contains "bad" cannot be loaded.
 """
 
 import signal
@@ -10,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from node.alerts.local_model.messages import Answer, LoadRequest, Question
+from node.alerts.local_model.messages import Answer, Completion, LoadRequest
 
 
 def say(line: bytes) -> None:
@@ -25,8 +24,8 @@ def main() -> None:
         return
     say(msgspec.json.encode(Answer()))
     while line := sys.stdin.buffer.readline():
-        question = msgspec.json.decode(line, type=Question)
-        match question.choices[0].context:
+        request = msgspec.json.decode(line, type=Completion)
+        match request.prompt:
             case "die":
                 signal.raise_signal(signal.SIGKILL)
             case "hang":
@@ -34,8 +33,7 @@ def main() -> None:
             case "babble":
                 say(b"once upon a time")
                 continue
-        scores = tuple(tuple(float(len(one)) for one in choice.endings) for choice in question.choices)
-        say(msgspec.json.encode(Answer(scores=scores)))
+        say(msgspec.json.encode(Answer(text=request.prompt)))
 
 
 if __name__ == "__main__":

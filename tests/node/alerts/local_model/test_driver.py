@@ -14,7 +14,7 @@ import trio
 
 from node.alerts.local_model import driver
 from node.alerts.local_model.driver import LocalModel
-from node.alerts.local_model.messages import Choice
+from node.alerts.local_model.messages import Completion
 from node.alerts.local_model.restart_backoff import FIRST_S
 from orca.config import AiSection
 from orca.errors import NotAvailableError
@@ -25,8 +25,8 @@ FAKE = (sys.executable, "-m", "tests.node.alerts.local_model.fake_child")
 PATIENCE_S = 30.0
 
 
-def choice(context: str = "x") -> tuple[Choice, ...]:
-    return (Choice(context=context, endings=("a", "bcd")),)
+def request(prompt="x"):
+    return Completion(prefix="", prompt=prompt, grammar="", tokens_max=1)
 
 
 @pytest.fixture
@@ -39,7 +39,7 @@ def config(tmp_path: Path) -> AiSection:
 async def running(
     config: AiSection, answer_s: float = PATIENCE_S, clock: SetClock | None = None
 ) -> AsyncGenerator[LocalModel, None]:
-    llama = LocalModel(config, clock or SetClock(), random.Random(1), command=FAKE, answer_s=answer_s)
+    llama = LocalModel(config, clock or SetClock(), random.Random(1), command=FAKE, hung_after_s=answer_s)
     with trio.fail_after(2 * PATIENCE_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(llama.run)
@@ -57,9 +57,9 @@ async def until(holds: Callable[[], bool]) -> None:
 async def test_a_question_starts_the_process_and_quiet_ends_it(config: AiSection) -> None:
     async with running(msgspec.structs.replace(config, idle_s=0.05)) as llama:
         assert llama.process_id is None
-        assert (await llama.ask(choice())).scores == ((1.0, 3.0),)
+        assert (await llama.complete(request(), PATIENCE_S)).text == "x"
         await until(lambda: llama.process_id is None)
-        assert (await llama.ask(choice())).scores == ((1.0, 3.0),)
+        assert (await llama.complete(request(), PATIENCE_S)).text == "x"
 
 
 async def test_many_questions_at_once_are_answered_in_turn_and_more_are_refused(config: AiSection) -> None:
@@ -68,7 +68,7 @@ async def test_many_questions_at_once_are_answered_in_turn_and_more_are_refused(
 
     async def ask(llama: LocalModel) -> None:
         try:
-            await llama.ask(choice())
+            await llama.complete(request(), PATIENCE_S)
         except NotAvailableError as error:
             refused.append(error.message)
         else:
@@ -92,23 +92,23 @@ async def test_a_process_that_fails_says_why_and_is_started_again_after_a_while(
     clock = SetClock()
     async with running(config, 4.0 if order == "hang" else PATIENCE_S, clock) as llama:
         with pytest.raises(NotAvailableError, match=reason):
-            await llama.ask(choice(order))
+            await llama.complete(request(order), PATIENCE_S)
         await until(lambda: llama.process_id is None)
         with pytest.raises(NotAvailableError, match="retrying in"):
-            await llama.ask(choice())
+            await llama.complete(request(), PATIENCE_S)
         clock.now_s += 2 * FIRST_S
         assert not llama.unavailable_reason()
         if order != "hang":  # there a start has little time, too, and may need more on a busy computer
-            assert (await llama.ask(choice())).scores == ((1.0, 3.0),)
+            assert (await llama.complete(request(), PATIENCE_S)).text == "x"
 
 
 async def test_a_process_killed_between_questions_costs_one_answer(config: AiSection) -> None:
     async with running(config) as llama:
-        await llama.ask(choice())
+        await llama.complete(request(), PATIENCE_S)
         assert llama.process_id is not None
         os.kill(llama.process_id, signal.SIGKILL)
         with pytest.raises(NotAvailableError, match="SIGKILL"):
-            await llama.ask(choice())
+            await llama.complete(request(), PATIENCE_S)
         assert dict(llama.counts) == {("answered",): 1, ("unanswered",): 1}
 
 
@@ -121,4 +121,23 @@ async def test_what_is_missing_is_named_and_starts_nothing(config: AiSection, tm
     ):
         async with running(msgspec.structs.replace(config, **changed)) as llama:
             with pytest.raises(NotAvailableError, match=reason):
-                await llama.ask(choice())
+                await llama.complete(request(), PATIENCE_S)
+
+
+async def test_a_caller_that_gives_up_leaves_the_process_running(config):
+    async with running(config) as llama:
+        await llama.complete(request(), PATIENCE_S)
+        process = llama.process_id
+        with pytest.raises(NotAvailableError, match="did not respond within"):
+            await llama.complete(request("hang"), 0.05)
+        assert llama.process_id == process
+
+
+def test_the_newest_model_that_fits_the_memory_limit_is_used(tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
+    for age, name, size in ((2, "small-0123abcd", 100 << 20), (1, "large-0123abcd", 1000 << 20)):
+        with (tmp_path / f"{name}.gguf").open("wb") as file:
+            file.truncate(size)
+        os.utime(tmp_path / f"{name}.gguf", (1000 - age, 1000 - age))
+    names = [LocalModel(AiSection(memory_bytes_max=one << 30), SetClock(), random.Random(1)).name for one in (1, 2)]
+    assert names == ["small", "large"]

@@ -16,15 +16,13 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, EncryptedEntry, PutChannel, PutDataKey, PutSecrets, SettleNotifications
 from consensus.state.handlers.notifications import CLAIM_MS
 from consensus.state.records import NotificationClaim, notification_key
-from node.alerts.cause_ranking import rank_by_keywords
-from node.alerts.log_analysis import informative_lines
 from node.alerts.notifications.driver import Notifier
 from node.alerts.notifications.quorum_loss_reporter_election import HANDOVER_S, QUORUM_ALERT, reporters
 from node.alerts.notifications.templates import Message
 from node.alerts.rule_engine import evaluate
 from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError, NotDeliveredError
-from orca.model.alert import AlertView
+from orca.model.alert import AlertSummary, AlertView, SummaryAuthor
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, RequestId, SecretId, ServiceId
 from orca.model.member_view import MemberState, MemberView
@@ -67,7 +65,7 @@ class World:
         self.is_blind = False
         self.history = History()
         self.looks = 0
-        self.printed: tuple[str, ...] = ()
+        self.summary_text = ""
         self.changed = Wakeup()
         stamp: dict[str, Any] = {"at_ms": WallMs(self.admitted.at_ms), "actor": "ann"}
         secret = EncryptedEntry(secret=SecretId("/notify.ops"), key_version=1, ciphertext=b"x" * 40)
@@ -134,10 +132,14 @@ class World:
         self.sent.append(message)
 
     async def examine(self, alert: str) -> AlertView:
-        if not self.printed:
-            raise NotAvailableError("nothing was printed")
+        if not self.summary_text:
+            raise NotAvailableError("no model is installed")
         found = evaluate(self.history.events, self.wall(), {}, frozenset())
-        return rank_by_keywords(next(one for one in found if one.id == alert), informative_lines(self.printed))
+        summary = AlertSummary(text=self.summary_text, by=SummaryAuthor.MODEL, model="fake")
+        return msgspec.structs.replace(next(one for one in found if one.id == alert), summary=summary)
+
+    async def diagnose(self, alerts, events):
+        return tuple(alerts)
 
     def record(self, kind: EventKind, message: str, severity: Severity) -> None:
         assert OPS in message
@@ -313,14 +315,14 @@ async def test_what_is_read_in_the_output_afterwards_follows_once_if_it_is_news(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
-    world.printed = ("bind: address already in use",)
+    world.summary_text = "web failed because port 80 is in use."
     with notifying(world, nursery):
         world.fail()
         await world.until(lambda: len(world.sent) == 2)
         assert world.titles == [f"error: {FAILED}", f"update on {FAILED}"]
-        assert "> bind: address already in use" in world.sent[1].body
-        assert "- its port is in use" in world.sent[1].body
-        world.printed = ()
+        assert "port 80" not in world.sent[0].body
+        assert "web failed because port 80 is in use. (model-written)" in world.sent[1].body
+        world.summary_text = ""
         world.fail("api")
         await world.until(lambda: len(world.firing) == 2)
         await world.look(40)

@@ -5,14 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from node.alerts.cause_ranking import rank_by_keywords
-from node.alerts.log_analysis import informative_lines
 from node.alerts.summaries.driver import Summarizer
 from orca.config import AiSection, SummarySection
 from orca.errors import NotAvailableError
 from orca.model.alert import AlertProse, AlertView
 from orca.model.ids import ServiceId
-from simulations.bench.incidents import Incident, alert_of
+from simulations.bench.incidents import Incident, diagnosed_alert
 from tests.node.alerts.summaries.endpoint import HANG, Endpoint, answering
 
 pytestmark = pytest.mark.integration
@@ -28,9 +26,7 @@ def endpoint() -> Iterator[Endpoint]:
 
 def alert() -> AlertView:
     lines = ["login as hunter2 refused", INJECTED]
-    return rank_by_keywords(
-        alert_of(Incident(name="x", rule="crash-loop", cause="", exit_code=1)), informative_lines(lines)
-    )
+    return diagnosed_alert(Incident(name="x", rule="crash-loop", cause="", exit_code=1, output=tuple(lines)))
 
 
 def writer(endpoint: Endpoint, *, timeout_s: float = 30.0, key_file: str = "") -> Summarizer:

@@ -1,0 +1,73 @@
+"""Read one alert or one service in detail, waiting for the models if the caller asks for that."""
+
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+import trio
+
+from node.alerts.on_demand_evaluation import AlertQueries, find_alert
+from node.alerts.rule_engine import service_of
+from node.alerts.summaries.driver import Summarizer
+from node.api.caller import Caller
+from node.api.query_param_types import AlertCausesQuery
+from orca.errors import ForbiddenError
+from orca.model.alert import AlertCausesReply, AlertState, DiagnosisReply
+from orca.model.ids import ServiceId, split_service_id
+
+MODEL_WAIT_S: Final = 25.0
+"""Afterwards the response says that the summary is pending, and the model goes on."""
+
+
+@dataclass(frozen=True)
+class AlertDetails:
+    """Reads for the API and for follow-up notifications."""
+
+    queries: AlertQueries
+    external: Summarizer
+
+    async def causes(self, caller: Caller, query: AlertCausesQuery) -> AlertCausesReply:
+        """Return the alert with its log output. Raises NotFoundError and ForbiddenError."""
+        service = service_of(query.alert)
+        if service is not None:
+            caller.check_project(split_service_id(service)[0])
+        elif caller.projects:
+            name = query.alert[:80]
+            raise ForbiddenError(f"{caller.actor} is limited to projects, and alert {name!r} belongs to none")
+        done, deadline = self.queries.diagnoser.completions.done, trio.current_time() + MODEL_WAIT_S
+        while True:
+            heard = done.count
+            reply = await self._read(caller, query.alert, service)
+            is_pending = reply.alert.summary is not None and reply.alert.summary.is_pending
+            if not (query.model and is_pending and trio.current_time() < deadline):
+                break
+            await done.wait(heard, deadline - trio.current_time())
+        if not query.prose:
+            return reply
+        alert = msgspec.structs.replace(reply.alert, prose=await self.external.write(reply.alert))
+        return msgspec.structs.replace(reply, alert=alert)
+
+    async def _read(self, caller: Caller, name: str, service: ServiceId | None) -> AlertCausesReply:
+        page = await self.queries.history(caller, service)
+        found = await self.queries.evaluate(caller, page, has_output=True)
+        alert = find_alert(found.alerts, name)
+        if alert.state is AlertState.RESOLVED:
+            alert = await self.queries.diagnoser.diagnose_resolved(alert, page.events, page.observation.at_ms)
+        return AlertCausesReply(observation=found.observation, alert=alert, silent=found.silent)
+
+    async def of_service(self, caller: Caller, service: ServiceId) -> DiagnosisReply:
+        """Return the diagnosis of the service's alert, or a provisional one. Raises NotFoundError."""
+        self.queries.services.service(service)
+        page = await self.queries.history(caller, service)
+        found = await self.queries.evaluate(caller, page)
+        for one in found.alerts:
+            if one.state is AlertState.FIRING and one.root_service and service in (one.service, *one.affected):
+                return DiagnosisReply(
+                    observation=found.observation,
+                    summary=one.summary,
+                    causes=one.causes,
+                    evidence=one.evidence,
+                    root_service=one.root_service,
+                    alert=one.id,
+                )
+        return await self.queries.diagnoser.diagnose_service(service, found.alerts, page.events, found.observation)

@@ -1,0 +1,62 @@
+"""Turn the decisive log lines of a service into possible causes. No I/O."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from node.alerts.diagnosis.cause_catalog import CATALOG, OutputCause
+from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, SUSPECT_WEIGHT, Line
+from orca.model.alert import CauseKind, PossibleCause, RankedBy
+
+CAUSES_MAX: Final = 2
+
+
+class LogCauses(msgspec.Struct, frozen=True, kw_only=True):
+    """What the logs say. `line` is the decisive line; `is_clear` means that a known message identifies the cause."""
+
+    causes: tuple[PossibleCause, ...] = ()
+    line: str = ""
+    is_clear: bool = False
+    is_error: bool = False
+    by: RankedBy = RankedBy.RULES
+
+    @property
+    def kind(self) -> CauseKind | None:
+        """The kind of the first cause."""
+        return self.causes[0].kind if self.causes else None
+
+
+def log_causes(name: str, lines: Sequence[Line], *, has_exited: bool = False) -> LogCauses:
+    """Return the causes of the best line, then those that other lines identify clearly.
+
+    A line without any sign of trouble counts only if the program `has_exited`, since it may then be the reason.
+    """
+    if not lines or lines[0].weight < SUSPECT_WEIGHT:
+        return LogCauses()
+    best = lines[0]
+    is_clear = bool(best.matches) and best.matches[0].is_strong
+    if best.weight == SUSPECT_WEIGHT and not (is_clear or has_exited):
+        return LogCauses()
+    others = [one.matches[0] for one in lines[1:] if one.matches and one.matches[0].is_strong]
+    matches = {one.cause.kind: one for one in reversed((*best.matches[:1], *others))}
+    order = dict.fromkeys(one.cause.kind for one in (*best.matches[:1], *others))
+    causes = tuple(_cause(matches[kind].cause, f"its log says “{matches[kind].sign}”", name) for kind in order)
+    return LogCauses(
+        causes=causes[:CAUSES_MAX],
+        line=best.text,
+        is_clear=is_clear,
+        is_error=is_clear or best.weight >= ERROR_WEIGHT,
+        by=RankedBy.WORDS if causes else RankedBy.RULES,
+    )
+
+
+def with_guess(found: LogCauses, name: str, kind: CauseKind) -> LogCauses:
+    """Put the cause that the model chose for the decisive line first."""
+    guess = _cause(next(one for one in CATALOG if one.kind is kind), "the model guessed it from the log", name)
+    rest = tuple(one for one in found.causes if one.kind is not kind)
+    return msgspec.structs.replace(found, causes=(guess, *rest)[:CAUSES_MAX], by=RankedBy.MODEL)
+
+
+def _cause(cause: OutputCause, because: str, name: str) -> PossibleCause:
+    return PossibleCause(cause=cause.cause, because=because, command=cause.command.format(name=name), kind=cause.kind)

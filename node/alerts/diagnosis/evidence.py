@@ -1,0 +1,87 @@
+"""Describe the observations behind a diagnosis. No I/O."""
+
+import re
+from typing import Final
+
+from node.alerts.diagnosis.observations import Observation
+from node.core.redaction import quotable
+from orca.model.alert import CauseKind, Evidence, EvidenceKind
+from orca.model.core_api_view import FieldChange, RevisionView
+from orca.model.event import EventKind
+from orca.model.spec import ContainerImage
+from orca.model.units import format_bytes, format_cpu
+
+RECENT_MS: Final = 600_000
+"""A revision this much older than the alert is not suspected."""
+FIELDS_MAX: Final = 4
+VALUE_CHARACTERS_MAX: Final = 60
+_SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential", re.IGNORECASE)
+_RETRY: Final = re.compile(r"; retrying (?:now|in .*)$")
+_LIMITS: Final = frozenset({CauseKind.OUT_OF_MEMORY, CauseKind.CPU_LIMIT, CauseKind.PROCESS_LIMIT})
+
+
+def evidence_of(seen: Observation, line: str, kind: CauseKind | None) -> list[Evidence]:
+    """Return the evidence for a cause of `kind` in one service, most decisive first."""
+    found = [Evidence(kind=EvidenceKind.LOG, text=f"{seen.name} logged: {line}")] if line else []
+    if seen.failures:
+        last = seen.failures[-1]
+        source = EvidenceKind.HEALTH_CHECK if last.kind is EventKind.ALLOCATION_UNHEALTHY else EvidenceKind.RUNTIME
+        found.append(Evidence(kind=source, text=quotable(_RETRY.sub("", last.message))))
+    if (revision := suspect_revision(seen)) is not None:
+        found.append(Evidence(kind=EvidenceKind.CHANGE, text=describe_revision(seen.name, revision)))
+    if seen.listeners:
+        text = f"{seen.name} listens on {', '.join(map(str, seen.listeners))}"
+        found.append(Evidence(kind=EvidenceKind.LISTENER, text=text))
+    platform = next((one.image_platform for one in seen.stats if one.image_platform), "")
+    if kind is CauseKind.WRONG_ARCHITECTURE and platform and isinstance(seen.spec.source, ContainerImage):
+        found.append(Evidence(kind=EvidenceKind.IMAGE, text=f"image {seen.spec.source.image} is marked as {platform}"))
+    if kind in _LIMITS:
+        found.append(Evidence(kind=EvidenceKind.LIMIT, text=_describe_limits(seen)))
+    return found
+
+
+def start_error(seen: Observation) -> str:
+    """Return the runtime's message if the last failure was a failed start, without the replica's name."""
+    if not seen.failures or seen.failures[-1].kind is not EventKind.ALLOCATION_START_FAILED:
+        return ""
+    return quotable(_RETRY.sub("", seen.failures[-1].message).partition(": ")[2])
+
+
+def dependency_evidence(user: Observation, used: Observation) -> Evidence:
+    """Describe the state of a dependency."""
+    state = "is stopped" if used.is_stopped else f"has {used.view.ready} of {used.view.replicas} replicas ready"
+    ports = "" if used.is_stopped or not used.listeners else f" and listens on {', '.join(map(str, used.listeners))}"
+    return Evidence(kind=EvidenceKind.DEPENDENCY, text=f"{user.name} uses {used.name}, which {state}{ports}")
+
+
+def suspect_revision(seen: Observation) -> RevisionView | None:
+    """Return the failing revision if it is a recent change to an earlier one."""
+    found = next((one for one in seen.revisions if one.revision == seen.revision), None)
+    return found if found is not None and found.fields and found.created_at_ms >= seen.since_ms - RECENT_MS else None
+
+
+def describe_revision(name: str, revision: RevisionView) -> str:
+    """Describe the fields that a revision changed, without values that may be secret."""
+    changes = [_describe_change(one) for one in revision.fields[:FIELDS_MAX]]
+    more = len(revision.fields) - FIELDS_MAX
+    rest = f", and {more} more" if more > 0 else ""
+    return f"revision {revision.revision} of {name} {', '.join(changes)}{rest}"
+
+
+def _describe_change(change: FieldChange) -> str:
+    key, before, after = map(quotable, (change.key, change.before, change.after))
+    if not after:
+        return f"removed {key}"
+    if _SENSITIVE.search(key) or max(len(before), len(after)) > VALUE_CHARACTERS_MAX:
+        return f"{'changed' if before else 'set'} {key}"
+    return f"changed {key} from {before} to {after}" if before else f"set {key} to {after}"
+
+
+def _describe_limits(seen: Observation) -> str:
+    limits = seen.spec.resources
+    parts = [
+        *([f"{format_bytes(limits.memory_bytes)} of memory"] if limits.memory_bytes else []),
+        *([f"{format_cpu(limits.cpu_milli)} cores"] if limits.cpu_milli else []),
+        *([f"{limits.pids_max} processes"] if limits.pids_max else []),
+    ]
+    return f"each replica of {seen.name} is limited to {', '.join(parts)}" if parts else f"{seen.name} has no limits"

@@ -1,0 +1,169 @@
+"""Find the decisive lines in a program's output, and the causes that they match. No I/O.
+
+A line scores by how severe it looks, whether it matches `cause_catalog.py`, and how late it is. Stack frames, access
+logs, warnings and a supervisor's reports of a failure score low, so an unknown exception outranks a known warning.
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+from node.alerts.diagnosis.cause_catalog import CATALOG, OutputCause
+from node.core.redaction import READ_CHARACTERS_MAX, quotable
+from orca.model.alert import CauseKind
+
+LINES_MAX: Final = 300
+"""Only the newest lines are examined."""
+INFORMATIVE_MAX: Final = 8
+SUSPECT_WEIGHT: Final = 0.55
+"""Lines with a lower weight explain no failure, whatever they match."""
+ERROR_WEIGHT: Final = 0.9
+"""Lines from this weight report an error."""
+_AGE_FACTOR: Final = 0.92
+"""Applied once for each later line that reports an error."""
+_LEVEL: Final = re.compile(
+    r"\b(?:(?P<fatal>fatal|panic|emerg|crit(?:ical)?)|(?P<error>error|alert|severe)|(?P<warning>warn(?:ing)?)|"
+    r"(?P<info>info|debug|trace|notice|hint|detail|statement))\b|(?P<category>[a-z]warning:)",
+    re.IGNORECASE,
+)
+_LEVEL_WITHIN: Final = 80
+_LEVEL_WEIGHTS: Final = {"fatal": 1.2, "error": 1.0, "warning": 0.45, "category": 0.3, "info": 0.25}
+_EXCEPTION: Final = re.compile(
+    r"^(?:Caused by: |Uncaught )?(?:(?:[\w$]+\.)*\w*(?:Error|Exception)|\w+(?:\.\w+)*\.(?:errors|exceptions)\.\w+)"
+    r"(?::| \[|$)"
+)
+_FAILURE: Final = re.compile(
+    r"(?i)\b(?:exception|failed|failure|aborting|cannot|could not|can't|refused|denied|unable)\b"
+)
+_TROUBLE: Final = re.compile(
+    r"(?i)\b(?:no|not|nobody|nothing|never|none|without|already|too|another|wrong|lost|ended|giving up|gave up|"
+    r"exiting|bad|invalid|missing)\b|n't\b"
+)
+_FRAME: Final = re.compile(r"^\s{2,}\S|^\t|^at \S|^File \"|^[\s~^|]*$|^goroutine \d|^\s*(?:from|#\d+) |^LINE \d+:")
+_ACCESS_LOG: Final = re.compile(r'HTTP/[\d.]+"? [1-5]\d\d\b')
+_AFTERMATH: Final = re.compile(
+    r"(?i)traceback \(most recent|during handling of the above|the above exception was|exception in worker process|"
+    r"error handling request|exception on /|internal server error|worker failed to boot|app failed to load|"
+    r"haltserver|shutting down: master|exited with code|was sent sig(?:term|abrt)|application startup failed|"
+    r"aborting startup due to|startup process \(pid|^systemexit|retrying in \d+ second"
+)
+"""Says that something failed, but not why."""
+_TOLERATED: Final = re.compile(
+    r"(?i)\b(?:ignor(?:ed|ing)|continuing|non-?fatal|optional|falling back|skipp(?:ed|ing)|harmless|recovered)\b"
+)
+_GAVE_UP: Final = re.compile(r"(?i)\bg[ai]v(?:e|ing) up\b|\bafter \d+ (?:attempts|retries|tries)\b")
+_SPECIFIC: Final = frozenset({CauseKind.MISSING_SECRET, CauseKind.WRONG_ARCHITECTURE, CauseKind.PROCESS_LIMIT})
+"""Their messages also match a more general cause."""
+_NUMBERS: Final = re.compile(r"\d+")
+_LOG_PREFIX: Final = re.compile(
+    r"^(?:\s|\[[^\]]{0,60}\]:?|\d+:[MCSX] \d+ \w+ |\d{4}[-/]\d\d[-/]\d\d[T ]?|\d{4} |\d\d:\d\d:\d\d[\d.,]*Z?|"
+    r"(?:UTC|GMT)\b|\d+#\d+:|\*\d+ |[#*] )+"
+)
+_REQUEST_CONTEXT: Final = re.compile(r", client: .*")
+
+
+class CauseMatch(msgspec.Struct, frozen=True, kw_only=True):
+    """A cause that a line matches. `sign` is the matching text."""
+
+    cause: OutputCause
+    sign: str
+    is_strong: bool
+
+
+class Line(msgspec.Struct, frozen=True, kw_only=True):
+    """A redacted log line. `weight` rates how much it looks like an error; `matches` has the best match first."""
+
+    text: str
+    weight: float
+    score: float = 0.0
+    matches: tuple[CauseMatch, ...] = ()
+
+
+def informative_lines(texts: Iterable[str]) -> tuple[Line, ...]:
+    """Return the most informative lines of one replica, best first, without repeats."""
+    found: dict[str, Line] = {}
+    age, gave_up = 1.0, False
+    for raw in reversed(list(texts)[-LINES_MAX:]):
+        text = raw[:READ_CHARACTERS_MAX]
+        key = _NUMBERS.sub("0", text)
+        if key in found or not (quote := quotable(text)):
+            continue
+        weight = _weight(text)
+        if gave_up and weight == _LEVEL_WEIGHTS["warning"]:
+            weight = 1.0  # the last attempt, which was only logged as a warning
+        gave_up = _GAVE_UP.search(text) is not None
+        matches = _matches(quote) if weight >= SUSPECT_WEIGHT else ()
+        if not matches and _EXCEPTION.match(text) and weight >= SUSPECT_WEIGHT:
+            matches = (CauseMatch(cause=CATALOG[-1], sign=quote.partition(":")[0], is_strong=False),)
+        found[key] = Line(text=quote, weight=weight, score=weight * age * _bonus(matches), matches=matches)
+        if weight >= ERROR_WEIGHT:
+            age *= _AGE_FACTOR
+    return tuple(sorted(found.values(), key=lambda one: -one.score)[:INFORMATIVE_MAX])
+
+
+def message_of(line: str) -> str:
+    """Return a log line without its timestamp, process ID and request context."""
+    return _REQUEST_CONTEXT.sub("", _LOG_PREFIX.sub("", line)) or line
+
+
+def is_exception(line: str) -> bool:
+    """Return whether `line` is an exception at the end of a stack trace."""
+    return _EXCEPTION.match(line) is not None
+
+
+def _bonus(matches: Sequence[CauseMatch]) -> float:
+    if not matches:
+        return 1.0
+    if matches[0].cause.kind is CauseKind.APPLICATION_ERROR:
+        return 1.3  # lower, because a general exception often wraps a specific one
+    return 1.5 if matches[0].is_strong else 1.1
+
+
+def _weight(text: str) -> float:
+    if _FRAME.search(text) or _ACCESS_LOG.search(text):
+        return 0.1
+    if _AFTERMATH.search(text):
+        return 0.35
+    if _EXCEPTION.match(text):
+        return 1.3
+    if _TOLERATED.search(text):
+        return 0.4
+    if (level := _LEVEL.search(text, 0, _LEVEL_WITHIN)) is not None:
+        return _LEVEL_WEIGHTS[str(level.lastgroup)]
+    if _FAILURE.search(text):
+        return ERROR_WEIGHT
+    return 0.8 if _TROUBLE.search(text) else SUSPECT_WEIGHT
+
+
+def _matches(text: str) -> tuple[CauseMatch, ...]:
+    """Return the causes that `text` matches. Longer phrases are more specific, and any cause is more than a bug."""
+    found = []
+    for cause in CATALOG:
+        strong = _pattern(cause.strong, is_strong=True).findall(text)
+        weak = _pattern(cause.weak, is_strong=False).findall(text) if cause.weak else []
+        if signs := strong or weak:
+            rank = (
+                bool(strong),
+                cause.kind is not CauseKind.APPLICATION_ERROR,
+                cause.kind in _SPECIFIC,
+                sum(map(len, dict.fromkeys((*strong, *weak)))),
+            )
+            found.append((rank, CauseMatch(cause=cause, sign=max(signs, key=len), is_strong=bool(strong))))
+    return tuple(match for _, match in sorted(found, key=lambda one: one[0], reverse=True))
+
+
+@functools.cache
+def _pattern(phrases: tuple[str, ...], *, is_strong: bool) -> re.Pattern[str]:
+    """Match `phrases` as whole tokens. A weak phrase does not count as part of a path or a dotted name either."""
+    before, after = (r"(?<!\w)", r"(?!\w)") if is_strong else (r"(?<![\w/.-])", r"(?![\w/-]|\.\w)")
+    parts = []
+    for phrase in sorted(phrases, key=len, reverse=True):
+        body = (
+            re.escape(phrase).replace(r"\*", r"\w*").replace("…", r"\S+").replace("VARIABLE", "(?-i:[A-Z][A-Z0-9_]+)")
+        )
+        body = body.replace(r"\[emerg\]\ ", r"\[emerg\]\ (?:\d+#\d+:\ )?")
+        parts.append(f"{before if phrase[0].isalnum() else ''}{body}{after if phrase[-1].isalnum() else ''}")
+    return re.compile("|".join(parts), re.IGNORECASE)

@@ -1,0 +1,89 @@
+"""What is known about one service when it is diagnosed. No I/O."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from node.alerts.diagnosis.log_analysis import Line
+from orca.model.alert import AlertRule
+from orca.model.core_api_view import RevisionView, ServiceView, StatsView
+from orca.model.event import EventKind, NodeEvent
+from orca.model.ids import ServiceId, SpecRevision, display_name
+from orca.model.listener import Listener, noted_listeners
+from orca.model.spec import ServiceSpec
+
+FAILURES_MAX: Final = 20
+_PENDING: Final = frozenset({EventKind.ALLOCATION_START_FAILED, EventKind.ALLOCATION_UNHEALTHY})
+"""Failures that are over once the replica becomes ready."""
+_EXITS: Final = frozenset({EventKind.ALLOCATION_EXITED, EventKind.ALLOCATION_RESTARTING, EventKind.ALLOCATION_FAILED})
+TRAFFIC_RULES: Final = frozenset(
+    {AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL, AlertRule.MEMORY_PRESSURE}
+)
+"""Rules about replicas that are running, for which earlier exits explain nothing."""
+
+
+class Observation(msgspec.Struct, frozen=True, kw_only=True):
+    """One service. `rule` is that of its alert, if it has one, and `spec` is that of the revision that fails.
+
+    `failures` are oldest first and `lines` best first. `dependencies` are the services that it may use.
+    """
+
+    view: ServiceView
+    spec: ServiceSpec
+    rule: AlertRule | None = None
+    since_ms: int = 0
+    failures: tuple[NodeEvent, ...] = ()
+    revisions: tuple[RevisionView, ...] = ()
+    lines: tuple[Line, ...] = ()
+    stats: tuple[StatsView, ...] = ()
+    dependencies: tuple[ServiceId, ...] = ()
+
+    @property
+    def name(self) -> str:
+        """The name that commands accept."""
+        return display_name(self.view.id)
+
+    @property
+    def revision(self) -> SpecRevision:
+        """The revision that fails."""
+        return failing_revision(self.failures) or self.view.revision
+
+    @property
+    def has_exited(self) -> bool:
+        """Whether a replica failed by exiting."""
+        return any(one.kind in _EXITS for one in self.failures)
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the service was stopped or scaled to zero on purpose."""
+        return self.view.is_stopped or not (self.view.replicas or self.view.sleeps or self.view.is_job)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether it has no ready replica although it should have one."""
+        return bool(self.view.replicas) and not (self.view.ready or self.view.sleeps or self.spec.may_complete)
+
+    @property
+    def listeners(self) -> tuple[Listener, ...]:
+        """The addresses on which its container listens, or listened when its health check last failed."""
+        noted = noted_listeners(self.failures[-1].message) if self.failures else ()
+        return noted or next((one.listeners for one in self.stats if one.listeners), ())
+
+
+def open_failures(events: Sequence[NodeEvent], rule: AlertRule | None) -> tuple[NodeEvent, ...]:
+    """Return the failures among one service's `events` that are not over, for the revision that failed last."""
+    found: list[NodeEvent] = []
+    for event in events:
+        if event.kind in _PENDING or (event.kind in _EXITS and rule not in TRAFFIC_RULES):
+            found.append(event)
+        elif event.kind is EventKind.ALLOCATION_READY:
+            over = _PENDING if rule is not None else _PENDING | _EXITS
+            found = [one for one in found if one.allocation != event.allocation or one.kind not in over]
+    last = failing_revision(found)
+    return tuple(one for one in found if one.revision == last)[-FAILURES_MAX:]
+
+
+def failing_revision(failures: Sequence[NodeEvent]) -> SpecRevision | None:
+    """Return the revision of the newest failure."""
+    return failures[-1].revision if failures else None

@@ -1,0 +1,50 @@
+"""Questions that describe a service, contain typos, or continue earlier ones."""
+
+import pytest
+
+from node.alerts.ask.follow_up import parse_conversation
+from node.alerts.ask.model_topic import needs_model, with_topic
+from node.alerts.ask.question_parser import KnownNames
+from node.alerts.ask.topics import Topic
+from orca.model.spec import ContainerImage, ServiceSpec
+from simulations.bench.incidents import view_of
+
+SPECS = [
+    ServiceSpec(name=name, source=ContainerImage(image=image))
+    for name, image in (("store", "postgres:16"), ("sessions", "library/redis:7"), ("web1", "shop:2"))
+]
+KNOWN = KnownNames(services=tuple(view_of(one, ready=1) for one in SPECS), specs={one.id: one for one in SPECS})
+
+
+@pytest.mark.parametrize(
+    ("questions", "topic", "services"),
+    [
+        (["is the database ok"], Topic.HEALTH, ["store"]),
+        (["why does postgress keep restarting"], Topic.RESTARTS, ["store"]),
+        (["how many replcias does web1 have"], Topic.COPIES, ["web1"]),
+        (["can I lose a node"], Topic.TOLERANCE, []),
+        (["what does web1 depend on"], Topic.DEPENDENCIES, ["web1"]),
+        (["is store ok", "and its logs?"], Topic.LOGS, ["store"]),
+        (["is store ok", "since when?"], Topic.SINCE, ["store"]),
+        (["is store ok", "how do I fix it"], Topic.FIX, ["store"]),
+        (["how much memory does store use", "what about redis?"], Topic.MEMORY, ["sessions"]),
+        (["where is store", "and web1?", "which image is it"], Topic.VERSION, ["web1"]),
+        (["is store ok", "is everything ok?"], Topic.HEALTH, []),
+        (["is store ok", "what's broken?"], Topic.DOWN, []),
+    ],
+)
+def test_the_last_question_is_understood(questions, topic, services):
+    found = parse_conversation(questions[:-1], questions[-1], KNOWN)
+    assert (found.topic, found.services) == (topic, tuple(f"default/{one}" for one in services))
+
+
+def test_an_unknown_name_is_neither_guessed_nor_taken_from_an_earlier_question():
+    found = parse_conversation(["is store ok"], "is web2 ok", KNOWN)
+    assert (found.unknown, found.services) == (("web2",), ())
+
+
+def test_the_model_chooses_the_topic_only_when_keywords_do_not():
+    clear, vague = "why is web1 slow", "web1 takes ages"
+    assert [needs_model(one, parse_conversation([], one, KNOWN)) for one in (clear, vague)] == [False, True]
+    parsed = parse_conversation([], vague, KNOWN)
+    assert [with_topic(parsed, one).topic for one in (Topic.SLOW, None)] == [Topic.SLOW, Topic.HEALTH]

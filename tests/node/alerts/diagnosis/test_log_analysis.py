@@ -1,0 +1,93 @@
+"""The decisive line of real programs' output, and the cause that it matches."""
+
+import pytest
+
+from node.alerts.diagnosis.cause_ranking import log_causes
+from node.alerts.diagnosis.log_analysis import informative_lines, message_of
+from orca.model.alert import CauseKind
+
+GUNICORN_BOOT = """\
+[2026-12-26 14:07:01 +0000] [8] [ERROR] Exception in worker process
+Traceback (most recent call last):
+  File "/usr/lib/python3/dist-packages/gunicorn/arbiter.py", line 589, in spawn_worker
+  File "<frozen importlib._bootstrap>", line 1149, in _find_and_load_unlocked
+  File "<frozen importlib._bootstrap>", line 690, in _load_unlocked
+{error}
+[2026-12-26 14:07:01 +0000] [8] [INFO] Worker exiting (pid: 8)
+[2026-12-26 14:07:01 +0000] [7] [ERROR] Worker (pid:8) exited with code 3
+[2026-12-26 14:07:01 +0000] [7] [ERROR] Shutting down: Master
+[2026-12-26 14:07:01 +0000] [7] [ERROR] Reason: Worker failed to boot.
+"""
+
+
+def causes(text):
+    return log_causes("web", informative_lines(text.splitlines()))
+
+
+@pytest.mark.parametrize(
+    ("error", "kind"),
+    [
+        ("KeyError: 'SESSION_KEY'", CauseKind.MISSING_SETTING),
+        ("KeyError: 'price'", CauseKind.APPLICATION_ERROR),
+        ("shop.errors.CatalogError: the price list is empty", CauseKind.APPLICATION_ERROR),
+        ("ModuleNotFoundError: No module named 'stripe'", CauseKind.MISSING_LIBRARY),
+        ("FileNotFoundError: [Errno 2] No such file or directory: '/run/secrets/db'", CauseKind.MISSING_SECRET),
+        ("FileNotFoundError: [Errno 2] No such file or directory: '/var/lock/app'", CauseKind.MISSING_FILE),
+        ('psycopg2.errors.UndefinedTable: relation "coupons" does not exist', CauseKind.SCHEMA_MISMATCH),
+        ("RuntimeError: can't start new thread", CauseKind.PROCESS_LIMIT),
+    ],
+)
+def test_the_exception_decides_and_neither_frames_nor_the_supervisor_add_a_cause(error, kind):
+    found = causes(GUNICORN_BOOT.format(error=error))
+    assert found.line == error
+    assert [one.kind for one in found.causes] == [kind]
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["error in _find_and_load_unlocked", "error: block 7 at /var/lock/x", "error: app.config.load", "error: tables"],
+)
+def test_a_phrase_inside_a_token_or_path_is_no_match(line):
+    assert causes(line).causes == ()
+
+
+@pytest.mark.parametrize(
+    "noise",
+    [
+        "WARNING statsd: connection refused",
+        "ERROR metrics: connection refused",
+        "ERROR tracing: permission denied, continuing",
+        '10.0.0.1 - - "GET /permission denied HTTP/1.1" 404 12',
+    ],
+)
+def test_a_known_message_nearby_does_not_outrank_the_exception(noise):
+    error = "AttributeError: 'NoneType' object has no attribute 'copy'"
+    assert causes(f"{noise}\n{error}").line == causes(f"{error}\n{noise}").line == error
+
+
+def test_a_specific_exception_outranks_the_general_one_that_wraps_it():
+    text = (
+        "PermissionError: [Errno 13] Permission denied: '/data'\nDuring handling of the above\nRuntimeError: no start"
+    )
+    assert causes(text).kind is CauseKind.PERMISSION_DENIED
+
+
+def test_ordinary_output_has_no_cause():
+    assert causes("INFO timeout is 5 s\nINFO connection pool ready").line == ""
+
+
+def test_a_repeated_message_is_quoted_once():
+    lines = informative_lines([f"{number} cannot reach 10.0.0.{number}" for number in range(150)])
+    assert [one.text for one in lines] == ["149 cannot reach 10.0.0.149"]
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("2026-12-26 14:07:01.123 GMT [7] FATAL: no data", "FATAL: no data"),
+        ('2026/12/26 14:07:01 [error] 7#7: *3 connect() failed, client: 10.0.0.1, host: "x"', "connect() failed"),
+        ("1:M 26 Dec 2026 14:07:01.123 # Wrong signature", "Wrong signature"),
+    ],
+)
+def test_timestamps_and_request_context_are_removed(line, message):
+    assert message_of(line) == message

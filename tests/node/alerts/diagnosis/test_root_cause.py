@@ -1,0 +1,206 @@
+"""The root service and first cause, from log lines that real programs write."""
+
+import msgspec
+import pytest
+
+from node.alerts.diagnosis.dependencies import dependencies_of
+from node.alerts.diagnosis.incident_grouping import merge_by_root, merge_by_service
+from node.alerts.diagnosis.log_analysis import informative_lines
+from node.alerts.diagnosis.observations import Observation
+from node.alerts.diagnosis.root_cause import Project, diagnose
+from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, RankedBy
+from orca.model.core_api_view import FieldChange, RevisionView, StatsView
+from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.listener import Listener
+from orca.model.spec import ContainerImage, PortSpec, RouteSpec, ServiceSpec
+from simulations.bench.incidents import view_of
+
+replace = msgspec.structs.replace
+SURGE, LOOP = AlertRule.ERROR_SURGE, AlertRule.CRASH_LOOP
+REFUSED = 'psycopg2.OperationalError: connection to server at "{}" (198.18.0.9), port {} failed: Connection refused'
+UPSTREAM = (
+    "2026/12/26 14:07:01 [error] 7#7: *3 connect() failed (111: Connection refused) while connecting to upstream, "
+    'client: 172.18.0.1, server: , request: "GET / HTTP/1.1", upstream: "http://198.18.0.7:8000/", host: "shop:80"'
+)
+BAD_CONFIG = 'FATAL: invalid value for parameter "shared_buffers": "256mb"'
+
+
+def service(name, port, *logs, rule=None, ready=1, listens=None, failure=None, **spec):
+    spec = ServiceSpec(name=name, source=ContainerImage(image=name), ports=(PortSpec(port=port),), **spec)
+    host, _, number = (listens or f"0.0.0.0:{port}").partition(":")
+    listeners = (Listener(host=host, port=int(number)),)
+    stats = StatsView(allocation="a", service=spec.id, slot=0, cpu_milli=0, memory_bytes=0, listeners=listeners)
+    kind, code = (EventKind.ALLOCATION_EXITED, 1) if rule is LOOP else (EventKind.ALLOCATION_UNHEALTHY, None)
+    event = NodeEvent(sequence=1, at_ms=0, node="n", kind=kind, message=failure or "exit code 1", exit_code=code)
+    failures = (event,) if failure or rule is LOOP else ()
+    view = view_of(spec, ready=0 if failures else ready)
+    return Observation(
+        view=view, spec=spec, rule=rule, failures=failures, lines=informative_lines(logs), stats=(stats,)
+    )
+
+
+def stopped(seen):
+    return replace(seen, view=replace(seen.view, is_stopped=True, ready=0), stats=())
+
+
+def project_of(*services, **rest):
+    specs = [one.spec for one in services]
+    observed = {
+        one.spec.id: replace(one, dependencies=dependencies_of(one.spec, specs, (), [line.text for line in one.lines]))
+        for one in services
+    }
+    return Project(observed=observed, names=tuple(one.name for one in specs), **rest)
+
+
+def first_cause(*services, **rest):
+    found = diagnose(services[0].spec.id, project_of(*services, **rest))
+    return found.root.removeprefix("default/"), found.causes[0].kind, found.causes[0].cause
+
+
+def api(*logs, rule=SURGE, **spec):
+    return service("api", 8000, *logs, rule=rule, env={"DATABASE_URL": "postgres://api:pw@db/api"}, **spec)
+
+
+def test_a_stopped_dependency_is_the_root():
+    found = first_cause(api(REFUSED.format("db", 5432)), stopped(service("db", 5432)))
+    assert found == ("db", CauseKind.DEPENDENCY_DOWN, "db is stopped")
+
+
+def test_a_stopped_dependency_explains_errors_that_are_not_logged():
+    assert first_cause(api(), stopped(service("db", 5432)))[0] == "db"
+
+
+@pytest.mark.parametrize(
+    ("line", "kind"),
+    [
+        ("TypeError: 'NoneType' object is not iterable", CauseKind.APPLICATION_ERROR),
+        (REFUSED.format("db.example.com", 5432), CauseKind.DEPENDENCY_UNREACHABLE),
+    ],
+)
+def test_a_stopped_dependency_does_not_explain_an_unrelated_error(line, kind):
+    assert first_cause(api(line), stopped(service("db", 5432)))[:2] == ("api", kind)
+
+
+def test_the_chain_is_followed_through_a_proxy_that_logs_only_an_address():
+    front = service("front", 80, UPSTREAM, rule=SURGE)
+    project = project_of(front, api(REFUSED.format("db", 5432), rule=LOOP), service("db", 5432, BAD_CONFIG, rule=LOOP))
+    found = diagnose(front.spec.id, project)
+    assert (found.root, found.affected) == ("default/db", ("default/front", "default/api"))
+    assert (found.causes[0].kind, found.line) == (CauseKind.INVALID_CONFIG, BAD_CONFIG)
+
+
+def test_services_that_blame_each_other_get_a_diagnosis():
+    one = service("one", 81, "Error: connect ECONNREFUSED two:82", rule=LOOP)
+    two = service("two", 82, "Error: connect ECONNREFUSED one:81", rule=LOOP)
+    assert first_cause(one, two)[:2] == ("two", CauseKind.DEPENDENCY_UNREACHABLE)
+
+
+@pytest.mark.parametrize(
+    ("line", "listens", "root", "cause"),
+    [
+        (REFUSED.format("db", 5433), None, "api", "it connects to port 5433, but db listens on port 5432"),
+        (REFUSED.format("localhost", 5432), None, "api", "it connects to localhost instead of the service db"),
+        (REFUSED.format("db", 5432), "127.0.0.1:5432", "db", "it listens on 127.0.0.1:5432, which only"),
+        ('could not translate host name "dbs" to address', None, "api", "but a service is named db"),
+        ("psycopg2.errors.DiskFull: could not extend file: No space left on device", None, "db", "disk"),
+    ],
+)
+def test_a_running_dependency_is_compared_with_the_error(line, listens, root, cause):
+    found = first_cause(api(line), service("db", 5432, listens=listens))
+    assert found[0] == root
+    assert cause in found[2]
+
+
+def test_a_login_that_only_the_database_logs_is_the_fault_of_its_client():
+    db = service("db", 5432, 'FATAL: password authentication failed for user "api"')
+    assert first_cause(api(), db)[:2] == ("api", CauseKind.AUTHENTICATION)
+
+
+def test_a_removed_dependency_is_the_root():
+    found = first_cause(api('could not translate host name "db" to address'), removed=frozenset({"default/db"}))
+    assert found == ("db", CauseKind.DEPENDENCY_DOWN, "db was removed")
+
+
+@pytest.mark.parametrize(
+    ("failure", "kind"),
+    [
+        ("GET :8000/: Connection refused; the container listens on 127.0.0.1:8000", CauseKind.LOOPBACK_LISTENER),
+        ("port 8000: Connection refused; the container listens on [::]:5000, 0.0.0.0:5000", CauseKind.WRONG_PORT),
+        ("GET :8080/: Connection refused; the container listens on 0.0.0.0:8000", CauseKind.HEALTH_CHECK),
+        ("api.1 is not ready: HTTP 404 from :8000/health", CauseKind.HEALTH_CHECK),
+        ("exit code 127: sh: curl: not found", CauseKind.HEALTH_CHECK),
+    ],
+)
+def test_a_failed_health_check_is_compared_with_the_sockets(failure, kind):
+    assert first_cause(api(rule=AlertRule.UNHEALTHY, failure=failure))[1] is kind
+
+
+def test_a_routed_port_without_a_health_check_is_compared_with_the_sockets():
+    assert first_cause(api(listens="0.0.0.0:3000", routes=(RouteSpec(),)))[1] is CauseKind.WRONG_PORT
+
+
+def test_a_recent_revision_is_evidence_without_its_secret_values():
+    fields = (
+        FieldChange(key="env.DB_PASSWORD", before='"a"', after='"hunter2"'),
+        FieldChange(key="env.MODE", before='"1"', after=""),
+    )
+    revision = RevisionView(
+        revision=1, created_at_ms=0, cause="", workload="", replicas=1, is_current=True, fields=fields
+    )
+    seen = replace(api("KeyError: 'MODE'", rule=LOOP), revisions=(revision,))
+    recent, old = (diagnose(seen.spec.id, project_of(replace(seen, since_ms=ms))) for ms in (5_000, 5_000_000))
+    assert "revision 1 of api changed env.DB_PASSWORD, removed env.MODE" in [one.text for one in recent.evidence]
+    assert [one.causes[0].command for one in (recent, old)] == ["orca rollback api", "orca export api"]
+
+
+def test_the_model_is_consulted_only_for_an_unknown_message_and_marked_as_a_guess():
+    line = "nobody home at the depot"
+    known, unknown = (project_of(api(one, rule=LOOP)) for one in (BAD_CONFIG, line))
+    assert [diagnose("default/api", one).needs_model for one in (known, unknown)] == [False, True]
+    guessed = diagnose("default/api", replace(unknown, guesses={line: CauseKind.DEPENDENCY_UNREACHABLE}))
+    assert (guessed.causes[0].kind, guessed.by, guessed.is_clear) == (
+        CauseKind.DEPENDENCY_UNREACHABLE,
+        RankedBy.MODEL,
+        False,
+    )
+
+
+def test_a_user_name_that_equals_a_service_name_is_no_dependency():
+    db = service("db", 5432, env={"POSTGRES_USER": "api", "URL": "postgres://api:pw@localhost/api"})
+    assert dependencies_of(db.spec, [api().spec], (), ()) == ()
+    assert dependencies_of(db.spec, [api().spec], ["upstream app { server api:8000; }"], ()) == ("default/api",)
+
+
+def alert(rule, name, at_ms=0, severity=Severity.ERROR):
+    service = f"default/{name}"
+    return AlertView(
+        id=f"{rule.value}:{service}",
+        rule=rule,
+        severity=severity,
+        state=AlertState.FIRING,
+        subject=name,
+        since_ms=at_ms,
+        last_ms=at_ms,
+        facts=("",),
+        service=service,
+    )
+
+
+def test_one_incident_is_one_alert_and_an_unrelated_one_stays():
+    other = service("blog", 80, "ModuleNotFoundError: No module named 'x'", rule=LOOP)
+    project = project_of(api(REFUSED.format("db", 5432)), service("db", 5432, BAD_CONFIG, rule=LOOP), other)
+    alerts = [alert(SURGE, "api"), alert(AlertRule.ROLLOUT_FAILED, "db"), alert(LOOP, "db"), alert(LOOP, "blog")]
+    found = merge_by_root(merge_by_service(alerts), {one: diagnose(one, project) for one in project.observed})
+    assert [(one.id, one.affected, one.stands_for) for one in found] == [
+        ("crash-loop:default/db", ("default/api",), ("rollout-failed:default/db", "error-surge:default/api")),
+        ("crash-loop:default/blog", (), ()),
+    ]
+
+
+def test_a_merged_alert_keeps_the_worst_severity_and_an_old_one_hides_no_new_failure():
+    (merged,) = merge_by_service([alert(SURGE, "api"), alert(AlertRule.UNHEALTHY, "api", severity=Severity.WARNING)])
+    assert (merged.rule, merged.severity) == (AlertRule.UNHEALTHY, Severity.ERROR)
+    assert (
+        len(merge_by_service([alert(AlertRule.OUT_OF_MEMORY, "api"), alert(AlertRule.ROLLOUT_FAILED, "api", 900_000)]))
+        == 2
+    )
