@@ -12,6 +12,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from node.api.dashboard.assets import LIBRARIES
 from tests import tidy
 from tests.constraints import AI as AI_PINS
 from tests.constraints import ALL, NODE, parse_pins, without
@@ -100,6 +101,7 @@ def test_every_dependency_of_a_node_is_imported() -> None:
     used = {canonicalize_name(owner) for name in names for owner in owners.get(name, [name])}
     declared = {canonicalize_name(Requirement(text).name) for text in RUN}
     by_others = {"tzdata"}  # zoneinfo looks for it by itself
+    by_others |= {library.distribution for library in LIBRARIES.values()}  # served to browsers
     assert sorted(declared - used - by_others) == [], "declared in pyproject.toml and imported by nobody"
 
 

@@ -15,7 +15,9 @@ from node.alerts.setup import alerts_feature
 from node.api.audit_writer import AuditTrail
 from node.api.authentication import Authenticator
 from node.api.caller import Caller
+from node.api.dashboard.endpoints import DashboardEndpoints
 from node.api.dispatcher import Dispatcher
+from node.api.routing import routes_of
 from node.api.server import Api, ApiAddresses, ApiListen
 from node.cluster.backup_setup import Backups
 from node.cluster.pki.setup import StartupTrust
@@ -109,6 +111,7 @@ class Agent:
             alerts_feature(context, cluster, workloads, monitoring, services.queries, services.operations),
         ]
         trail = AuditTrail(clock, context.ids, cluster.replica.propose)
+        self._features.append(Feature(routes=routes_of(DashboardEndpoints(gate.sessions))))
         routes = [route for feature in self._features for route in feature.routes]
         dispatcher = Dispatcher(
             routes,

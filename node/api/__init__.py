@@ -21,6 +21,8 @@ as a password), by the uid on the unix socket (the node's owner and root are adm
 by the identity that another node forwards. A token takes precedence. `browser_guard.py` stops web pages from exploiting
 loopback trust. `auth_throttle.py` rate-limits failures by address and never blocks a valid token.
 
+*The dashboard* (`dashboard/`) is a client of this API. Its sessions stand for the caller who signed in.
+
 *Authorization*: every route must declare a `Permission` (`permissions.py`). The dispatcher checks the role, and the
 projects in the path and query, before it reads the body. Handlers check what only they can see (the specs of a deploy,
 the project of a replica) and filter lists. A stream closes within two seconds of its token's revocation

@@ -1,4 +1,4 @@
-"""Authenticate requests by bearer token, unix socket uid or loopback address."""
+"""Authenticate requests by bearer token, dashboard session, unix socket uid or loopback address."""
 
 import base64
 import binascii
@@ -7,17 +7,19 @@ import os
 from collections.abc import Callable
 from typing import Final, Protocol
 
+import msgspec
 import trio
 
 from node.api.auth_throttle import FailureLimiter
 from node.api.browser_guard import BrowserGuard
 from node.api.caller import Caller, Peer, PeerKind, RevocationWatcher, caller_of
+from node.api.dashboard.sessions import CODE_PREFIX, SESSION_PREFIX, Sessions
 from node.api.forwarded_identity import ForwardedIdentity, verify_identity
 from node.api.token_management import ApiTokens
 from orca.errors import ForbiddenError, OrcaError, RateLimitedError, UnauthorizedError
 from orca.http import Request
 from orca.model.api_token import parse_api_token
-from orca.model.ids import NodeId, TokenId
+from orca.model.ids import NodeId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import Instant
 
@@ -45,6 +47,7 @@ class Authenticator:
         self._owner_uid = owner_uid
         self._trusts_loopback = trusts_loopback
         self.limiter = FailureLimiter(now())
+        self.sessions = Sessions(now)
 
     def trusts(self, peer: Peer) -> bool:
         """Return whether `peer` is trusted for its address alone, which a local browser shares."""
@@ -57,6 +60,8 @@ class Authenticator:
         unix peer with the wrong uid.
         """
         shown = [value for name, value in request.headers if name == "authorization"]
+        if secret := _dashboard_secret(request, shown):
+            return self._by_dashboard_secret(peer, secret, request)
         if shown:
             return self._by_token(peer, shown, takes_password=is_for_git(request))
         if peer.kind is PeerKind.UNIX:
@@ -88,16 +93,30 @@ class Authenticator:
             raise self._failed(peer, error) from None
         return caller_of(grant, str(peer))
 
+    def _by_dashboard_secret(self, peer: Peer, secret: str, request: Request) -> Caller:
+        """Return the caller behind a session, or behind a login code, which is valid only for signing in."""
+        if secret.startswith(SESSION_PREFIX):
+            caller, problem = self.sessions.find(secret), "the dashboard session has ended"
+        else:
+            is_sign_in = request.method == "POST" and request.segments == ("v1", "session")
+            caller = self.sessions.redeem_code(secret) if is_sign_in else None
+            problem = "the login link has expired or was already used"
+        if caller is None:
+            raise self._failed(peer, UnauthorizedError(problem, hint="run `orca web` for a new login link"))
+        if (error := self.revocation_error(caller)) is not None:
+            raise error
+        return msgspec.structs.replace(caller, origin=f"{peer} (dashboard)")
+
     def _failed(self, peer: Peer, error: UnauthorizedError) -> OrcaError:
         if self.limiter.fail(peer.address or str(peer), self._now()):
             return error
         return RateLimitedError("too many failed authentication attempts from this address; retry in a few seconds")
 
     def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
-        """Return a function that waits until the token of `caller` is revoked or expires."""
+        """Return a function that waits until the token or session of `caller` ends."""
 
         async def ended() -> OrcaError:
-            if caller.token is None:
+            if not caller.is_revocable:
                 await trio.sleep_forever()
             while (error := self.revocation_error(caller)) is None:  # noqa: ASYNC110 - an expiry sends no event
                 await trio.sleep(RECHECK_S)
@@ -106,10 +125,10 @@ class Authenticator:
         return ended
 
     def revocation_error(self, caller: Caller) -> OrcaError | None:
-        """Return an error if the token of `caller` is no longer valid, otherwise None."""
-        token: TokenId | None = caller.token
-        grant = None if token is None else self.tokens.grant(token)
-        if grant is None:
+        """Return an error if the token or session of `caller` is no longer valid, otherwise None."""
+        if caller.session is not None and not self.sessions.is_open(caller.session):
+            return UnauthorizedError("the dashboard session has ended")
+        if caller.token is not None and self.tokens.grant(caller.token) is None:
             return UnauthorizedError(f"access denied for {caller.actor}: the token was revoked or has expired")
         return None
 
@@ -167,7 +186,7 @@ class DelegatedAuth:
 
     def identify(self, request: Request) -> Caller:
         """Return the caller that the process acts for."""
-        if self._caller.token is not None and (error := self._trust.revocation_error(self._caller)) is not None:
+        if (error := self._trust.revocation_error(self._caller)) is not None:
             raise error
         return self._caller
 
@@ -204,6 +223,20 @@ def is_for_git(request: Request) -> bool:
     Other routes reject passwords, because browsers resend them automatically.
     """
     return request.segments[:2] == ("v1", "git")
+
+
+def _dashboard_secret(request: Request, authorizations: list[str]) -> str:
+    """Return the session secret or login code in `request`, or an empty string.
+
+    A browser cannot add headers to a WebSocket handshake, so it offers its session as a subprotocol.
+    """
+    if len(authorizations) == 1:
+        scheme, _, text = authorizations[0].partition(" ")
+        return text if scheme.lower() == _SCHEME and text.startswith((SESSION_PREFIX, CODE_PREFIX)) else ""
+    if authorizations:
+        return ""
+    offered = (one.strip() for one in (request.header("sec-websocket-protocol") or "").split(","))
+    return next((one for one in offered if one.startswith(SESSION_PREFIX)), "")
 
 
 def _password(text: str) -> str:

@@ -42,6 +42,7 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
     """The identity behind a request. `role` is None for an anonymous caller of a public route.
 
     `is_relayed` marks a request that another node received from `origin` and forwarded; it is not forwarded again.
+    `session` identifies the dashboard session that made the request, if any.
     """
 
     actor: str
@@ -50,6 +51,12 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
     projects: tuple[ProjectName, ...] = ()
     token: TokenId | None = None
     is_relayed: bool = False
+    session: bytes | None = None
+
+    @property
+    def is_revocable(self) -> bool:
+        """Whether the caller can lose access while a request is open."""
+        return self.token is not None or self.session is not None
 
     @property
     def author(self) -> Author:

@@ -127,7 +127,7 @@ class Dispatcher:
             raise
         if route.permission.is_audited_here and not caller.is_relayed and not _is_error_response(reply):
             self._trail.record_action(caller, route.permission.action, call.subject)
-        if isinstance(reply, StreamResponse) and caller.token is not None:
+        if isinstance(reply, StreamResponse) and caller.is_revocable:
             return until_revoked(reply, call.standing, route.encode_error)
         return reply
 

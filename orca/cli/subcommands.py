@@ -61,6 +61,7 @@ SUBCOMMANDS = (
     Subcommand("backup", "Nodes", "orca.cli.backups", "Create, inspect and restore encrypted backups."),
     Subcommand("model", "Nodes", "orca.cli.language_model", "List or download this host's language model."),
     Subcommand("top", "Look", "orca.cli.top.command", "Show a live dashboard of the cluster."),
+    Subcommand("web", "Look", "orca.cli.web", "Open the web dashboard with a one-time login link."),
     Subcommand("status", "Look", "orca.cli.status_commands", "Show the leader, services and nodes."),
     Subcommand("ps", "Look", "orca.cli.status_commands", "List replicas and their state."),
     Subcommand("why", "Look", "orca.cli.placement_commands", "Explain where a service's replicas are placed, and why."),

@@ -51,6 +51,7 @@ from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
 from orca.model.registry_credentials import BUILD_LOGINS_HEADER
 from orca.model.route_view import MaintenanceRequest
 from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SetSecretsRequest
+from orca.model.session_view import LoginCodeReply
 from orca.model.token_and_ca_view import (
     AuthoritiesReply,
     CreateTokenRequest,
@@ -138,6 +139,11 @@ class NodeClient(NodeReads):
     async def plan(self, request: DeployRequest) -> PlanReply:
         """Return what `deploy` would change."""
         return await self._post_specs("/v1/plan", request, PlanReply)
+
+    async def create_login_code(self) -> LoginCodeReply:
+        """Return a one-time code that signs a browser in to this node's dashboard as the caller."""
+        got = await self._caller.call("POST", "/v1/login-codes", is_write=True)
+        return decoded(got.body, LoginCodeReply, "POST /v1/login-codes")
 
     async def scale(self, service: ServiceId, replicas: int) -> ChangeReply:
         """Set the replica count."""

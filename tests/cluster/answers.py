@@ -9,7 +9,10 @@ import msgspec
 from tests.cluster.computers import Computer
 from tests.node.api.endpoints import ROUTES
 
-OWN: Final = {"/", "/healthz", "/metrics", "/v1/gossip", "/v1/logs", "/v1/node", "/v1/openapi.json", "/v1/watch"}
+OWN: Final = {
+    "/", "/healthz", "/metrics", "/ui", "/ui/", "/v1/gossip", "/v1/logs", "/v1/node", "/v1/openapi.json", "/v1/session",
+    "/v1/watch",
+}  # fmt: skip
 """Routes that say something of the node which is asked, or nothing in JSON."""
 _ASKED_ABOUT: Final = {one.path for one in ROUTES if any(part.required for part in msgspec.structs.fields(one.query))}
 """Which ask back what is meant."""

@@ -41,6 +41,8 @@ HANDSHAKE_TIMEOUT_S: Final = 10.0
 CLOSE_TIMEOUT_S: Final = 2.0
 HEARTBEAT_S: Final = 15.0
 MESSAGE_BYTES_MAX: Final = 2**20
+SUBPROTOCOL: Final = "orca"
+"""A browser offers this beside its session, and requires the server to select one of its offers."""
 Enter = Callable[[], AbstractAsyncContextManager[ExecSession]]
 _FIRST_BYTE: Final = {LogStream.STDOUT: b"\x01", LogStream.STDERR: b"\x02"}
 
@@ -138,7 +140,8 @@ async def serve_session(call: Call[Any, NoBody], enter: Enter, stream: trio.abc.
         with contextlib.suppress(ConnectionClosed, trio.TooSlowError):
             with trio.fail_after(HANDSHAKE_TIMEOUT_S):
                 proposal = await wrap_server_stream(nursery, stream, max_message_size=MESSAGE_BYTES_MAX)
-                websocket = await proposal.accept()
+                is_offered = SUBPROTOCOL in proposal.proposed_subprotocols
+                websocket = await proposal.accept(subprotocol=SUBPROTOCOL if is_offered else None)
             end = await _session(call, websocket, enter)
             if end is not None:
                 with trio.move_on_after(CLOSE_TIMEOUT_S):

@@ -13,6 +13,8 @@ from node.alerts.endpoints.channels import ChannelEndpoints
 from node.alerts.endpoints.cluster_questions import AskEndpoints
 from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
 from node.alerts.on_demand_evaluation import AlertQueries
+from node.api.dashboard.endpoints import DashboardEndpoints
+from node.api.dashboard.sessions import Sessions
 from node.api.meta_endpoints import MetaEndpoints
 from node.api.peer_client import PeerClients
 from node.api.routing import routes_of
@@ -23,6 +25,7 @@ from node.cluster.endpoints.members_and_gossip import GossipEndpoints
 from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
 from node.cluster.endpoints.quorum import QuorumEndpoints
 from node.cluster.endpoints.secrets import SecretEndpoints
+from node.cluster.endpoints.volume_list import VolumeListEndpoints
 from node.cluster.endpoints.volumes import VolumeEndpoints
 from node.core.open_alerts import OpenAlerts
 from node.ingress.endpoints.certificates import CertificateEndpoints
@@ -71,7 +74,7 @@ async def no_files(spec):
 class Endpoints:
     """The fake stands in for the state reader, the proposer and the service and replica classes."""
 
-    def __init__(self, fake, connect=None):
+    def __init__(self, fake, connect=None, sessions=None):
         self.peers = PeerClients(fake, lambda: fake.membership.members(), connect)
         self.events = EventQueries(fake, self.peers, fake)
         series = SeriesQueries("test", fake.figures, self.peers, fake)
@@ -89,6 +92,8 @@ class Endpoints:
             ApiTokenEndpoints(fake.tokens, fake, fake),
             BackupEndpoints(fake.backups, fake.secrets),
             VolumeEndpoints(fake.volumes, fake),
+            VolumeListEndpoints(lambda: fake.admitted.state, fake),
+            DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             RouteEndpoints(fake, fake),
             CertificateEndpoints(fake.certificates),
             LogsStatsEndpoints(replicas, fake),

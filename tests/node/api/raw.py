@@ -67,7 +67,7 @@ def make_api(
     uid = os.getuid() if owner_uid is None else owner_uid
     trust = Authenticator(control.tokens, clock.now, owner_uid=uid, trusts_loopback=trusts_loopback)
     trail = AuditTrail(clock, SystemIds(), (told or Told()).propose)
-    endpoints = Endpoints(control, connect)
+    endpoints = Endpoints(control, connect, trust.sessions)
     dispatcher = Dispatcher(endpoints.routes, control, trail, endpoints.peers, check_member=control.trust.check_member)
     return Api(dispatcher, trust, limits=limits), trail
 

@@ -55,13 +55,17 @@ def test_only_what_gives_nothing_away_is_open_and_every_change_has_a_name_in_the
         "GET /healthz",
         "GET /",
         "GET /v1/openapi.json",
+        "GET /ui",
+        "GET /ui/",
+        "GET /ui/{folder}/{file}",
     }
+    own_session = {"POST /v1/login-codes", "POST /v1/session", "DELETE /v1/session"}
     for key, rule in RULES.items():
         is_change = key.split()[0] not in {"GET", "HEAD"} and key != "POST /v1/plan"
         # Git asks `info/refs` whether it may push, and goes no further when it may not.
         tells_of_itself = key.endswith(("/exec", "/info/refs", "/ports/{port}")) or key == "GET /v1/gossip/key"
         assert bool(rule.action) == (is_change or tells_of_itself), key
-        assert not is_change or rule.role in {ApiRole.DEPLOYER, ApiRole.ADMIN}, key
+        assert not is_change or key in own_session or rule.role in {ApiRole.DEPLOYER, ApiRole.ADMIN}, key
 
 
 @pytest.fixture

@@ -1,0 +1,84 @@
+"""Find the dashboard's files and serve them with their security headers."""
+
+import hashlib
+import importlib.util
+from functools import cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orca.errors import NotAvailableError, NotFoundError
+from orca.http import Response
+
+
+class Library(NamedTuple):
+    """A file at `path` in `package`, which `distribution` installs. The package is never imported."""
+
+    distribution: str
+    package: str
+    path: str
+
+
+LIBRARIES: Final = {
+    "vue.js": Library("trame-client", "trame_client", "module/vue3-www/vue.global.js"),
+    "xterm.js": Library("trame-xterm", "trame_xterm", "module/serve/trame-xterm.umd.js"),
+    "xterm.css": Library("trame-xterm", "trame_xterm", "module/serve/style.css"),
+    "d3.js": Library("xstatic-d3", "xstatic.pkg.d3", "data/d3.js"),
+}
+"""The files under `/ui/lib/`."""
+STATIC: Final = Path(__file__).parent / "static"
+
+_MEDIA_TYPES: Final = {
+    ".css": "text/css; charset=utf-8",
+    ".html": "text/html; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".svg": "image/svg+xml",
+}
+_BASE_POLICY: Final = (
+    "default-src 'none'; script-src 'self'; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'"
+)
+_POLICY: Final = (
+    f"{_BASE_POLICY}; style-src 'self'; img-src 'self'; connect-src 'self'; frame-src 'self'; frame-ancestors 'none'"
+)
+_TERMINAL_POLICY: Final = f"{_BASE_POLICY}; style-src 'self' 'unsafe-inline'; frame-ancestors 'self'"
+"""xterm.js generates style sheets, so it runs in a frame that allows them and that cannot open connections."""
+
+
+def file_response(folder: str, name: str, cached_etag: str | None) -> Response:
+    """Return the file, or 304 if it has `cached_etag`. Raises NotFoundError or NotAvailableError."""
+    path = _library_path(LIBRARIES[name]) if folder == "lib" and name in LIBRARIES else _own_files().get((folder, name))
+    if path is None:
+        raise NotFoundError(f"the dashboard has no file {f'{folder}/{name}'[:200]!r}")
+    content = path.read_bytes()
+    policy = _TERMINAL_POLICY if folder == "terminal" else _POLICY
+    etag = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
+    headers = (
+        ("content-type", _MEDIA_TYPES[path.suffix]),
+        ("content-security-policy", policy),
+        ("x-content-type-options", "nosniff"),
+        ("referrer-policy", "no-referrer"),
+        ("cross-origin-resource-policy", "same-origin"),
+        ("cache-control", "no-cache"),
+        ("etag", etag),
+    )
+    return Response(status=304, headers=headers) if etag == cached_etag else Response(headers=headers, body=content)
+
+
+@cache
+def _own_files() -> dict[tuple[str, str], Path]:
+    """Return the files by folder and name. A request is looked up here and never becomes part of a path."""
+    return {(path.parent.name, path.name): path for path in STATIC.glob("*/*") if path.suffix in _MEDIA_TYPES}
+
+
+@cache
+def _library_path(library: Library) -> Path:
+    try:
+        spec = importlib.util.find_spec(library.package)
+    except ModuleNotFoundError:  # a parent package is missing
+        spec = None
+    path = None if spec is None or spec.origin is None else Path(spec.origin).parent / library.path
+    if path is None or not path.is_file():
+        raise NotAvailableError(
+            f"the dashboard needs {library.path} from the Python package {library.distribution}",
+            hint="reinstall Orca with its dependencies on this node",
+        )
+    return path

@@ -1,0 +1,106 @@
+"""The dashboard's routes: its files under `/ui`, `/v1/login-codes` and `/v1/session`."""
+
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+
+from node.api.caller import Caller
+from node.api.dashboard.sessions import CODE_TTL_S, Sessions
+from node.api.permissions import PUBLIC, VIEWER, Permission
+from node.api.routing import Call, NoBody, NoQuery, route
+from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
+from orca.http import Request, Response
+from orca.model.session_view import LoginCodeReply, SessionReply
+
+_TAG: Final = "dashboard"
+
+
+@dataclass(frozen=True)
+class DashboardEndpoints:
+    """Serves the dashboard's files, which contain no cluster data, and signs browsers in and out."""
+
+    sessions: Sessions
+
+    @route("GET", "/ui", PUBLIC, summary="Open the web dashboard", tag=_TAG, reply_media="text/html")
+    async def show_dashboard(self, call: Call[NoQuery, NoBody]) -> Response:
+        return await _serve(call.request, "app", "index.html")
+
+    @route("GET", "/ui/", PUBLIC, summary="Open the web dashboard", tag=_TAG, reply_media="text/html")
+    async def show_dashboard_index(self, call: Call[NoQuery, NoBody]) -> Response:
+        return await _serve(call.request, "app", "index.html")
+
+    @route(
+        "GET",
+        "/ui/{folder}/{file}",
+        PUBLIC,
+        summary="Get a file of the web dashboard",
+        tag=_TAG,
+        reply_media="text/plain",
+        errors=(NotFoundError, NotAvailableError),
+        variables={"folder": "the file's folder", "file": "the file's name"},
+        other_statuses={304: "The file matches `If-None-Match`"},
+    )
+    async def get_dashboard_file(self, call: Call[NoQuery, NoBody]) -> Response:
+        return await _serve(call.request, call.path["folder"], call.path["file"])
+
+    @route(
+        "POST",
+        "/v1/login-codes",
+        Permission(VIEWER, action="create_login_code", is_audited_here=True),
+        summary="Create a one-time code that signs a browser in to this node as the caller",
+        tag=_TAG,
+        reply=LoginCodeReply,
+        status=201,
+    )
+    async def create_login_code(self, call: Call[NoQuery, NoBody]) -> LoginCodeReply:
+        _reject_session(call.caller)
+        return LoginCodeReply(code=self.sessions.create_code(call.caller), ttl_s=CODE_TTL_S)
+
+    @route(
+        "POST",
+        "/v1/session",
+        Permission(VIEWER, action="sign_in", is_audited_here=True),
+        summary="Open a dashboard session on this node, with a login code or API token as the bearer token",
+        tag=_TAG,
+        reply=SessionReply,
+        status=201,
+    )
+    async def open_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
+        _reject_session(call.caller)
+        return _describe(call.caller, self.sessions.open(call.caller))
+
+    @route("GET", "/v1/session", Permission(VIEWER), summary="Get the caller's identity", tag=_TAG, reply=SessionReply)
+    async def show_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
+        return _describe(call.caller)
+
+    @route(
+        "DELETE",
+        "/v1/session",
+        Permission(VIEWER, action="sign_out", is_audited_here=True),
+        summary="End the caller's dashboard session",
+        tag=_TAG,
+        reply=SessionReply,
+    )
+    async def close_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
+        if call.caller.session is None:
+            raise InvalidRequestError("this request does not belong to a dashboard session")
+        self.sessions.close(call.caller.session)
+        return _describe(call.caller)
+
+
+async def _serve(request: Request, folder: str, name: str) -> Response:
+    from node.api.dashboard.assets import file_response  # imported lazily: most nodes never serve the dashboard
+
+    return await trio.to_thread.run_sync(file_response, folder, name, request.header("if-none-match"))
+
+
+def _reject_session(caller: Caller) -> None:
+    """Keep a session from outliving its time limit by opening another."""
+    if caller.session is not None:
+        raise InvalidRequestError("a dashboard session cannot open another session", hint="run `orca web`")
+
+
+def _describe(caller: Caller, secret: str = "") -> SessionReply:
+    assert caller.role is not None, "the route requires a role"
+    return SessionReply(actor=caller.actor, role=caller.role, projects=caller.projects, secret=secret)

@@ -1,0 +1,92 @@
+// Calls to the node's HTTP API.
+
+import { ref } from "./vue.js";
+
+const SECRET_KEY = "orca.session";
+const READ_TIMEOUT_MS = 15_000;
+const WRITE_TIMEOUT_MS = 120_000;
+
+/** The message of the latest 401 response to this session. */
+export const rejection = ref("");
+
+export const storedSecret = () => localStorage.getItem(SECRET_KEY);
+
+export function storeSecret(secret) {
+  if (secret) localStorage.setItem(SECRET_KEY, secret);
+  else localStorage.removeItem(SECRET_KEY);
+}
+
+// Each tab keeps its own copy. If it read the storage for every request, signing out in another tab would turn its
+// requests into anonymous ones, which a node that trusts loopback treats as an admin's.
+let secret = storedSecret();
+
+export function useSecret(value) {
+  secret = value;
+  rejection.value = "";
+}
+
+/** An error response. `status` is 0 if the node did not respond. */
+export class ApiError extends Error {
+  constructor(status, { message, hint = "", problems = [] }) {
+    super(message);
+    Object.assign(this, { status, hint, problems });
+  }
+}
+
+/** Return `path` with a query string. An array repeats its parameter, and empty values are omitted. */
+export function withQuery(path, query) {
+  const pairs = Object.entries(query).flatMap(([name, values]) => [values].flat().map((value) => [name, value]));
+  const text = new URLSearchParams(pairs.filter(([, value]) => value || value === 0)).toString();
+  return text ? `${path}?${text}` : path;
+}
+
+export const encodeId = (id) => id.split("/").map(encodeURIComponent).join("/");
+export const servicePath = (id, suffix = "") => `/v1/services/${encodeId(id)}${suffix}`;
+
+async function send(method, path, { body, type, signal, credential = secret }) {
+  const headers = {};
+  if (credential) headers.authorization = `Bearer ${credential}`;
+  if (type) headers["content-type"] = type;
+  let response;
+  try {
+    response = await fetch(path, { method, headers, body, signal });
+  } catch {
+    const hint = method === "GET" ? "" : "the change may have been applied; check before you retry";
+    throw new ApiError(0, { message: "the node did not respond", hint });
+  }
+  if (response.ok) return response;
+  const reply = await response.json().catch(() => ({}));
+  const error = new ApiError(response.status, reply.error ?? { message: `HTTP status ${response.status}` });
+  if (response.status === 401 && credential === secret) rejection.value = error.message;
+  throw error;
+}
+
+/** Make a request and return its JSON response. Options: `body`, its media `type`, and another `credential`. */
+export async function request(method, path, options = {}) {
+  const signal = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
+  return (await send(method, path, { signal, ...options })).json();
+}
+
+export const get = (path) => request("GET", path);
+export const post = (path, body = {}) => request("POST", path, { body: JSON.stringify(body), type: "application/json" });
+
+/** Yield the objects of a JSON lines response in batches, until it ends or `signal` aborts it. */
+export async function* streamLines(path, signal) {
+  const reader = (await send("GET", path, { signal })).body.pipeThrough(new TextDecoderStream()).getReader();
+  yield []; // connected
+  let partial = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (partial + chunk.value).split("\n");
+    partial = lines.pop();
+    const records = lines.filter(Boolean).map((line) => JSON.parse(line));
+    yield records.filter((record) => !record.error);
+    if (records.at(-1)?.error) throw new ApiError(500, records.at(-1).error);
+  }
+}
+
+/** Open a WebSocket. Browsers cannot set its headers, so the session is sent as a subprotocol. */
+export function openSocket(path) {
+  const socket = new WebSocket(location.origin.replace(/^http/, "ws") + path, secret ? ["orca", secret] : ["orca"]);
+  socket.binaryType = "arraybuffer";
+  return socket;
+}

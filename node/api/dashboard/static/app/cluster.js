@@ -1,0 +1,61 @@
+// The cluster state that all pages share, and the views derived from it.
+
+import { setNodeTime } from "./format.js";
+import { serviceHealth } from "./health.js";
+import { usePoll } from "./polling.js";
+import { computed, watch } from "./vue.js";
+
+/** Polls: `status`, `members`, `quorum`, `alerts`. Computed lists: `services`, `nodes`, `firing`. */
+export const cluster = {};
+
+export const isWanted = (replica) => replica.desired === "running";
+export const isVoter = (node) => node.role === "leader" || node.role === "voter";
+export const findNode = (id) => cluster.nodes.value.find((node) => node.id === id || node.name === id);
+export const nodeName = (id) => findNode(id)?.name ?? id;
+
+/** Keep `cluster` up to date for the lifetime of the calling component. */
+export function useCluster() {
+  cluster.status = usePoll(() => "/v1/status");
+  cluster.members = usePoll(() => "/v1/nodes");
+  cluster.quorum = usePoll(() => "/v1/quorum");
+  cluster.alerts = usePoll(() => "/v1/alerts", 4000);
+  cluster.firing = computed(() => (cluster.alerts.data?.alerts ?? []).filter((alert) => alert.state === "firing"));
+  cluster.services = computed(listServices);
+  cluster.nodes = computed(listNodes);
+  watch(
+    () => cluster.status.data,
+    (status) => status && setNodeTime(status.observation.at_ms),
+  );
+}
+
+function listServices() {
+  const errors = cluster.firing.value.filter((alert) => alert.severity === "error");
+  const alerting = new Set(errors.flatMap((alert) => [alert.service, ...(alert.affected ?? [])]));
+  return (cluster.status.data?.services ?? []).map((service) => ({
+    ...service,
+    health: serviceHealth(service, alerting.has(service.id)),
+  }));
+}
+
+/** Merge what gossip, Raft and the scheduler know about each node. */
+function listNodes() {
+  const nodes = new Map();
+  const merge = (id, name, fields) => {
+    if (!nodes.has(id)) nodes.set(id, { id, name, state: "unknown", role: "none", availability: "active", replicas: [] });
+    Object.assign(nodes.get(id), fields);
+  };
+  for (const { facts, availability } of cluster.status.data?.nodes ?? []) {
+    merge(facts.id, facts.name, { facts, availability });
+  }
+  for (const member of cluster.members.data?.members ?? []) {
+    const isInCluster = member.id && member.state !== "removed" && (member.state !== "left" || nodes.has(member.id));
+    if (isInCluster) merge(member.id, member.name, { member, state: member.state });
+  }
+  for (const { id, name, role } of cluster.quorum.data?.members ?? []) {
+    if (role !== "none") merge(id, name, { role });
+  }
+  for (const service of cluster.status.data?.services ?? []) {
+    for (const replica of service.allocations.filter(isWanted)) nodes.get(replica.node)?.replicas.push(replica);
+  }
+  return [...nodes.values()].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+}

@@ -1,0 +1,31 @@
+// The sections of the dashboard, and the page for each URL. A page's code is loaded when it is first opened.
+
+import { empty, errorBox } from "../components/basics.js";
+import { el, h } from "./vue.js";
+
+const lazy = (name) =>
+  window.Vue.defineAsyncComponent({
+    loader: async () => (await import(`../pages/${name}.js`)).default,
+    errorComponent: () => errorBox({ message: "cannot load this page", hint: "reload when the node is reachable" }),
+  });
+
+export const SECTIONS = [
+  { path: "", label: "Overview", icon: "overview", key: "o", page: lazy("overview") },
+  { path: "services", label: "Services", icon: "service", key: "s", page: lazy("services"), detail: lazy("service") },
+  { path: "nodes", label: "Nodes", icon: "node", key: "n", page: lazy("nodes"), detail: lazy("node") },
+  { path: "routes", label: "Routes", icon: "route", key: "r", page: lazy("routes") },
+  { path: "volumes", label: "Volumes", icon: "volume", key: "v", page: lazy("volumes") },
+  { path: "alerts", label: "Alerts", icon: "alert", key: "a", page: lazy("alerts"), detail: lazy("alert") },
+  { path: "events", label: "Events", icon: "event", key: "e", page: lazy("events") },
+  { path: "deploy", label: "Deploy", icon: "deploy", key: "d", page: lazy("deploy") },
+];
+
+export const sectionOf = (segments) => SECTIONS.find(({ path }) => path === (segments[0] ?? ""));
+
+export function renderPage(segments) {
+  const section = sectionOf(segments);
+  if (section && segments.length <= 1) return h(section.page);
+  if (!section?.detail) return empty("Page not found", el("a", { href: "#/" }, "Go to the overview"));
+  const id = segments.slice(1, 3).join("/");
+  return h(section.detail, { id, key: id });
+}

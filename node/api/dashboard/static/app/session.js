@@ -1,0 +1,48 @@
+// The signed-in user: signing in and out, and what the user's role allows.
+
+import { get, rejection, request, storeSecret, storedSecret, useSecret } from "./api.js";
+import { shallowReactive, watch } from "./vue.js";
+
+const RANKS = { viewer: 1, deployer: 2, admin: 3 };
+
+/** `user` is null until signed in. `notice` says why the user has to sign in. */
+export const session = shallowReactive({ user: null, notice: "", isChecking: true });
+
+export const hasAllProjects = () => session.user.projects.length === 0;
+
+/** Return why the user may not perform an action that needs `role`, or "" if they may. The node checks again. */
+export function denial(role) {
+  if (RANKS[session.user.role] < RANKS[role]) return `Requires the ${role} role`;
+  return role === "admin" && !hasAllProjects() ? "Requires access to all projects" : "";
+}
+
+/** Exchange a login code or API token for a session. Without one, this works only if the node trusts loopback. */
+export async function signIn(credential) {
+  const { secret, ...user } = await request("POST", "/v1/session", { credential });
+  storeSecret(secret);
+  useSecret(secret);
+  Object.assign(session, { user, notice: "" });
+}
+
+export async function signOut() {
+  await request("DELETE", "/v1/session").catch(() => {}); // an unreachable node must not keep the secret in the browser
+  storeSecret(null);
+  Object.assign(session, { user: null, notice: "" });
+}
+
+/** Sign in with `code` if given, otherwise resume the stored session or use the node's trust in loopback. */
+export async function startSession(code) {
+  Object.assign(session, { user: null, isChecking: true });
+  try {
+    if (code) await signIn(code);
+    else session.user = await get("/v1/session");
+  } catch (error) {
+    const isFirstVisit = error.status === 401 && !code && !storedSecret();
+    session.notice = isFirstVisit ? "" : error.message;
+  }
+  session.isChecking = false;
+}
+
+watch(rejection, (message) => {
+  if (message && session.user) Object.assign(session, { user: null, notice: message });
+});

@@ -1,0 +1,43 @@
+// Alerts with their summaries.
+
+import { capitalize, printable, serviceName } from "../app/format.js";
+import { SEVERITY_TONES } from "../app/health.js";
+import { alertLink } from "../app/router.js";
+import { el } from "../app/vue.js";
+import { badge, muted, tag, time, withCode } from "./basics.js";
+
+const RULE_TITLES = { "copy-failed": "Replica failed", "slow-answers": "Slow responses", "certificate-ends": "Certificate expiring", "part-failed": "Component failed", own: "Custom rule" };
+
+export const ruleTitle = (rule) => RULE_TITLES[rule] ?? capitalize(rule.replaceAll("-", " ")).replace(/^Gpu/, "GPU");
+export const alertTitle = (alert) => `${ruleTitle(alert.rule)}: ${serviceName(alert.subject)}`;
+export const alertTone = (alert) => (alert.state === "resolved" ? "muted" : SEVERITY_TONES[alert.severity]);
+
+export function alertBadges(alert) {
+  return [
+    badge({ label: capitalize(alert.state === "resolved" ? "resolved" : alert.severity), tone: alertTone(alert) }),
+    alert.acknowledged && tag("Acknowledged", `By ${alert.acknowledged.by}`),
+    alert.silence && tag("Silenced", alert.silence.reason),
+  ];
+}
+
+/** The summary, marked if a language model wrote it. An alert without one is described by its first facts. */
+export function alertSummary({ summary, facts }) {
+  const text = summary?.text ?? facts.slice(0, 2).map((fact) => capitalize(fact).replace(/(?<![.!?])$/, ".")).join(" ");
+  return el(
+    "p.summary",
+    withCode(printable(text)),
+    summary?.by === "model" && el("span.tag.model", { title: `Written by ${summary.model}. Check it against the evidence.` }, "Model-written"),
+    summary?.is_pending && tag("Model is writing…"),
+  );
+}
+
+export function alertList(alerts) {
+  const item = (alert) =>
+    el(
+      "li",
+      { key: `${alert.id}:${alert.since_ms}`, class: alertTone(alert) },
+      el("div.row", el("a.name", { href: alertLink(alert.id) }, alertTitle(alert)), alertBadges(alert), el("span.push", muted(time(alert.since_ms)))),
+      alertSummary(alert),
+    );
+  return el("ul.alert-list", alerts.map(item));
+}

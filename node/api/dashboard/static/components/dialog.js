@@ -1,0 +1,77 @@
+// Modal dialogs that confirm an action, and the message that reports its success.
+
+import { refreshAll } from "../app/polling.js";
+import { component, el, h, onMounted, onScopeDispose, ref, shallowRef } from "../app/vue.js";
+import { errorBox } from "./basics.js";
+
+const TOAST_MS = 5000;
+const current = shallowRef(null);
+const toast = ref("");
+let toastTimer;
+
+export function showToast(message) {
+  toast.value = message;
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => (toast.value = ""), TOAST_MS);
+}
+
+/**
+ * Open a dialog with a `title` and a `body()`. With `run`, it has a `confirm` button that calls `run(formValues)` and
+ * then shows the message `done`. If `run` fails, the dialog stays open and shows the error.
+ */
+export function openDialog(options) {
+  current.value = { ...options, key: Symbol() };
+}
+
+export const field = (label, control) => el("label.field", el("span", label), control);
+
+const Dialog = component(["options"], ({ options }) => {
+  const element = ref(null);
+  const error = shallowRef(null);
+  const isBusy = ref(false);
+  const close = () => element.value?.close();
+  const onClose = () => current.value === options && (current.value = null);
+  onMounted(() => element.value.showModal());
+
+  async function onSubmit(event) {
+    event.preventDefault();
+    isBusy.value = true;
+    try {
+      await options.run(Object.fromEntries(new FormData(event.target)));
+      close();
+      showToast(options.done);
+    } catch (failure) {
+      error.value = failure;
+      if (!element.value) showToast(`Failed: ${failure.message}`); // the user closed the dialog while waiting
+    }
+    isBusy.value = false;
+    refreshAll();
+  }
+
+  return () =>
+    el(
+      "dialog",
+      { ref: element, "aria-labelledby": "dialog-title", onClose },
+      el(
+        "form",
+        { onSubmit },
+        el("h2", { id: "dialog-title" }, options.title),
+        options.body(),
+        error.value && errorBox(error.value),
+        el(
+          "footer.row",
+          el("button.button", { type: "button", onClick: close }, options.run ? "Cancel" : "Close"),
+          options.run &&
+            el("button.button", { class: options.isDestructive ? "danger" : "primary", disabled: isBusy.value }, options.confirm),
+        ),
+      ),
+    );
+});
+
+export const Overlays = component([], () => {
+  onScopeDispose(() => (current.value = null));
+  return () => [
+    current.value && h(Dialog, { options: current.value, key: current.value.key }),
+    el("div.toast", { role: "status", class: { shown: toast.value } }, toast.value),
+  ];
+});

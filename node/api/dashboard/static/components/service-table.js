@@ -1,0 +1,28 @@
+// A list of services with their health.
+
+import { printable, serviceName } from "../app/format.js";
+import { URGENCY } from "../app/health.js";
+import { serviceLink } from "../app/router.js";
+import { el } from "../app/vue.js";
+import { badge, none, time } from "./basics.js";
+import { table } from "./table.js";
+
+export const routeText = (route) => `${route.domain ?? "*"}${route.path ?? "/"}`;
+export const byUrgency = (services) => services.toSorted((a, b) => URGENCY[a.health.tone] - URGENCY[b.health.tone]);
+
+function status(service) {
+  const detail = printable(service.blocked || service.diagnosis || "");
+  return [badge(service.health), detail && el("div.detail.clamp.wide", { title: detail }, detail)];
+}
+
+const COLUMNS = [
+  { title: "Service", sort: (one) => one.id, cell: (one) => el("a.name", { href: serviceLink(one.id) }, serviceName(one.id)) },
+  { title: "Status", sort: (one) => URGENCY[one.health.tone], cell: status },
+  { title: "Ready", kind: "number", sort: (one) => one.ready, cell: (one) => (one.schedule || one.is_job ? none() : `${one.ready}/${one.replicas}`) },
+  { title: "Image", kind: "wide", sort: (one) => one.workload, cell: (one) => el("span.mono.clamp", { title: one.workload }, one.workload) },
+  { title: "Routes", kind: "wide", cell: (one) => (one.routes.length > 0 ? el("span.clamp", one.routes.map(routeText).join(", ")) : none()) },
+  { title: "Restarts", kind: "number wide", sort: (one) => one.restarts, cell: (one) => one.restarts },
+  { title: "Updated", kind: "number wide", sort: (one) => -one.updated_at_ms, cell: (one) => time(one.updated_at_ms) },
+];
+
+export const serviceTable = (services, whenEmpty) => table(COLUMNS, services, whenEmpty);

@@ -1,0 +1,99 @@
+// One alert: its summary, evidence, possible causes and fixes.
+
+import { withQuery } from "../app/api.js";
+import { cluster, nodeName } from "../app/cluster.js";
+import { capitalize, printable } from "../app/format.js";
+import { usePoll } from "../app/polling.js";
+import { nodeLink, serviceLink } from "../app/router.js";
+import { component, computed, el } from "../app/vue.js";
+import { confirmAcknowledge, confirmEndSilence, confirmRemedy, confirmSilence } from "../components/alert-actions.js";
+import { alertBadges, alertSummary, alertTitle, alertTone } from "../components/alert-list.js";
+import { button, card, empty, facts, link, linkToService, loaded, pageHeader, tag, time, withCode } from "../components/basics.js";
+
+const sentence = (text) => withCode(capitalize(printable(text)));
+
+function actions(alert) {
+  const role = "deployer";
+  return [
+    !alert.acknowledged && button("Acknowledge", () => confirmAcknowledge(alert), { role }),
+    alert.silence ? button("End silence", () => confirmEndSilence(alert.silence), { role }) : button("Silence", () => confirmSilence(alert), { role }),
+  ];
+}
+
+function evidenceCard(alert) {
+  const observed = (alert.evidence ?? []).map(({ kind, text }) =>
+    el("li.evidence", tag(capitalize(kind.replace("-", " "))), el("span", { class: { mono: kind === "log" } }, printable(text))),
+  );
+  const stated = alert.facts.map((fact) => el("li.evidence", tag("Event"), el("span", sentence(fact))));
+  return card("Evidence", el("ul.items", observed, stated));
+}
+
+function causesCard(causes) {
+  const item = ({ cause, because, command }) =>
+    el("li", el("strong", sentence(cause)), because && el("p.muted", sentence(because)), command && el("code.command", command));
+  return card("Possible causes", el("ol.items", causes.map(item)), el("span.muted", "Most likely first"));
+}
+
+function fixesCard(alert, remedies) {
+  const item = (remedy, index) =>
+    el(
+      "li.fix",
+      el("div", el("strong", sentence(remedy.text)), el("p.muted", sentence(remedy.because))),
+      button("Apply fix", () => confirmRemedy(alert, remedy), { role: "deployer", kind: index === 0 ? "primary" : "" }),
+    );
+  const list = (reply) =>
+    reply.remedies.length > 0 ? el("ul.items", reply.remedies.map(item)) : el("p.card-body.muted", "No automatic fix applies to this alert.");
+  return card("Fix", loaded(remedies, list));
+}
+
+function detailsCard(alert) {
+  const nodes = alert.nodes ?? (alert.node ? [alert.node] : []);
+  const list = facts([
+    ["Started", time(alert.since_ms)],
+    ["Last seen", time(alert.last_ms)],
+    ["Resolved", alert.resolved_at_ms && time(alert.resolved_at_ms)],
+    ["Service", alert.service && linkToService(alert.service)],
+    ["Root service", alert.root_service && alert.root_service !== alert.service && linkToService(alert.root_service)],
+    ["Also affects", alert.affected?.map((id) => el("div", linkToService(id)))],
+    ["Nodes", nodes.length > 0 && el("span.links", nodes.map((id) => link(nodeLink(id), nodeName(id))))],
+    ["Acknowledged", alert.acknowledged && [alert.acknowledged.by, alert.acknowledged.reason].filter(Boolean).join(": ")],
+    ["Silence ends", alert.silence && time(alert.silence.ends_at_ms)],
+    ["Notified", alert.told?.join(", ")],
+    ["ID", el("span.mono", alert.id)],
+  ]);
+  return card("Details", el("div.card-body", list));
+}
+
+export default component(["id"], (props) => {
+  const firing = computed(() => cluster.firing.value.find(({ id }) => id === props.id));
+  const whileFiring = (path) => () => Boolean(firing.value) && withQuery(path, { alert: props.id });
+  const diagnosis = usePoll(whileFiring("/v1/alerts/causes"), 5000);
+  const remedies = usePoll(whileFiring("/v1/alerts/remedies"), 5000);
+  const history = usePoll(() => Boolean(cluster.alerts.data) && !firing.value && "/v1/alerts?resolved=true", 5000);
+
+  function content(alert) {
+    if (!alert) return empty("Alert not found", link("#/alerts", "View all alerts"));
+    const isFiring = alert.state === "firing";
+    const logs = alert.service && link(serviceLink(alert.root_service ?? alert.service, "logs"), "View logs");
+    return [
+      pageHeader({ title: alertTitle(alert), parent: { href: "#/alerts", label: "Alerts" }, status: alertBadges(alert), actions: isFiring && actions(alert) }),
+      el("section.card.headline", { class: alertTone(alert) }, alertSummary(alert)),
+      el(
+        "div.columns.main-side",
+        el(
+          "div.stack",
+          firing.value && fixesCard(alert, remedies),
+          evidenceCard(alert),
+          alert.causes && causesCard(alert.causes),
+          alert.output && card("Replica output", el("pre.code", printable(alert.output.join("\n"))), logs),
+        ),
+        el("div.stack", detailsCard(alert)),
+      ),
+    ];
+  }
+
+  return () => {
+    if (firing.value) return content(diagnosis.data?.alert ?? firing.value);
+    return cluster.alerts.data ? loaded(history, ({ alerts }) => content(alerts.find(({ id }) => id === props.id))) : loaded(cluster.alerts);
+  };
+});

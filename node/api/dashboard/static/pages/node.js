@@ -1,0 +1,127 @@
+// One node: its hardware, load and replicas, and cordoning and draining.
+
+import { post } from "../app/api.js";
+import { cluster, findNode } from "../app/cluster.js";
+import { bytes, capitalize, count, cpu, serviceName } from "../app/format.js";
+import { nodeHealth } from "../app/health.js";
+import { RANGES, UNITS, linesOf, rangeOf, seriesOf, useSeries } from "../app/metrics.js";
+import { usePoll } from "../app/polling.js";
+import { hasAllProjects } from "../app/session.js";
+import { component, el, h } from "../app/vue.js";
+import { alertList } from "../components/alert-list.js";
+import { badge, button, card, empty, facts, filterSelect, link, loaded, notice, pageHeader, tag, time } from "../components/basics.js";
+import { chart } from "../components/chart.js";
+import { field, openDialog } from "../components/dialog.js";
+import { roleTag } from "../components/node-card.js";
+import { replicaTable } from "../components/replica-table.js";
+import { table } from "../components/table.js";
+
+const nodePath = (id, suffix = "") => `/v1/nodes/${encodeURIComponent(id)}${suffix}`;
+
+const CHARTS = [
+  ["CPU", "node_cpu_share", UNITS.share],
+  ["Memory", "node_memory_bytes", UNITS.bytes],
+];
+const GPU_CHARTS = [
+  ["GPU utilization", "gpu_busy_share", UNITS.share],
+  ["GPU memory", "gpu_memory_share", UNITS.share],
+  ["GPU temperature", "gpu_celsius", UNITS.temperature],
+];
+const GPU_COLUMNS = [
+  { title: "Model", cell: (gpu) => el("strong", gpu.model) },
+  { title: "Memory", kind: "number", cell: (gpu) => bytes(gpu.memory_bytes) },
+  { title: "UUID", kind: "wide mono", cell: (gpu) => gpu.id },
+];
+
+const NodeCharts = component(["node"], (props) => {
+  const series = useSeries({ of: "nodes", figure: [...CHARTS, ...GPU_CHARTS].map(([, figure]) => figure) });
+  const draw = (reply) => ([title, figure, unit]) => {
+    const own = seriesOf(reply, figure).filter((one) => one.node === props.node.id);
+    return chart(title, linesOf(own, () => props.node.name), rangeOf(reply), unit, "The node reported no metrics.");
+  };
+  return () => [
+    el("div.row", filterSelect("range", "Time range", RANGES)),
+    loaded(series, (reply) => [
+      el("div.columns", CHARTS.map(draw(reply))),
+      props.node.facts?.gpus.length > 0 && el("div.columns.three", GPU_CHARTS.map(draw(reply))),
+    ]),
+  ];
+});
+
+function actions(node, care) {
+  const action = (label, path, text, done, { asksReason = false, isDestructive = false } = {}) => {
+    const options = {
+      title: `${label} ${node.name}?`,
+      body: () => [text.map((line) => el("p", line)), asksReason && field("Reason (optional)", el("input", { name: "reason" }))],
+      confirm: label,
+      done: `${done} ${node.name}`,
+      isDestructive,
+      run: (values) => post(nodePath(node.id, path), values),
+    };
+    return button(label, () => openDialog(options), { role: "admin", kind: isDestructive ? "caution" : "" });
+  };
+  const drainText = [`No new replicas are placed here, and its ${count(node.replicas.length, "replica")} will move to other nodes.`];
+  if (care?.volumes.length > 0) drainText.push(`Volumes do not move: ${care.volumes.join("; ")}`);
+  return [
+    node.availability === "active"
+      ? action("Cordon", "/cordon", ["Running replicas stay, but no new ones are placed here."], "Cordoned", { asksReason: true })
+      : action("Make schedulable", "/undrain", ["New replicas can be placed here again."], "Scheduling resumed on"),
+    node.availability !== "draining" && action("Drain", "/drain", drainText, "Draining", { asksReason: true, isDestructive: true }),
+  ];
+}
+
+function drainNotice(care) {
+  const left = care.availability === "draining" ? care.left : [];
+  return notice(
+    "warn",
+    el("strong", capitalize(care.availability), care.by && ` by ${care.by}`, care.since_ms && [" ", time(care.since_ms)], care.reason && `: ${care.reason}`),
+    left.length > 0 && el("ul", left.map((one) => el("li", `${serviceName(one.service)}.${one.slot + 1}: ${one.reason}`))),
+  );
+}
+
+function details({ id, facts: own, member }, care) {
+  const runtime = ({ kind, is_available, version, reason }) => el("div", `${kind} ${is_available ? version : `unavailable: ${reason}`}`);
+  const labels = Object.entries({ ...own?.labels, ...care?.labels }).map(([name, value]) => tag(`${name}=${value}`));
+  const host = facts([
+    ["CPU", own && cpu(own.cpu_milli)],
+    ["Memory", own && bytes(own.memory_bytes)],
+    ["Architecture", own?.architecture],
+    ["GPUs", own && (own.gpus.length || "None")],
+    ["Runtimes", own?.runtimes.map(runtime)],
+    ["Refuses work", own?.refusal],
+  ]);
+  const membership = facts([
+    ["ID", el("span.mono", id)],
+    ["Gossip address", member && el("span.mono", member.address)],
+    ["Round trip", member?.rtt_ms ? `${member.rtt_ms.toFixed(1)} ms` : ""],
+    ["Version", own?.version],
+    ["Labels", labels.length > 0 && el("div.chips", labels)],
+  ]);
+  return el("div.columns", own && card("Host", el("div.card-body", host)), card("Membership", el("div.card-body", membership)));
+}
+
+export default component(["id"], (props) => {
+  const care = usePoll(() => hasAllProjects() && nodePath(props.id));
+
+  function content() {
+    const node = findNode(props.id);
+    if (!node) return empty(`Node ${props.id} not found`, link("#/nodes", "View all nodes"));
+    const alerts = cluster.firing.value.filter((alert) => alert.node === node.id && !alert.service);
+    return [
+      pageHeader({
+        title: node.name,
+        parent: { href: "#/nodes", label: "Nodes" },
+        status: [badge(nodeHealth(node)), roleTag(node)],
+        actions: actions(node, care.data),
+      }),
+      alerts.length > 0 && card("", alertList(alerts)),
+      care.data && care.data.availability !== "active" && drainNotice(care.data),
+      details(node, care.data),
+      node.facts?.gpus.length > 0 && card("GPUs", table(GPU_COLUMNS, node.facts.gpus)),
+      card("Replicas", replicaTable(node.replicas)),
+      hasAllProjects() && h(NodeCharts, { node }),
+    ];
+  }
+
+  return () => loaded(cluster.members, content);
+});

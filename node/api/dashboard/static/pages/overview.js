@@ -1,0 +1,73 @@
+// The cluster at a glance: what is wrong, and where everything runs.
+
+import { cluster, isVoter, nodeName } from "../app/cluster.js";
+import { count } from "../app/format.js";
+import { URGENCY, needsAttention, nodeHealth } from "../app/health.js";
+import { useNodeUsage } from "../app/metrics.js";
+import { component, el } from "../app/vue.js";
+import { alertList } from "../components/alert-list.js";
+import { card, empty, link, loaded, pageHeader } from "../components/basics.js";
+import { eventTable, useEvents } from "../components/event-table.js";
+import { nodeCard } from "../components/node-card.js";
+import { byUrgency, serviceTable } from "../components/service-table.js";
+
+const ALERTS_MAX = 4;
+const NODES_MAX = 12;
+const SERVICES_MAX = 8;
+
+function tile(href, label, value, note, tone) {
+  return el("a.tile.card", { href }, el("span.muted", label), el("strong", value), el("span.note", el("span.dot", { class: tone }), note));
+}
+
+function serviceTiles(services) {
+  const troubled = services.filter((service) => needsAttention(service.health)).length;
+  const steady = services.filter((service) => !service.is_job);
+  const wanted = steady.reduce((sum, service) => sum + service.replicas, 0);
+  const ready = steady.reduce((sum, service) => sum + Math.min(service.ready, service.replicas), 0);
+  return [
+    troubled > 0
+      ? tile("#/services?status=attention", "Services", services.length, `${troubled} ${troubled === 1 ? "needs" : "need"} attention`, "bad")
+      : tile("#/services", "Services", services.length, "No problems", "good"),
+    tile("#/services", "Replicas", `${ready}/${wanted}`, ready < wanted ? `${wanted - ready} not ready` : "All ready", ready < wanted ? "warn" : "good"),
+  ];
+}
+
+function nodeTiles(nodes, leader) {
+  const down = nodes.filter((node) => node.state !== "alive").length;
+  const voters = nodes.filter(isVoter);
+  const alive = voters.filter((node) => node.state === "alive").length;
+  const hasQuorum = leader && cluster.quorum.data?.has_quorum;
+  const quorumTone = !hasQuorum ? "bad" : alive < voters.length ? "warn" : "good";
+  return [
+    tile("#/nodes", "Nodes", `${nodes.length - down}/${nodes.length}`, down > 0 ? `${down} unreachable` : "All reachable", down > 0 ? "bad" : "good"),
+    tile("#/nodes", "Voters", `${alive}/${voters.length}`, hasQuorum ? `Leader: ${nodeName(leader)}` : "No leader", quorumTone),
+  ];
+}
+
+function alertTile(firing) {
+  if (!cluster.alerts.data) return tile("#/alerts", "Alerts", "–", cluster.alerts.error ? "Unavailable" : "Checking…", "muted");
+  const errors = firing.filter((alert) => alert.severity === "error").length;
+  if (errors > 0) return tile("#/alerts", "Alerts", firing.length, count(errors, "error"), "bad");
+  return tile("#/alerts", "Alerts", firing.length, firing.length > 0 ? "No errors" : "None firing", firing.length > 0 ? "warn" : "good");
+}
+
+export default component([], () => {
+  const events = useEvents(() => ({ limit: 8 }));
+  const usageOf = useNodeUsage();
+
+  function content(status) {
+    if (!cluster.members.data || !cluster.quorum.data) return empty("Loading…");
+    const [services, nodes, firing] = [cluster.services.value, cluster.nodes.value, cluster.firing.value];
+    const shownNodes = nodes.toSorted((a, b) => URGENCY[nodeHealth(a).tone] - URGENCY[nodeHealth(b).tone]).slice(0, NODES_MAX);
+    const noServices = empty("No services yet", link("#/deploy", "Deploy your first service"));
+    return [
+      el("div.tiles", serviceTiles(services), nodeTiles(nodes, status.leader), alertTile(firing)),
+      firing.length > 0 && card("Firing alerts", alertList(firing.slice(0, ALERTS_MAX)), link("#/alerts", `View all ${firing.length}`)),
+      card("Nodes and replica placement", el("div.node-grid", shownNodes.map((node) => nodeCard(node, usageOf(node.id)))), link("#/nodes", `View all ${nodes.length}`)),
+      card("Services", serviceTable(byUrgency(services).slice(0, SERVICES_MAX), noServices), link("#/services", `View all ${services.length}`)),
+      card("Recent events", loaded(events, (reply) => eventTable(reply.events)), link("#/events", "View all")),
+    ];
+  }
+
+  return () => [pageHeader({ title: "Overview" }), loaded(cluster.status, content)];
+});

@@ -1,0 +1,83 @@
+"""Find a node's dashboard, and relay a browser's connections to a node whose certificate it cannot verify."""
+
+import contextlib
+import ssl
+from collections.abc import Callable
+from typing import NamedTuple
+
+import trio
+
+from orca.client import Credentials, NodeClient
+from orca.client.node_discovery import NodeAddress, parse_address
+from orca.client.tls import tls_connector
+from orca.errors import AddressInUseError, NotAvailableError
+from orca.http import Connect
+
+
+class Dashboard(NamedTuple):
+    """The URL of a node's API. `connect` opens a verified connection, and is set if a browser cannot do that."""
+
+    url: str
+    connect: Connect | None = None
+
+
+async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: Credentials) -> Dashboard:
+    """Return how a browser on this host reaches the node at `address`.
+
+    The Unix socket is never relayed: that would give every local user the rights of its owner.
+    """
+    if not address.socket_path:
+        has_cluster_certificate = address.is_tls and bool(credentials.ca_file)
+        return Dashboard(str(address), credentials.connector(address) if has_cluster_certificate else None)
+    url = (await client.node()).api
+    if not url:
+        raise NotAvailableError("this node's API has no TCP port", hint="start it with --api 127.0.0.1:6880")
+    tcp = parse_address(url)
+    if not tcp.is_tls:
+        return Dashboard(url)
+    authorities = (await client.authorities()).authorities
+    context = ssl.create_default_context(cadata="\n".join(one.certificate for one in authorities))
+    context.check_hostname = False  # the certificate identifies a node, not a hostname
+    return Dashboard(url, tls_connector(tcp.connector(), context, tcp.host))
+
+
+async def listen_locally(port: int) -> trio.SocketListener:
+    """Listen on `port` of the loopback address; 0 selects a free one. Raises AddressInUseError."""
+    try:
+        (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
+    except OSError as error:
+        raise AddressInUseError(
+            f"cannot listen on local port {port}: {error.strerror or error}", hint="choose another one with --port"
+        ) from error
+    return listener
+
+
+async def relay(listener: trio.SocketListener, connect: Connect, warn: Callable[[str], None]) -> None:
+    """Relay connections until cancelled. No credentials are added, so the port grants no access by itself."""
+    is_failing = False
+
+    async def serve(browser: trio.SocketStream) -> None:
+        nonlocal is_failing
+        try:
+            node = await connect()
+        except OSError as error:
+            if not is_failing:  # the page retries every few seconds
+                warn(f"cannot reach the node: {error}")
+            is_failing = True
+            return
+        is_failing = False
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_copy, browser, node, nursery.cancel_scope)
+                nursery.start_soon(_copy, node, browser, nursery.cancel_scope)
+        finally:
+            await trio.aclose_forcefully(node)
+
+    await trio.serve_listeners(serve, [listener])
+
+
+async def _copy(source: trio.abc.Stream, target: trio.abc.Stream, both: trio.CancelScope) -> None:
+    with contextlib.suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+        async for chunk in source:
+            await target.send_all(chunk)
+    both.cancel()

@@ -1,0 +1,25 @@
+"""API bodies for dashboard sessions."""
+
+import msgspec
+
+from orca.model.ids import ProjectName
+from orca.model.roles_and_ca_states import ApiRole
+
+
+class LoginCodeReply(msgspec.Struct, frozen=True, kw_only=True):
+    """A code that `POST /v1/session` on the same node accepts once, within `ttl_s`, as a bearer token."""
+
+    code: str
+    ttl_s: int
+
+
+class SessionReply(msgspec.Struct, frozen=True, kw_only=True):
+    """The caller's identity. `projects` is empty if it may access all projects.
+
+    `secret` is the bearer token of a new session. It is returned only once.
+    """
+
+    actor: str
+    role: ApiRole
+    projects: tuple[ProjectName, ...] = ()
+    secret: str = ""
