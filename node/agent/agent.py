@@ -111,10 +111,9 @@ class Agent:
             alerts_feature(context, cluster, workloads, monitoring, services.queries, services.operations),
         ]
         trail = AuditTrail(clock, context.ids, cluster.replica.propose)
-        self._features.append(Feature(routes=routes_of(DashboardEndpoints(gate.sessions))))
         routes = [route for feature in self._features for route in feature.routes]
         dispatcher = Dispatcher(
-            routes,
+            (*routes, *routes_of(DashboardEndpoints(gate.sessions))),
             cluster.reader,
             trail,
             cluster.peers,

@@ -13,6 +13,7 @@ from simulations.bench import (
     compose_plan_time,
     consensus,
     container_recovery_time,
+    dashboard,
     deploy,
     gossip,
     idle_resource_usage,
@@ -33,6 +34,7 @@ from simulations.bench.report import Measurement, print_progress, show
 
 BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
     "causes": cause_ranking_accuracy.main,
+    "dashboard": dashboard.main,
     "deploy": deploy.main,
     "failover": leader_failover.main,
     "figures": timeseries.main,

@@ -16,7 +16,8 @@ export function setNodeTime(atMs) {
 
 export const nodeNow = () => now.value + nodeOffsetMs;
 
-export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/** Capitalize the first word, unless it looks like a name such as `shop/web` or `n1`. */
+export const capitalize = (text) => text.replace(/^[a-z](?=[a-z]*(\s|$))/, (letter) => letter.toUpperCase());
 export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 export const serviceName = (id) => id.replace(/^default\//, "");
 export const replicaName = (replica) => `${replica.service.split("/")[1]}.${replica.slot + 1}`;

@@ -22,7 +22,7 @@ export function alertBadges(alert) {
 
 /** The summary, marked if a language model wrote it. An alert without one is described by its first facts. */
 export function alertSummary({ summary, facts }) {
-  const text = summary?.text ?? facts.slice(0, 2).map((fact) => capitalize(fact).replace(/(?<![.!?])$/, ".")).join(" ");
+  const text = summary?.text ?? facts.slice(0, 2).join(" ");
   return el(
     "p.summary",
     withCode(printable(text)),

@@ -24,7 +24,7 @@ function evidenceCard(alert) {
   const observed = (alert.evidence ?? []).map(({ kind, text }) =>
     el("li.evidence", tag(capitalize(kind.replace("-", " "))), el("span", { class: { mono: kind === "log" } }, printable(text))),
   );
-  const stated = alert.facts.map((fact) => el("li.evidence", tag("Event"), el("span", sentence(fact))));
+  const stated = alert.facts.map((fact) => el("li.evidence", tag("Event"), el("span", printable(fact))));
   return card("Evidence", el("ul.items", observed, stated));
 }
 

@@ -10,7 +10,8 @@ export const MetricsTab = component(["service", "spec"], (props) => {
   const traffic = useSeries({ of: "services", service: props.service.id });
 
   function usageCharts(reply) {
-    const lines = (figure) => linesOf(seriesOf(reply, figure), (one) => `${props.service.name}.${one.slot + 1}`);
+    // During a rollout, the old and the new replica share a name.
+    const lines = (figure) => linesOf(seriesOf(reply, figure), (one) => `${props.service.name}.${one.slot + 1}`, Math.max);
     const hint = "No replica ran in this period.";
     return el(
       "div.columns",

@@ -43,7 +43,7 @@ function rolloutCard(service) {
     "div.card-body",
     el("div.row", el("strong", `Revision ${rollout.revision}`), muted("started ", time(rollout.started_at_ms))),
     progress(service),
-    rollout.message && el("p", withCode(capitalize(printable(rollout.message)))),
+    rollout.message && el("p", withCode(printable(rollout.message))),
     rollout.state === "awaiting" && el("div.row", actionButton(service, "promote", "primary")),
     rollout.state === "progressing" && el("div.row", actionButton(service, rollout.is_paused ? "resume" : "pause")),
   );
@@ -71,7 +71,7 @@ function detailsCard(service, { resources = {}, mounts = [], deploy = {} }) {
 export const SummaryTab = component(["service", "spec"], (props) => {
   const stats = usePoll(() => withQuery("/v1/stats", { service: props.service.id }), 5000);
   return () => [
-    props.service.blocked && notice("warn", withCode(capitalize(props.service.blocked))),
+    props.service.blocked && notice("warn", withCode(props.service.blocked)),
     el("div.columns", rolloutCard(props.service), detailsCard(props.service, props.spec)),
     card("Replicas", replicaTable(props.service.allocations, stats.data?.stats ?? [])),
   ];
