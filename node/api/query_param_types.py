@@ -216,6 +216,12 @@ class LogsQuery(_Params, frozen=True):
     ] = False
 
 
+class FilesQuery(_Params, frozen=True):
+    """Parameters of `/v1/allocations/{id}/files`."""
+
+    path: Annotated[str, Meta(pattern=r"^/[^\x00]*$", max_length=4096, description="Absolute path in the replica")]
+
+
 class StatsQuery(_Params, frozen=True):
     """Parameters of `GET /v1/stats`."""
 

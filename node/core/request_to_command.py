@@ -40,7 +40,7 @@ from orca.model.image_reference import parse_reference
 from orca.model.plan_view import PlacementPreview, ServicePlan
 from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secrets_of, split_secret_id
-from orca.model.spec import ServiceSpec, WasmModule, template_of
+from orca.model.spec import ServiceSpec, blobs_of, template_of
 from orca.model.units import WallMs
 from orca.specs.project_validation import check_services
 
@@ -136,13 +136,6 @@ def _missing_secrets(
 
 def _is_for(secret: SecretId, spec: ServiceSpec) -> bool:
     return split_secret_id(secret)[0] in {None, spec.project}
-
-
-def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:
-    """Return the blobs that `spec` references."""
-    files = tuple(file.content for file in spec.files if file.content is not None)
-    files += tuple(mount.content for mount in spec.mounts if mount.content is not None)
-    return (spec.source.module, *files) if isinstance(spec.source, WasmModule) else files
 
 
 def referenced_blobs(state: ClusterState) -> frozenset[BlobDigest]:

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 
 import msgspec
 import trio
@@ -20,6 +21,7 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretControl
 from node.core import request_to_command
 from node.core.observed_state_watch import WatchedObservedTable
@@ -50,6 +52,7 @@ from orca.model.ids import (
 from orca.model.plan_view import PlanReply
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
+from orca.model.spec import blobs_of
 
 REPLICAS_MAX = 10_000
 _Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService
@@ -66,6 +69,7 @@ class ServiceOperations:
         beliefs: WatchedObservedTable,
         *,
         blobs: BlobStore,
+        blob_sharing: BlobSharing,
         secrets: SecretControl,
         images: ImageService,
         storage: StorageService,
@@ -75,6 +79,7 @@ class ServiceOperations:
         self._reader = reader
         self._observed = beliefs
         self._blobs = blobs
+        self._blob_sharing = blob_sharing
         self._secrets = secrets
         self._images = images
         self._storage = storage
@@ -101,6 +106,7 @@ class ServiceOperations:
         Secrets in the request are set first, and remain set if the specs are then rejected.
         """
         began_at, request = trio.current_time(), request_to_command.without_pins(request)
+        await self._fetch_deployed_blobs(request)
         request_to_command.check_specs(self._replica.state, request.specs, self._blobs.has, request.secrets)
         self._check_certificates(request)
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
@@ -118,6 +124,12 @@ class ServiceOperations:
         reply = await self._change(command)
         late = await self._images.complete(request, reply, began_at)
         return _with_warnings(reply, (*warnings, *storage.warnings, *late))
+
+    async def _fetch_deployed_blobs(self, request: DeployRequest) -> None:
+        """Fetch the blobs that a spec shares with its running revision: an exported file names them only by digest."""
+        for spec in request.specs:
+            if (record := self._replica.state.services.get(spec.id)) is not None:
+                await self._blob_sharing.ensure(one for one in blobs_of(spec) if one in blobs_of(record.spec))
 
     def _check_certificates(self, request: DeployRequest) -> None:
         """Raise InvalidSpecError for an unusable certificate, as far as this node can decrypt its secrets."""
@@ -221,6 +233,11 @@ class ServiceOperations:
             return False
         await self._blobs.put(chunks, digest)
         return True
+
+    async def fetch_blob(self, digest: BlobDigest) -> Path:
+        """Return the path of a blob, after fetching it from another node if necessary. Raises NotAvailableError."""
+        await self._blob_sharing.ensure((digest,))
+        return self._blobs.path(digest)
 
     def has_blob(self, digest: BlobDigest) -> bool:
         """Return whether this node has the blob."""

@@ -19,6 +19,7 @@ from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.quotas import QuotaEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
+from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
@@ -60,6 +61,7 @@ class Services:
             cluster.reader,
             observed,
             blobs=context.blobs,
+            blob_sharing=cluster.blob_sharing,
             secrets=cluster.secrets.control,
             images=workloads.images,
             storage=workloads.storage,
@@ -87,6 +89,7 @@ class Services:
             routes=routes_of(
                 ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts),
                 DeployEndpoints(self.operations, self._registries),
+                ServiceBlobEndpoints(self.queries, self.operations.fetch_blob),
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader),
                 LockEndpoints(self._locks),

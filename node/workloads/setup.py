@@ -17,6 +17,7 @@ from node.runtime.workload_files import WorkloadFiles, memory_places
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.compose_projects import ComposeProjectEndpoints
 from node.workloads.endpoints.exec import ExecEndpoints
+from node.workloads.endpoints.files import FileEndpoints
 from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
 from node.workloads.endpoints.port_forward import ConnectPort, PortForwardEndpoints
 from node.workloads.endpoints.registries import RegistryEndpoints
@@ -103,6 +104,7 @@ class Workloads:
             routes=routes_of(
                 LogsStatsEndpoints(self.replicas, cluster.reader),
                 ExecEndpoints(self.replicas),
+                FileEndpoints(self.replicas, None if self._runtimes.docker is None else self._runtimes.docker.files),
                 PortForwardEndpoints(self.replicas, self._connect),
                 self.registries,
                 ComposeProjectEndpoints(self._adoption),

@@ -7,13 +7,13 @@ import trio
 from node.cluster.backup.restore_locks import RestoreLocks
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretValues
-from node.core.request_to_command import blobs_of
 from node.runtime.interface import Workload
 from node.runtime.workload_files import WorkloadFiles
 from node.store.node_identity import Identity
 from node.workloads.reconciler.events_and_effects import Assignment
 from node.workloads.storage.mounts import Mounts
 from orca.model.ids import AllocationId
+from orca.model.spec import blobs_of
 
 
 @dataclass(frozen=True, kw_only=True)

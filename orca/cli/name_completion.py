@@ -3,6 +3,7 @@
 Names are fetched from the node on demand. `orca shell` passes its cached names in the click context instead.
 """
 
+from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 import asyncclick as click
@@ -16,12 +17,24 @@ RESPONSE_S_MAX: Final = 1.0
 
 def complete_service(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Complete service names."""
-    return [name for name in _names(ctx, with_copies=False) if name.startswith(incomplete)]
+    return _matching(_names(ctx, with_copies=False), incomplete)
 
 
 def complete_target(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Complete service and replica names."""
-    return [name for name in _names(ctx, with_copies=True) if name.startswith(incomplete)]
+    return _matching(_names(ctx, with_copies=True), incomplete)
+
+
+def complete_resource(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete service, replica and node names."""
+    return [*complete_target(ctx, param, incomplete), *complete_member(ctx, param, incomplete)]
+
+
+def _matching(names: list[str], incomplete: str) -> list[str]:
+    """Return the names that start with `incomplete`, and once it is not empty, the unambiguous short names that do."""
+    short = Counter(name.rpartition("/")[2] for name in names) if incomplete else {}
+    unique = (name for name, count in short.items() if count == 1)
+    return sorted(name for name in {*names, *unique} if name.startswith(incomplete))
 
 
 def complete_node(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -110,13 +123,16 @@ def complete_secret(ctx: click.Context, _: click.Parameter, incomplete: str) -> 
 
 
 def _reads(ctx: click.Context) -> "NodeReads":
-    import os
+    from orca.cli.console import Console
+    from orca.cli.parser_and_dispatch import Session
 
-    from orca.client import discover_node, find_credentials, plain_reads
+    def given(name: str) -> str | None:
+        return ctx.params.get(name) or ctx.find_root().params.get(name)
 
-    node = ctx.params.get("node") or ctx.find_root().params.get("node")
-    credentials = find_credentials(os.environ)
-    return plain_reads(discover_node(node, os.environ), timeout_s=RESPONSE_S_MAX, credentials=credentials)
+    session = Session(
+        Console(), given("node"), given("api_token"), given("ca_file"), context=given("context_name") or ""
+    )
+    return session.in_context().reads(timeout_s=RESPONSE_S_MAX)
 
 
 def _names(ctx: click.Context, *, with_copies: bool) -> list[str]:

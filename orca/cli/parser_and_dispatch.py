@@ -4,15 +4,15 @@ import os
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
-from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import asyncclick as click
 
 from orca.cli.console import Console, error_lines
+from orca.cli.context_completion import complete_context
 from orca.cli.interrupt import EXIT_INTERRUPTED, run_until_interrupt
-from orca.cli.subcommands import SUBCOMMANDS, find_subcommand, help_text
+from orca.cli.subcommands import HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text
 from orca.version import VERSION
 
 if TYPE_CHECKING:
@@ -33,16 +33,29 @@ class Session(NamedTuple):
     ca_file: str | None = None
     aliases: tuple[tuple[str, str], ...] = ()
     """Each flag that the user gave in its older spelling, as (standard, older)."""
+    context: str = ""
+    """The value of `--context`. After `in_context`, the saved context in use, if there is one."""
+
+    def in_context(self) -> "Session":
+        """Return the session with the address and credentials of the selected context. Flags take precedence."""
+        from orca.client.contexts import select_context
+
+        name, saved = select_context(self.console.environ, self.context, self.node)
+        if saved is None:
+            return self._replace(context="")
+        token, ca_file = self.token or saved.token, self.ca_file or saved.ca_file
+        return self._replace(context=name, node=saved.node, token=token, ca_file=ca_file)
 
     def spelling(self, flag: str) -> str:
         """Return `flag` as the user spelled it."""
         return dict(self.aliases).get(flag, flag)
 
-    def client(self) -> "AbstractAsyncContextManager[NodeClient]":
+    def client(self, *, timeout_s: float = 30.0) -> "AbstractAsyncContextManager[NodeClient]":
         """Return a client for the selected node. It connects on the first call."""
         from orca.client import discover_node, open_client
 
-        return open_client(discover_node(self.node, self.console.environ), credentials=self.credentials())
+        address = discover_node(self.node, self.console.environ)
+        return open_client(address, timeout_s=timeout_s, credentials=self.credentials())
 
     def reads(self, *, timeout_s: float = 30.0) -> "NodeReads":
         """Return a blocking read-only client, which needs no event loop. `timeout_s` applies to each response."""
@@ -55,7 +68,8 @@ class Session(NamedTuple):
         """Return the API token and the CA used to verify the node."""
         from orca.client import find_credentials
 
-        return find_credentials(self.console.environ, self.token, self.ca_file)
+        # Credentials in the environment may belong to another cluster than a saved context.
+        return find_credentials({} if self.context else self.console.environ, self.token, self.ca_file)
 
 
 class Invocation(NamedTuple):
@@ -80,6 +94,7 @@ class _AliasedOption(click.Option):
 def _global_options() -> list[click.Parameter]:
     return [
         click.Option(["--node"], metavar="ADDRESS", hidden=True),
+        click.Option(["--context", "context_name"], metavar="NAME", hidden=True, shell_complete=complete_context),
         click.Option(["--token", "api_token"], metavar="TOKEN", hidden=True),
         click.Option(["--ca", "ca_file"], metavar="FILE", hidden=True),
         click.Option(["--json", "as_json"], is_flag=True, hidden=True),
@@ -122,6 +137,7 @@ def subcommand(
         def callback(
             *,
             node: str | None,
+            context_name: str | None,
             ca_file: str | None,
             as_json: bool,
             is_quiet: bool,
@@ -131,11 +147,16 @@ def subcommand(
             root = click.get_current_context().find_root().params
             console = Console(as_json=as_json or root["as_json"], is_quiet=is_quiet or root["is_quiet"])
             token, aliases = api_token or root["api_token"], _merge_aliases(params, values)
-            session = Session(console, node or root["node"], token, ca_file or root["ca_file"], aliases)
+            context = context_name or root["context_name"] or ""
+            session = Session(console, node or root["node"], token, ca_file or root["ca_file"], aliases, context)
+
+            def perform() -> Any:
+                return function(session if name in HOST_COMMANDS else session.in_context(), **values)
+
             # CO_COROUTINE; avoids importing `inspect`
             is_async = bool(function.__code__.co_flags & 0x80)
             awaits_nothing = is_plain(**values) if callable(is_plain) else is_plain
-            return Invocation(session, partial(function, session, **values), is_async and not awaits_nothing)
+            return Invocation(session, perform, is_async and not awaits_nothing)
 
         own = {word for param in params for word in param.opts}
         older = [
@@ -179,6 +200,16 @@ class SubcommandGroup(click.Group):
         command = getattr(import_module(found.module), f"{found.name}_command")
         assert isinstance(command, click.Command)
         return command
+
+    async def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command that `args` starts with. The error for an unknown one suggests others."""
+        if find_subcommand(args[0]) is None and not ctx.resilient_parsing and not args[0].startswith("-"):
+            from orca.cli.suggestions import did_you_mean
+
+            raise click.UsageError(f"No such command {args[0]!r}. {did_you_mean(args[0])}".rstrip(), ctx)
+        return await super().resolve_command(ctx, args)
 
     def get_help(self, ctx: click.Context) -> str:
         """Return the same text as `orca --help`."""

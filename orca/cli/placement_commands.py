@@ -29,7 +29,9 @@ async def why_command(session: Session, target: str) -> None:
     """Explain the scheduler's decisions."""
     import msgspec
 
+    from orca.cli.response_tables import diagnoses
     from orca.commands.name_resolution import OneReplica, resolve_target
+    from orca.commands.ps import degraded_of
 
     async with session.client() as client:
         found = resolve_target(target, (await client.services()).services)
@@ -43,6 +45,7 @@ async def why_command(session: Session, target: str) -> None:
     show_why(reply, session.console)
     if found.service.schedule is not None:
         session.console.line(f"no permanent replicas: {when_text(found.service.schedule)}")
+    diagnoses(degraded_of([found.service]), session.console)
 
 
 def when_text(schedule: "ScheduleSpec") -> str:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from orca.cli.text_layout import Cell, Column, clean, cut, fits, wrap
 from orca.commands.name_resolution import current_replicas, slot_name
+from orca.commands.ps import Degraded, ReplicaList, degraded_of
 from orca.model.allocation import DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.event import Severity
@@ -16,7 +17,6 @@ from orca.model.units import format_bytes, format_cpu, format_duration
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
-    from orca.commands.ps import ReplicaList
     from orca.commands.version import Versions
     from orca.model.core_api_view import (
         AllocationView,
@@ -85,7 +85,12 @@ def replica_reason(copy: "AllocationView", now_ms: int) -> str:
 
 
 def service_state(service: "ServiceView") -> Cell:
-    """Return a service's state as one word."""
+    """Return a service's state as one word. An error alert overrides every state that looks fine."""
+    state = _rollout_state(service)
+    return Cell("degraded", "red") if service.degraded and state.style in {"green", "cyan"} else state
+
+
+def _rollout_state(service: "ServiceView") -> Cell:
     if service.is_stopped or service.sleeps:
         return Cell("stopped" if service.is_stopped else "asleep", "dim")
     if service.rollout.state is RolloutState.FAILED:
@@ -137,6 +142,19 @@ def services_table(services: Sequence["ServiceView"], now_ms: int, console: "Con
     for service in services:
         for line in why_lines(service, now_ms):
             console.line(cut(line, console.width), "yellow")
+    diagnoses(degraded_of(services), console)
+
+
+def diagnoses(degraded: Sequence[Degraded], console: "Console") -> None:
+    """Print each distinct alert once, with the services that it degrades and its full diagnosis."""
+    by_alert: dict[str, list[Degraded]] = {}
+    for one in degraded:
+        by_alert.setdefault(one.alert or one.service, []).append(one)
+    for group in by_alert.values():
+        names = ", ".join(display_name(one.service) for one in group)
+        text = f"! {names} {'is' if len(group) == 1 else 'are'} degraded: {group[0].diagnosis or 'see orca alerts'}"
+        for number, line in enumerate(wrap(clean(text), console.width - 2)):
+            console.line(f"  {line}" if number else line, "red")
 
 
 def why_lines(service: "ServiceView", now_ms: int) -> list[str]:
@@ -282,10 +300,12 @@ def replicas_table(found: "ReplicaList", console: "Console") -> None:
         Column("REASON"),
     )
     has_several = len({replica.node for replica in found.allocations}) > 1
+    degraded = {one.service for one in found.degraded}
     reasons = [(replica, replica_reason(replica, now_ms)) for replica in found.allocations]
     rows: list[list[Cell | str]] = []
     for replica, reason in reasons:
         is_leaving = replica.desired is DesiredStatus.STOPPED
+        state = replica_state(replica)
         rows.append(
             [
                 Cell(replica.id, "dim" if is_leaving else ""),
@@ -293,7 +313,7 @@ def replicas_table(found: "ReplicaList", console: "Console") -> None:
                 str(replica.slot + 1),
                 str(replica.revision),
                 clean(replica.node_name or replica.node) if has_several else "",
-                replica_state(replica),
+                Cell("degraded", "red") if state.text == "ready" and replica.service in degraded else state,
                 str(replica.restarts or ""),
                 age(replica.started_at_ms or replica.created_at_ms, now_ms),
                 ", ".join(f"{end.host}:{end.host_port}" for end in replica.endpoints[:1]),
@@ -310,6 +330,7 @@ def replicas_table(found: "ReplicaList", console: "Console") -> None:
                 console.line(line, "yellow")
     else:
         console.line("no running replicas")
+    diagnoses(found.degraded, console)
     if found.hidden:
         console.note(f"{found.hidden} stopped replicas are hidden; use --all to show them", "dim")
 

@@ -87,7 +87,11 @@ async def run_change(
     return error.exit_code
 
 
-@subcommand("scale", argument("wishes", nargs=-1, required=True, metavar="SERVICE=REPLICAS..."), *wait_options())
+@subcommand(
+    "scale",
+    argument("wishes", nargs=-1, required=True, metavar="SERVICE=REPLICAS...", shell_complete=complete_service),
+    *wait_options(),
+)
 async def scale_command(session: Session, wishes: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
     """Set replica counts."""
     from orca.commands.scale import scale_services

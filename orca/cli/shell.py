@@ -17,13 +17,17 @@ if TYPE_CHECKING:
 
 ASK_S: Final = 2.0
 _EXCLUDED_COMMANDS: Final = frozenset({"shell", "completion"})
+_CREDENTIAL_VARIABLES: Final = ("ORCA_TOKEN", "ORCA_TOKEN_FILE", "ORCA_CA")
 _HOW: Final = (
     "Enter any command without the leading `orca`. Tab completes services, replicas, nodes, revisions and "
-    "secrets, `?` shows help, and Ctrl-R searches the history.\n\n"
+    "secrets, `?` after a command or a space shows help, and Ctrl-R searches the history. A line that ends in `?` "
+    "is passed to `ask`. `>` and `>>` write the output to a file.\n\n"
     "\b\nExamples:\n"
     "  watch status\n"
     "  logs web | grep error | tail 5\n"
-    "  status --json | json services[].name\n\n"
+    "  status --json | json services[].name\n"
+    "  export web > web.toml\n"
+    "  what's wrong with web?\n\n"
     "If the connected node fails, the shell switches to another one. A node on another host must run with "
     "`--api 0.0.0.0:6880` and requires $ORCA_TOKEN and $ORCA_CA.\n\n"
     "Without a terminal, the shell runs the commands on standard input and exits with the code of the first one"
@@ -39,6 +43,20 @@ def shell_command(session: Session, command: str | None) -> int:
     from orca.repl.line_execution import Session as Shell
 
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    inherited = {name: os.environ.get(name) for name in _CREDENTIAL_VARIABLES}
+
+    def enter_context() -> str:
+        nonlocal session
+        from orca.client.contexts import ContextStore
+
+        name = ContextStore(os.environ).load().current
+        for variable, value in inherited.items():
+            os.environ.pop(variable, None)
+            os.environ.update({} if value is None else {variable: value})
+        session = Session(session.console, None, context=name).in_context()
+        export_credentials(session)
+        return str(discover_node(session.node, os.environ))
+
     commands = Commands(
         run=_run,
         ask=lambda address: fetch_cluster_state(session, address),
@@ -47,6 +65,7 @@ def shell_command(session: Session, command: str | None) -> int:
         names=tuple(one.name for one in SUBCOMMANDS if one.name not in _EXCLUDED_COMMANDS),
         repeatable=is_read_only,
         help_of=_help_of,
+        enter_context=enter_context,
     )
     export_credentials(session)
     CONVERSATION.set([])
@@ -102,6 +121,8 @@ def _fetch_alerts(session: Session, address: str) -> "ClusterCache":
 
 def export_credentials(session: Session) -> None:
     """Export this process's credentials to the commands that it runs."""
+    for name in _CREDENTIAL_VARIABLES if session.context else ():
+        os.environ.pop(name, None)
     for name, value in (("ORCA_TOKEN", session.token), ("ORCA_CA", session.ca_file)):
         if value:
             os.environ[name] = value

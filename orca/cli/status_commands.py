@@ -2,20 +2,34 @@
 
 import asyncclick as click
 
-from orca.cli.name_completion import complete_service, complete_target
+from orca.cli.name_completion import complete_resource, complete_service, complete_target
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 from orca.cli.service_lifecycle import Duration
 
 STATS_INTERVAL_S = 2.0
 
 
-@subcommand("status", is_plain=True)
-async def status_command(session: Session) -> None:
-    """Show the cluster status."""
+@subcommand(
+    "status",
+    argument("name", required=False, metavar="[SERVICE|REPLICA|NODE]", shell_complete=complete_resource),
+    more="A service is degraded if some replicas are not ready, or if an error alert is firing for it.",
+    is_plain=True,
+)
+async def status_command(session: Session, name: str | None) -> None:
+    """Show the status of the cluster or of one resource."""
     from orca.cli import response_tables
     from orca.commands.status import cluster_status
 
     reply = await cluster_status(session.reads())
+    if name is not None:
+        from orca.cli.resource_status import narrowed, show_resource
+        from orca.commands.inspection import find_resource
+
+        resource = find_resource(name, reply)
+        reply = narrowed(reply, resource)
+        if not session.console.as_json:
+            show_resource(reply, resource, session.console)
+            return
     if session.console.as_json:
         session.console.data(reply)
     else:

@@ -19,6 +19,7 @@ SUBCOMMANDS = (
     Subcommand("token", "Start", "orca.cli.tokens_and_ca", "Manage join tokens and API tokens."),
     Subcommand("leave", "Start", "orca.cli.tokens_and_ca", "Leave the cluster and stop the node."),
     Subcommand("demo", "Start", "orca.cli.demo", "Run a self-contained demo of deployment and recovery."),
+    Subcommand("context", "Start", "orca.cli.contexts", "Save clusters and switch between them."),
     Subcommand("shell", "Start", "orca.cli.shell", "Start an interactive shell with completion."),
     Subcommand(
         "deploy", "Change", "orca.cli.deploy_and_plan", "Deploy services from files and wait until they are healthy."
@@ -62,8 +63,11 @@ SUBCOMMANDS = (
     Subcommand("model", "Nodes", "orca.cli.language_model", "List or download this host's language model."),
     Subcommand("top", "Look", "orca.cli.top.command", "Show a live dashboard of the cluster."),
     Subcommand("web", "Look", "orca.cli.web", "Open the web dashboard with a one-time login link."),
-    Subcommand("status", "Look", "orca.cli.status_commands", "Show the leader, services and nodes."),
+    Subcommand("status", "Look", "orca.cli.status_commands", "Show the cluster, or one service, replica or node."),
+    Subcommand("ls", "Look", "orca.cli.list_and_inspect", "List services."),
     Subcommand("ps", "Look", "orca.cli.status_commands", "List replicas and their state."),
+    Subcommand("inspect", "Look", "orca.cli.list_and_inspect", "Show details of services, replicas or nodes as JSON."),
+    Subcommand("export", "Look", "orca.cli.export", "Print running services as a service file."),
     Subcommand("why", "Look", "orca.cli.placement_commands", "Explain where a service's replicas are placed, and why."),
     Subcommand("routes", "Look", "orca.cli.routes_and_maintenance", "List ingress routes and their replicas."),
     Subcommand("logs", "Look", "orca.cli.logs", "Show the logs of a service or replica."),
@@ -74,14 +78,20 @@ SUBCOMMANDS = (
     Subcommand("history", "Look", "orca.cli.status_commands", "List the revisions of a service."),
     Subcommand("audit", "Look", "orca.cli.status_commands", "Show the audit log."),
     Subcommand("exec", "Look", "orca.cli.exec", "Run a command in a running replica."),
+    Subcommand("cp", "Look", "orca.cli.copy_files", "Copy files between this host and a replica."),
     Subcommand("forward", "Look", "orca.cli.port_forward", "Forward a local port to a service."),
     Subcommand("doctor", "Look", "orca.cli.doctor", "Diagnose cluster problems and suggest fixes."),
     Subcommand("version", "Look", "orca.cli.status_commands", "Show the client and node versions."),
     Subcommand("completion", "Look", "orca.cli.completion", "Print the shell completion script for bash, zsh or fish."),
 )
 
+HOST_COMMANDS = frozenset(("up", "join", "demo", "context", "generate", "model", "completion"))
+"""Commands that act on this host, and therefore ignore the current context."""
 READ_ONLY_COMMANDS = frozenset(
-    ("status", "ps", "why", "routes", "ask", "logs", "stats", "events", "history", "audit", "doctor", "version")
+    (
+        *("status", "ls", "ps", "inspect", "export", "why", "routes", "ask", "logs", "stats", "events", "history"),
+        *("audit", "doctor", "version"),
+    )
 )
 """Commands that are read-only with any arguments, and therefore safe to retry."""
 READ_ONLY_FORMS = frozenset(
@@ -113,6 +123,7 @@ GROUPS = (
 
 GLOBAL_OPTIONS = (
     ("--node ADDRESS", "HOST:PORT, https://HOST:PORT or unix:PATH ($ORCA_NODE)."),
+    ("--context NAME", "Saved cluster to use; see `orca context` ($ORCA_CONTEXT)."),
     ("--token TOKEN", "API token or @FILE ($ORCA_TOKEN, $ORCA_TOKEN_FILE)."),
     ("--ca FILE", "Cluster CA certificate for HTTPS, in PEM ($ORCA_CA)."),
     ("--json", "Print results (stdout) and errors (stderr) as JSON."),

@@ -161,6 +161,8 @@ def _show(reply: Any, console: "Console", draw: Any) -> None:
 
 def _created(reply: "TokenReply", console: "Console") -> None:
     console.line(reply.token)
+    if console.is_quiet:
+        return
     uses = "one node" if reply.uses == 1 else f"{reply.uses} nodes"
     console.line(
         f"valid for {uses} ({reply.role.value}) until {_time(reply.expires_at_ms)}; on the new host, run:", "dim"

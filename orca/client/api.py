@@ -18,6 +18,7 @@ from orca.client.exec_channel_interface import ExecChannel
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import NodeReads, Query, service_path, target_of
 from orca.client.registries import RegistryCalls
+from orca.client.replica_files import ReplicaFileCalls
 from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import Guarded, build_lines, events, log_records, sse_items
@@ -122,6 +123,7 @@ class NodeClient(NodeReads):
         self.about_registries = RegistryCalls(self._caller, self._new_request_id)
         self.about_backups = BackupCalls(address, self._caller, self._new_request_id)
         self.about_compose = ComposeProjectCalls(self._caller)
+        self.about_files = ReplicaFileCalls(address, self._caller)
         self.about_volumes = VolumeCalls(address, self._caller)
 
     async def aclose(self) -> None:
@@ -438,6 +440,12 @@ class NodeClient(NodeReads):
             aclosing(build_lines(stream)) as items,
         ):
             yield self._guarded(items)
+
+    @contextlib.asynccontextmanager
+    async def service_blob(self, service: ServiceId, digest: BlobDigest) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        """Stream a blob that the current revision of `service` references."""
+        async with self._open(service_path(service, f"/blobs/{digest}"), "application/octet-stream") as stream:
+            yield self._guarded(stream.chunks(idle_timeout_s=BLOB_TIMEOUT_S))
 
     def exec(  # noqa: PLR0913 - one parameter per option
         self,

@@ -75,6 +75,16 @@ def resolve_services(texts: Iterable[str], services: Sequence[ServiceView]) -> t
     return tuple(found.values())
 
 
+def select_services(
+    texts: Sequence[str], services: Sequence[ServiceView], project: str | None
+) -> tuple[ServiceView, ...]:
+    """Resolve `texts` among the services of `project`, or of all projects. Without texts, return all of those."""
+    if project is not None:
+        texts = [text if "/" in text else f"{project}/{text}" for text in texts]
+    among = tuple(one for one in services if project in {None, one.project})
+    return resolve_services(texts, among) if texts else among
+
+
 def resolve_target(text: str, services: Sequence[ServiceView]) -> Target:
     """Resolve `text` as a service name, a slot (`web.2`), or a replica ID or unique prefix, in that order.
 

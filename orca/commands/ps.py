@@ -9,7 +9,16 @@ from orca import compat
 from orca.client.reads import NodeReads
 from orca.commands.name_resolution import resolve_services
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.core_api_view import AllocationView, Observation
+from orca.model.core_api_view import AllocationView, Observation, ServiceView
+from orca.model.ids import ServiceId
+
+
+class Degraded(msgspec.Struct, frozen=True, kw_only=True):
+    """A service for which an error alert is firing; see `ServiceView`."""
+
+    service: ServiceId
+    alert: str
+    diagnosis: str
 
 
 class ReplicaList(msgspec.Struct, frozen=True, kw_only=True):
@@ -18,6 +27,7 @@ class ReplicaList(msgspec.Struct, frozen=True, kw_only=True):
     observation: Observation
     allocations: tuple[AllocationView, ...]
     hidden: int = 0
+    degraded: tuple[Degraded, ...] = ()
 
 
 async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_ended: bool = False) -> ReplicaList:
@@ -27,10 +37,25 @@ async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_en
     """
     reply = await client.services()
     services = resolve_services(names, reply.services) if names else reply.services
+    return replicas_of(services, reply.observation, with_ended=with_ended)
+
+
+def degraded_of(services: Sequence[ServiceView]) -> tuple[Degraded, ...]:
+    """Return the degraded ones among `services`."""
+    return tuple(Degraded(service=one.id, alert=one.alert, diagnosis=one.diagnosis) for one in services if one.degraded)
+
+
+def replicas_of(services: Sequence[ServiceView], observation: Observation, *, with_ended: bool) -> ReplicaList:
+    """List the replicas of `services`."""
     replicas = [replica for service in services for replica in service.allocations]
     replicas.sort(key=lambda replica: (replica.service, replica.slot, -replica.revision, -replica.created_at_ms))
     shown = [replica for replica in replicas if with_ended or not _is_stopped(replica)]
-    return ReplicaList(observation=reply.observation, allocations=tuple(shown), hidden=len(replicas) - len(shown))
+    return ReplicaList(
+        observation=observation,
+        allocations=tuple(shown),
+        hidden=len(replicas) - len(shown),
+        degraded=degraded_of(services),
+    )
 
 
 def _is_stopped(replica: AllocationView) -> bool:

@@ -13,10 +13,10 @@ from orca.model.route_view import RoutesReply
 
 async def list_routes(client: NodeReads, names: Sequence[str] = ()) -> RoutesReply:
     """List the routes of the named services, or of all. Raises NotFoundError or AmbiguousNameError."""
-    reply = await client.routes()
     if not names:
-        return reply
+        return await client.routes()
     wanted = {one.id for one in resolve_services(names, (await client.services()).services)}
+    reply = await client.routes()
     return msgspec.structs.replace(reply, routes=tuple(one for one in reply.routes if one.service in wanted))
 
 

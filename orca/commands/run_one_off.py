@@ -71,7 +71,8 @@ async def make_run(client: NodeClient, target: str, command: tuple[str, ...], op
     """
     services = (await client.services()).services
     try:
-        found = resolve_service(target, services)
+        own = [one for one in services if (one.project, one.name) == (options.project, target)]
+        found = resolve_service(target, own or services)
     except NotFoundError:
         base = ServiceSpec(
             name=ServiceName(_stem(target)), project=options.project, source=ContainerImage(image=target)

@@ -491,6 +491,13 @@ class ServiceSpec(_Value, frozen=True):
         return self.is_job or self.restart.may_finish
 
 
+def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:
+    """Return the blobs that `spec` references."""
+    files = tuple(file.content for file in spec.files if file.content is not None)
+    files += tuple(mount.content for mount in spec.mounts if mount.content is not None)
+    return (spec.source.module, *files) if isinstance(spec.source, WasmModule) else files
+
+
 def plain_probes(healthcheck: Healthcheck | None) -> dict[str, ProbeSpec]:
     """Return the probes, by field name, that stood for `healthcheck` before specs had that field.
 

@@ -14,6 +14,7 @@ from orca.errors import InvalidRequestError, NodeUnreachableError, OrcaError
 from orca.repl.cluster_cache import ClusterCache
 from orca.repl.filters import HELP as FILTERS
 from orca.repl.pipeline import Pipeline, is_incomplete, parse
+from orca.repl.redirection import redirected
 from orca.repl.status_poller import StatusPoller
 from orca.repl.subprocess_pipeline import run_pipeline
 from orca.repl.switch_node import find_replacement, reach
@@ -27,6 +28,7 @@ BUILT_IN: Final = {
     "help": "help [COMMAND]: show help (or press ? while typing)",
     "exit": "exit: leave the shell (or press Ctrl-D)",
 }
+_SYNTAX: Final = "End a line with `?` to ask a question, or with `> FILE` or `>> FILE` to save its output."
 
 
 class Commands(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,6 +36,7 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
 
     `run` runs a command and returns its exit code, `ask` fetches the state from a node address, `tell` prints an error,
     and `help_of` returns a command's help. `repeatable` identifies read-only commands, which are safe to retry.
+    `enter_context` adopts the current context and returns its address.
     """
 
     run: Callable[[Sequence[str]], int]
@@ -43,6 +46,7 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
     names: tuple[str, ...]
     repeatable: Callable[[Sequence[str]], bool]
     help_of: Callable[[Sequence[str]], str]
+    enter_context: Callable[[], str] | None = None
 
 
 class Session:
@@ -96,7 +100,8 @@ class Session:
         code = self.code
         try:
             for pipeline in parse(text):
-                code = self._step(pipeline)
+                with redirected(pipeline.redirect):
+                    code = self._step(pipeline)
                 if code or self.is_over:
                     break
         except OrcaError as error:
@@ -106,8 +111,19 @@ class Session:
     def _step(self, pipeline: Pipeline) -> int:
         if pipeline.command[0] == "watch":
             return self._watch(pipeline)
+        if pipeline.command[0] == "context":
+            return self._context(pipeline)
         built_in = self._built_in(pipeline.command)
         return self._run(pipeline) if built_in is None else built_in
+
+    def _context(self, pipeline: Pipeline) -> int:
+        """Run `orca context` without this shell's address, which would override contexts, and follow a `use`."""
+        code = run_pipeline(pipeline, self.commands.run)
+        is_use = pipeline.command[1:2] == ("use",) and {"-h", "--help"}.isdisjoint(pipeline.command)
+        if not code and is_use and self.commands.enter_context is not None:
+            self._switch_to(self.commands.enter_context(), ClusterCache())  # forgets the previous cluster's nodes
+            self.refresh()
+        return code
 
     def _built_in(self, words: Sequence[str]) -> int | None:
         """Run a built-in command and return its exit code, or None if `words` is not one."""
@@ -133,7 +149,7 @@ class Session:
             return self.commands.help_of(words)
         own = "\n".join(f"  {text}" for text in BUILT_IN.values())
         behind = "\n".join(f"  {text}" for text in FILTERS.values())
-        return f"{self.commands.help_of(())}\nShell Commands:\n{own}\n\nFilters (after `|`):\n{behind}"
+        return f"{self.commands.help_of(())}\nShell Commands:\n{own}\n\nFilters (after `|`):\n{behind}\n\n{_SYNTAX}"
 
     def _use(self, words: Sequence[str]) -> int:
         good = self.prober.last_good

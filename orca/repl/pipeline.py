@@ -1,4 +1,7 @@
-"""Parse shell lines: `command | filter | filter`, chained with `&&`. A leading `orca` is optional. No I/O."""
+"""Parse shell lines: `command | filter > file`, chained with `&&`, or a question. No I/O.
+
+A leading `orca` is optional.
+"""
 
 import re
 import shlex
@@ -14,6 +17,18 @@ _PIPE: Final = "|"
 _AND: Final = "&&"
 _PROGRAM: Final = "orca"
 _APOSTROPHE: Final = re.compile(r"(?<=\w)'(?=\w)")
+_WRITE, _APPEND = "\0>", "\0>>"
+"""Stand for unquoted redirections, to tell them from arguments. No argument can contain NUL."""
+_QUOTED_OR_REDIRECT: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|#.*|(?<!\S)(>>?)""")
+_QUESTION: Final = re.compile(r"\s*(?:orca\s+)?(?P<question>[^|#\s][^|\n]*?\?)(?P<rest>\s*|\s*\|.*|\s+>.*)", re.DOTALL)
+_TAKE_ANY_TEXT: Final = frozenset({"exec", "run", "cp", "watch", "help"})
+
+
+class Redirect(msgspec.Struct, frozen=True):
+    """The file that receives a command's output."""
+
+    path: str
+    appends: bool = False
 
 
 class Pipeline(msgspec.Struct, frozen=True):
@@ -21,6 +36,7 @@ class Pipeline(msgspec.Struct, frozen=True):
 
     command: tuple[str, ...]
     filters: tuple[tuple[str, ...], ...] = ()
+    redirect: Redirect | None = None
 
 
 def is_incomplete(text: str) -> bool:
@@ -47,12 +63,20 @@ def parse(text: str) -> tuple[Pipeline, ...]:
 
 
 def _pipeline(words: Sequence[str]) -> Pipeline:
+    redirect = None
+    if len(words) > 1 and words[-2] in {_WRITE, _APPEND} and words[-1] not in {_WRITE, _APPEND, _PIPE}:
+        words, redirect = words[:-2], Redirect(words[-1], appends=words[-2] == _APPEND)
+    if _WRITE in words or _APPEND in words or (redirect and not words):
+        raise InvalidRequestError(
+            "`>` and `>>` must follow a command and be followed by one file name",
+            hint="export web > web.toml; quote a literal '>'",
+        )
     command, *filters = _split_at(words, _PIPE)
     if command[:1] == (_PROGRAM,):
         command = command[1:]
     if not (command and all(filters)):
         raise InvalidRequestError("missing command next to `|` or `&&`", hint="logs web | grep error | tail 5")
-    return Pipeline(command, tuple(filters))
+    return Pipeline(command, tuple(filters), redirect)
 
 
 def _split_at(words: Sequence[str], mark: str) -> list[tuple[str, ...]]:
@@ -75,10 +99,22 @@ def last_stage(text: str) -> tuple[list[str], str, bool]:
     return words[:-1], words[-1], bool(before)
 
 
+def _is_question(text: str) -> bool:
+    """Return whether `text`, which ends in `?`, is a question rather than a command with such an argument."""
+    words = text.split()
+    return words[0] not in _TAKE_ANY_TEXT and words[0] != "?" and {_AND, "--", "#"}.isdisjoint(words)
+
+
 def _words(text: str) -> list[str]:
     """Split `text` like a POSIX shell, with each unquoted `|` as its own word."""
+    found = _QUESTION.fullmatch(text)
+    if found is not None and _is_question(question := found["question"]):
+        if not question.startswith("ask "):
+            return ["ask", *(["--"] if question.startswith("-") else []), question, *_words(found["rest"])]
+        text = re.sub(r"(?<!\S)>", r"\\>", question) + found["rest"]
     if text.lstrip().startswith("ask ") and '"' not in text:
         text = _APOSTROPHE.sub(r"\'", text)  # allow apostrophes in questions: `ask why isn't web up`
+    text = _QUOTED_OR_REDIRECT.sub(lambda one: f" \0{one[1]} " if one[1] else one[0], text)
     reader = shlex.shlex(text, posix=True, punctuation_chars=_PIPE)
     reader.whitespace_split = True
     reader.commenters = "#"

@@ -138,10 +138,12 @@ class Prompt:
         def _help(event: KeyPressEvent) -> None:
             words, begun, _ = last_stage(event.current_buffer.document.text_before_cursor)
             text = event.current_buffer.text
-            if text.count("'") % 2 or text.count('"') % 2:
-                event.current_buffer.insert_text("?")  # literal inside quotes
-                return
             asked = [*words, begun] if begun and not words else words
+            is_command = not asked or asked[0] in {*self._session.commands.names, *BUILT_IN, *FILTERS}
+            ends_word = bool(words) and begun[-1:] not in {"", "-"}
+            if ends_word or not is_command or text.count("'") % 2 or text.count('"') % 2:
+                event.current_buffer.insert_text("?")  # it ends a question, or is inside quotes
+                return
             run_in_terminal(lambda: print(self._session.help_text(asked)))  # noqa: T201
 
         return keys

@@ -86,9 +86,15 @@ def _read_ports(item: Item, origins: dict[str, Item], protocol: str) -> tuple[Re
 
 
 def _read_pages(item: Item, context: Context) -> dict[str, str]:
-    """Read `{ 503 = "./busy.html", maintenance = "./soon.html" }` and load the files."""
+    """Read `{ 503 = "./busy.html", maintenance = "./soon.html" }` and load the files. A page may be `{ text }`."""
     found: dict[str, str] = {}
     for kind, entry in item.entries():
+        if entry.is_table:
+            page = Section(entry, ("text",))
+            if not page.has("text"):
+                entry.refuse("the page has no content", '"./busy.html" or { text = "…" }')
+            found[kind] = page.read("text", Item.text, "")
+            continue
         path = entry.filled_text()
         content = None if path is None else context.files.load(entry, path)
         if content is None:

@@ -91,15 +91,21 @@ def with_service_file_networks(spec: ServiceSpec, section: Section, origins: dic
     if (given := section.get("networks")) is not None and given.is_table:
         for name, item in given.entries():
             origins[f"network.definitions.{name}"] = origins[f"network.attachments.{name}"] = item
-            tables[name] = Section(item, (*DEFINITION_KEYS, *ATTACHMENT_KEYS))
+            tables[name] = Section(item, (*DEFINITION_KEYS, *ATTACHMENT_KEYS, "external", "endpoint_opts"))
         names = tuple(tables)
     else:
         names = section.read("networks", Item.strings, () if mode else ("default",))
     spec = with_network(
         replace(spec, networks=names),
         mode=mode,
-        definitions={name: read_definition(table) for name, table in tables.items()},
-        attachments={name: read_attachment(table) for name, table in tables.items()},
+        definitions={
+            name: replace(read_definition(table), external=table.read("external", Item.boolean, False))
+            for name, table in tables.items()
+        },
+        attachments={
+            name: replace(read_attachment(table), driver_opts=table.read("endpoint_opts", read_settings, {}))
+            for name, table in tables.items()
+        },
         links=section.read("links", Item.string_map, {}),
     )
     return following(spec)

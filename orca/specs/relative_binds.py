@@ -38,7 +38,7 @@ class RelativeBind(msgspec.Struct, frozen=True, kw_only=True):
 def relative_binds(service: ReadService, filename: str) -> Iterator[RelativeBind]:
     """Yield the bind mounts of `service` whose source is a relative path."""
     for index, mount in enumerate(service.spec.mounts):
-        if mount.kind is not MountKind.BIND or mount.shared:
+        if mount.kind is not MountKind.BIND or mount.shared or mount.content is not None:
             continue
         item = service.origin(f"mounts[{index}]")
         value = item.node.value

@@ -36,6 +36,7 @@ from orca.specs.service_file_fields import (
     read_deploy,
     read_env,
     read_files,
+    read_healthcheck,
     read_log,
     read_mounts,
     read_ports,
@@ -44,10 +45,11 @@ from orca.specs.service_file_fields import (
     read_restart,
 )
 from orca.specs.singleton import read_singleton
+from orca.specs.stored_content import read_digest
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.volume_backup_setting import read_backup
 
-_CONTAINER_KEYS: Final = ("image", "build", "pull", "network_mode", "links", *SERVICE_FILE_KEYS)
+_CONTAINER_KEYS: Final = ("image", "build", "pull", "network_mode", "links", "healthcheck", *SERVICE_FILE_KEYS)
 _WASM_KEYS: Final = ("module", "world", "args", "request_timeout")
 _COMMON_KEYS: Final = (
     *("name", "project", "runtime", "replicas", "port", "ports", "domain", "domains", "path", "routes", "triggers"),
@@ -99,16 +101,15 @@ def _service(item: Item, index: int, project: ProjectName, context: Context) -> 
     scale = section.read("scale", read_scale, None)
     replicas = section.read("replicas", Item.integer, 1 if scale is None else max(1, scale.copies_min))
     resources = section.read("resources", read_resources, Resources())
-    publishes = any(port.host_port is not None for port in ports) or resources.gpu is not None
     is_singleton = (alone := section.get("singleton")) is not None and not alone.is_false
+    publishes = needs_stop_first(ports, resources, is_singleton=is_singleton)
     answers = not (isinstance(source, WasmModule) and source.world is WasmWorld.COMMAND)
     for field in ("name", "project", "replicas", "env", "resources", "labels", "networks", "aliases", "restart"):
         _note(origins, section, field, field)
     for field in ("depends_on", "log", "placement", "deploy", "mounts", "mode", "priority", "disconnect", "schedule"):
         _note(origins, section, field, field)
-    _note(origins, section, "singleton", "singleton")
-    _note(origins, section, "scale", "scale")
-    _note(origins, section, "backup", "backup")
+    for field in ("singleton", "scale", "backup", "healthcheck"):
+        _note(origins, section, field, field)
     _note(origins, section, "preempts", "preempt")
     _note(origins, section, "stop_timeout_s", "stop_timeout")
     _note(origins, section, "drain_timeout_s", "drain_timeout")
@@ -140,16 +141,22 @@ def _service(item: Item, index: int, project: ProjectName, context: Context) -> 
         priority=section.read("priority", Item.integer, DEFAULT_PRIORITY),
         preempts=section.read("preempt", Item.boolean, False),
         disconnect=section.read("disconnect", read_disconnect, DisconnectSpec()),
-        deploy=read_deploy(section.get("deploy"), replicas, publishes=publishes or is_singleton),
+        deploy=read_deploy(section.get("deploy"), replicas, publishes=publishes),
         depends_on=() if dependencies is None else read_dependencies(dependencies, origins),
         log=section.read("log", read_log, LogSpec()),
         schedule=read_schedule_and_triggers(section, origins),
         singleton=section.read("singleton", read_singleton, None),
         scale=scale,
         backup=section.read("backup", read_backup, None),
+        healthcheck=section.read("healthcheck", read_healthcheck, None),
     )
     spec = with_service_file_networks(spec, section, origins)
     return ReadService(id=service_id(project, name), item=item, spec=spec, origins=origins, build=build)
+
+
+def needs_stop_first(ports: tuple[PortSpec, ...], resources: Resources, *, is_singleton: bool) -> bool:
+    """Return whether a service is updated stop-first by default, because two replicas cannot run side by side."""
+    return is_singleton or resources.gpu is not None or any(port.host_port is not None for port in ports)
 
 
 def _note(origins: dict[str, Item], section: Section, field: str, key: str) -> None:
@@ -184,6 +191,12 @@ def _module(section: Section, context: Context, origins: dict[str, Item]) -> Was
     module = section.get("module")
     if module is None:
         section.item.refuse("a Wasm service needs a module", 'module = "./web.wasm"')
+    elif module.is_table:
+        table = Section(module, ("name", "digest"))
+        if not table.has("digest"):
+            module.refuse("the module has no digest", 'module = "./web.wasm"')
+        digest = table.read("digest", lambda item: read_digest(item, context), digest)
+        path = table.read("name", Item.text, "")
     elif (text := module.filled_text()) is not None:
         content = context.files.load(module, text)
         path = text.replace("\\", "/").rsplit("/", 1)[-1]

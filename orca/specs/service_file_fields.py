@@ -5,7 +5,11 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec.structs import replace
+
+from orca.model.healthcheck import Healthcheck
 from orca.model.ids import ServiceName
+from orca.model.mount_options import MountOptions
 from orca.model.rollout_settings import DeploySpec, DeployStrategy, JobSpec, UpdateOrder
 from orca.model.spec import (
     DependencyCondition,
@@ -32,9 +36,14 @@ from orca.specs.gpu import read_gpu
 from orca.specs.mount_options import VOLUME_KEYS, read_volume_options, with_volume_options
 from orca.specs.ports import PORT_ALLOWED, parse_ports
 from orca.specs.reader_types import Context, note_origins
+from orca.specs.stored_content import read_digest
 from orca.specs.typed_cursor import Item, Section
 
 _PERCENT: Final = re.compile(r"([0-9]{1,3})%")
+_MOUNT_KEYS: Final = (
+    *("kind", "source", "target", "read_only", "size", "shared", "data", "must_exist", "digest"),
+    *("no_copy", "selinux", "propagation", "tmpfs_options", *VOLUME_KEYS),
+)
 _PROBE_KEYS: Final = (
     "http",
     "tcp",
@@ -173,6 +182,20 @@ def _check(item: Item, table: Section) -> HealthCheck | None:
     return None if command is None else ExecCheck(command=command)
 
 
+def read_healthcheck(item: Item) -> Healthcheck:
+    """Read a health check with Docker's meaning. What it leaves out comes from the image."""
+    table = Section(item, ("command", "interval", "timeout", "retries", "start_period", "start_interval", "restart"))
+    return Healthcheck(
+        command=table.read("command", read_argv, ()),
+        interval_s=table.read("interval", Item.duration, 0.0),
+        timeout_s=table.read("timeout", Item.duration, 0.0),
+        retries=table.read("retries", Item.integer, 0),
+        start_period_s=table.read("start_period", Item.duration, 0.0),
+        start_interval_s=table.read("start_interval", Item.duration, 0.0),
+        restarts=table.read("restart", Item.boolean, False),
+    )
+
+
 def read_mounts(section: Section, origins: dict[str, Item], context: Context) -> tuple[MountSpec, ...]:
     """Read `volumes` (short form), then `mounts` (tables)."""
     found: list[MountSpec] = []
@@ -194,7 +217,7 @@ def read_mounts(section: Section, origins: dict[str, Item], context: Context) ->
 
 
 def _mount(item: Item, context: Context) -> MountSpec | None:
-    table = Section(item, ("kind", "source", "target", "read_only", "size", "shared", "data", *VOLUME_KEYS))
+    table = Section(item, _MOUNT_KEYS)
     kind = table.read("kind", lambda one: one.choice({k.value: k for k in MountKind}), MountKind.VOLUME)
     target = table.read("target", Item.filled_text, None)
     source = table.read("source", Item.text, "")
@@ -203,7 +226,7 @@ def _mount(item: Item, context: Context) -> MountSpec | None:
             item.refuse("the mount has no target", 'target = "/path/in/the/container"')
         return None
     given = table.get("source")
-    if kind is MountKind.BIND and given is not None:
+    if kind is MountKind.BIND and given is not None and not table.has("digest"):
         source = resolve_path(given, source, context.directory, context.environment) or source
     mount = MountSpec(
         target=clean_target(target),
@@ -213,8 +236,18 @@ def _mount(item: Item, context: Context) -> MountSpec | None:
         size_bytes=table.read("size", Item.size, None),
         shared=table.read("shared", Item.boolean, False),
         is_data=table.read("data", Item.boolean, True),
+        must_exist=table.read("must_exist", Item.boolean, False),
+        content=table.read("digest", lambda one: read_digest(one, context), None),
     )
-    return with_volume_options(mount, read_volume_options(table, source))
+    mount = with_volume_options(mount, read_volume_options(table, source))
+    options = replace(
+        mount.options or MountOptions(),
+        no_copy=table.read("no_copy", Item.boolean, False),
+        selinux=table.read("selinux", Item.filled_text, ""),
+        propagation=table.read("propagation", Item.filled_text, ""),
+        tmpfs=table.read("tmpfs_options", Item.strings, ()),
+    )
+    return replace(mount, options=options.or_none())
 
 
 def read_files(section: Section, origins: dict[str, Item], context: Context) -> tuple[FileSpec, ...]:
@@ -232,14 +265,17 @@ def _read_file(target: str, item: Item, context: Context) -> FileSpec | None:
     """Read one entry of `files`, or record a problem and return None."""
     mode, key, source = 0o444, "path", item if not item.is_table else None
     if item.is_table:
-        table = Section(item, ("path", "text", "secret", "fence", "mode"))
-        source = table.exclusive("path", "text", "secret", "fence")
+        table = Section(item, ("path", "text", "secret", "fence", "digest", "mode"))
+        source = table.exclusive("path", "text", "secret", "fence", "digest")
         key = next(
             (name for name in ("path", "text", "secret") if source is not None and source is table.get(name)), ""
         )
         mode = table.read("mode", read_mode, 0o444)
         if table.read("fence", Item.boolean, False):
             return FileSpec(target=target, is_fence=True, mode=mode)
+        if (stored := table.get("digest")) is not None:
+            digest = read_digest(stored, context)
+            return None if digest is None else FileSpec(target=target, content=digest, mode=mode)
     if source is None:
         item.refuse("the file has no content", '{ path = "./app.conf" }, { text = "…" } or { secret = "NAME" }')
         return None
@@ -277,15 +313,16 @@ def read_resources(item: Item) -> Resources:
 
 
 def read_restart(item: Item) -> RestartSpec | None:
-    """Read a policy name or `{ policy, attempts_max }`."""
+    """Read a policy name or `{ policy, attempts_max, may_finish }`."""
     policies = {policy.value: policy for policy in RestartPolicy}
     if not item.is_table:
         policy = item.choice(policies)
         return None if policy is None else RestartSpec(policy=policy)
-    table = Section(item, ("policy", "attempts_max"))
+    table = Section(item, ("policy", "attempts_max", "may_finish"))
     return RestartSpec(
         policy=table.read("policy", lambda one: one.choice(policies), RestartPolicy.ALWAYS),
         attempts_max=table.read("attempts_max", Item.integer, None),
+        may_finish=table.read("may_finish", Item.boolean, False),
     )
 
 
@@ -298,7 +335,7 @@ def read_deploy(item: Item | None, replicas: int, *, publishes: bool) -> DeployS
     keys = (
         *("strategy", "order", "max_surge", "max_unavailable", "min_healthy_time", "deadline"),
         *("canary_replicas", "canary_percent", "auto_promote", "keep_old", "auto_rollback"),
-        *("before", "after", "before_timeout", "canary_steps"),
+        *("before", "after", "before_timeout", "canary_steps", "allow_overlap"),
     )
     plain: dict[str, Any] = {}
     if item is not None:
@@ -316,6 +353,7 @@ def read_deploy(item: Item | None, replicas: int, *, publishes: bool) -> DeployS
             "max_unavailable": ("max_unavailable", lambda one: _share(one, replicas, math.floor)),
             "min_healthy_time": ("min_healthy_time_s", Item.duration),
             "deadline": ("deadline_s", Item.duration),
+            "allow_overlap": ("allows_overlap", Item.boolean),
             "before": ("before", _job),
             "after": ("after", _job),
             "before_timeout": ("before_timeout_s", Item.duration),
@@ -345,7 +383,7 @@ def _job(item: Item) -> JobSpec | None:
 
 def make_deploy(plain: dict[str, Any], *, publishes: bool) -> DeploySpec:
     """Build a DeploySpec from the given fields, with matching defaults for the rest."""
-    plain["allows_overlap"] = plain.get("order") is UpdateOrder.START_FIRST
+    plain.setdefault("allows_overlap", plain.get("order") is UpdateOrder.START_FIRST)
     order = plain.setdefault("order", UpdateOrder.STOP_FIRST if publishes else UpdateOrder.START_FIRST)
     if order is UpdateOrder.STOP_FIRST:
         plain.setdefault("max_unavailable", 1)
@@ -378,11 +416,17 @@ def read_dependencies(item: Item, origins: dict[str, Item]) -> tuple[DependencyS
     for name, entry in item.entries():
         origins[f"depends_on[{len(found)}]"] = entry
         if entry.is_table:
-            table = Section(entry, ("condition",))
-            condition = table.read("condition", lambda one: one.choice(conditions), DependencyCondition.STARTED)
+            table = Section(entry, ("condition", "required", "restart"))
+            dependency = DependencySpec(
+                service=ServiceName(name),
+                condition=table.read("condition", lambda one: one.choice(conditions), DependencyCondition.STARTED),
+                is_required=table.read("required", Item.boolean, True),
+                restarts=table.read("restart", Item.boolean, False),
+            )
         else:
             condition = entry.choice(conditions) or DependencyCondition.STARTED
-        found.append(DependencySpec(service=ServiceName(name), condition=condition))
+            dependency = DependencySpec(service=ServiceName(name), condition=condition)
+        found.append(dependency)
     return tuple(found)
 
 

@@ -15,8 +15,9 @@ HEADER = f"""\
 
 <!-- Generated from the help text by `{REGENERATE}`. Do not edit. -->
 
-`orca COMMAND --help` prints the same information. Commands connect to `--node`, else `$ORCA_NODE`, else the socket in
-the default data directory (`$ORCA_DATA_DIR`), else `127.0.0.1:6880`."""
+`orca COMMAND --help` prints the same information. Commands connect to `--node`, else `$ORCA_NODE`, else a
+[saved context](getting-started.md#contexts), else the socket in the default data directory (`$ORCA_DATA_DIR`), else
+`127.0.0.1:6880`."""
 
 
 def commands():

@@ -58,6 +58,8 @@ class Exchange:
         self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._is_upgraded = False
         self._rest = b""
+        self.headers: dict[bytes, bytes] = {}
+        """The response headers, by lowercase name."""
 
     def lost(self, error: BaseException | str) -> RuntimeUnavailableError:
         """Return the error for a lost connection."""
@@ -94,6 +96,7 @@ class Exchange:
             return
         if not isinstance(event, h11.Response):
             raise self.lost("closed before a response")
+        self.headers = dict(event.headers)
         if event.status_code >= 400:
             body = b""
             while (chunk := await self.receive()) is not None and len(body) < ERROR_BYTES_MAX:

@@ -13,6 +13,7 @@ import trio
 from node.runtime.docker import container_operations, shared_namespaces
 from node.runtime.docker.compose_projects import ComposeProjects
 from node.runtime.docker.container_addresses import ClusterNetwork, ContainerAddresses, ContainerDns, read_addresses
+from node.runtime.docker.container_files import ContainerFiles
 from node.runtime.docker.container_state_record import Record
 from node.runtime.docker.create_request import create_body, instance_filter, networks_of
 from node.runtime.docker.engine_connection import Engine, deadline, engine_address
@@ -126,6 +127,7 @@ class DockerRuntime:
         self.volume_data = DockerVolumeData(cluster, self._engine, self.calls, engine_name, spool_dir=spool_dir)
         self._resolv_conf = ResolvConfFiles(None if spool_dir is None else spool_dir / "resolv-conf")
         self.exits = ExitHistory(self._engine, instance_filter(cluster, node))
+        self.files = ContainerFiles(self._engine, self._require)
         self._samples = StatsSampler(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
         self._records: dict[AllocationId, Record] = {}

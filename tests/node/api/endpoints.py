@@ -40,12 +40,14 @@ from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.quotas import QuotaEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
+from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.compose_projects import ComposeProjectEndpoints
 from node.workloads.endpoints.exec import ExecEndpoints
+from node.workloads.endpoints.files import FileEndpoints
 from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
 from node.workloads.endpoints.port_forward import PortForwardEndpoints
 from node.workloads.endpoints.registries import RegistryEndpoints
@@ -84,6 +86,8 @@ class Endpoints:
         firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
         self.routes = routes_of(
+            FileEndpoints(replicas, None),
+            ServiceBlobEndpoints(fake, None),
             GossipEndpoints(fake.membership, fake),
             QuorumEndpoints(fake, fake),
             TrustEndpoints(fake.trust, fake),

@@ -81,6 +81,8 @@ def test_the_agreed_surface_is_served() -> None:
         "GET /v1/quotas", "POST /v1/quotas/{project}", "DELETE /v1/quotas/{project}", "POST /v1/rebalance",
         "POST /v1/deploys", "POST /v1/plan", "GET /v1/allocations", "GET /v1/watch", "GET /v1/events", "GET /v1/logs",
         "GET /v1/stats", "GET /v1/allocations/{id}/exec", "GET /v1/allocations/{id}/ports/{port}",
+        "GET /v1/allocations/{id}/files", "PUT /v1/allocations/{id}/files", "GET /v1/allocations/{id}/files/stat",
+        "GET /v1/services/{project}/{name}/blobs/{digest}",
         "PUT /v1/blobs/{digest}", "HEAD /v1/blobs/{digest}",
         "POST /v1/builds", "GET /v1/nodes", "GET /v1/quorum", "POST /v1/quorum/recover", "GET /v1/gossip",
         "POST /v1/gossip/pause", "POST /v1/gossip/resume",

@@ -63,7 +63,9 @@ def test_only_what_gives_nothing_away_is_open_and_every_change_has_a_name_in_the
     for key, rule in RULES.items():
         is_change = key.split()[0] not in {"GET", "HEAD"} and key != "POST /v1/plan"
         # Git asks `info/refs` whether it may push, and goes no further when it may not.
-        tells_of_itself = key.endswith(("/exec", "/info/refs", "/ports/{port}")) or key == "GET /v1/gossip/key"
+        tells_of_itself = (
+            key.endswith(("/exec", "/files", "/info/refs", "/ports/{port}")) or key == "GET /v1/gossip/key"
+        )
         assert bool(rule.action) == (is_change or tells_of_itself), key
         assert not is_change or key in own_session or rule.role in {ApiRole.DEPLOYER, ApiRole.ADMIN}, key
 
@@ -110,6 +112,7 @@ async def call(address: Address, route: Route, token: str, project: str = "defau
     target = target.replace("{token}", "zzzz").replace("{node}", "n2")
     target += {"/v1/builds": f"?tag={project}-x", f"/v1/allocations/{COPY}/exec": "?command=true"}.get(target, "")
     target += f"?project={project}" if route.key == "DELETE /v1/registries/{registry}" else ""
+    target += "?path=/etc" if "/files" in target else ""
     body: bytes | None = None
     media = "application/json"
     if route.path == "/v1/secrets" and route.method != "GET":

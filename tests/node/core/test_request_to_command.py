@@ -10,7 +10,7 @@ from orca.errors import ConflictError, InvalidRequestError, InvalidSpecError, No
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
 from orca.model.ids import BlobDigest, ProjectName, RequestId, ServiceId, SpecRevision, StateRevision
 from orca.model.roles_and_ca_states import Author
-from orca.model.spec import FileSpec, Resources, RouteSpec, ServiceSpec, WasmModule
+from orca.model.spec import FileSpec, Resources, RouteSpec, ServiceSpec, WasmModule, blobs_of
 from orca.model.units import MilliCpu, WallMs
 from tests.consensus.intent import Cluster, make_spec
 from tests.consensus.scheduler.fake_world import World, make_node
@@ -46,7 +46,7 @@ def test_contents_that_the_node_does_not_have_are_named_all_at_once() -> None:
     module, file = BlobDigest("sha256:" + "a" * 64), BlobDigest("sha256:" + "b" * 64)
     wasm = ServiceSpec(name=make_spec("calc").name, source=WasmModule(module=module))
     web = make_spec(files=(FileSpec(target="/f", content=file),))
-    assert request_to_command.blobs_of(wasm) == (module,)
+    assert blobs_of(wasm) == (module,)
     with pytest.raises(InvalidRequestError) as caught:
         request_to_command.check_specs(Cluster().state, (wasm, web), lambda _: False)
     assert module in caught.value.message

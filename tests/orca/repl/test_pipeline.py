@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from orca.errors import InvalidRequestError
 from orca.repl.filters import make_filter
-from orca.repl.pipeline import Pipeline, is_incomplete, last_stage, parse
+from orca.repl.pipeline import Pipeline, Redirect, is_incomplete, last_stage, parse
 
 STATUS = """{"services": [{"name": "web", "ready": 2}, {"name": "db", "ready": 1}], "leader": null}"""
 
@@ -29,6 +29,34 @@ STATUS = """{"services": [{"name": "web", "ready": 2}, {"name": "db", "ready": 1
 )
 def test_a_line_is_read_as_a_shell_reads_it(text: str, command: tuple[str, ...], filters: object) -> None:
     assert parse(text) == (Pipeline(command, filters),)  # type: ignore[arg-type] # as given above
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("what's wrong with web?", Pipeline(("ask", "what's wrong with web?"))),
+        (' why is "web" slow? ', Pipeline(("ask", 'why is "web" slow?'))),
+        ("is latency > 1s?", Pipeline(("ask", "is latency > 1s?"))),
+        ("ask is latency > 1s?", Pipeline(("ask", "is", "latency", ">", "1s?"))),
+        ("what's up? | head 1 > out", Pipeline(("ask", "what's up?"), (("head", "1"),), Redirect("out"))),
+        ("exec web -- ls /tmp/?", Pipeline(("exec", "web", "--", "ls", "/tmp/?"))),
+        ("logs web | grep colou?", Pipeline(("logs", "web"), (("grep", "colou?"),))),
+        ("status # is it up?", Pipeline(("status",))),
+        ("?", Pipeline(("?",))),
+        ("export web > 'my file'", Pipeline(("export", "web"), (), Redirect("my file"))),
+        ("ps >>log", Pipeline(("ps",), (), Redirect("log", appends=True))),
+        ("exec web -- echo '>' \"a > b\" c>=1", Pipeline(("exec", "web", "--", "echo", ">", "a > b", "c>=1"))),
+    ],
+)
+def test_questions_and_redirections_are_told_from_arguments(text, expected):
+    assert not is_incomplete(text)
+    assert parse(text) == (expected,)
+
+
+@pytest.mark.parametrize("text", ["ps >", "> out", "ps > a > b", "ps > a | head", "ps > a b"])
+def test_a_misplaced_redirection_is_refused(text):
+    with pytest.raises(InvalidRequestError):
+        parse(text)
 
 
 def test_a_line_may_be_copied_from_another_shell() -> None:

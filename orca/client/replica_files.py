@@ -1,0 +1,60 @@
+"""API calls that copy files to and from a replica."""
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager
+from urllib.parse import quote
+
+from orca.client.backups import ERROR_BYTES_MAX
+from orca.client.node_discovery import NodeAddress
+from orca.client.reads import target_of
+from orca.client.responses import decode_error, decoded
+from orca.client.retrying_caller import Caller
+from orca.client.typed_streams import Guarded
+from orca.client.volumes import TRANSFER_TIMEOUT_S
+from orca.errors import NotAvailableError, NotFoundError
+from orca.http import HttpStream
+from orca.model.ids import AllocationId
+from orca.model.replica_path import TAR, ReplicaPath
+
+
+class ReplicaFileCalls:
+    """File operations; see `NodeClient.about_files`. Paths are absolute."""
+
+    def __init__(self, address: NodeAddress, caller: Caller) -> None:
+        self._address = address
+        self._caller = caller
+
+    async def stat(self, allocation: AllocationId, path: str) -> ReplicaPath:
+        """Return what is at `path`, without following a final symbolic link."""
+        async with self._open("GET", _target(allocation, path, "/stat")) as stream:
+            return decoded(await stream.read(ERROR_BYTES_MAX), ReplicaPath, f"the status of {path}")
+
+    @asynccontextmanager
+    async def read(self, allocation: AllocationId, path: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        """Stream `path` as a tar archive. The iterator raises NodeUnreachableError if it is cut off."""
+        async with self._open("GET", _target(allocation, path)) as stream:
+            yield Guarded(stream.chunks(idle_timeout_s=TRANSFER_TIMEOUT_S), self._address)
+
+    async def write(self, allocation: AllocationId, directory: str, tar: AsyncIterator[bytes]) -> None:
+        """Extract `tar` into `directory`."""
+        async with self._open("PUT", _target(allocation, directory), tar) as stream:
+            await stream.read(ERROR_BYTES_MAX)
+
+    @asynccontextmanager
+    async def _open(
+        self, method: str, target: str, tar: AsyncIterator[bytes] | None = None
+    ) -> AsyncGenerator[HttpStream, None]:
+        headers = () if tar is None else (("content-type", TAR),)
+        async with self._caller.open(method, target, headers=headers, body=b"" if tar is None else tar) as stream:
+            if stream.status >= 400:
+                error = decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"{method} {target}")
+                if isinstance(error, NotFoundError) and "/v1/allocations/" in error.message:
+                    raise NotAvailableError(
+                        f"{self._address} runs an older version of Orca, which cannot copy files", hint="upgrade it"
+                    ) from error
+                raise error
+            yield stream
+
+
+def _target(allocation: AllocationId, path: str, rest: str = "") -> str:
+    return target_of(f"/v1/allocations/{quote(allocation, safe='')}/files{rest}", (("path", path),))

@@ -1,0 +1,142 @@
+"""Move files between this host and a replica as a tar archive."""
+
+import os
+import posixpath
+import shutil
+import tarfile
+import tempfile
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import IO, Final
+
+import msgspec
+import trio
+
+from orca.client.replica_files import ReplicaFileCalls
+from orca.commands.copy.extraction import extract
+from orca.commands.copy.paths import Placement, names_directory, place
+from orca.errors import InvalidRequestError, NotFoundError
+from orca.model.ids import AllocationId
+from orca.model.replica_path import ReplicaPathKind
+
+CHUNK_BYTES: Final = 256 * 1024
+_in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
+
+
+class Copied(msgspec.Struct, frozen=True, kw_only=True):
+    """A finished copy: the path that was written, the size of the archive, and the special files that were skipped."""
+
+    allocation: AllocationId
+    path: str
+    bytes: int
+    skipped: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Transfer:
+    """Copies to and from one replica. A local file object stands for a tar stream.
+
+    `follows_link` applies to the source path itself. With `keeps_owner`, files keep their user and group IDs; otherwise
+    they belong to root in the replica, and to the current user on this host.
+    """
+
+    files: ReplicaFileCalls
+    allocation: AllocationId
+    follows_link: bool = False
+    keeps_owner: bool = False
+
+    async def download(self, source: str, destination: str | IO[bytes]) -> Copied:
+        """Copy `source` from the replica. Raises NotFoundError or InvalidRequestError."""
+        path, kind = await self._resolve(source, follows=self.follows_link or names_directory(source))
+        if not isinstance(destination, str):
+            return Copied(allocation=self.allocation, path="-", bytes=await self._receive(path, destination))
+        local = await _in_thread(partial(_resolve_local, destination, follows=True))
+        placement = place(source, kind, destination, *local)
+        if not await trio.Path(placement.directory).is_dir():
+            raise NotFoundError(f"cannot copy to {destination}: no such directory {placement.directory}")
+        with tempfile.TemporaryFile() as archive:
+            size = await self._receive(path, archive)
+            archive.seek(0)
+            unpack = partial(extract, archive, placement, has_root=path != "/", keeps_owner=self.keeps_owner)
+            skipped = await _in_thread(unpack)
+        return Copied(allocation=self.allocation, path=_joined(placement), bytes=size, skipped=tuple(skipped))
+
+    async def upload(self, source: str | IO[bytes], destination: str) -> Copied:
+        """Copy `source` to the replica. Raises NotFoundError or InvalidRequestError."""
+        remote = await self._resolve(destination, follows=True)
+        with tempfile.TemporaryFile() as archive:
+            try:
+                if isinstance(source, str):
+                    follows = self.follows_link or names_directory(source)
+                    path, kind = await _in_thread(partial(_resolve_local, source, follows=follows))
+                    placement = place(source, kind, destination, *remote)
+                    await _in_thread(self._pack, path, placement.name, archive)
+                elif remote[1] is ReplicaPathKind.DIRECTORY:
+                    placement = Placement(remote[0], "")
+                    await _in_thread(shutil.copyfileobj, source, archive)
+                else:
+                    raise InvalidRequestError(f"cannot extract an archive into {destination}: not a directory")
+            except OSError as error:
+                raise InvalidRequestError(f"cannot read {error.filename or source}: {error.strerror}") from error
+            size = archive.tell()
+            archive.seek(0)
+            async with aclosing(_chunks(archive)) as chunks:
+                await self.files.write(self.allocation, placement.directory, chunks)
+        return Copied(allocation=self.allocation, path=_joined(placement), bytes=size)
+
+    async def _resolve(self, path: str, *, follows: bool) -> tuple[str, ReplicaPathKind]:
+        path = posixpath.normpath(path)
+        found = await self.files.stat(self.allocation, path)
+        if follows and found.kind is ReplicaPathKind.SYMLINK:
+            return found.link_target, (await self.files.stat(self.allocation, found.link_target)).kind
+        return path, found.kind
+
+    async def _receive(self, path: str, archive: IO[bytes]) -> int:
+        size = 0
+        async with self.files.read(self.allocation, path) as chunks:
+            async for chunk in chunks:
+                try:
+                    size += await _in_thread(archive.write, chunk)
+                except BrokenPipeError:
+                    raise
+                except OSError as error:
+                    raise InvalidRequestError(
+                        f"cannot store the archive: {error.strerror}", hint="free some space, or set TMPDIR"
+                    ) from error
+        return size
+
+    def _pack(self, path: str, name: str, archive: IO[bytes]) -> None:
+        def owned(member: tarfile.TarInfo) -> tarfile.TarInfo:
+            member.uname = member.gname = ""
+            if not self.keeps_owner:
+                member.uid = member.gid = 0
+            return member
+
+        entries = {name: Path(path)} if name else {one.name: one for one in sorted(Path(path).iterdir())}
+        with tarfile.open(fileobj=archive, mode="w") as tar:
+            for entry_name, entry in entries.items():
+                tar.add(entry, entry_name, filter=owned)
+
+
+def _resolve_local(text: str, *, follows: bool) -> tuple[str, ReplicaPathKind]:
+    path = Path(os.path.realpath(text)) if follows else Path(text).absolute()
+    try:
+        if path.is_symlink():
+            return str(path), ReplicaPathKind.SYMLINK
+        if not path.exists():
+            return str(path), ReplicaPathKind.MISSING
+        return str(path), ReplicaPathKind.DIRECTORY if path.is_dir() else ReplicaPathKind.FILE
+    except OSError as error:
+        raise InvalidRequestError(f"cannot access {text}: {error.strerror}") from error
+
+
+def _joined(placement: Placement) -> str:
+    return posixpath.normpath(posixpath.join(placement.directory, placement.name))
+
+
+async def _chunks(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
+    while chunk := await trio.to_thread.run_sync(file.read, CHUNK_BYTES):
+        yield chunk
