@@ -74,7 +74,7 @@ _START_ERRORS: Final = (
     (
         r"manifest unknown|no such image|repository name|(?:image|module)\b.*not (?:found|exist|on this node)",
         _K.IMAGE_NOT_FOUND,
-        "the image or module does not exist",
+        "its image or module was not found",
         "orca export {}",
     ),
     (

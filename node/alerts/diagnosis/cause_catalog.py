@@ -187,7 +187,7 @@ CATALOG: Final = (
     OutputCause(
         kind=CauseKind.SCHEMA_MISMATCH,
         label="outdated database schema",
-        cause="its database has an unexpected version or schema",
+        cause="its database has an unexpected schema or version",
         command=_LOGS,
         strong=("no such table", "no such column", "unknown column", "undefined table", "undefined column",
                 "unknown database", "not compatible with this version", "incompatible with server",

@@ -14,6 +14,7 @@ from orca.model.units import format_bytes, format_cpu
 _NEAR: Final = 0.9
 _REFUSED: Final = re.compile(r"(?:port |GET :)(\d+)\S*: Connection refused")
 _REJECTED: Final = re.compile(r"HTTP (40[0-5]) from :\d+(\S*?);?(?:\s|$)")
+_INVALID: Final = re.compile(r"(?i)invalid|unknown|not a valid|could not convert|cannot parse|ValueError")
 _NO_COMMAND: Final = re.compile(r"exit code 12[67]\b|executable file not found")
 
 
@@ -66,6 +67,15 @@ def listener_causes(seen: Observation, port: int) -> list[PossibleCause]:
         return [_in_spec(seen, CauseKind.HEALTH_CHECK, cause, because)]
     cause = f"it listens on port {' and '.join(map(str, ports))}, but its spec says port {port}"
     return [_in_spec(seen, CauseKind.WRONG_PORT, cause, because)]
+
+
+def setting_causes(seen: Observation, line: str) -> list[PossibleCause]:
+    """Return the environment variable whose value an unspecific error quotes, as in `invalid literal: '30s'`."""
+    return [
+        _in_spec(seen, CauseKind.INVALID_CONFIG, f"the value of {key} is invalid", "its log quotes that value")
+        for key, value in seen.spec.env.items()
+        if value and _INVALID.search(line) and (f"'{value}'" in line or f'"{value}"' in line)
+    ][:1]
 
 
 def limit_causes(seen: Observation) -> list[PossibleCause]:

@@ -11,7 +11,14 @@ from node.alerts.diagnosis.dependencies import Address, addresses_in, is_server_
 from node.alerts.diagnosis.evidence import dependency_evidence, evidence_of, start_error, suspect_revision
 from node.alerts.diagnosis.log_analysis import is_exception
 from node.alerts.diagnosis.observations import Observation
-from node.alerts.diagnosis.replica_causes import check_causes, exit_causes, limit_causes, listener_causes, start_causes
+from node.alerts.diagnosis.replica_causes import (
+    check_causes,
+    exit_causes,
+    limit_causes,
+    listener_causes,
+    setting_causes,
+    start_causes,
+)
 from orca.model.alert import CauseKind, Evidence, PossibleCause, RankedBy
 from orca.model.ids import ServiceId, ServiceName, display_name, service_id
 
@@ -66,6 +73,8 @@ def diagnose(service: ServiceId, project: Project, path: tuple[ServiceId, ...] =
     unreachable = [] if logs.kind in _CONNECTION and logs.is_clear else check_causes(seen)
     if unreachable:
         return _own(seen, [*unreachable, *logs.causes[: logs.is_clear]])
+    if logs.kind in {None, _K.APPLICATION_ERROR, _K.INVALID_CONFIG} and (setting := setting_causes(seen, logs.line)):
+        return _own(seen, setting, logs)
     blamed = _DependencyCheck(seen, logs, project, (*path, service)).blame()
     if blamed is not None:
         return blamed

@@ -94,6 +94,7 @@ def service_brief(
         command=first.command,
         log=_quote(diagnosis.line or diagnosis.start_error),
         sign="" if sign is None else sign[1],
+        is_bug=first.kind is _K.APPLICATION_ERROR,
     )
 
 

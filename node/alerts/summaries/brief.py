@@ -16,6 +16,8 @@ class Brief(msgspec.Struct, frozen=True, kw_only=True):
     command: str
     log: str = ""
     sign: str = ""
+    is_bug: bool = False
+    """The type of an exception says something only about a bug."""
 
     def text(self, cause: str, advice: str, *, quotes_log: bool) -> str:
         """Return the summary with this wording of the cause and the advice."""

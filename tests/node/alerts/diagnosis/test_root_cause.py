@@ -139,6 +139,13 @@ def test_a_routed_port_without_a_health_check_is_compared_with_the_sockets():
     assert first_cause(api(listens="0.0.0.0:3000", routes=(RouteSpec(),)))[1] is CauseKind.WRONG_PORT
 
 
+def test_an_error_that_quotes_the_value_of_a_variable_blames_the_variable():
+    seen = service(
+        "api", 80, "ValueError: invalid literal for int() with base 10: '30s'", rule=LOOP, env={"TTL": "30s"}
+    )
+    assert first_cause(seen) == ("api", CauseKind.INVALID_CONFIG, "the value of TTL is invalid")
+
+
 def test_a_recent_revision_is_evidence_without_its_secret_values():
     fields = (
         FieldChange(key="env.DB_PASSWORD", before='"a"', after='"hunter2"'),

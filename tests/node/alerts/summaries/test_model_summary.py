@@ -19,6 +19,9 @@ PORTS = Brief(
     advice="Make the two ports match",
     command="orca export web",
 )
+LOGIN = Brief(
+    opening=OPENING, cause="its credentials were rejected", advice="", command="", log='HTTPError: "db" said 401'
+)
 HOST = Brief(opening=OPENING, cause="the host name dbs cannot be resolved", advice="", command="orca ps")
 
 
@@ -41,6 +44,8 @@ def test_faithful_text_is_framed_by_the_symptom_and_the_command():
         (MISSING, " the required setting is missing."),
         (PORTS, " it listens on port 8000, but its spec says port 5000. Make the two ports match."),
         (PORTS, " it listens on port 5000. Make the two ports match."),
+        (LOGIN, ' its credentials for user "db" were rejected.'),
+        (LOGIN, " its credentials for HTTPError were rejected."),
         (HOST, " the host name dbs is resolved."),
     ],
 )
