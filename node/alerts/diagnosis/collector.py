@@ -9,15 +9,15 @@ import trio
 
 from node.alerts.diagnosis.dependencies import dependencies_of
 from node.alerts.diagnosis.log_analysis import LINES_MAX, SUSPECT_WEIGHT, Line, informative_lines
-from node.alerts.diagnosis.observations import Observation, failing_revision, open_failures
+from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation, failing_revision, open_failures
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery, StatsQuery
 from node.core.redaction import READ_CHARACTERS_MAX
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
-from orca.model.alert import AlertView
-from orca.model.core_api_view import StatsView
+from orca.model.alert import AlertRule, AlertView
+from orca.model.core_api_view import RolloutState, StatsView
 from orca.model.event import NodeEvent
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.roles_and_ca_states import ApiRole
@@ -53,6 +53,7 @@ class _Remote(msgspec.Struct, frozen=True, kw_only=True):
 class _Round:
     """The input and progress of one `observe`."""
 
+    wanted: frozenset[ServiceId]
     alerts: Mapping[ServiceId, AlertView]
     events: Mapping[ServiceId, Sequence[NodeEvent]]
     now_ms: int
@@ -80,7 +81,7 @@ class Collector:
         """Observe those of `wanted` that exist, and their dependencies."""
         now = trio.current_time()
         self._cache = {service: one for service, one in self._cache.items() if now - one.at < KEEP_S}
-        round_ = _Round(alerts, events, now_ms, now + READ_S, {})
+        round_ = _Round(frozenset(wanted), alerts, events, now_ms, now + READ_S, {})
         level = sorted(wanted, key=lambda one: self._cache[one].at if one in self._cache else now - KEEP_S)
         for _ in range(DEPTH_MAX):
             async with trio.open_nursery() as nursery:
@@ -116,16 +117,23 @@ class Collector:
         """Return what this node's state and the events show. Raises NotFoundError."""
         reply, alert = self._services.service(service), round_.alerts.get(service)
         since_ms = round_.now_ms if alert is None else alert.since_ms
-        is_well = alert is None and reply.service.ready >= reply.service.replicas
+        view = reply.service
+        # Old replicas may serve while new ones fail, and a deploy can end before its alert fires.
+        is_rolling = view.rollout.state is not RolloutState.COMPLETED or view.rollout.is_way_back
+        is_rolling &= service in round_.wanted
+        is_well = alert is None and view.ready >= view.replicas and not is_rolling
+        rule = None if alert is None else alert.rule
+        # A failing health check is reported once, which may be a whole deadline before the rollout fails.
+        from_ms = since_ms - BEFORE_MS - (reply.spec.deploy.deadline_s * 1000 if rule not in TRAFFIC_RULES else 0)
+        unready = {one.id for one in view.allocations if not one.is_ready}
         events = [
             one
             for one in (() if is_well else round_.events.get(service, ()))
-            if (alert is None or one.at_ms >= since_ms - BEFORE_MS) and one.at_ms <= _until_ms(alert, round_.now_ms)
+            if (one.at_ms >= from_ms or one.allocation in unready) and one.at_ms <= _until_ms(alert, round_.now_ms)
         ]
-        rule = None if alert is None else alert.rule
-        failures = open_failures(events, rule)
+        failures = open_failures(events, AlertRule.ROLLOUT_FAILED if rule is None and is_rolling else rule)
         return Observation(
-            view=reply.service,
+            view=view,
             spec=self._services.spec_at(service, failing_revision(failures)) or reply.spec,
             rule=rule,
             since_ms=since_ms,
