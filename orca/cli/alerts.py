@@ -56,7 +56,7 @@ def _is_read_only(words: tuple[str, ...], **_: Any) -> bool:
     more=(
         "\b\nls         List alerts, evaluated on demand from the events of all nodes\n"
         "show       Show the summary, evidence and likely causes, with commands\n"
-        "explain    Like show, plus the rule's conditions and any external model's summary\n"
+        "explain    Like show, plus the rule's conditions and any external summary\n"
         "fix        Propose and apply a rollback, raise-memory, scale or restart\n"
         "ack        Acknowledge alerts until they resolve\n"
         "resolve    Mark alerts as resolved; new events fire them again\n"

@@ -35,6 +35,7 @@ _SPAN: Final = re.compile(
     r"|\b(today|tonight|this morning|this afternoon|this evening|yesterday|last night|lately|recently|just now)\b"
 )
 _DAYS: Final = {"yesterday": 2 * _DAY, "last night": _DAY, "lately": _DAY, "recently": _DAY, "just now": _HOUR}
+_NUMBER: Final = re.compile(r"\d{1,3}(?:[./]\d{1,3})?%?")
 _SHORT_SPAN: Final = re.compile(r"\d{1,6}(?:m|h|d|min)")
 
 
@@ -210,7 +211,7 @@ def _unrecognized_words(rest: str, names: _Names, *, has_subject: bool) -> tuple
     before = ""
     for word in rest.split():
         is_read = word == "…" or word in STOP_WORDS or topic_of(word) is not None or _SHORT_SPAN.fullmatch(word)
-        if not is_read and not (word.isdecimal() and len(word) <= 3):
+        if not is_read and not _NUMBER.fullmatch(word):
             is_new = word not in unknown and word not in left
             can_look = is_new and not has_subject and len(unknown) + len(left) < COMPARED_MAX
             is_name = not has_subject and (

@@ -55,7 +55,19 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             *(r"redundan\w+", "fault tolerance", "high(?:ly)? availab\\w+", "single points? of failure"),
         ),
     ),
-    (Topic.FIX, (r"fix\w*", r"repair\w*", "mend", "solve", "what (?:should|can|do) (?:i|we) do", "next step", "undo")),
+    (
+        Topic.FIX,
+        (
+            r"fix\w*",
+            r"repair\w*",
+            "mend",
+            "solve",
+            "what (?:should|can|do) (?:i|we) do",
+            "next step",
+            "undo",
+            r"(?:should|do|can) (?:i|we) (?:roll|revert|restart)\w*",
+        ),
+    ),
     (Topic.LOGS, ("logs?", "logged", "logging", "output", "stderr", "stdout", "stack ?traces?", "tracebacks?")),
     (
         Topic.DEPENDENCIES,
@@ -102,7 +114,17 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (
             *("down", "broken", "unavailable", "un?reachable", "offline", "dead", "unhealthy", r"fail\w*", "wrong"),
             *("problems?", "outages?", "stuck", "trouble", "issues?"),
-            *("broke", "degraded", "affected", "impacted", "incidents?", "root cause", "caus(?:e|ed|ing)"),
+            *(
+                "going on",
+                "paged?",
+                "broke",
+                "degraded",
+                "affected",
+                "impacted",
+                "incidents?",
+                "root cause",
+                "caus(?:e|ed|ing)",
+            ),
             rf"(?:\w+{_NOT}|{_NOT})\b(?: \S+)? {_WELL}\w*",
         ),
     ),
@@ -110,7 +132,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         Topic.CHANGES,
         (
             *("changed", "changes?", "different", "what(?:'s| is| was)? new", r"happen\w*", r"deploy\w*", "updated?"),
-            *("rollouts?", "release[ds]?", "rolled back", "events?", "history"),
+            *("push(?:ed)?", "ship(?:ped)?", "rollouts?", "release[ds]?", "rolled back", "events?", "history"),
         ),
     ),
     (Topic.TRAFFIC, ("traffic", "requests?", "rps", "qps", "throughput")),

@@ -13,7 +13,6 @@ from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation, faili
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery, StatsQuery
-from node.core.redaction import READ_CHARACTERS_MAX
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
 from orca.model.alert import AlertRule, AlertView
@@ -186,7 +185,7 @@ class Collector:
                 async with self._replicas.logs(INTERNAL_VIEWER, query) as records:
                     async for one in records:
                         if one.stream != "orca" and one.at_ms <= until_ms:
-                            texts.append(one.text[:READ_CHARACTERS_MAX])
+                            texts.append(one.text)
             except OrcaError:
                 continue  # the replica is gone, or its node is
             if texts or not seen.failures:

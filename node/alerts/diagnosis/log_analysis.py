@@ -1,7 +1,8 @@
 """Find the decisive lines in a program's output, and the causes that they match. No I/O.
 
-A line scores by how severe it looks, whether it matches `cause_catalog.py`, and how late it is. Stack frames, access
-logs, warnings and a supervisor's reports of a failure score low, so an unknown exception outranks a known warning.
+JSON records are read as plain lines. A line scores by how severe it looks, whether it matches `cause_catalog.py`,
+and how late it is. Stack frames, access logs, warnings and a supervisor's reports of a failure score low, so an unknown
+exception outranks a known warning.
 """
 
 import functools
@@ -12,6 +13,7 @@ from typing import Final
 import msgspec
 
 from node.alerts.diagnosis.cause_catalog import CATALOG, OutputCause
+from node.alerts.diagnosis.structured_logs import plain_line
 from node.core.redaction import READ_CHARACTERS_MAX, quotable
 from orca.model.alert import CauseKind
 
@@ -43,6 +45,8 @@ _TROUBLE: Final = re.compile(
     r"exiting|bad|invalid|missing)\b|n't\b"
 )
 _FRAME: Final = re.compile(r"^\s{2,}\S|^\t|^at \S|^File \"|^[\s~^|]*$|^goroutine \d|^\s*(?:from|#\d+) |^LINE \d+:")
+_FRAME_LINES: Final = 6
+_ENVIRONMENT: Final = re.compile(r"environ|<frozen os>|/os\.py")
 _ACCESS_LOG: Final = re.compile(r'HTTP/[\d.]+"? [1-5]\d\d\b')
 _AFTERMATH: Final = re.compile(
     r"(?i)traceback \(most recent|during handling of the above|the above exception was|exception in worker process|"
@@ -55,7 +59,9 @@ _TOLERATED: Final = re.compile(
     r"(?i)\b(?:ignor(?:ed|ing)|continuing|non-?fatal|optional|falling back|skipp(?:ed|ing)|harmless|recovered)\b"
 )
 _GAVE_UP: Final = re.compile(r"(?i)\bg[ai]v(?:e|ing) up\b|\bafter \d+ (?:attempts|retries|tries)\b")
-_SPECIFIC: Final = frozenset({CauseKind.MISSING_SECRET, CauseKind.WRONG_ARCHITECTURE, CauseKind.PROCESS_LIMIT})
+_SPECIFIC: Final = frozenset(
+    {CauseKind.MISSING_LIBRARY, CauseKind.MISSING_SECRET, CauseKind.WRONG_ARCHITECTURE, CauseKind.PROCESS_LIMIT}
+)
 """Their messages also match a more general cause."""
 _NUMBERS: Final = re.compile(r"\d+")
 _LOG_PREFIX: Final = re.compile(
@@ -86,8 +92,8 @@ def informative_lines(texts: Iterable[str]) -> tuple[Line, ...]:
     """Return the most informative lines of one replica, best first, without repeats."""
     found: dict[str, Line] = {}
     age, gave_up = 1.0, False
-    for raw in reversed(list(texts)[-LINES_MAX:]):
-        text = raw[:READ_CHARACTERS_MAX]
+    newest = [plain_line(one)[:READ_CHARACTERS_MAX] for one in list(texts)[-LINES_MAX:]]
+    for number, text in reversed(list(enumerate(newest))):
         key = _NUMBERS.sub("0", text)
         if key in found or not (quote := quotable(text)):
             continue
@@ -96,6 +102,8 @@ def informative_lines(texts: Iterable[str]) -> tuple[Line, ...]:
             weight = 1.0  # the last attempt, which was only logged as a warning
         gave_up = _GAVE_UP.search(text) is not None
         matches = _matches(quote) if weight >= SUSPECT_WEIGHT else ()
+        if _is_dictionary_lookup(text, newest[max(0, number - _FRAME_LINES) : number]):
+            matches = matches[-1:]
         if not matches and _EXCEPTION.match(text) and weight >= SUSPECT_WEIGHT:
             matches = (CauseMatch(cause=CATALOG[-1], sign=quote.partition(":")[0], is_strong=False),)
         found[key] = Line(text=quote, weight=weight, score=weight * age * _bonus(matches), matches=matches)
@@ -112,6 +120,12 @@ def message_of(line: str) -> str:
 def is_exception(line: str) -> bool:
     """Return whether `line` is an exception at the end of a stack trace."""
     return _EXCEPTION.match(line) is not None
+
+
+def _is_dictionary_lookup(text: str, before: Sequence[str]) -> bool:
+    """Return whether `text` is a KeyError whose stack trace shows that it is not about the environment."""
+    frames = [one for one in before if _FRAME.search(one)]
+    return text.startswith("KeyError") and bool(frames) and not any(map(_ENVIRONMENT.search, frames))
 
 
 def _bonus(matches: Sequence[CauseMatch]) -> float:

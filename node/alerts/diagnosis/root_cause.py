@@ -116,7 +116,7 @@ class _DependencyCheck:
         logs = self._logs
         if logs.kind in _CONNECTION and logs.is_clear:
             return self._connection_error()
-        if logs.kind in _OF_SERVER:
+        if logs.kind in _OF_SERVER and logs.is_clear:
             server = next((one for one in self._used if is_server_of(logs.line, one.spec)), None)
             return None if server is None else self._server_error(server)
         if logs.is_clear or (

@@ -1,5 +1,7 @@
 """The decisive line of real programs' output, and the cause that it matches."""
 
+import json
+
 import pytest
 
 from node.alerts.diagnosis.cause_ranking import log_causes
@@ -27,7 +29,12 @@ def causes(text):
 @pytest.mark.parametrize(
     ("error", "kind"),
     [
-        ("KeyError: 'SESSION_KEY'", CauseKind.MISSING_SETTING),
+        ("  File \"<frozen os>\", line 679, in __getitem__\nKeyError: 'SESSION_KEY'", CauseKind.MISSING_SETTING),
+        ("KeyError: 'ROOM_ID'", CauseKind.APPLICATION_ERROR),
+        (
+            "OSError: libvips.so.42: cannot open shared object file: No such file or directory",
+            CauseKind.MISSING_LIBRARY,
+        ),
         ("KeyError: 'price'", CauseKind.APPLICATION_ERROR),
         ("shop.errors.CatalogError: the price list is empty", CauseKind.APPLICATION_ERROR),
         ("ModuleNotFoundError: No module named 'stripe'", CauseKind.MISSING_LIBRARY),
@@ -39,7 +46,7 @@ def causes(text):
 )
 def test_the_exception_decides_and_neither_frames_nor_the_supervisor_add_a_cause(error, kind):
     found = causes(GUNICORN_BOOT.format(error=error))
-    assert found.line == error
+    assert found.line == error.splitlines()[-1]
     assert [one.kind for one in found.causes] == [kind]
 
 
@@ -70,6 +77,26 @@ def test_a_specific_exception_outranks_the_general_one_that_wraps_it():
         "PermissionError: [Errno 13] Permission denied: '/data'\nDuring handling of the above\nRuntimeError: no start"
     )
     assert causes(text).kind is CauseKind.PERMISSION_DENIED
+
+
+@pytest.mark.parametrize(
+    ("record", "line"),
+    [
+        (
+            {"ts": 1.5, "level": "error", "msg": "failed", "error": "database is locked\nmore"},
+            "[error] failed: database is locked",
+        ),
+        ({"level": 50, "err": {"type": "Error", "message": "ENOSPC", "stack": "…"}}, "[error] Error: ENOSPC"),
+        (
+            {"message": "boom", "exc_info": "Traceback (most recent call last):\n  File\nMemoryError"},
+            "boom: MemoryError",
+        ),
+        ({"level": [], "error": 7, "note": "out of memory"}, '{"level": [], "error": 7, "note": "out of memory"}'),
+    ],
+)
+def test_a_json_record_is_read_as_a_plain_line(record, line):
+    found = causes(json.dumps(record))
+    assert (found.line, found.is_clear) == (line, True)
 
 
 def test_ordinary_output_has_no_cause():

@@ -116,6 +116,16 @@ def test_a_login_that_only_the_database_logs_is_the_fault_of_its_client():
     assert first_cause(api(), db)[:2] == ("api", CauseKind.AUTHENTICATION)
 
 
+def test_a_vague_error_of_a_client_is_explained_by_the_log_of_its_server():
+    client = service(
+        "api", 80, "ResponseError: MISCONF unable to save RDB snapshots", rule=SURGE, env={"URL": "redis://kv"}
+    )
+    server = service(
+        "kv", 6379, "1:M 26 Dec 2026 14:07:01.123 # Write error saving DB on disk: No space left on device"
+    )
+    assert first_cause(client, server)[:2] == ("kv", CauseKind.DISK_FULL)
+
+
 def test_a_removed_dependency_is_the_root():
     found = first_cause(api('could not translate host name "db" to address'), removed=frozenset({"default/db"}))
     assert found == ("db", CauseKind.DEPENDENCY_DOWN, "db was removed")
