@@ -1,8 +1,8 @@
 """What every test gets: the rules of what it may need, and the marker of the integration tests.
 
-A test marked `docker` is skipped where no engine answers, one marked `serf`, `pebble`, `model` or `compose`
-where that is not installed, and the end of the run names it. With `CI=true` it may not be skipped, nor may anything
-below `tests/integration`: there, a skip is a failure, because a machine that lost its engine would
+A test marked `docker` is skipped where no engine answers, one marked `serf`, `pebble`, `model`, `compose` or
+`browser` where that is not installed, and the end of the run names it. With `CI=true` it may not be skipped, nor may
+anything below `tests/integration`: there, a skip is a failure, because a machine that lost its engine would
 otherwise look green.
 """
 
@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from orca.weights.model_paths import find_model
+from simulations.bench.browser import why_no_browser
 from tests.docker_compose import why_no_compose
 from tests.images import engine_answers, ensure_image, why_no_docker
 from tests.integration.node import WaitTimeoutError
@@ -25,7 +26,7 @@ from tests.serf_agent import why_no_serf
 HERE = Path(__file__).parent
 INTEGRATION = HERE / "integration"
 NO_ENGINE = "no Docker engine answers"
-NEEDS = ("docker", "serf", "pebble", "model", "compose")
+NEEDS = ("docker", "serf", "pebble", "model", "compose", "browser")
 ENGINE_BEDS = ("tests/acceptance/", "tests/cluster/test_bed", "tests/cluster/test_singleton.py")
 """Each runs three Docker engines under load. Two at once starve the daemons on two cores until they miss heartbeats."""
 
@@ -113,6 +114,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("model") and (refusal := why_no_model()):
         pytest.skip(refusal)
     if item.get_closest_marker("compose") and (refusal := why_no_compose()):
+        pytest.skip(refusal)
+    if item.get_closest_marker("browser") and (refusal := why_no_browser()):
         pytest.skip(refusal)
 
 

@@ -5,11 +5,10 @@ import { ref } from "./vue.js";
 const SECRET_KEY = "orca.session";
 const READ_TIMEOUT_MS = 15_000;
 const WRITE_TIMEOUT_MS = 120_000;
+const RETRY_DELAYS_MS = [50, 200, 500];
 
 /** The message of the latest 401 response to this session. */
 export const rejection = ref("");
-
-export const storedSecret = () => localStorage.getItem(SECRET_KEY);
 
 export function storeSecret(secret) {
   if (secret) localStorage.setItem(SECRET_KEY, secret);
@@ -18,7 +17,9 @@ export function storeSecret(secret) {
 
 // Each tab keeps its own copy. If it read the storage for every request, signing out in another tab would turn its
 // requests into anonymous ones, which a node that trusts loopback treats as an admin's.
-let secret = storedSecret();
+let secret = localStorage.getItem(SECRET_KEY);
+
+export const hasSecret = () => Boolean(secret);
 
 export function useSecret(value) {
   secret = value;
@@ -43,13 +44,26 @@ export function withQuery(path, query) {
 export const encodeId = (id) => id.split("/").map(encodeURIComponent).join("/");
 export const servicePath = (id, suffix = "") => `/v1/services/${encodeId(id)}${suffix}`;
 
+/** Retry a request that failed without a response. Every request that the dashboard makes is safe to repeat. */
+async function fetchWithRetries(path, options) {
+  for (const delayMs of RETRY_DELAYS_MS) {
+    try {
+      return await fetch(path, options);
+    } catch (error) {
+      if (options.signal.aborted) throw error;
+      await new Promise((resolve) => setTimeout(resolve, delayMs));
+    }
+  }
+  return fetch(path, options);
+}
+
 async function send(method, path, { body, type, signal, credential = secret }) {
   const headers = {};
   if (credential) headers.authorization = `Bearer ${credential}`;
   if (type) headers["content-type"] = type;
   let response;
   try {
-    response = await fetch(path, { method, headers, body, signal });
+    response = await fetchWithRetries(path, { method, headers, body, signal });
   } catch {
     const hint = method === "GET" ? "" : "the change may have been applied; check before you retry";
     throw new ApiError(0, { message: "the node did not respond", hint });
@@ -68,7 +82,12 @@ export async function request(method, path, options = {}) {
 }
 
 export const get = (path) => request("GET", path);
-export const post = (path, body = {}) => request("POST", path, { body: JSON.stringify(body), type: "application/json" });
+
+/** Make a change. Its request ID makes the node apply it only once, even if it is retried. */
+export function post(path, fields = {}) {
+  const request_id = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  return request("POST", path, { body: JSON.stringify({ ...fields, request_id }), type: "application/json" });
+}
 
 /** Yield the objects of a JSON lines response in batches, until it ends or `signal` aborts it. */
 export async function* streamLines(path, signal) {

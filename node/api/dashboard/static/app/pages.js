@@ -1,13 +1,17 @@
 // The sections of the dashboard, and the page for each URL. A page's code is loaded when it is first opened.
 
 import { empty, errorBox } from "../components/basics.js";
-import { el, h } from "./vue.js";
+import { component, el, h } from "./vue.js";
 
-const lazy = (name) =>
-  window.Vue.defineAsyncComponent({
-    loader: async () => (await import(`../pages/${name}.js`)).default,
-    errorComponent: () => errorBox({ message: "cannot load this page", hint: "reload when the node is reachable" }),
-  });
+const LoadFailure = component(["id"], () => {
+  window.recoverFromLoadFailure();
+  return () => errorBox({ message: "cannot load this page", hint: "reload when the node is reachable" });
+});
+
+function lazy(name) {
+  const load = () => import(`../pages/${name}.js`).then((module) => module.default, () => LoadFailure);
+  return window.Vue.defineAsyncComponent(load);
+}
 
 export const SECTIONS = [
   { path: "", label: "Overview", icon: "overview", key: "o", page: lazy("overview") },

@@ -1,6 +1,6 @@
 // The signed-in user: signing in and out, and what the user's role allows.
 
-import { get, rejection, request, storeSecret, storedSecret, useSecret } from "./api.js";
+import { get, hasSecret, rejection, request, storeSecret, useSecret } from "./api.js";
 import { shallowReactive, watch } from "./vue.js";
 
 const RANKS = { viewer: 1, deployer: 2, admin: 3 };
@@ -25,7 +25,8 @@ export async function signIn(credential) {
 }
 
 export async function signOut() {
-  await request("DELETE", "/v1/session").catch(() => {}); // an unreachable node must not keep the secret in the browser
+  // Forget the secret even if the node is unreachable.
+  if (hasSecret()) await request("DELETE", "/v1/session").catch(() => {});
   storeSecret(null);
   Object.assign(session, { user: null, notice: "" });
 }
@@ -37,7 +38,7 @@ export async function startSession(code) {
     if (code) await signIn(code);
     else session.user = await get("/v1/session");
   } catch (error) {
-    const isFirstVisit = error.status === 401 && !code && !storedSecret();
+    const isFirstVisit = error.status === 401 && !code && !hasSecret();
     session.notice = isFirstVisit ? "" : error.message;
   }
   session.isChecking = false;

@@ -26,6 +26,7 @@ export function alertSummary({ summary, facts }) {
   return el(
     "p.summary",
     withCode(printable(text)),
+    " ",
     summary?.by === "model" && el("span.tag.model", { title: `Written by ${summary.model}. Check it against the evidence.` }, "Model-written"),
     summary?.is_pending && tag("Model is writing…"),
   );

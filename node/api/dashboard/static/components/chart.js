@@ -39,7 +39,7 @@ function segments(points, stepS) {
 
 function makeScales({ lines, range, unit }, width) {
   const peak = d3.value.max(lines, (line) => d3.value.max(line.points, (point) => point[1]));
-  const top = Math.max(peak * 1.05, unit.minimum);
+  const top = Math.max(peak, unit.minimum);
   const base = unit.isBinary ? 1024 ** Math.floor(Math.log2(top) / 10) : 1; // round ticks in KiB, MiB or GiB
   const rounded = d3.value.scale.linear().domain([0, top / base]).nice(4);
   const x = d3.value.time.scale().domain([range.fromS * 1000, range.toS * 1000]).range([MARGIN.left, width - MARGIN.right]);

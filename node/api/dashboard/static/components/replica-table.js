@@ -30,7 +30,7 @@ function usageColumns(stats) {
     title,
     kind: "number wide",
     sort: (replica) => usage.get(replica.id)?.[name] ?? -1,
-    cell: (replica) => (usage.has(replica.id) ? format(usage.get(replica.id)[name]) : none()),
+    cell: (replica) => (replica.phase === "running" && usage.has(replica.id) ? format(usage.get(replica.id)[name]) : none()),
   });
   return [column("CPU", "cpu_milli", cpu), column("Memory", "memory_bytes", bytes)];
 }

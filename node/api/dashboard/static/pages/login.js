@@ -35,10 +35,10 @@ export const LoginPage = component([], () => {
         el("h1", "Sign in to Orca"),
         el("p.muted", "Run ", el("code", "orca web"), " for a one-time login link, or enter an API token."),
         error.value ? errorBox(error.value) : session.notice && notice("warn", `${capitalize(session.notice)}.`),
-        field("API token", el("input", { name: "token", type: "password", placeholder: "orca-api-…", required: true, autofocus: true })),
+        field("API token", el("input", { name: "token", type: "password", autocomplete: "off", placeholder: "orca-api-…", required: true, autofocus: true })),
         el("button.button.primary", "Sign in"),
         trustsLoopback.value && el("button.button", { type: "button", onClick: () => attempt(null) }, "Continue as local admin"),
-        el("p.muted.small", "Create a token with ", el("code", "orca token create --api NAME")),
+        el("p.muted.small", "To create a token, run", el("br"), el("code", "orca token create --api NAME")),
       ),
     );
 });

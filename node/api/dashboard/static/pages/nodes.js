@@ -1,7 +1,7 @@
 // All nodes, with their roles, load and GPUs.
 
 import { cluster, isVoter } from "../app/cluster.js";
-import { bytes, count, matches } from "../app/format.js";
+import { count, matches } from "../app/format.js";
 import { URGENCY, nodeHealth } from "../app/health.js";
 import { useNodeUsage } from "../app/metrics.js";
 import { nodeLink, route } from "../app/router.js";
@@ -13,7 +13,7 @@ import { table } from "../components/table.js";
 const gpusOf = (node) => node.facts?.gpus ?? [];
 
 function gpuSummary(node) {
-  const kinds = Map.groupBy(gpusOf(node), (gpu) => `${gpu.model} (${bytes(gpu.memory_bytes)})`);
+  const kinds = Map.groupBy(gpusOf(node), (gpu) => gpu.model);
   return kinds.size > 0 ? [...kinds].map(([kind, gpus]) => el("div", `${gpus.length} × ${kind}`)) : none();
 }
 
@@ -34,7 +34,7 @@ export default component([], () => {
   return () => {
     const nodes = cluster.nodes.value;
     const columns = [
-      { title: "Node", sort: (node) => node.name, cell: (node) => el("a.name", { href: nodeLink(node.id) }, node.name) },
+      { title: "Node", kind: "tight", sort: (node) => node.name, cell: (node) => el("a.name", { href: nodeLink(node.id) }, node.name) },
       { title: "Status", sort: (node) => URGENCY[nodeHealth(node).tone], cell: (node) => badge(nodeHealth(node)) },
       { title: "Role", sort: (node) => node.role, cell: roleTag },
       { title: "Replicas", kind: "number", sort: (node) => node.replicas.length, cell: (node) => node.replicas.length },

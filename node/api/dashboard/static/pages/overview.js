@@ -62,9 +62,9 @@ export default component([], () => {
     const noServices = empty("No services yet", link("#/deploy", "Deploy your first service"));
     return [
       el("div.tiles", serviceTiles(services), nodeTiles(nodes, status.leader), alertTile(firing)),
-      firing.length > 0 && card("Firing alerts", alertList(firing.slice(0, ALERTS_MAX)), link("#/alerts", `View all ${firing.length}`)),
-      card("Nodes and replica placement", el("div.node-grid", shownNodes.map((node) => nodeCard(node, usageOf(node.id)))), link("#/nodes", `View all ${nodes.length}`)),
-      card("Services", serviceTable(byUrgency(services).slice(0, SERVICES_MAX), noServices), link("#/services", `View all ${services.length}`)),
+      firing.length > 0 && card("Firing alerts", alertList(firing.slice(0, ALERTS_MAX)), link("#/alerts", "View all")),
+      card("Nodes and replica placement", el("div.node-grid", shownNodes.map((node) => nodeCard(node, usageOf(node.id)))), link("#/nodes", "View all")),
+      card("Services", serviceTable(byUrgency(services).slice(0, SERVICES_MAX), noServices), link("#/services", "View all")),
       card("Recent events", loaded(events, (reply) => eventTable(reply.events)), link("#/events", "View all")),
     ];
   }

@@ -26,7 +26,7 @@ export const ExecTab = component(["service", "spec"], (props) => {
       onInput: (text) => send(encoder.encode(text)),
       onResize: ({ rows, columns }) => send(JSON.stringify({ resize: [rows, columns] })),
     });
-    if (!terminal.value) status.value = "Cannot load the terminal from the node";
+    status.value = terminal.value ? "Not connected" : "Cannot load the terminal from the node";
   }
 
   function connect(replica) {

@@ -18,7 +18,7 @@ function terminalComponent() {
 }
 
 window.openTerminal = ({ onInput, onResize }) => {
-  if (!window.trame_xterm) return null;
+  if (!window.trame_xterm || window.isRecovering) return null;
   const size = { rows: 24, columns: 80 };
   const terminal = createApp(terminalComponent(), {
     options: OPTIONS,
