@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -150,13 +151,13 @@ def subcommand(
             context = context_name or root["context_name"] or ""
             session = Session(console, node or root["node"], token, ca_file or root["ca_file"], aliases, context)
 
-            def perform() -> Any:
-                return function(session if name in HOST_COMMANDS else session.in_context(), **values)
+            def perform(**given: Any) -> Any:
+                return function(session if name in HOST_COMMANDS else session.in_context(), **given)
 
             # CO_COROUTINE; avoids importing `inspect`
             is_async = bool(function.__code__.co_flags & 0x80)
             awaits_nothing = is_plain(**values) if callable(is_plain) else is_plain
-            return Invocation(session, perform, is_async and not awaits_nothing)
+            return Invocation(session, partial(perform, **values), is_async and not awaits_nothing)
 
         own = {word for param in params for word in param.opts}
         older = [
