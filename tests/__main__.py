@@ -21,14 +21,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from orca.weights.model_paths import find_model
 from tests import constraints
 
 ROOT = Path(__file__).resolve().parent.parent
 FAST = "not nightly and not integration and not docker and not slow"
 SHARED_OUT = ("-n", "3", "--dist", "loadfile", "--no-loadscope-reorder")
 """Three processes, each with whole files, in their order: those that mostly wait for real time come first."""
-ALONE_FILES: Final = ("tests/orca/cli/test_demo.py",)
+NOTHING_RAN: Final = "no test ran, which is no success"
+ALONE_FILES: Final = ("tests/orca/cli/test_demo.py", "tests/dashboard")
 NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_SIM_SEEDS": "1000",
     "ORCA_POWER_CUTS": "200",
@@ -109,6 +109,11 @@ class Options:
     only: list[str] = field(default_factory=list)
     extra: list[str] = field(default_factory=list)
 
+    @property
+    def is_whole(self) -> bool:
+        """Whether no tests were selected, so that those marked `alone` run in a stage of their own."""
+        return not (self.fast or self.expression or self.extra)
+
 
 def static_stages() -> tuple[Stage, ...]:
     """The stages that read the code without running it."""
@@ -131,10 +136,10 @@ def test_stage(options: Options, report: Path) -> Stage:
     if options.fast:
         command += ["-m", FAST]
         kind = "unit and contract tests, without the slow ones and those that need sockets, disks or engines"
+    elif options.is_whole:
+        command += ["-m", "not alone" if options.nightly else "not nightly and not alone"]
     elif not options.nightly:
-        command += ["-m", "not nightly and not alone"]
-    else:
-        command += ["-m", "not alone"]
+        command += ["-m", "not nightly"]
     if options.nightly:
         command += ["-o", f"faulthandler_timeout={NIGHTLY_TEST_S}"]
         kind += ", each in its full length"
@@ -145,9 +150,9 @@ def test_stage(options: Options, report: Path) -> Stage:
 
 
 def alone_stage(options: Options, report: Path) -> Stage:
-    """The tests that need all cores, in one process."""
+    """The model needs idle cores, and Chromium aborts its requests whenever another test starts a container."""
     command = (sys.executable, "-m", "pytest", f"--junitxml={report}", "-m", "alone", *ALONE_FILES)
-    return Stage("model", "pytest: the tests of the real language model, which needs idle cores", command)
+    return Stage("alone", "pytest: the real language model and the browser, which other tests would disturb", command)
 
 
 def simulation_stage() -> Stage | None:
@@ -189,7 +194,7 @@ def run_tests(options: Options, make_stage=test_stage) -> Outcome:
         counts = read_report(report)
     if code == 0 and counts.passed == 0:
         counts.failed += 1
-        return Outcome(stage, counts, seconds, "no test ran, which is no success")
+        return Outcome(stage, counts, seconds, NOTHING_RAN)
     if code != 0 and counts.failed + counts.errors == 0:
         counts.errors += 1
         return Outcome(stage, counts, seconds, "no test was selected" if code == 5 else f"pytest ended with {code}")
@@ -223,9 +228,10 @@ def run_all(options: Options) -> int:
             outcomes.append(run_static(stage))
     if not options.only or "tests" in options.only:
         outcomes.append(run_tests(options))
-    is_whole = not (options.only or options.fast or options.expression or options.extra)
-    if "model" in options.only or (is_whole and (find_model(os.environ) or os.environ.get("CI") == "true")):
-        outcomes.append(run_tests(options, alone_stage))
+    if "alone" in options.only or (options.is_whole and not options.only):
+        alone = run_tests(options, alone_stage)
+        if alone.note != NOTHING_RAN:
+            outcomes.append(alone)  # otherwise this host has neither a model nor a browser, which CI does not allow
     smoke = simulation_stage()
     if smoke is not None and (not options.only or smoke.name in options.only):
         outcomes.append(run_static(smoke))
@@ -234,7 +240,7 @@ def run_all(options: Options) -> int:
     for outcome in outcomes:
         total.add(outcome.counts)
         verdict = "ok" if outcome.counts.is_good else "FAILED"
-        details = f"  {outcome.counts}" if outcome.stage.name == "tests" else ""
+        details = f"  {outcome.counts}" if outcome.stage.name in {"tests", "alone"} else ""
         note = f"  ({outcome.note})" if outcome.note else ""
         print(f"{outcome.stage.name:<11}{verdict:<7}{outcome.seconds:7.1f} s{details}{note}")
     print(summary_line(total, time.monotonic() - began), flush=True)
@@ -250,7 +256,7 @@ def parse_arguments(arguments: Sequence[str]) -> tuple[argparse.Namespace, list[
     parser = argparse.ArgumentParser(
         prog="python -m tests", description="Check everything.", epilog="What follows -- goes to pytest."
     )
-    stages = [stage.name for stage in static_stages()] + ["tests", "model", "simulation"]
+    stages = [stage.name for stage in static_stages()] + ["tests", "alone", "simulation"]
     parser.add_argument("-k", dest="expression", default="", metavar="EXPR", help="only tests whose names match")
     parser.add_argument("--fast", action="store_true", help="leave out integration, Docker and slow tests")
     parser.add_argument("--nightly", action="store_true", help="the long tests in full length, which takes hours")

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 
@@ -24,6 +25,9 @@ from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ProjectName, SecretId, split_service_id
 from orca.model.member_view import MemberView
 from orca.model.quorum_view import QuorumReply
+
+SUMMARY_WAITS: Final = 12
+"""Five minutes in total."""
 
 
 @dataclass(frozen=True)
@@ -74,9 +78,10 @@ class NodeAdapter:
 
     async def examine(self, alert: str) -> AlertView:
         """Return the diagnosed alert once the models have written their summaries."""
-        found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, model=True))).alert
-        while found.summary is not None and found.summary.is_pending:
+        for _ in range(SUMMARY_WAITS):
             found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, model=True))).alert
+            if found.summary is None or not found.summary.is_pending:
+                break
         return self._sendable([msgspec.structs.replace(found, prose=await self.details.external.write(found))])[0]
 
     def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:

@@ -228,6 +228,7 @@ class StatsQuery(_Params, frozen=True):
     service: _Service | None = None
     allocation: _Allocation | None = None
     details: Annotated[bool, Meta(description="Add each container's listening addresses and image platform")] = False
+    usage: Annotated[bool, Meta(description="Measure usage, which takes up to a second; otherwise it is 0")] = True
 
 
 class SeriesOf(enum.Enum):

@@ -107,14 +107,22 @@ class ClusterReplicas:
         found: dict[AllocationId, StatsView] = {}
 
         async def own() -> None:
-            found.update({one.allocation: one for one in await self.local.stats(selection, query.details)})
+            found.update(
+                {
+                    one.allocation: one
+                    for one in await self.local.stats(selection, has_details=query.details, has_usage=query.usage)
+                }
+            )
 
         async def other(far: PeerClients, node: NodeId) -> None:
             try:
                 with trio.fail_after(RESPONSE_TIMEOUT_S):
                     async with far.client(node, caller) as client:
                         reply = await client.stats(
-                            service=query.service, allocation=query.allocation, has_details=query.details
+                            service=query.service,
+                            allocation=query.allocation,
+                            has_details=query.details,
+                            has_usage=query.usage,
                         )
             except (OrcaError, trio.TooSlowError) as error:
                 problem = describe_unreachable(far.unreachable(node, error))

@@ -161,10 +161,13 @@ class LocalAllocations:
         (replica,) = self._find(ReplicaSelector(allocation=allocation))
         return self._runtime_of(replica).exec(allocation, request)
 
-    async def stats(self, selection: ReplicaSelector, has_details: bool = False) -> tuple[StatsView, ...]:
+    async def stats(
+        self, selection: ReplicaSelector, *, has_details: bool = False, has_usage: bool = True
+    ) -> tuple[StatsView, ...]:
         """Return current resource usage. CPU is averaged since the previous call, or since the start."""
         replicas = self._own(selection)
-        found = {one.allocation: one for one in await self.measure(replicas)}
+        views = await self.measure(replicas) if has_usage else [_unmeasured(one) for one in replicas]
+        found = {one.allocation: one for one in views}
         async with trio.open_nursery() as nursery:
             for replica in replicas if has_details else ():
                 nursery.start_soon(self._add_details, replica, found)
@@ -190,9 +193,6 @@ class LocalAllocations:
         return tuple(found[replica.id] for replica in replicas if replica.id in found)
 
     async def _measure(self, replica: Allocation, found: dict[AllocationId, StatsView]) -> None:
-        nothing = StatsView(
-            allocation=replica.id, service=replica.service, slot=replica.slot, cpu_milli=0, memory_bytes=0
-        )
         status = self._observed.statuses.get(replica.id)
         if status is None or status.started_at_ms is None:
             return
@@ -203,7 +203,7 @@ class LocalAllocations:
             return
         except (OrcaError, trio.TooSlowError) as error:
             problem = error.message if isinstance(error, OrcaError) else f"no response within {STATS_DEADLINE_S:g} s"
-            found[replica.id] = msgspec.structs.replace(nothing, problem=problem)
+            found[replica.id] = msgspec.structs.replace(_unmeasured(replica), problem=problem)
             return
         before = self._usage.get(replica.id)
         since_ms, cpu_before = (before.at_ms, before.cpu_ns) if before is not None else (status.started_at_ms, 0)
@@ -220,6 +220,10 @@ class LocalAllocations:
             sent_bytes=now.sent_bytes,
             processes=now.processes,
         )
+
+
+def _unmeasured(replica: Allocation) -> StatsView:
+    return StatsView(allocation=replica.id, service=replica.service, slot=replica.slot, cpu_milli=0, memory_bytes=0)
 
 
 def _record(replica: Allocation, line: LogLine) -> LogRecord:

@@ -203,10 +203,20 @@ class NodeReads:
         return await self._get(target_of("/v1/ready", query), ReadyReply)
 
     async def stats(
-        self, *, service: ServiceId | None = None, allocation: AllocationId | None = None, has_details: bool = False
+        self,
+        *,
+        service: ServiceId | None = None,
+        allocation: AllocationId | None = None,
+        has_details: bool = False,
+        has_usage: bool = True,
     ) -> StatsReply:
         """Return the replicas' current resource usage, and with `has_details` their listeners and image platform."""
-        query: Query = (("service", service), ("allocation", allocation), ("details", has_details or None))
+        query: Query = (
+            ("service", service),
+            ("allocation", allocation),
+            ("details", has_details or None),
+            ("usage", None if has_usage else "false"),
+        )
         return await self._get(target_of("/v1/stats", query), StatsReply)
 
     async def events(  # noqa: PLR0913 - one parameter per filter

@@ -14,7 +14,7 @@ from tests.dashboard.page import Page
 from tests.images import docker, ensure_image, remove_by_label
 from tests.integration.node import until
 
-pytestmark = [pytest.mark.browser, pytest.mark.docker, pytest.mark.slow]
+pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.docker, pytest.mark.slow]
 
 CONFIG = "[api]\ntrust_loopback = false\n[ai]\nenabled = false\n"
 SERVE = "mkdir -p /tmp/www && exec httpd -f -p 8080 -h /tmp/www"

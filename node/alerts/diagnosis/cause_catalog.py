@@ -156,7 +156,7 @@ CATALOG: Final = (
     OutputCause(
         kind=CauseKind.DISK_FULL,
         label="disk full",
-        cause="the disk it writes to is full",
+        cause="its disk is full",
         command="orca doctor",
         strong=("no space left on device", "enospc", "disk full", "disk is full", "disk quota exceeded", "edquot",
                 "not enough space", "insufficient disk", "diskfull"),

@@ -155,17 +155,15 @@ class Collector:
             async with trio.open_nursery() as nursery:
                 for replica in replicas:
                     nursery.start_soon(self._read_log, seen, replica, until_ms, logs.setdefault(replica, []))
-                    nursery.start_soon(self._read_stats, replica, stats)
+                    nursery.start_soon(self._read_stats, seen, replica, stats)
                 nursery.start_soon(read_files)
         # In a thread: each line is searched for several hundred phrases.
         lines = await trio.to_thread.run_sync(_best_lines, list(logs.values()))
         before = before or _Remote(key=key, at=0.0)
-        # While an alert fires, ordinary output must not push its explanation out of the tail.
-        is_worse = seen.rule is not None and bool(before.lines) and (not lines or lines[0].weight < SUSPECT_WEIGHT)
         return _Remote(
             key=key,
             at=trio.current_time(),
-            lines=before.lines if is_worse else lines,
+            lines=before.lines if seen.rule is not None and _adds_nothing(lines, before.lines) else lines,
             stats=tuple(stats) or before.stats,
             files=tuple(files) or before.files,
         )
@@ -191,9 +189,13 @@ class Collector:
             if texts or not seen.failures:
                 return
 
-    async def _read_stats(self, replica: AllocationId, stats: list[StatsView]) -> None:
+    async def _read_stats(self, seen: Observation, replica: AllocationId, stats: list[StatsView]) -> None:
+        # Measuring takes up to a second, and matters only against these limits.
+        has_limit = bool(seen.spec.resources.cpu_milli or seen.spec.resources.pids_max)
         try:
-            stats += await self._replicas.stats(INTERNAL_VIEWER, StatsQuery(allocation=replica, details=True))
+            stats += await self._replicas.stats(
+                INTERNAL_VIEWER, StatsQuery(allocation=replica, details=True, usage=has_limit)
+            )
         except OrcaError:
             return
 
@@ -208,6 +210,15 @@ def _replicas_to_read(seen: Observation) -> list[AllocationId]:
     failed = [one.allocation for one in reversed(seen.failures) if one.allocation is not None]
     running = [one.id for one in sorted(seen.view.allocations, key=lambda one: -one.revision)]
     return list(dict.fromkeys(failed or running))[:REPLICAS_MAX]
+
+
+def _adds_nothing(lines: Sequence[Line], before: Sequence[Line]) -> bool:
+    """Return whether newer output has no error, or another instance of the same, which would only redo the summary."""
+    if not before or before[0].weight < SUSPECT_WEIGHT:
+        return False
+    if not lines or lines[0].weight < SUSPECT_WEIGHT:
+        return True
+    return (lines[0].weight, lines[0].matches[:1]) == (before[0].weight, before[0].matches[:1])
 
 
 def _best_lines(logs: Sequence[Sequence[str]]) -> tuple[Line, ...]:

@@ -89,8 +89,8 @@ def checked_summary(brief: Brief, response: str) -> str:
         and {*advice} <= {*_advice_words(brief)}
         and len(named) <= IDENTIFIERS_MAX
         and all(_has_role(brief.log, noun, name) for noun, name in pairwise((*cause, *advice)) if name in named)
-        and _keeps_meaning(_words(brief.cause), cause, _words(brief.sign))
-        and (not advice or _keeps_meaning(_words(brief.advice), advice, ()))
+        and _keeps_meaning(_words(brief.cause), cause, _words(brief.sign), identifiers)
+        and (not advice or _keeps_meaning(_words(brief.advice), advice, (), identifiers))
     )
     return brief.text(found["cause"], found["advice"] or "", quotes_log=not named) if is_faithful else ""
 
@@ -146,15 +146,21 @@ def _words(text: str) -> list[str]:
     return _WORD.findall(text)
 
 
-def _keeps_meaning(source: list[str], written: list[str], sign: Iterable[str]) -> bool:
-    """Return whether `written` keeps a content word, every name and number in order, and every negation."""
+def _keeps_meaning(source: list[str], written: list[str], sign: Iterable[str], identifiers: list[str]) -> bool:
+    """Return whether `written` keeps every name and number in order, and every negation.
+
+    It may drop other words only in exchange for specifics: "a program using the GPU" is not "the GPU".
+    """
     content = [one for one in source if one not in _FILLERS]
     names = _names(content)
     signs = [one.lower() for one in sign]
+    is_specific = any(
+        one in identifiers or (one.lower() in signs and one not in _FILLERS) for one in written if one not in source
+    )
     allowed = {*_negations(source), *_negations(signs)}
     kept = sum(one in written for one in content) + sum(one in written for one in signs if one not in _FILLERS)
     return (
-        kept >= min(2, len(content))
+        (all(one in written for one in content) or (is_specific and kept >= min(2, len(content))))
         and [one for one in written if one in names] == names
         and {*_negations(source)} <= {*_negations(written)} <= allowed
     )

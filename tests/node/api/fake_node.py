@@ -448,7 +448,7 @@ class FakeControl(FakeBlobs):
         if follow:
             await trio.sleep_forever()
 
-    async def stats(self, selection: ReplicaSelector, has_details=False) -> tuple[StatsView, ...]:
+    async def stats(self, selection: ReplicaSelector, **options) -> tuple[StatsView, ...]:
         await trio.lowlevel.checkpoint()
         return tuple(
             StatsView(allocation=one.allocation, service=one.service, slot=one.slot, cpu_milli=5, memory_bytes=7)

@@ -46,6 +46,7 @@ def test_faithful_text_is_framed_by_the_symptom_and_the_command():
         (PORTS, " it listens on port 5000. Make the two ports match."),
         (LOGIN, ' its credentials for user "db" were rejected.'),
         (LOGIN, " its credentials for HTTPError were rejected."),
+        (Brief(opening="", cause="a program using the GPU is faulty", advice="", command=""), " the GPU is faulty."),
         (HOST, " the host name dbs is resolved."),
     ],
 )
