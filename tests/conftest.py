@@ -6,9 +6,11 @@ anything below `tests/integration`: there, a skip is a failure, because a machin
 otherwise look green.
 """
 
+import contextlib
 import functools
 import os
 import signal
+import subprocess
 from collections.abc import Generator
 from pathlib import Path
 
@@ -22,11 +24,12 @@ from tests.integration.node import WaitTimeoutError
 from tests.llama_model import INSTALLED_MODEL, why_no_model
 from tests.pebble import why_no_pebble
 from tests.serf_agent import why_no_serf
+from tests.wasm_apps.build import javascript_app, missing_toolchain, python_app
 
 HERE = Path(__file__).parent
 INTEGRATION = HERE / "integration"
 NO_ENGINE = "no Docker engine answers"
-NEEDS = ("docker", "serf", "pebble", "model", "compose", "browser")
+NEEDS = ("docker", "serf", "pebble", "model", "compose", "browser", "wasm_apps")
 ENGINE_BEDS = ("tests/acceptance/", "tests/cluster/test_bed", "tests/cluster/test_singleton.py")
 """Each runs three Docker engines under load. Two at once starve the daemons on two cores until they miss heartbeats."""
 
@@ -103,6 +106,16 @@ def pytest_handlecrashitem() -> bool:
     return True
 
 
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Build the Wasm apps before the test's time limit starts. If that fails, the test tries again and reports it."""
+    if item.get_closest_marker("wasm_apps") and not missing_toolchain():
+        with contextlib.suppress(AssertionError, OSError, subprocess.SubprocessError):
+            python_app()
+            javascript_app()
+    return (yield)
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test where that is missing which it is marked with."""
     if item.get_closest_marker("docker") and (refusal := docker_refusal()):
@@ -116,6 +129,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("compose") and (refusal := why_no_compose()):
         pytest.skip(refusal)
     if item.get_closest_marker("browser") and (refusal := why_no_browser()):
+        pytest.skip(refusal)
+    if item.get_closest_marker("wasm_apps") and (refusal := missing_toolchain()):
         pytest.skip(refusal)
 
 

@@ -25,7 +25,7 @@ from consensus.state.commands.base import CommandStruct
 from consensus.state.commands.services_and_plans import PutServices
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
-from orca.model.spec import ContainerImage, ServiceSpec, without_lifecycle_options
+from orca.model.spec import ContainerImage, ServiceSpec, without_lifecycle_options, without_wasm_options
 from orca.model.storage import without_storage_options
 
 
@@ -34,6 +34,7 @@ def schema_of_spec(spec: ServiceSpec) -> int:
     source = spec.source
     is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes or source.origin)
     has_options = spec.network is not None or (isinstance(source, ContainerImage) and source.options is not None)
+    has_options = has_options or spec != without_wasm_options(spec)
     return 2 if is_resolved or has_options or spec != without_lifecycle_options(without_storage_options(spec)) else 1
 
 

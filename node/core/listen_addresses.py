@@ -23,6 +23,13 @@ def with_addresses(config: NodeConfig, *, reached_by: str = "") -> NodeConfig:
     return msgspec.structs.replace(config, gossip=gossip)
 
 
+def control_ports(config: NodeConfig) -> frozenset[int]:
+    """Return the configured ports of the API, the mesh, gossip and Serf's RPC, which Wasm guests must never reach."""
+    gossip = config.gossip
+    ports = {config.api_port, config.mesh_port, gossip.port, gossip.rpc.port, gossip.agent.port}
+    return frozenset(port + offset for port in ports if port for offset in (0, config.port_offset))
+
+
 def outgoing_address() -> str:
     """Return the local address that peers are most likely to reach."""
     for family, far in ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1")):

@@ -95,7 +95,7 @@ class ServiceDiscovery:
                 await self._forwarding.install(listener.socket.getsockname()[1])
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._forwarding.run)
-                    nursery.start_soon(self._relay.serve, listener)
+                    nursery.start_soon(self._relay.serve, listener, self._neighbours)
                     nursery.start_soon(serve_dns)
                     self.problem = ""
                     self._is_settled.set()

@@ -1,6 +1,6 @@
 """Build the network feature: subnets, tunnels, service addresses and DNS."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
@@ -12,6 +12,7 @@ from node.feature import Feature, NodeContext
 from node.network.discovery_startup import ServiceDiscovery
 from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
+from node.network.guest_access import GuestAccess
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
 from node.network.service_directory import Directory
@@ -49,7 +50,16 @@ class Network:
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
         """Called when running replicas may have got a cluster address."""
-        self.discovery = None if docker is None else self._make_discovery(docker, uses)
+        node, state = context.identity.node, lambda: cluster.replica.state
+        self._directory = Directory(node, context.config.port_offset, state, context.observed, context.rng())
+        self._relay = Relay(self._directory, self.remote, uses, self._relay_full)
+        self.discovery = None if docker is None else self._make_discovery(docker)
+
+    def guest_access(self, control_ports: Callable[[], Collection[int]]) -> GuestAccess:
+        """Return the cluster as WebAssembly guests see it."""
+        context, replica = self._context, self._cluster.replica
+        names = SnapshotBuilder(context.identity.node, lambda: replica.state, context.observed, self._directory, None)
+        return GuestAccess(self._directory, names, self._relay, control_ports)
 
     def feature(self) -> Feature:
         """Return the tasks."""
@@ -77,10 +87,9 @@ class Network:
         if self._forwarding is not None:
             await self._forwarding.prepare_start()
 
-    def _make_discovery(self, docker: "DockerRuntime", uses: ServiceActivity) -> ServiceDiscovery:
+    def _make_discovery(self, docker: "DockerRuntime") -> ServiceDiscovery:
         context, replica, containers = self._context, self._cluster.replica, docker.neighbours
-        node = context.identity.node
-        directory = Directory(node, context.config.port_offset, lambda: replica.state, context.observed, context.rng())
+        node, directory = context.identity.node, self._directory
         kernel = self._kernel = Kernel(
             directory.range, directory.node_address, self.tunnels.interface, self._subnets.whole
         )
@@ -89,8 +98,7 @@ class Network:
         self._forwarding = forwarding
         snapshots = SnapshotBuilder(node, lambda: replica.state, context.observed, directory, containers)
         dns = DnsService(str(directory.node_address), context.data_path, snapshots, context.observed)
-        relay = Relay(directory, self.remote, containers, uses, self._relay_full)
-        discovery = ServiceDiscovery(dns, containers, relay, kernel, forwarding, self._has_left)
+        discovery = ServiceDiscovery(dns, containers, self._relay, kernel, forwarding, self._has_left)
         docker.name_by(discovery)
         docker.join_network(self)
         return discovery

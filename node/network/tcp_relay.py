@@ -1,9 +1,12 @@
-"""Relay containers' TCP connections to the replicas that the kernel cannot forward them to."""
+"""Relay the TCP connections that the kernel cannot forward, and those of WebAssembly guests."""
 
+import errno
 import math
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from ipaddress import IPv4Address
 from typing import Final
 
@@ -19,7 +22,8 @@ from node.proxy.idle_tracking import ServiceActivity
 from node.proxy.limits import WAKE_S
 from node.proxy.mesh_tunnels import RemoteReplicas, pass_bytes
 from orca.errors import OrcaError
-from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.allocation import Allocation
+from orca.model.ids import AllocationId, ServiceId
 
 _log = structlog.get_logger("orca.names")
 SO_ORIGINAL_DST: Final = 80
@@ -42,7 +46,6 @@ class Relay:
         self,
         directory: Directory,
         remote: RemoteReplicas,
-        neighbours: LocalContainers,
         uses: ServiceActivity,
         on_full: Callable[[ServiceId], None],
     ) -> None:
@@ -52,9 +55,8 @@ class Relay:
         self._reported: dict[ServiceId, float] = {}
         self._directory = directory
         self._remote = remote
-        self._neighbours = neighbours
         self._limiter = trio.CapacityLimiter(CONNECTIONS_MAX)
-        self._targets: dict[trio.SocketStream, AllocationId] = {}
+        self._targets: dict[object, AllocationId] = {}
 
     async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
         """Give the connections to a replica that is being replaced up to `timeout_s` to finish."""
@@ -62,17 +64,18 @@ class Relay:
             while allocation in self._targets.values() and self._directory.has_substitute(allocation):  # noqa: ASYNC110
                 await trio.sleep(POLL_S)
 
-    async def serve(self, listener: trio.SocketListener) -> None:
-        """Accept connections until cancelled."""
-        await trio.serve_listeners(self._handle, [listener])
+    async def serve(self, listener: trio.SocketListener, neighbours: LocalContainers) -> None:
+        """Accept the connections of `neighbours` until cancelled."""
+        await trio.serve_listeners(partial(self._handle, neighbours), [listener])
 
-    async def _handle(self, near: trio.SocketStream) -> None:
+    async def _handle(self, neighbours: LocalContainers, near: trio.SocketStream) -> None:
         """Relay one connection. If it cannot be served, reset it as a closed port would."""
         is_clean = False
         try:
             self._limiter.acquire_on_behalf_of_nowait(near)
             try:
-                is_clean = await self._relay(near)
+                await self._relay(neighbours, near)
+                is_clean = True
             finally:
                 self._limiter.release_on_behalf_of(near)
         except (OSError, OrcaError, trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError) as error:
@@ -84,17 +87,35 @@ class Relay:
                 near.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
             near.socket.close()
 
-    async def _relay(self, near: trio.SocketStream) -> bool:
-        """Authorize and relay a connection. Return whether it closed cleanly."""
+    async def _relay(self, neighbours: LocalContainers, near: trio.SocketStream) -> None:
+        """Authorize and relay a connection."""
         caller = near.socket.getpeername()[0]
         address, port = original_destination(near.socket)
-        replica = None if address in self._directory.range else self._directory.replica_at(address)
-        record = self._directory.service_at(address) if replica is None else self._directory.service_of(replica.id)
-        if record is None or not self._directory.may_call(await self._neighbours.caller(caller), record):
-            return False
+        allocation = await neighbours.caller(caller)
         near.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         near.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        self._uses.begin(id(near), record.id)
+        async with self.connect(allocation, address, port) as far:
+            await pass_bytes(near, far)
+
+    def destination(
+        self, caller: AllocationId | None, address: IPv4Address
+    ) -> tuple[ServiceRecord, Allocation | None] | None:
+        """Return the service at `address`, with the replica if it is one's own; None unless `caller` may call it."""
+        replica = None if address in self._directory.range else self._directory.replica_at(address)
+        record = self._directory.service_at(address) if replica is None else self._directory.service_of(replica.id)
+        return (record, replica) if record is not None and self._directory.may_call(caller, record) else None
+
+    @asynccontextmanager
+    async def connect(
+        self, caller: AllocationId | None, address: IPv4Address, port: int
+    ) -> AsyncIterator[trio.abc.HalfCloseableStream]:
+        """Connect `caller` to a ready replica at `address`. Raises ConnectionRefusedError."""
+        found = self.destination(caller, address)
+        if found is None:
+            raise ConnectionRefusedError(errno.ECONNREFUSED, f"{address} is in none of the caller's networks")
+        record, replica = found
+        key = object()
+        self._uses.begin(id(key), record.id)
         try:
             if replica is not None:
                 targets = [(replica.node, replica.id)]
@@ -104,16 +125,21 @@ class Relay:
                 if not self._limits.acquire(node, record.id):
                     self._report_full(record.id)
                     continue
-                self._targets[near] = allocation
-                try:
-                    if await self._relay_to(near, node, allocation, port):
-                        return True
-                finally:
-                    self._limits.release(node, record.id)
-            return False
+                self._targets[key] = allocation
+                async with AsyncExitStack() as stack:
+                    stack.callback(self._limits.release, node, record.id)
+                    try:
+                        far = await stack.enter_async_context(self._remote.connect(node, allocation, port))
+                    except (OrcaError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                        reason = str(error.__cause__ or error)
+                        _log.debug("failed to connect to replica", allocation=allocation, reason=reason)
+                        continue
+                    yield far
+                    return
+            raise ConnectionRefusedError(errno.ECONNREFUSED, f"no replica of {record.id} accepted the connection")
         finally:
-            self._targets.pop(near, None)
-            self._uses.end(id(near))
+            self._targets.pop(key, None)
+            self._uses.end(id(key))
 
     def _report_full(self, service: ServiceId) -> None:
         now = trio.current_time()
@@ -131,20 +157,6 @@ class Relay:
                 self._uses.wanted(record.id)
                 await trio.sleep(POLL_S)
         return []
-
-    async def _relay_to(self, near: trio.SocketStream, node: NodeId, allocation: AllocationId, port: int) -> bool:
-        """Relay `near` to a replica; False if it is unreachable. Raises trio.BrokenResourceError once connected."""
-        is_open = False
-        try:
-            async with self._remote.connect(node, allocation, port) as far:
-                is_open = True
-                await pass_bytes(near, far)
-        except (OrcaError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            if is_open:
-                raise
-            _log.debug("failed to connect to replica", allocation=allocation, reason=str(error.__cause__ or error))
-            return False
-        return True
 
 
 def original_destination(line: trio.socket.SocketType) -> tuple[IPv4Address, int]:

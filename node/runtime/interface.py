@@ -24,7 +24,7 @@ from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.ids import AllocationId, ClusterId, LeaseEpoch, NodeId, ServiceId, SpecRevision
 from orca.model.node import RuntimeState
 from orca.model.secrets import fill_environment
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.spec import RuntimeKind, ServiceSpec, WasmModule
 from orca.model.units import WallMs
 
 
@@ -53,8 +53,11 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def environment(self) -> dict[str, str]:
         """The replica's environment: the spec's variables with secrets filled in, plus its identity."""
+        own = fill_environment(self.spec, self.secrets)
+        if isinstance(self.spec.source, WasmModule) and not self.spec.source.has_orca_env:
+            return own
         return {
-            **fill_environment(self.spec, self.secrets),
+            **own,
             "ORCA_SERVICE": str(self.service),
             "ORCA_ALLOCATION": str(self.allocation),
             "ORCA_SLOT": str(self.slot + 1),

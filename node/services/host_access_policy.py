@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from node.api.caller import Caller
 from orca.errors import ForbiddenError
+from orca.model.allowed_hosts import private_entries
 from orca.model.ids import display_name
 from orca.model.spec import ContainerImage, MountKind, ServiceSpec
 from orca.specs.container_options import host_access
@@ -28,4 +29,6 @@ def _host_privileges(spec: ServiceSpec) -> Iterator[str]:
             yield from mount.options.host_access
     if isinstance(spec.source, ContainerImage):
         yield from host_access(spec.source)
+    else:
+        yield from (f"allowed host {entry}" for entry in private_entries(spec.source.allowed_hosts))
     yield from network_access(spec)

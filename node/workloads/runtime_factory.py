@@ -22,7 +22,7 @@ class Runtimes:
 
     def __init__(self, context: NodeContext, proxy: ProxyServer, state: Callable[[], ClusterState]) -> None:
         cluster, node, path = context.identity.cluster, context.identity.node, context.data_path
-        wasm = WasmRuntime(
+        wasm = self.wasm = WasmRuntime(
             cluster,
             node,
             context.clock,

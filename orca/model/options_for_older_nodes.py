@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from orca.model.connectivity import network_of, with_network, with_options
 from orca.model.container_options import NO_OPTIONS
-from orca.model.spec import ServiceSpec, without_lifecycle_options
+from orca.model.spec import ServiceSpec, without_lifecycle_options, without_wasm_options
 from orca.model.storage import needs_storage_options
 
 OPTIONS_PENDING: Final = (
@@ -37,4 +37,4 @@ def for_released_client(spec: ServiceSpec) -> ServiceSpec:
     """Remove the fields that the client of 0.1.0 cannot decode, as far as that leaves the service the same data."""
     if not needs_storage_options(spec):
         spec = replace(spec, mounts=tuple(replace(one, options=None) for one in spec.mounts))
-    return without_newer_options(without_lifecycle_options(spec))
+    return without_newer_options(without_lifecycle_options(without_wasm_options(spec)))

@@ -171,6 +171,7 @@ class WasmModule(_Value, frozen=True, tag="wasm"):
     """A WebAssembly module or component, run by wasmtime.
 
     `module` is its digest and `name` its file name. `request_timeout_s` limits HTTP requests, not commands.
+    `allowed_hosts` are its destinations outside the cluster. Without `has_orca_env` it gets no `ORCA_*` identity.
     """
 
     module: BlobDigest
@@ -178,6 +179,8 @@ class WasmModule(_Value, frozen=True, tag="wasm"):
     world: WasmWorld = WasmWorld.AUTO
     args: tuple[str, ...] = ()
     request_timeout_s: float = 30.0
+    allowed_hosts: tuple[str, ...] = ()
+    has_orca_env: bool = True
 
 
 WorkloadSource: TypeAlias = ContainerImage | WasmModule
@@ -539,6 +542,14 @@ def without_lifecycle_options(spec: ServiceSpec) -> ServiceSpec:
         restart=replace(spec.restart, may_finish=False),
         depends_on=tuple(replace(one, is_required=True, restarts=False) for one in spec.depends_on),
     )
+
+
+def without_wasm_options(spec: ServiceSpec) -> ServiceSpec:
+    """Remove the fields of a Wasm module that schema 1 lacks."""
+    if not isinstance(spec.source, WasmModule):
+        return spec
+    replace = msgspec.structs.replace
+    return replace(spec, source=replace(spec.source, allowed_hosts=(), has_orca_env=True))
 
 
 _NOT_IN_TEMPLATE = (

@@ -50,7 +50,7 @@ from orca.specs.typed_cursor import Item, Section
 from orca.specs.volume_backup_setting import read_backup
 
 _CONTAINER_KEYS: Final = ("image", "build", "pull", "network_mode", "links", "healthcheck", *SERVICE_FILE_KEYS)
-_WASM_KEYS: Final = ("module", "world", "args", "request_timeout")
+_WASM_KEYS: Final = ("module", "world", "args", "request_timeout", "allowed_hosts", "orca_env")
 _COMMON_KEYS: Final = (
     *("name", "project", "runtime", "replicas", "port", "ports", "domain", "domains", "path", "routes", "triggers"),
     *("health", "readiness", "liveness", "startup", "env", "resources", "volumes", "mounts", "files", "networks"),
@@ -205,12 +205,15 @@ def _module(section: Section, context: Context, origins: dict[str, Item]) -> Was
     for field, key in (("args", "args"), ("request_timeout_s", "request_timeout"), ("world", "world")):
         if (entry := section.get(key)) is not None:
             origins[f"source.{field}"] = entry
+    _note(origins, section, "source.allowed_hosts", "allowed_hosts")
     return WasmModule(
         module=digest,
         name=path,
         world=section.read("world", lambda item: item.choice({w.value: w for w in WasmWorld}), WasmWorld.AUTO),
         args=section.read("args", Item.strings, ()),
         request_timeout_s=section.read("request_timeout", Item.duration, 30.0),
+        allowed_hosts=section.read("allowed_hosts", Item.strings, ()),
+        has_orca_env=section.read("orca_env", Item.boolean, True),
     )
 
 

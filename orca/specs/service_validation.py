@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
+from orca.model.allowed_hosts import FORMS, parse_rule
 from orca.model.ingress import why_not_public
 from orca.model.rollout_settings import DeployStrategy, UpdateOrder
 from orca.model.secrets import SECRET_NAME, referenced_secrets
@@ -111,6 +112,11 @@ def _module(spec: ServiceSpec, module: WasmModule) -> Iterator[Fault]:
         yield Fault("source.module", f"invalid digest {shown(str(module.module))}", "sha256: and 64 hex digits")
     yield from texts("source.args", module.args)
     yield from _within("source.request_timeout_s", module.request_timeout_s, 0.001, 3600, " s")
+    for index, entry in enumerate(module.allowed_hosts):
+        try:
+            parse_rule(entry)
+        except ValueError as error:
+            yield Fault(f"source.allowed_hosts[{index}]", f"invalid allowed host {shown(entry)}: {error}", FORMS)
     if module.world is WasmWorld.COMMAND and (spec.ports or spec.routes):
         message = "a module with world 'command' runs once and cannot serve requests"
         yield Fault("source.world", message, "world wagi or http, or no port, domain, path or trigger")
@@ -244,7 +250,8 @@ def _files_and_mounts(spec: ServiceSpec) -> Iterator[Fault]:
     places = [(f"mounts[{n}]", mount.target) for n, mount in enumerate(spec.mounts)]
     places += [(f"files[{n}]", file.target) for n, file in enumerate(spec.files)]
     for path, target in places:
-        if not _is_clean_path(target):
+        is_root_preopen = target == "/" and path.startswith("mounts") and isinstance(spec.source, WasmModule)
+        if not (is_root_preopen or _is_clean_path(target)):
             allowed = "an absolute path such as /var/lib/data, without '..' and without a trailing '/'"
             yield Fault(path, f"invalid mount target {shown(target)}", allowed)
         if target in targets:

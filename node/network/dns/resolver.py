@@ -40,6 +40,14 @@ class Resolver:
             return Unresolved.NEXT_SERVER
         return Unresolved.DENY if service is not None and service.is_isolated else Unresolved.FORWARD
 
+    def resolve_for(self, project: str, service: str, name: str) -> list[str] | None:
+        """Return the addresses of `name` for a service without containers; None if it is an outside name."""
+        caller = next((one for one in self.snapshot.services if (one.project, one.name) == (project, service)), None)
+        found = next(filter(None, map(self._index.find, queries_for(name, caller))), None)
+        if found is None:
+            return [] if is_internal_name(name) else None
+        return _addresses(found, None)
+
     def needs_caller(self, name: str, client: str) -> bool:
         """Return whether `client` is unknown, as a container is right after its start, and the response may differ."""
         if client in self._callers:

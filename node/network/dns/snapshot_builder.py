@@ -29,7 +29,10 @@ _RUNNING: Final = frozenset({Phase.RUNNING, Phase.STOPPING})
 
 
 class SnapshotBuilder:
-    """Builds the snapshots of node `own`. Only the services that changed are computed again."""
+    """Builds the snapshots of node `own`. Only the services that changed are computed again.
+
+    Without `containers`, local replicas have only their cluster addresses, as remote ones do.
+    """
 
     def __init__(
         self,
@@ -37,7 +40,7 @@ class SnapshotBuilder:
         state: Callable[[], ClusterState],
         observed: ObservedTable,
         directory: Directory,
-        containers: LocalContainers,
+        containers: LocalContainers | None,
     ) -> None:
         self._own = own
         self._state = state
@@ -60,7 +63,9 @@ class SnapshotBuilder:
         """Return the snapshot, which is the same object for as long as it does not change."""
         state = self._state()
         table = state.allocation_table
-        attachments = cache(self._containers.attachments)
+        attachments: Callable[[], Attachments] = cache(
+            dict if self._containers is None else self._containers.attachments
+        )
         # A container runs its post_start hooks before its status changes.
         version = (state.revision, self._observed.changes, [attachments().get(one.id) for one in self._starting])
         is_restored = table is not self._table  # its versions start again
@@ -146,7 +151,7 @@ class SnapshotBuilder:
     def _container(
         self, record: ServiceRecord, allocation: Allocation, attachments: Attachments, backends: list[AllocationId]
     ) -> Container | None:
-        if allocation.id not in attachments:
+        if self._containers is None or allocation.id not in attachments:
             return None
         spec, own = record.spec, attachments[allocation.id]
         found = {network_id(spec, one): self._containers.address(allocation.id, spec, one) for one in spec.networks}

@@ -22,7 +22,7 @@ COMPONENT_TAG: Final = b"c"
 
 _COMPONENT_LAYER: Final = b"\x01\x00"
 _SLOT_BYTES: Final = 4 * 2**30
-_POOL_MEMORIES: Final = 256
+_POOL_MEMORIES: Final = 1024
 """Roughly the number of concurrent instances: guest threads, commands and the extra memories of components."""
 _NICENESS: Final = 10
 _EXIT_INVALID_MODULE: Final = 65
@@ -88,7 +88,7 @@ def _may_reserve() -> bool:
     """
     flags = getattr(mmap, "MAP_PRIVATE", 0) | getattr(mmap, "MAP_ANONYMOUS", 0) | getattr(mmap, "MAP_NORESERVE", 0x4000)
     try:
-        mmap.mmap(-1, 4 * _POOL_MEMORIES * _SLOT_BYTES, flags=flags, prot=0).close()
+        mmap.mmap(-1, 2 * _POOL_MEMORIES * _SLOT_BYTES, flags=flags, prot=0).close()
     except (OSError, ValueError, OverflowError):
         return False
     return True
@@ -102,7 +102,7 @@ def _use_pool(config: "wasmtime.Config") -> None:
     ffi.wasmtime_pooling_allocation_config_total_memories_set(pool, _POOL_MEMORIES)
     ffi.wasmtime_pooling_allocation_config_total_tables_set(pool, 4 * _POOL_MEMORIES)
     ffi.wasmtime_pooling_allocation_config_table_elements_set(pool, 100_000)
-    ffi.wasmtime_pooling_allocation_config_total_core_instances_set(pool, 16 * _POOL_MEMORIES)
+    ffi.wasmtime_pooling_allocation_config_total_core_instances_set(pool, 64 * _POOL_MEMORIES)
     ffi.wasmtime_pooling_allocation_config_total_component_instances_set(pool, _POOL_MEMORIES)
     ffi.wasmtime_pooling_allocation_config_max_memories_per_module_set(pool, 8)
     ffi.wasmtime_pooling_allocation_config_max_tables_per_module_set(pool, 16)

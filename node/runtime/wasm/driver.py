@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -29,18 +29,17 @@ from node.runtime.interface import (
 )
 from node.runtime.wasm.engine import Program, WasmEngine, installed_version
 from node.runtime.wasm.guest_output_channel import Handler
-from node.runtime.wasm.guest_threads import Call, Outcome, Pool, StopReason
+from node.runtime.wasm.guest_threads import Call, Outcome, Output, Pool, StopReason
 from node.runtime.wasm.http_server import Limits, Listener
 from node.runtime.wasm.logs import AllocationLog
 from node.runtime.wasm.mounts import prepare_mounts
-from node.runtime.wasm.request_handlers import WagiHandler, make_http_handler
+from node.runtime.wasm.request_handlers import WagiHandler
 from node.runtime.wasm.wasi_command_runner import (
     EXIT_ABANDONED,
     EXIT_STOPPED,
     MEMORY_BYTES_DEFAULT,
     Setup,
     define_host,
-    run_command_component,
     run_core,
 )
 from orca.clock_rng_ids import Clock
@@ -53,13 +52,18 @@ from orca.errors import (
     RuntimeUnavailableError,
 )
 from orca.model.allocation import Endpoint, PrepareProgress
+from orca.model.allowed_hosts import AllowedHosts
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId
 from orca.model.job_derivation import EVENT_VARIABLE
 from orca.model.node import RuntimeState
 from orca.model.spec import Protocol, RuntimeKind, ServiceSpec, WasmModule, WasmWorld
 from orca.model.units import WallMs
 
-GUEST_THREADS_MAX: Final = 64
+if TYPE_CHECKING:
+    from node.runtime.wasm.guest_network import ClusterAccess, GuestNetwork
+
+_CHORE_THREADS_MAX: Final = 4
+_INSTANTIATE_S_MIN: Final = 30.0
 _LOG_AGE_S_MAX: Final = 7 * 86400.0
 _END_GRACE_S: Final = 2.0
 _LOOPBACK: Final = "127.0.0.1"
@@ -134,7 +138,9 @@ class WasmRuntime:
         self._volumes_dir = volumes_dir or cache_dir.parent / "volumes"
         self._version = installed_version()
         self._engine = WasmEngine(cache_dir / "aot", define_host)
-        self._pool = Pool("orca-wasm-guest", GUEST_THREADS_MAX)
+        self._chores = Pool("orca-wasm-chores", _CHORE_THREADS_MAX)
+        self.cluster_access: ClusterAccess | None = None
+        """How guests reach other services; set once the node's network exists."""
         self._records: dict[AllocationId, _Record] = {}
         self.in_process_replicas: dict[AllocationId, Listener] = {}
         """Listeners that callers in this process can invoke without a connection."""
@@ -194,7 +200,7 @@ class WasmRuntime:
             listener: Listener | None = None
             try:
                 if record.world is not WasmWorld.COMMAND:
-                    listener = self._make_listener(record, setup)
+                    listener = await self._make_listener(record, setup)
                     record.endpoints = await _bind(listener, record.workload.spec)
             except BaseException:
                 if listener is not None:
@@ -322,6 +328,12 @@ class WasmRuntime:
         try:
             path = await trio.to_thread.run_sync(self._read_blob, source.module, abandon_on_cancel=True)
             program = await self._engine.load(source.module, path)
+            # Earlier releases started such components, and a replica that has a log here ran before the upgrade.
+            if program.linker and program.linker.unsupported and not (self._logs_dir / workload.allocation).exists():
+                raise ModuleInvalidError(
+                    f"the component imports {', '.join(program.linker.unsupported)[:500]}, which Orca does not "
+                    "provide; remove the import, or compose the component with one that exports it"
+                )
             return program, resolve_world(program, workload.spec)
         except ModuleInvalidError as error:
             raise ModuleInvalidError(f"{name}: {error.message}") from error
@@ -332,13 +344,7 @@ class WasmRuntime:
 
     async def _make_setup(self, record: _Record) -> Setup:
         workload = record.workload
-        source = workload.spec.source
-        assert isinstance(source, WasmModule), "only modules are created"
-        if record.world is WasmWorld.HTTP and (workload.spec.mounts or workload.spec.files):
-            raise RuntimeFailedError(
-                f"{workload.service} has mounts or files, which wasi:http components do not support; configure "
-                "it with environment variables"
-            )
+        source = _module_of(workload)
         scratch = self._scratch_dir / workload.allocation
         mounts = await trio.to_thread.run_sync(prepare_mounts, workload, self._volumes_dir, scratch)
         return Setup(
@@ -349,32 +355,67 @@ class WasmRuntime:
             memory_bytes_max=_memory_limit(workload.spec),
         )
 
-    def _make_listener(self, record: _Record, setup: Setup) -> Listener:
-        source = record.workload.spec.source
-        assert isinstance(source, WasmModule), "only modules are created"
+    def _note(self, record: _Record) -> Callable[[str], None]:
+        return lambda text: self._chores.submit(lambda: record.log.note(text))
+
+    def _make_network(self, record: _Record) -> "GuestNetwork":
+        from node.runtime.wasm.guest_network import GuestNetwork
+
+        allowed = AllowedHosts(_module_of(record.workload).allowed_hosts)
+        nursery = self._running_nursery()
+        return GuestNetwork(record.workload.allocation, allowed, self.cluster_access, nursery, self._note(record))
+
+    async def _make_listener(self, record: _Record, setup: Setup) -> Listener:
+        source = _module_of(record.workload)
         handler: Handler
         if record.world is WasmWorld.HTTP:
-            handler = make_http_handler(record.program, setup, record.log)
+            handler = await self._make_http_handler(record, setup)
         else:
             handler = WagiHandler(record.program, setup, record.log)
         limits = Limits(request_timeout_s=source.request_timeout_s)
+        pool = Pool("orca-wasm-guest", limits.runs_max)  # its own, so that slow guests delay no other replica
+        return Listener(handler, pool, self._engine.ticker, self._note(record), limits)
 
-        def note(text: str) -> None:
-            self._pool.submit(lambda: record.log.note(text))
+    async def _make_http_handler(self, record: _Record, setup: Setup) -> Handler:
+        """Instantiate the component once, so that one that cannot serve any request never becomes ready."""
+        from node.runtime.wasm.http_component import HttpHandler  # needs wasmtime, which is loaded by now
 
-        return Listener(handler, self._pool, self._engine.ticker, note, limits)
+        source = _module_of(record.workload)
+        handler = HttpHandler(record.program, setup, record.log, self._make_network(record))
+        call = Call(max(source.request_timeout_s, _INSTANTIATE_S_MIN))
+
+        def instantiate() -> Outcome:
+            with self._engine.ticker.running():
+                return handler.instantiate(call)
+
+        try:
+            result = await trio.to_thread.run_sync(instantiate, abandon_on_cancel=True)
+        finally:
+            call.interrupt(StopReason.STOPPED)
+        if result.detail:
+            name = source.name or record.workload.service
+            raise ModuleInvalidError(f"{name}: cannot instantiate the component: {result.detail}")
+        return handler
 
     def _start_command(self, record: _Record, setup: Setup) -> None:
         call = record.call = Call()
         ended = record.ended
         token = trio.lowlevel.current_trio_token()
-        run = run_core if record.program.pre is not None else run_command_component
+        network = None if record.program.component is None else self._make_network(record)
+
+        def run(stdout: Output, stderr: Output) -> Outcome:
+            if network is None:
+                return run_core(record.program, setup, call, stdout, stderr)
+            from node.runtime.wasm.component_runner import run_component
+            from node.runtime.wasm.wasi.host import Host
+
+            return run_component(record.program, Host(setup, call, network, stdout, stderr), WasmWorld.COMMAND)
 
         def work() -> None:
             stdout = _writer(record.log, LogStream.STDOUT)
             stderr = _writer(record.log, LogStream.STDERR)
             with self._engine.ticker.running():
-                result = run(record.program, setup, call, stdout, stderr)
+                result = run(stdout, stderr)
             record.log.flush()
             if result.detail and result.reason is None:
                 record.log.note(result.detail)
@@ -412,7 +453,7 @@ class WasmRuntime:
         record.listener, record.call, record.is_stopping, record.endpoints = None, None, False, ()
         ended.set()
         scratch = self._scratch_dir / record.workload.allocation
-        self._pool.submit(lambda: shutil.rmtree(scratch, ignore_errors=True))
+        self._chores.submit(lambda: shutil.rmtree(scratch, ignore_errors=True))
         self._publish(
             InstanceExited(
                 allocation=record.workload.allocation,
@@ -428,7 +469,7 @@ def resolve_world(program: Program, spec: ServiceSpec) -> WasmWorld:
     source = spec.source
     asked = source.world if isinstance(source, WasmModule) else WasmWorld.AUTO
     is_core = program.pre is not None
-    possible = (WasmWorld.COMMAND, WasmWorld.WAGI) if is_core else (program.world,)
+    possible = (WasmWorld.COMMAND, WasmWorld.WAGI) if is_core else tuple(program.entry_points)
     if asked is WasmWorld.AUTO:
         return WasmWorld.WAGI if is_core and spec.ports else program.world
     if asked not in possible:
@@ -445,6 +486,11 @@ async def _bind(listener: Listener, spec: ServiceSpec) -> tuple[Endpoint, ...]:
             await listener.bind(port.host_ip, port.host_port)
     ports = [port.port for port in spec.ports if port.protocol is Protocol.TCP] or [_PORT_WITHOUT_SPEC]
     return tuple(Endpoint(port=port, host=_LOOPBACK, host_port=bound) for port in ports)
+
+
+def _module_of(workload: Workload) -> WasmModule:
+    assert isinstance(workload.spec.source, WasmModule), "only modules are created"
+    return workload.spec.source
 
 
 def _memory_limit(spec: ServiceSpec) -> int:

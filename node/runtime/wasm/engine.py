@@ -46,8 +46,10 @@ _DIGEST_BYTES: Final = 32
 _PROGRAMS_MAX: Final = 16
 """Programs kept loaded even if no instance uses them."""
 
-_HTTP_EXPORT: Final = "wasi:http/incoming-handler@"
-_RUN_EXPORT: Final = "wasi:cli/run@"
+_ENTRY_POINTS: Final = {
+    WasmWorld.HTTP: ("wasi:http/incoming-handler@0.2.", "handle"),
+    WasmWorld.COMMAND: ("wasi:cli/run@0.2.", "run"),
+}
 
 _NOT_PLAIN: Final = frozenset(("fd_renumber",))
 """Imports that can move the standard streams, which only the engine's own WASI can track."""
@@ -66,7 +68,8 @@ class Program(msgspec.Struct, frozen=True, kw_only=True):
 
     `world` is what the file declares; a core module is `COMMAND` but can also serve WAGI. `pre` is the linked core
     module, or None for a component. `plain_pre` is the same linked with `guest_stdio_capture` for runs without
-    directories, or None if the module is incompatible. `export` is the full name of a component's entry interface.
+    directories, or None if the module is incompatible. A component has a `ComponentLinker`, and the export index of
+    the function for each world that it implements.
     """
 
     digest: str
@@ -76,7 +79,8 @@ class Program(msgspec.Struct, frozen=True, kw_only=True):
     pre: Any = None
     plain_pre: Any = None
     component: Any = None
-    export: str = ""
+    linker: Any = None
+    entry_points: dict[WasmWorld, Any] = {}
 
 
 def installed_version() -> str | None:
@@ -303,12 +307,27 @@ def _describe(
 
 
 def _describe_component(digest: str, engine: "wasmtime.Engine", compiled: "wasmtime.component.Component") -> Program:
+    import wasmtime
+
+    from node.runtime.wasm.component_linker import ComponentLinker
+
     exports = list(compiled.type.exports(engine))
-    for world, prefix in ((WasmWorld.HTTP, _HTTP_EXPORT), (WasmWorld.COMMAND, _RUN_EXPORT)):
-        for name in exports:
-            if name.startswith(f"{prefix}0.2."):
-                return Program(digest=digest, world=world, engine=engine, component=compiled, export=name)
-    raise ModuleInvalidError(
-        "the component exports neither wasi:http/incoming-handler@0.2 nor wasi:cli/run@0.2; "
-        f"it exports {', '.join(exports) or 'nothing'}"
+    entry_points = {
+        world: index
+        for world, (prefix, function) in _ENTRY_POINTS.items()
+        for name in exports
+        if name.startswith(prefix) and (index := compiled.get_export_index(function, compiled.get_export_index(name)))
+    }
+    if not entry_points:
+        raise ModuleInvalidError(
+            "the component exports neither wasi:http/incoming-handler@0.2 nor wasi:cli/run@0.2; "
+            f"it exports {', '.join(exports) or 'nothing'}"
+        )
+    try:
+        linker = ComponentLinker(engine, compiled)
+    except wasmtime.WasmtimeError as error:
+        raise ModuleInvalidError(f"cannot link the component: {first_lines(error)}") from error
+    world = next(iter(entry_points))
+    return Program(
+        digest=digest, world=world, engine=engine, component=compiled, linker=linker, entry_points=entry_points
     )

@@ -57,7 +57,8 @@ def compose_response(response: Response, body: bytes, *, is_head: bool) -> bytes
         if not is_valid or name.lower() in _NOT_PLAIN:
             return None
         lines.append(b"%b: %b\r\n" % (name, value))
-    lines.append(b"\r\n" if is_bodiless else b"content-length: %d\r\n\r\n" % len(body))
+    length = len(body) if response.length is None else response.length
+    lines.append(b"\r\n" if is_bodiless else b"content-length: %d\r\n\r\n" % length)
     if not (is_head or is_bodiless):
         lines.append(body)
     return b"".join(lines)

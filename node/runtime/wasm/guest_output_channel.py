@@ -13,7 +13,7 @@ from typing import Final, Protocol
 import trio
 
 from node.runtime.wasm.guest_threads import TICK_S, Call, Outcome
-from node.runtime.wasm.wagi import Request, Response
+from node.runtime.wasm.wagi import Headers, Request, Response
 
 STREAM_BYTES_MIN: Final = 256 * 1024
 """Responses up to this size are fully buffered and get a Content-Length."""
@@ -34,6 +34,10 @@ class Sink:
         self.outcome: Outcome | None = None
         self.head: Response | None = None
         """Set by guests that provide the response head separately from their output."""
+        self.trailers: Headers = []
+        self.is_complete = False
+        """Whether the response has ended, although the guest may still run."""
+        self._has_news = False
         self._is_flushed = False
         self._is_taken = False
         self.unsent: bytes | None = None
@@ -53,6 +57,14 @@ class Sink:
             while self._waiting >= WAITING_BYTES_MAX and not self._call.must_stop():
                 self._room.wait(TICK_S)
 
+    def begin(self, head: Response) -> None:
+        """Set the response head. Guest thread only."""
+        self.head, self._has_news = head, True
+
+    def complete(self, trailers: Headers) -> None:
+        """End the response. Guest thread only."""
+        self.trailers, self.is_complete, self._has_news = trailers, True, True
+
     def end(self, outcome: Outcome) -> None:
         """Record the guest's outcome and end the output. Guest thread only."""
         with self._lock:
@@ -62,8 +74,8 @@ class Sink:
     def flush(self) -> None:
         """Request that the buffered output be sent now. Guest thread only."""
         with self._lock:
-            if self._chunks:
-                self._is_flushed = True
+            if self._chunks or self._has_news:
+                self._is_flushed, self._has_news = True, False
                 self._notify()
 
     def claim(self) -> bytes | None:
@@ -120,6 +132,12 @@ class Sink:
             return
         await trio.lowlevel.wait_task_rescheduled(abort)
 
+    async def wait_for_end(self) -> None:
+        """Discard the output until the guest has ended."""
+        while self.outcome is None:
+            await self.wait()
+            self.take()
+
     def _notify(self) -> None:
         wake, self._wake = self._wake, None
         if wake is not None:
@@ -129,6 +147,9 @@ class Sink:
 
 class Handler(Protocol):
     """Runs requests for one kind of guest."""
+
+    streams_bodies: bool
+    """Whether it accepts a `Request.streamed_body`."""
 
     def run(self, request: Request, call: Call, sink: Sink) -> Outcome:
         """Run a guest in the calling thread, writing its output to `sink`. Never raises."""

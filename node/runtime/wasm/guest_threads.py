@@ -36,13 +36,15 @@ class Call:
     `deadline` is a `time.monotonic()` value, or None for no deadline.
     """
 
-    __slots__ = ("before_sleep", "deadline", "reason", "started_ns", "was_sleep_cut")
+    __slots__ = ("before_sleep", "deadline", "reason", "started_ns", "wakeup", "was_sleep_cut")
 
     def __init__(self, timeout_s: float | None = None) -> None:
         self.deadline = None if timeout_s is None else time.monotonic() + timeout_s
         self.reason: StopReason | None = None
         self.started_ns = time.monotonic_ns()
         self.was_sleep_cut = False
+        self.wakeup = threading.Event()
+        """Set when something that the guest may be waiting for has happened."""
         self.before_sleep: Callable[[], None] | None = None
         """Called in the guest's thread to flush its output before it sleeps."""
 

@@ -2,15 +2,19 @@
 
 import contextlib
 import os
+import socket
+from collections.abc import Callable
 from typing import Final
 
 import h11
 import trio
 
+from node.runtime.wasm.byte_pipe import Pipe
 from node.runtime.wasm.fast_http_parser import parse_request
 from node.runtime.wasm.wagi import Headers, Request, Response
 
 SEND_S: Final = 60.0
+_LINGER_S: Final = 2.0
 _SLACK_S: Final = 1.0
 _HEAD_BYTES_MAX: Final = 64 * 1024
 _READ_BYTES: Final = 64 * 1024
@@ -120,6 +124,27 @@ class Connection:
             self.http.receive_data(received)
         return event
 
+    async def pass_body(self, pipe: Pipe, count: Callable[[int], None]) -> None:
+        """Read the request's body into `pipe`, as fast as the guest takes it."""
+        try:
+            while isinstance(event := await self.next_event(), h11.Data):
+                count(len(event.data))
+                await pipe.send(bytes(event.data))
+            if isinstance(event, h11.EndOfMessage):
+                pipe.trailers = list(event.headers)
+                pipe.end()
+        except (h11.RemoteProtocolError, DisconnectedError):
+            pipe.end("HTTP-protocol-error")
+        finally:
+            pipe.end("connection-terminated")
+
+    async def linger(self) -> None:
+        """Discard the rest of a request for a moment: closing with unread data would reset the response."""
+        with trio.move_on_after(_LINGER_S), contextlib.suppress(OSError):
+            self.sock.shutdown(socket.SHUT_WR)
+            while await self.sock.recv(_READ_BYTES):
+                pass
+
 
 class Sender:
     """Sends one response, framed by h11."""
@@ -135,8 +160,9 @@ class Sender:
         """Serialize the head and the start of the body; a known `length` means that the body is complete."""
         http = self._connection.http
         headers = list(self._response.headers)
-        if length is not None and self._response.status not in _BODILESS:
-            headers.append((b"content-length", str(length).encode()))
+        declared = length if self._response.length is None else self._response.length
+        if declared is not None and self._response.status not in _BODILESS:
+            headers.append((b"content-length", str(declared).encode()))
         if self._is_last:
             headers.append((b"connection", b"close"))
         data = http.send(h11.Response(status_code=self._response.status, headers=headers)) or b""
@@ -161,9 +187,11 @@ class Sender:
             self.sent_bytes += len(data)
             await self._connection.send(data)
 
-    async def end(self) -> None:
-        """End the body, unless it has already ended."""
-        if self._connection.http.our_state is h11.SEND_BODY:
-            data = self._connection.http.send(h11.EndOfMessage()) or b""
+    async def end(self, trailers: Headers) -> None:
+        """End the body, unless it has already ended. Only a chunked one can carry the `trailers`."""
+        http = self._connection.http
+        if http.our_state is h11.SEND_BODY:
+            is_chunked = self._has_body and self._response.length is None and http.their_http_version == b"1.1"
+            data = http.send(h11.EndOfMessage(headers=trailers if is_chunked else [])) or b""
             self.sent_bytes += len(data)
             await self._connection.send(data)

@@ -13,6 +13,7 @@ import h11
 import msgspec
 import trio
 
+from node.runtime.wasm.byte_pipe import Pipe
 from node.runtime.wasm.direct_proxy_requests import InProcessRequest, read_request
 from node.runtime.wasm.fast_http_parser import compose_response
 from node.runtime.wasm.guest_output_channel import Handler, Sink
@@ -22,6 +23,9 @@ from node.runtime.wasm.wagi import MalformedOutputError, Request, Response
 from orca.errors import PortTakenError, RuntimeFailedError
 
 BODY_BYTES_MAX: Final = 10 * 2**20
+"""For handlers that need the whole body before they start."""
+_BUFFERED_BYTES_MAX: Final = 64 * 1024
+"""Other handlers get a longer or chunked body as a stream."""
 RUNS_MAX: Final = 16
 """Concurrent guest runs per instance."""
 WAITING_MAX: Final = 128
@@ -264,6 +268,8 @@ class Listener:
                 if self._is_closing:
                     return
                 continue
+            if http.their_state is h11.SEND_BODY:
+                await connection.linger()
             if self._is_closing or http.our_state is not h11.DONE or http.their_state is not h11.DONE:
                 return
             http.start_next_cycle()
@@ -287,11 +293,24 @@ class Listener:
         )
 
     async def _read_request(self, connection: Connection, event: h11.Request) -> Request:
-        limit = self._limits.body_bytes_max
+        """Read a request with its body, unless that is left on the connection to be streamed."""
         headers = list(event.headers)
-        for name, value in headers:
-            if name == b"content-length" and int(value) > limit:
-                raise BodyTooLargeError
+        length = next((int(value) for name, value in headers if name == b"content-length"), 0)
+        is_long = length > _BUFFERED_BYTES_MAX or any(name == b"transfer-encoding" for name, _ in headers)
+        return Request(
+            method=event.method.decode("ascii"),
+            target=event.target,
+            http_version=event.http_version.decode("ascii"),
+            headers=headers,
+            body=b"" if is_long and self._handler.streams_bodies else await self._read_body(connection, length),
+            remote_host=connection.remote_host,
+            local_port=connection.local_port,
+        )
+
+    async def _read_body(self, connection: Connection, length: int) -> bytes:
+        limit = self._limits.body_bytes_max
+        if length > limit:
+            raise BodyTooLargeError
         pieces: list[bytes] = []
         size = 0
         while True:
@@ -304,16 +323,11 @@ class Listener:
             pieces.append(bytes(piece.data))
         if not isinstance(piece, h11.EndOfMessage):
             raise DisconnectedError
-        self.received_bytes += size
-        return Request(
-            method=event.method.decode("ascii"),
-            target=event.target,
-            http_version=event.http_version.decode("ascii"),
-            headers=headers,
-            body=b"".join(pieces),
-            remote_host=connection.remote_host,
-            local_port=connection.local_port,
-        )
+        self._count_received(size)
+        return b"".join(pieces)
+
+    def _count_received(self, size_bytes: int) -> None:
+        self.received_bytes += size_bytes
 
     async def _respond(self, connection: Connection, request: Request) -> None:
         limits = self._limits
@@ -345,27 +359,42 @@ class Listener:
         call = Call(self._limits.request_timeout_s)
         sink = Sink(call, trio.lowlevel.current_trio_token())
         self._calls[id(call)] = call
+        pipe = None
+        if not connection.is_plain and connection.http.their_state is h11.SEND_BODY:
+            pipe = Pipe(trio.lowlevel.current_trio_token(), call.wakeup)
+            request = msgspec.structs.replace(request, streamed_body=pipe)
 
         def work() -> None:
             with self._ticker.running():
                 result = self._handler.run(request, call, sink)
-            self._respond_from_thread(connection, request, sink, result)
+            if pipe is None:  # otherwise a task is using the connection
+                self._respond_from_thread(connection, request, sink, result)
             sink.end(result)
 
         try:
             self._pool.submit(work)
-            await self._relay(connection, request, sink)
+            if pipe is None:
+                await self._relay(connection, request, sink)
+            else:
+                await self._relay_both_ways(connection, request, sink, pipe)
         finally:
             await self._finish_call(call, sink)
+
+    async def _relay_both_ways(self, connection: Connection, request: Request, sink: Sink, body: Pipe) -> None:
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(connection.pass_body, body, self._count_received)
+                await self._relay(connection, request, sink)
+                nursery.cancel_scope.cancel()
+        except* DisconnectedError:
+            raise DisconnectedError from None
 
     async def _finish_call(self, call: Call, sink: Sink) -> None:
         """Interrupt the guest if it is still running, wait briefly for it and release its call."""
         if sink.outcome is None:  # the client disconnected or the response is unusable
             call.interrupt(StopReason.CLIENT_GONE)
             with trio.CancelScope(shield=True), trio.move_on_after(_GRACE_S):
-                while sink.outcome is None:
-                    await sink.wait()
-                    sink.take()
+                await sink.wait_for_end()
         self._forget(call, sink)
 
     def _forget(self, call: Call, sink: Sink) -> None:
@@ -404,7 +433,7 @@ class Listener:
 
     def _claim_response(self, sink: Sink, result: Outcome) -> tuple[Response, bytes, bytes] | None:
         """Claim a short, successful response and return its head, body and raw output. Runs in the guest's thread."""
-        if result.is_trap or result.reason is not None or result.exit_code:
+        if result.is_trap or result.reason is not None or result.exit_code or sink.trailers:
             return None
         output = sink.claim()
         if output is None:
@@ -426,6 +455,7 @@ class Listener:
         with trio.move_on_after(patience_s) as scope:
             await sink.wait()
         while True:
+            is_complete = sink.is_complete  # read first: it is set after the last write
             taken, is_ended = sink.take()
             if sink.unsent is not None:
                 if sink.unsent:
@@ -446,18 +476,23 @@ class Listener:
                     failure = (502, f"the guest's output is not a valid response: {error}")
                 else:
                     if found is not None:
-                        sender = Sender(connection, request, found[0], self._is_closing)
-                        await sender.head(len(found[1]) if is_ended else None, found[1])
+                        # A guest that runs on after its response would hold up the connection's next request.
+                        is_last = self._is_closing or (is_complete and not is_ended)
+                        sender = Sender(connection, request, found[0], is_last)
+                        is_whole = (is_ended or is_complete) and not sink.trailers
+                        await sender.head(len(found[1]) if is_whole else None, found[1])
             if failure is not None:
                 if sender is None:
                     await self._reject(connection, *failure)
                 else:
                     connection.http.send_failed()
                 return
-            if is_ended:
-                assert sender is not None, "a finished guest has a head or a failure"
-                await sender.end()
+            if is_ended or is_complete:
+                assert sender is not None, "a finished response has a head or a failure"
+                await sender.end(sink.trailers)
                 self.sent_bytes += sender.sent_bytes
+                with trio.move_on_after(patience_s):
+                    await sink.wait_for_end()
                 return
             with trio.move_on_after(patience_s) as scope:
                 await sink.wait()

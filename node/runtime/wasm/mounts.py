@@ -1,6 +1,7 @@
 """Prepare the directories that a command or WAGI guest sees as WASI preopens.
 
-WASI can only preopen directories, so the spec's files are copied into one temporary directory per target directory.
+WASI can only preopen directories, so the spec's files are copied into one directory per target directory. Those
+are next to the originals, which are in memory if one is a secret.
 """
 
 import re
@@ -21,11 +22,11 @@ VOLUME_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 def prepare_mounts(workload: Workload, volumes_dir: Path, scratch: Path) -> tuple[Mount, ...]:
     """Create the directories for one start and return their mounts. Blocks.
 
-    `scratch` holds the instance's tmpfs mounts and files and is deleted when it exits. Raises `RuntimeFailedError`.
+    `scratch` holds the instance's tmpfs mounts and is deleted when it exits. Raises `RuntimeFailedError`.
     """
     try:
         mounts = [_prepare(workload, mount, volumes_dir, scratch) for mount in workload.spec.mounts]
-        return (*mounts, *_prepare_files(workload, scratch))
+        return (*mounts, *_prepare_files(workload))
     except OSError as error:
         raise RuntimeFailedError(f"cannot prepare the mounts of {workload.service}: {error}") from error
 
@@ -50,7 +51,7 @@ def _prepare(workload: Workload, mount: MountSpec, volumes_dir: Path, scratch: P
     return Mount(source=str(directory), target=mount.target, is_read_only=mount.read_only)
 
 
-def _prepare_files(workload: Workload, scratch: Path) -> list[Mount]:
+def _prepare_files(workload: Workload) -> list[Mount]:
     taken = {mount.target.rstrip("/") for mount in workload.spec.mounts}
     directories: dict[str, Path] = {}
     for index, file in enumerate(workload.spec.files):
@@ -61,8 +62,9 @@ def _prepare_files(workload: Workload, scratch: Path) -> list[Mount]:
                 f"{file.target} is inside a mount; a Wasm module's files must be in a separate directory"
             )
         if parent not in directories:
-            scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
-            directories[parent] = Path(tempfile.mkdtemp(dir=scratch))
+            directories[parent] = Path(workload.files_dir) / f"preopen-{len(directories)}"
+            shutil.rmtree(directories[parent], ignore_errors=True)
+            directories[parent].mkdir(mode=0o700)
         copied = directories[parent] / target.name
         shutil.copyfile(Path(workload.files_dir) / str(index), copied)
         copied.chmod(file.mode & 0o700)

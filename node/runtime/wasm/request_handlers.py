@@ -1,10 +1,10 @@
-"""Request handlers for each kind of guest."""
+"""Serve requests with a WASI p1 module."""
 
 import msgspec
 
 from node.runtime.interface import LogStream
 from node.runtime.wasm.engine import Program
-from node.runtime.wasm.guest_output_channel import Handler, Sink
+from node.runtime.wasm.guest_output_channel import Sink
 from node.runtime.wasm.guest_threads import Call, Outcome
 from node.runtime.wasm.logs import AllocationLog
 from node.runtime.wasm.wagi import Request, Response, make_environment, parse_response
@@ -13,6 +13,8 @@ from node.runtime.wasm.wasi_command_runner import Setup, run_core
 
 class WagiHandler:
     """Runs a WASI p1 module per request: input from the environment and stdin, response on stdout."""
+
+    streams_bodies = False
 
     def __init__(self, program: Program, setup: Setup, log: AllocationLog) -> None:
         self._program = program
@@ -45,10 +47,3 @@ class WagiHandler:
         if sink.head is not None:
             return sink.head, output
         return parse_response(output, is_whole=is_whole)
-
-
-def make_http_handler(program: Program, setup: Setup, log: AllocationLog) -> Handler:
-    """Create a handler for a component that exports `wasi:http/incoming-handler`."""
-    from node.runtime.wasm.http_component import HttpHandler  # needs wasmtime, which is loaded by now
-
-    return HttpHandler(program, setup, log)

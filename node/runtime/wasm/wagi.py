@@ -12,6 +12,8 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
+from node.runtime.wasm.byte_pipe import Pipe
+
 HEAD_BYTES_MAX: Final = 64 * 1024
 """The longest response head that is accepted."""
 
@@ -29,22 +31,24 @@ Headers = list[tuple[bytes, bytes]]
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """A request received by the listener; header names are lower case."""
+    """A request received by the listener; header names are lower case. A `streamed_body` replaces `body`."""
 
     method: str
     target: bytes
     http_version: str
     headers: Headers
     body: bytes = b""
+    streamed_body: Pipe | None = None
     remote_host: str = "127.0.0.1"
     local_port: int = 0
 
 
 class Response(msgspec.Struct, frozen=True, kw_only=True):
-    """A response head; the listener adds the framing headers."""
+    """A response head; the listener adds the framing headers. `length` is the body size that the guest declared."""
 
     status: int
     headers: Headers
+    length: int | None = None
 
 
 class MalformedOutputError(Exception):

@@ -1,4 +1,4 @@
-"""Run a WASI p1 module or a `wasi:cli/run` component once, in the calling thread.
+"""Run a WASI p1 module once, in the calling thread. Components share the store setup and the outcomes.
 
 Uses wasmtime's C API where the binding's classes are slower or not thread-safe (custom output streams).
 """
@@ -151,7 +151,6 @@ def run_core(program: Program, setup: Setup, call: Call, stdout: Output, stderr:
 
     cpu_start = time.thread_time_ns()
     c = native()
-    ffi = c.ffi
     store = wasmtime.Store(program.engine)
     number = watch(store, call)
     outputs: tuple[int, ...] = ()
@@ -161,14 +160,11 @@ def run_core(program: Program, setup: Setup, call: Call, stdout: Output, stderr:
         limit_store(store, setup.memory_bytes_max)
         pre = program.pre
         if program.plain_pre is None or setup.mounts:
-            config, outputs = _make_wasi(setup, stdout, stderr)
+            outputs = set_wasi(store, setup, stdout, stderr)
         else:
             pre, current.streams = program.plain_pre, make_streams(stdout, stderr)
-            config, outputs = _make_wasi(setup)
+            set_wasi(store, setup)
         context = store._context()  # noqa: SLF001
-        problem = ffi.wasmtime_context_set_wasi(context, config)
-        if problem:
-            raise wasmtime.WasmtimeError._from_ptr(problem)  # noqa: SLF001
         instance = pre.instantiate(store)
         try:
             _call_start(instance, context)
@@ -189,64 +185,18 @@ def run_core(program: Program, setup: Setup, call: Call, stdout: Output, stderr:
     return classify_exit(exit_code, error, call, memory_bytes, setup.memory_bytes_max, cpu_ns)
 
 
-def run_command_component(program: Program, setup: Setup, call: Call, stdout: Output, stderr: Output) -> Outcome:
-    """Instantiate a component with the engine's WASI p2 and call `wasi:cli/run`."""
-    import wasmtime
-    from wasmtime import component
+def set_wasi(store: "wasmtime.Store", setup: Setup, *streams: Output) -> tuple[int, ...]:
+    """Configure the engine's WASI and return the numbers of its outputs. Raises `wasmtime.WasmtimeError`.
 
-    cpu_start = time.thread_time_ns()
-    c = native()
-    ffi = c.ffi
-    store = wasmtime.Store(program.engine)
-    number = watch(store, call)
-    outputs: tuple[int, ...] = ()
-    linker = component.Linker(program.engine)
-    exit_code, error = 1, None
-    try:
-        linker.add_wasip2()
-        limit_store(store, setup.memory_bytes_max)
-        config, outputs = _make_wasi(setup, stdout, stderr)
-        context = store._context()  # noqa: SLF001
-        problem = ffi.wasmtime_context_set_wasi(context, config)
-        if problem:
-            raise wasmtime.WasmtimeError._from_ptr(problem)  # noqa: SLF001
-        instance = linker.instantiate(store, program.component)
-        function = find_function(instance, store, program.export, "run")
-        result = ffi.wasmtime_component_val_t()
-        problem = ffi.wasmtime_component_func_call(
-            ctypes.byref(function._func),  # noqa: SLF001
-            context,
-            None,
-            0,
-            ctypes.byref(result),
-            1,
-        )
-        if problem:
-            raise wasmtime.WasmtimeError._from_ptr(problem)  # noqa: SLF001
-        exit_code = 0 if result.of.result.is_ok else 1
-    except wasmtime.ExitTrap as trap:
-        exit_code = trap.code
-    except wasmtime.WasmtimeError as trap:
-        exit_code, error = EXIT_TRAP, trap
-    finally:
-        store.close()
-        linker.close()
-        forget(number)
-        for output in outputs:
-            c.outputs.pop(output, None)
-    return classify_exit(exit_code, error, call, 0, setup.memory_bytes_max, time.thread_time_ns() - cpu_start)
-
-
-def find_function(instance: Any, store: "wasmtime.Store", interface: str, name: str) -> Any:
-    """Return the function `name` of an exported interface. Raises `wasmtime.WasmtimeError`."""
+    `streams` are stdout and stderr, or empty if Orca's own host functions handle them.
+    """
     import wasmtime
 
-    outer = instance.get_export_index(store, interface)
-    inner = None if outer is None else instance.get_export_index(store, name, outer)
-    function = None if inner is None else instance.get_func(store, inner)
-    if function is None:
-        raise wasmtime.WasmtimeError(f"the component has no function {name} in {interface}")
-    return function
+    config, outputs = _make_wasi(setup, *streams)
+    problem = native().ffi.wasmtime_context_set_wasi(store._context(), config)  # noqa: SLF001
+    if problem:
+        raise wasmtime.WasmtimeError._from_ptr(problem)  # noqa: SLF001
+    return outputs
 
 
 def classify_exit(
@@ -290,10 +240,7 @@ def _trap_message(error: Exception | None) -> str:
 
 
 def _make_wasi(setup: Setup, *streams: Output) -> tuple[Any, tuple[int, ...]]:
-    """Create a `wasi_config_t`, owned by the caller, and return it with its output numbers.
-
-    `streams` are stdout and stderr, or empty if `guest_stdio_capture` handles them.
-    """
+    """Create a `wasi_config_t`, owned by the caller, and return it with its output numbers."""
     import wasmtime
 
     c = native()

@@ -20,6 +20,8 @@ OUTPUT = b"content-type: text/plain\n\ndone"
 class Gate:
     """A handler whose runs all wait until the gate opens, whatever their deadlines say."""
 
+    streams_bodies = False
+
     def __init__(self) -> None:
         self.opened = threading.Event()
         self.running = threading.Semaphore(0)

@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
 import h11
-import msgspec
 import psutil
 import pytest
 import trio
@@ -17,8 +16,8 @@ from node.runtime.interface import InstanceState, Workload
 from node.runtime.wasm import http_server
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.guest_threads import Call
-from orca.errors import OrcaError, PortTakenError
-from orca.model.spec import MountSpec, PortSpec, WasmWorld
+from orca.errors import PortTakenError
+from orca.model.spec import PortSpec, WasmWorld
 from tests.contracts.runtime import collect, ignore_progress, launch, running
 from tests.node.runtime.wasm import guests
 from tests.node.runtime.wasm.guests import HEAD, WasmSubject
@@ -340,16 +339,6 @@ async def test_component_that_eats_memory_or_never_stops_writing_is_ended(subjec
         assert psutil.Process().memory_info().rss - before < len(answer.body) + 64 * 2**20
         async with (await connect(runtime, workload)).stream as stream:
             assert (await Client(stream).get("/fine")).status == 200
-
-
-async def test_mounts_of_a_component_are_refused(subject: WasmSubject) -> None:
-    workload = subject.workload(COMPONENT, ports=PORTS)
-    spec = msgspec.structs.replace(workload.spec, mounts=(MountSpec(target="/data", source="box"),))
-    workload = msgspec.structs.replace(workload, spec=spec)
-    runtime = subject.make()
-    async with running(runtime):
-        with pytest.raises(OrcaError, match="mounts or files"):
-            await launch(runtime, workload)
 
 
 async def test_component_serves_many_clients_from_several_threads(subject: WasmSubject) -> None:

@@ -1,0 +1,53 @@
+"""Give WebAssembly guests the names and services that a container in their networks would have."""
+
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import asynccontextmanager
+from ipaddress import IPv4Address, IPv6Address
+
+import trio
+
+from node.network.dns.resolver import Resolver
+from node.network.dns.snapshot_builder import SnapshotBuilder
+from node.network.service_directory import Directory
+from node.network.tcp_relay import Relay
+from orca.model.ids import AllocationId
+
+
+class GuestAccess:
+    """Implements the Wasm runtime's `ClusterAccess`. Guests have no network interface, so they always use the relay."""
+
+    def __init__(
+        self,
+        directory: Directory,
+        snapshots: SnapshotBuilder,
+        relay: Relay,
+        control_ports: Callable[[], Collection[int]],
+    ) -> None:
+        self._directory = directory
+        self._snapshots = snapshots
+        self._relay = relay
+        self._control_ports = control_ports
+        self._resolver: Resolver | None = None
+
+    def resolve(self, caller: AllocationId, name: str) -> list[str] | None:
+        """Return the addresses of a name in the cluster, or None if the name is for the host's resolver."""
+        spec, snapshot = self._directory.spec_of(caller), self._snapshots.current()
+        if self._resolver is None or self._resolver.snapshot is not snapshot:
+            self._resolver = Resolver(snapshot)
+        return [] if spec is None else self._resolver.resolve_for(spec.project, spec.name, name)
+
+    def is_reachable(self, caller: AllocationId, address: IPv4Address | IPv6Address) -> bool:
+        """Return whether `address` belongs to a service or replica that shares a network with `caller`."""
+        return isinstance(address, IPv4Address) and self._relay.destination(caller, address) is not None
+
+    @asynccontextmanager
+    async def connect(
+        self, caller: AllocationId, address: IPv4Address | IPv6Address, port: int
+    ) -> AsyncIterator[trio.abc.HalfCloseableStream]:
+        """Connect to a reachable address. Raises OSError."""
+        async with self._relay.connect(caller, IPv4Address(address), port) as stream:
+            yield stream
+
+    def control_ports(self) -> Collection[int]:
+        """Return the ports on which this node's daemon takes orders."""
+        return self._control_ports()
