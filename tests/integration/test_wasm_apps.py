@@ -246,7 +246,7 @@ def test_the_api_is_unreachable_even_if_it_is_listed(node):
 
 
 def test_a_volume_at_the_root_keeps_files_between_requests(node):
-    assert call(node, "py", "files", root="") == [["b", "hard", "two"], "../two", "1x34", 4, 2000, 2, False]
+    assert call(node, "py", "files", root=".") == [["b", "hard", "two"], "../two", "1x34", 4, 2000, 2, False]
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda _: call(node, "py", "append", path="/count", text="x"), range(20)))
     assert call(node, "py", "read", path="/count") == "x" * 20

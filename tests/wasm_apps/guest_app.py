@@ -213,9 +213,9 @@ def eat():
 
 def hoard():
     """Hold memory on the host's side."""
-    held = []
+    held = [types.Fields.from_list([("x", b"x" * 100_000)])]
     while True:
-        held.append(types.Fields.from_list([("x", b"x" * 30_000)]))
+        held.append(held[0].clone())
 
 
 def sleep():

@@ -71,11 +71,14 @@ def first_lines(error: Exception) -> str:
 def make_engine() -> "wasmtime.Engine":
     """Create an engine with the node's configuration, which machine code is specific to."""
     import wasmtime
+    from wasmtime import _ffi as ffi
 
     config = wasmtime.Config()
     config.epoch_interruption = True
     config.max_wasm_stack = 512 * 1024
     config.memory_init_cow = True
+    # Only WASI 0.3 needs it, and with it Wasmtime 50 fails host calls that borrow two resources.
+    ffi.wasmtime_config_concurrency_support_set(config.ptr(), False)
     if _may_reserve():
         _use_pool(config)
     return wasmtime.Engine(config)

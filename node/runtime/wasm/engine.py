@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     import wasmtime
     import wasmtime.component
 
-_CONFIG_TAG: Final = "epoch,pool-or-mmap,cow,stack=512KiB,v2"
+_CONFIG_TAG: Final = "epoch,pool-or-mmap,cow,stack=512KiB,no-concurrency,v3"
 """Identifies the engine configuration in cache keys; update it whenever `compiler.make_engine` changes."""
 
 _MAGIC: Final = b"orca-aot 1\n"

@@ -36,8 +36,9 @@ class HttpHandler:
         """Instantiate the component and call its handler."""
         outparam = ResponseOutparam(sink, is_head=request.method == "HEAD")
         outcome = self._run(call, WasmWorld.HTTP, IncomingRequest(request), outparam)
-        if outparam.problem and not outcome.is_trap and outcome.reason is None:
-            return replace(outcome, exit_code=EXIT_TRAP, is_trap=True, detail=outparam.problem)
+        if outparam.problem and outcome.reason is None:
+            detail = "; ".join(filter(None, (outcome.detail, outparam.problem)))
+            return replace(outcome, exit_code=EXIT_TRAP, is_trap=True, detail=detail)
         return outcome
 
     def instantiate(self, call: Call) -> Outcome:
