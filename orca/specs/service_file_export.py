@@ -50,6 +50,7 @@ from orca.specs.toml_writer import Table, Value, array_table
 
 _KEYS: Final[Mapping[type, Mapping[str, str]]] = {
     ServiceSpec: {"preempts": "preempt"},
+    WasmModule: {"has_orca_env": "orca_env"},
     Resources: {"cpu_milli": "cpu", "memory_bytes": "memory", "pids_max": "pids"},
     GpuRequest: {"memory_bytes": "memory"},
     MountSpec: {"size_bytes": "size", "is_data": "data", "content": "digest"},

@@ -8,6 +8,7 @@ cheaper, but can neither stream nor limit buffering.
 
 Orca is measured with GETs from another process over a kept-alive connection, with a fresh instance of the same module
 per request. The goal is a ratio of at most 2. A component, whose host functions are in Python, is shown for comparison.
+`wasm_components` measures components from real toolchains.
 """
 
 import hashlib
@@ -27,6 +28,7 @@ from orca.model.allocation import PrepareProgress
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
 from orca.model.spec import PortSpec, ServiceSpec, WasmModule
 from orca.model.units import Instant, WallMs
+from simulations.bench import wasm_components
 from simulations.bench.report import Measurement, show
 
 REQUESTS = 2000
@@ -162,7 +164,7 @@ def measure() -> list[Measurement]:
     to_file = Measurement(
         bench="wasm", what=wagi.what, unit="ms", result=wagi.result, limit=bare_to_file, limit_name=name
     )
-    return [*lines, to_file]
+    return [*lines, to_file, *wasm_components.measure()]
 
 
 def main() -> None:

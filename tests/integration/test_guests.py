@@ -21,6 +21,8 @@ from tests.node.runtime.wasm.guests import (
     exiting,
     flooding,
 )
+from tests.node.runtime.wasm.test_linking import KEY_VALUE, importing
+from tests.node.runtime.wasm.test_requests import COMPONENT
 
 MEGABYTES = 100
 GROWTH_BYTES_MAX = 64 * 2**20
@@ -169,3 +171,17 @@ def test_file_that_is_no_module_is_named_with_what_is_wrong(guests: Node) -> Non
         assert copy["exit_code"] is None
         assert guests.through_proxy(f"/{name}").status == 503
     guests.cli("rm", "-y", *(one.partition(".")[0] for one in REFUSALS)).good()
+
+
+def test_an_unsupported_import_fails_the_deploy_and_the_old_revision_keeps_serving(guests: Node) -> None:
+    guests.file("app.wat", COMPONENT)
+    guests.cli("deploy", guests.file("app.toml", module("app", path="app.wat"))).good()
+    guests.file("app.wat", importing(KEY_VALUE))
+    with constant_requests(guests, "/app") as answers:
+        done = guests.cli(
+            "deploy", guests.file("app.toml", module("app", path="app.wat", more='deploy.deadline = "5s"'))
+        )
+    assert done.code == 1, str(done)
+    assert "app.wat: the component imports wasi:keyvalue/store@0.2.0-draft" in done.err
+    assert set(answers) == {"/app"}
+    guests.cli("rm", "-y", "app").good()

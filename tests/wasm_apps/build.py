@@ -44,9 +44,13 @@ def javascript_app():
     return _app("guest_app.js", "", build)
 
 
+def standard_wit():
+    return _toolchain() / STANDARD_WIT
+
+
 def _app(source, version, build):
     def make(directory):
-        shutil.copytree(_toolchain() / STANDARD_WIT, directory / "wit" / "deps")
+        shutil.copytree(standard_wit(), directory / "wit" / "deps")
         shutil.copy(HERE / "app.wit", directory / "wit")
         shutil.copy(HERE / source, directory)
         build(directory)

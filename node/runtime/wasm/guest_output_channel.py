@@ -37,6 +37,7 @@ class Sink:
         self.trailers: Headers = []
         self.is_complete = False
         """Whether the response has ended, although the guest may still run."""
+        self.written_bytes = 0
         self._has_news = False
         self._is_flushed = False
         self._is_taken = False
@@ -52,6 +53,7 @@ class Sink:
                 return
             self._chunks.append(piece)
             self._waiting += len(piece)
+            self.written_bytes += len(piece)
             if self._waiting >= STREAM_BYTES_MIN:
                 self._notify()
             while self._waiting >= WAITING_BYTES_MAX and not self._call.must_stop():
@@ -63,7 +65,8 @@ class Sink:
 
     def complete(self, trailers: Headers) -> None:
         """End the response. Guest thread only."""
-        self.trailers, self.is_complete, self._has_news = trailers, True, True
+        if self._call.reason is None:  # otherwise output may have been dropped
+            self.trailers, self.is_complete, self._has_news = trailers, True, True
 
     def end(self, outcome: Outcome) -> None:
         """Record the guest's outcome and end the output. Guest thread only."""

@@ -1,7 +1,5 @@
 """Serve requests with a component that exports `wasi:http/incoming-handler`."""
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from node.runtime.interface import LogStream
@@ -16,9 +14,6 @@ from node.runtime.wasm.wasi.host import Host
 from node.runtime.wasm.wasi.http_types import IncomingRequest, ResponseOutparam
 from node.runtime.wasm.wasi_command_runner import EXIT_TRAP, Setup
 from orca.model.spec import WasmWorld
-
-_HEADLESS_BYTES_MAX: Final = 8 * 2**20
-"""The maximum body size written before the response head is set."""
 
 
 class HttpHandler:
@@ -36,8 +31,8 @@ class HttpHandler:
         """Instantiate the component and call its handler."""
         outparam = ResponseOutparam(sink, is_head=request.method == "HEAD")
         outcome = self._run(call, WasmWorld.HTTP, IncomingRequest(request), outparam)
-        if outparam.problem and outcome.reason is None:
-            detail = "; ".join(filter(None, (outcome.detail, outparam.problem)))
+        if outcome.reason is None and (problem := outparam.problem()):
+            detail = "; ".join(filter(None, (outcome.detail, f"invalid response: {problem}")))
             return replace(outcome, exit_code=EXIT_TRAP, is_trap=True, detail=detail)
         return outcome
 
@@ -65,6 +60,4 @@ class HttpHandler:
             return sink.head, output
         if is_whole:
             raise MalformedOutputError("the handler returned without setting a response")
-        if len(output) > _HEADLESS_BYTES_MAX:
-            raise MalformedOutputError(f"more than {_HEADLESS_BYTES_MAX} body bytes were written before the headers")
         return None

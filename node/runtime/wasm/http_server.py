@@ -467,7 +467,8 @@ class Listener:
             else:
                 output += taken
             is_late = scope.cancelled_caught and not is_ended
-            failure = (504, "the guest took too long") if is_late else self._failure(sink.outcome, output)
+            is_complete = is_complete or (is_ended and sink.is_complete)
+            failure = None if is_complete else _failure(sink.outcome, output, is_late=is_late)
             if failure is None and sender is None:
                 try:
                     found = self._handler.read_head(sink, output, is_whole=is_ended)
@@ -491,24 +492,13 @@ class Listener:
                 assert sender is not None, "a finished response has a head or a failure"
                 await sender.end(sink.trailers)
                 self.sent_bytes += sender.sent_bytes
+                connection.limit(patience_s + SEND_S)
                 with trio.move_on_after(patience_s):
                     await sink.wait_for_end()
                 return
+            connection.limit(patience_s + SEND_S)
             with trio.move_on_after(patience_s) as scope:
                 await sink.wait()
-
-    def _failure(self, ended: Outcome | None, output: bytes) -> tuple[int, str] | None:
-        if ended is None:
-            return None
-        if ended.reason is StopReason.DEADLINE:
-            return 504, "the guest took too long"
-        if ended.reason is not None:
-            return 503, "the instance is stopping"
-        if ended.is_trap:
-            return 500, "the guest ran out of memory" if ended.is_oom_killed else "the guest trapped"
-        if ended.exit_code and not output:
-            return 500, f"the guest exited with code {ended.exit_code} without a response"
-        return None
 
     async def _reject(self, connection: Connection, status: int, text: str) -> None:
         """Send an error response that closes the connection."""
@@ -525,3 +515,18 @@ class Listener:
         pieces.append(http.send(h11.Data(data=body)) or b"")
         pieces.append(http.send(h11.EndOfMessage()) or b"")
         await connection.send(b"".join(pieces))
+
+
+def _failure(ended: Outcome | None, output: bytes, *, is_late: bool) -> tuple[int, str] | None:
+    """Return the error response for a guest that has failed."""
+    if is_late or (ended is not None and ended.reason is StopReason.DEADLINE):
+        return 504, "the guest took too long"
+    if ended is None:
+        return None
+    if ended.reason is not None:
+        return 503, "the instance is stopping"
+    if ended.is_trap:
+        return 500, "the guest ran out of memory" if ended.is_oom_killed else "the guest trapped"
+    if ended.exit_code and not output:
+        return 500, f"the guest exited with code {ended.exit_code} without a response"
+    return None

@@ -236,7 +236,9 @@ def _trap_message(error: Exception | None) -> str:
     """Return the engine's cause ("wasm trap: …") on one line, without the backtrace."""
     text = str(error)
     _, found, cause = text.partition("wasm trap: ")
-    return f"wasm trap: {cause.splitlines()[0]}" if found else " ".join(text.rpartition("Caused by:")[2].split())[:500]
+    if found:
+        return f"wasm trap: {cause.splitlines()[0]}"
+    return " ".join((text.rpartition("Caused by:")[2] if "wasm backtrace" in text else text).split())[:500]
 
 
 def _make_wasi(setup: Setup, *streams: Output) -> tuple[Any, tuple[int, ...]]:

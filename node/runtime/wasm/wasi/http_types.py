@@ -132,6 +132,10 @@ def _checked(entries: _Entries) -> _Entries:
     return entries
 
 
+def _wrong_length(written: int, length: int | None) -> str:
+    return f"the body has {written} bytes, but its Content-Length is {length}"
+
+
 class Once:
     """Guards something that a guest can take only once."""
 
@@ -234,7 +238,7 @@ class OutgoingBody(Resource):
     @exported
     def finish(body: "OutgoingBody", trailers: Fields | None) -> None:
         if body._length not in (None, body._written):
-            body.end([], f"the body has {body._written} bytes, but its Content-Length is {body._length}")
+            body.end([], _wrong_length(body._written, body._length))
             raise WasiError((body.size_error, body._written))
         body.end([] if trailers is None else [one for one in trailers.to_send() if one[0] != b"content-length"])
 
@@ -328,8 +332,7 @@ class _ResponseBody(OutgoingBody):
             self._outparam.end(trailers, problem)
 
     def close(self) -> None:
-        # A guest that returns with the body still open has ended it, unless bytes are missing.
-        if not self._host.is_closing or self._length not in (None, self._written):
+        if not self._host.is_closing:  # a guest that returns with the body still open has ended it
             super().close()
 
 
@@ -355,7 +358,7 @@ class OutgoingResponse(Resource):
     def set_status_code(self, status: int) -> None:
         if not 200 <= status <= 599:
             raise WasiError
-        self.status = status
+        self.status = int(status)
 
     @exported
     def headers(self) -> Fields:
@@ -371,18 +374,25 @@ class OutgoingResponse(Resource):
 
 @TYPES.resource("response-outparam")
 class ResponseOutparam(Resource):
-    """Passes the response to `sink`. `problem` says why its body is incomplete."""
+    """Passes the response to `sink`."""
 
     def __init__(self, sink: Sink, *, is_head: bool) -> None:
         self.sink = sink
-        self.problem = ""
+        self._problem = ""
         self._is_head = is_head
         self._has_body = not is_head
+
+    def problem(self) -> str:
+        """Return why the body is incomplete now that the guest has ended, or an empty string."""
+        head, written = self.sink.head, self.sink.written_bytes
+        if not self._problem and self._has_body and head is not None and head.length not in (None, written):
+            return _wrong_length(written, head.length)
+        return self._problem
 
     def end(self, trailers: Headers, problem: str) -> None:
         """End the response."""
         if problem and self._has_body:
-            self.problem = f"invalid response: {problem}"
+            self._problem = problem
         else:
             self.sink.complete(trailers if self._has_body else [])
 

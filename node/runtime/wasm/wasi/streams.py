@@ -132,6 +132,8 @@ class OutputStream(Resource):
 
     @exported
     def write(self, content: bytes) -> None:
+        if not isinstance(content, bytes):  # a guest declares the types of its imports itself
+            raise TrapError("the content is not a list of bytes")
         if not self.room_bytes() and content:
             raise TrapError("the guest wrote more than check-write permitted")
         self._put(content)
