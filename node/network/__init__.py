@@ -12,6 +12,7 @@ The daemon programs the network and the kernel carries it, so traffic does not d
   only the replicas that share a network with it.
 * TCP connections that the kernel cannot forward are redirected to `tcp_relay`, which waits for a ready replica and
   reaches it over the mesh. It also takes those that must be counted for scale-to-zero.
+* WebAssembly guests get the same names and the relay through `guest_access`, without root or Docker.
 
 `discovery_startup` starts DNS, the rules and the relay when a container first needs them. That takes root, `ip` and
 `iptables`. The rules stay when the daemon stops, unless the node has no containers. `cached_address_redirects` serves

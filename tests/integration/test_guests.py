@@ -178,9 +178,7 @@ def test_an_unsupported_import_fails_the_deploy_and_the_old_revision_keeps_servi
     guests.cli("deploy", guests.file("app.toml", module("app", path="app.wat"))).good()
     guests.file("app.wat", importing(KEY_VALUE))
     with constant_requests(guests, "/app") as answers:
-        done = guests.cli(
-            "deploy", guests.file("app.toml", module("app", path="app.wat", more='deploy.deadline = "5s"'))
-        )
+        done = guests.cli("deploy", guests.file("app.toml", module("app", path="app.wat")))
     assert done.code == 1, str(done)
     assert "app.wat: the component imports wasi:keyvalue/store@0.2.0-draft" in done.err
     assert set(answers) == {"/app"}

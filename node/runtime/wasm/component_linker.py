@@ -66,13 +66,15 @@ class _Function:
         return 0
 
 
-@_Destructor
 def _drop(_env: int, _context: int, number: int) -> int:
     try:
         running.host.table.pop(number).close()
     except Exception as error:  # noqa: BLE001 - nothing may be raised into native code
         return _trap("resource.drop", error)
     return 0
+
+
+_DROP: Final = _Destructor(_drop)
 
 
 def _trap(name: str, error: Exception) -> int:
@@ -124,7 +126,7 @@ class ComponentLinker:
         with root.add_instance(name) as instance:
             for key in resources:
                 kind = component.ResourceType.host(interface.resources.get(key) or next(self._foreign_numbers))
-                destructor = ctypes.cast(_drop, ffi.wasmtime_component_resource_destructor_t)
+                destructor = ctypes.cast(_DROP, ffi.wasmtime_component_resource_destructor_t)
                 _define(ffi.wasmtime_component_linker_instance_add_resource, instance, key, kind.ptr(), destructor)
             for key in functions:
                 function = _Function(f"{base} {key}", interface.functions.get(key, _unavailable), interface)

@@ -1,4 +1,4 @@
-"""Prepare the directories that a command or WAGI guest sees as WASI preopens.
+"""Prepare the directories that a guest sees as WASI preopens.
 
 WASI can only preopen directories, so the spec's files are copied into one directory per target directory. Those
 are next to the originals, which are in memory if one is a secret.
