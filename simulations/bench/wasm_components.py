@@ -132,5 +132,5 @@ def measure() -> list[Measurement]:
             deploy(node, Path(directory), name, app)
             lines += compare(node.fresh(30), name, app)
         print_progress(f"sending {MEMORY_REQUESTS} requests")
-        what, grown = f"{APPS[0]}, memory growth over {MEMORY_REQUESTS} requests", growth_mb(node, APPS[0])
+        what, grown = f"{APPS[-1]}, memory growth over {MEMORY_REQUESTS} requests", growth_mb(node, APPS[-1])
     return [*lines, Measurement(bench="wasm", what=what, unit="MB", result=grown, goal=5, is_goal_of_ratio=False)]

@@ -9,7 +9,7 @@ import wasmtime
 from wasmtime import _ffi as ffi
 from wasmtime import component
 
-from node.runtime.wasm.component_values import VALUE_BYTES, Lower, lift_all, make_lower
+from node.runtime.wasm.component_values import Lower, RawValue, lift_all, make_lower
 from node.runtime.wasm.wasi import config, filesystem, http_types, outgoing_http, sockets, streams
 from node.runtime.wasm.wasi.host import TrapError, running
 from node.runtime.wasm.wasi.registry import Err, Interface, WasiError
@@ -60,7 +60,7 @@ class _Function:
                 if self._lower is None:  # on first use: most imports are never called
                     pointer = ctypes.cast(kind, ctypes.POINTER(ffi.wasmtime_component_func_type_t))
                     self._lower = make_lower(component.FuncType._from_ptr(pointer, owner=self).result)  # noqa: SLF001
-                ctypes.memmove(result, self._lower(host, context, value), VALUE_BYTES)
+                RawValue.from_address(result).raw = self._lower(host, context, value)
         except Exception as error:  # noqa: BLE001 - nothing may be raised into native code
             return _trap(self._name, error)
         return 0

@@ -38,7 +38,7 @@ _WORDS: Final = struct.Struct("=B7xQQQ")
 _NAME: Final = struct.Struct("=QQ")
 _BYTE_VALUE: Final = _WORDS.pack(_U8, 0, 0, 0)
 
-_Value = ctypes.c_char * VALUE_BYTES
+RawValue = ctypes.c_char * VALUE_BYTES
 _Vector = ctypes.c_uint64 * 2
 _P = ctypes.c_void_p
 _library: Final = ctypes.PyDLL(ffi.dll._name)  # noqa: SLF001 - keeps the GIL, whose release costs more than these calls
@@ -69,7 +69,9 @@ Lower = Callable[[Host, int, Any], bytes]
 
 def lift_all(host: Host, context: int, address: int, count: int) -> list[Any]:
     """Decode `count` values without freeing them. Owned resources leave the host's table."""
-    image = _read(address, count * VALUE_BYTES) if count else b""
+    if not count:
+        return []
+    image = _read(address, count * VALUE_BYTES)
     return [_lift(host, context, image, at) for at in range(0, len(image), VALUE_BYTES)]
 
 
@@ -203,7 +205,7 @@ def _make_box(kind: Any) -> Callable[[Host, int, Any], int]:
     if kind is None:
         return lambda _host, _context, _value: 0
     lower = make_lower(kind)
-    return lambda host, context, value: _new_box(_Value.from_buffer_copy(lower(host, context, value)))
+    return lambda host, context, value: _new_box(RawValue.from_buffer_copy(lower(host, context, value)))
 
 
 def _lower_bytes(_host: Host, _context: int, content: bytes) -> bytes:
