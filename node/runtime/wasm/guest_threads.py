@@ -1,10 +1,11 @@
-"""Guest threads: call interruption, the epoch ticker and the thread pool.
+"""Guest threads: call interruption, the epoch ticker, CPU sharing and the thread pool.
 
 Used from both guest threads and the event loop. Times are `time.monotonic()`, as trio's clock works only on the loop.
 """
 
 import contextlib
 import enum
+import os
 import queue
 import threading
 import time
@@ -18,6 +19,9 @@ TICK_S: Final = 0.02
 
 _IDLE_S: Final = 1.0
 """The ticker keeps running this long after the last call, to avoid restarts under load."""
+
+_BUSY_NS: Final = 50_000_000
+"""A guest that computes for this long without waiting has to take turns."""
 
 _THREAD_IDLE_S: Final = 30.0
 
@@ -36,13 +40,15 @@ class Call:
     `deadline` is a `time.monotonic()` value, or None for no deadline.
     """
 
-    __slots__ = ("before_sleep", "deadline", "reason", "started_ns", "wakeup", "was_sleep_cut")
+    __slots__ = ("before_sleep", "busy_since_ns", "deadline", "reason", "started_ns", "wakeup", "was_sleep_cut")
 
     def __init__(self, timeout_s: float | None = None) -> None:
         self.deadline = None if timeout_s is None else time.monotonic() + timeout_s
         self.reason: StopReason | None = None
         self.started_ns = time.monotonic_ns()
         self.was_sleep_cut = False
+        self.busy_since_ns: int | None = None
+        """The thread's CPU time at the first tick since the guest last waited."""
         self.wakeup = threading.Event()
         """Set when something that the guest may be waiting for has happened."""
         self.before_sleep: Callable[[], None] | None = None
@@ -61,7 +67,7 @@ class Call:
 
     def sleep(self, seconds: float) -> None:
         """Sleep in the guest's thread, waking early if the call must stop."""
-        end = time.monotonic() + seconds
+        end, self.busy_since_ns = time.monotonic() + seconds, None
         if self.before_sleep is not None and seconds > 0:
             self.before_sleep()
         while not self.must_stop():
@@ -111,11 +117,45 @@ class Streams:
         return True
 
 
+class CpuTurns:
+    """Lets only `cores` busy guests run in each tick, in order of arrival.
+
+    They can still use the whole CPU, but the node and short requests do not queue behind every looping thread.
+    """
+
+    def __init__(self, cores: int) -> None:
+        self._cores = cores
+        self._changed = threading.Condition()
+        self._ticks = 0
+        self._next_turn = 0
+
+    def tick(self, advance: Callable[[], None]) -> None:
+        """Call `advance`, which ends the current turns, and start the next."""
+        with self._changed:
+            advance()
+            self._ticks += 1
+            self._changed.notify_all()
+
+    def wait(self, call: Call) -> None:
+        """Block a busy guest's thread until its turn, or until it must stop."""
+        now_ns = time.thread_time_ns()
+        if call.busy_since_ns is None:
+            call.busy_since_ns = now_ns
+        if now_ns - call.busy_since_ns < _BUSY_NS:
+            return
+        with self._changed:
+            turn = max(self._next_turn, self._ticks * self._cores)
+            self._next_turn = turn + 1
+            while self._ticks < turn // self._cores and not call.must_stop():
+                self._changed.wait(_IDLE_S)
+
+
 class Current(threading.local):
     """The call and streams of the current thread, for host functions."""
 
     call: Call | None = None
     streams: Streams | None = None
+    turns: CpuTurns | None = None
 
 
 current: Final = Current()
@@ -126,6 +166,7 @@ class Ticker:
 
     def __init__(self, advance: Callable[[], None]) -> None:
         self._advance = advance
+        self._turns = CpuTurns(len(os.sched_getaffinity(0)))
         self._lock = threading.Lock()
         self._running = 0
         self._last_end = 0.0
@@ -134,6 +175,7 @@ class Ticker:
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         """Keep the ticker running for the duration of the block."""
+        current.turns = self._turns
         with self._lock:
             self._running += 1
             if self._thread is None:
@@ -153,7 +195,7 @@ class Ticker:
                 if not self._running and time.monotonic() - self._last_end > _IDLE_S:
                     self._thread = None
                     return
-            self._advance()
+            self._turns.tick(self._advance)
 
 
 class Pool:

@@ -97,6 +97,8 @@ class _Native:
 
     def _on_epoch(self, _context: Any, number: int | None, delta: Any, kind: Any) -> int:
         call = self.calls.get(number or 0)
+        if call is not None and current.turns is not None:
+            current.turns.wait(call)
         if call is None or call.must_stop():
             error = self.ffi.wasmtime_error_new(b"interrupted")
             return ctypes.cast(error, ctypes.c_void_p).value or 0

@@ -63,6 +63,7 @@ class Host:
         if is_ready():
             return
         call = self.call
+        call.busy_since_ns = None
         if call.before_sleep is not None:
             call.before_sleep()
         while True:
