@@ -23,7 +23,6 @@ from node.cluster.backup_setup import Backups
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
 from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.listen_addresses import control_ports
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.supervisor import start_supervised
 from node.feature import Counters, Feature, NodeContext
@@ -62,15 +61,13 @@ class Agent:
         self._started_at_ms = clock.wall()
         self._ingress_views: tuple[IngressView, ...] = ()
         self._api_url = ""
-        self._control_ports = control_ports(config)
         cluster = ClusterServices(context, log, started, own_facts(context.identity, config), stop.set)
         self._cluster: ClusterServices = cluster
         proxy = self._proxy = make_proxy(config, context.data_path, clock, context.rng())
         runtimes = Runtimes(context, proxy, lambda: cluster.replica.state)
         local = LocalAllocations(context.identity.node, clock, cluster.replica, context.observed, runtimes.by_kind)
         backups = Backups(context, cluster, runtimes.volumes, runtimes.binds, local.exec)
-        network = self._network = Network(context, cluster, runtimes.docker, proxy.activity)
-        runtimes.wasm.cluster_access = network.guest_access(lambda: self._control_ports)
+        network = self._network = self._build_network(runtimes)
         ingress = self._ingress = Ingress(context, cluster, proxy, network)
         workloads = self._workloads = Workloads(
             context,
@@ -186,6 +183,11 @@ class Agent:
             observed=WatchedObservedTable(clock.wall),
         )
 
+    def _build_network(self, runtimes: Runtimes) -> Network:
+        network = Network(self._context, self._cluster, runtimes.docker, self._proxy.activity)
+        runtimes.wasm.cluster_access = network.guests
+        return network
+
     async def _start_api(self, nursery: trio.Nursery) -> None:
         config = self._context.config
         listen = ApiListen(
@@ -196,7 +198,7 @@ class Agent:
             tls=self._cluster.trust.credentials.web_context if config.has_api_tls else None,
         )
         addresses: ApiAddresses = await nursery.start(self._api.serve, listen)
-        self._control_ports |= {port for _, port in addresses.tcp}
+        self._network.guests.control_ports.update(port for _, port in addresses.tcp)
         if addresses.tcp:
             self._api_url = api_url(*addresses.tcp[0], config.gossip.advertise, is_tls=config.has_api_tls)
 

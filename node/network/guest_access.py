@@ -1,6 +1,6 @@
 """Give WebAssembly guests the names and services that a container in their networks would have."""
 
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from ipaddress import IPv4Address, IPv6Address
 
@@ -21,12 +21,12 @@ class GuestAccess:
         directory: Directory,
         snapshots: SnapshotBuilder,
         relay: Relay,
-        control_ports: Callable[[], Collection[int]],
+        control_ports: Collection[int],
     ) -> None:
         self._directory = directory
         self._snapshots = snapshots
         self._relay = relay
-        self._control_ports = control_ports
+        self.control_ports = set(control_ports)
         self._resolver: Resolver | None = None
 
     def resolve(self, caller: AllocationId, name: str) -> list[str] | None:
@@ -47,7 +47,3 @@ class GuestAccess:
         """Connect to a reachable address. Raises OSError."""
         async with self._relay.connect(caller, IPv4Address(address), port) as stream:
             yield stream
-
-    def control_ports(self) -> Collection[int]:
-        """Return the ports on which this node's daemon takes orders."""
-        return self._control_ports()

@@ -1,6 +1,6 @@
 """Build the network feature: subnets, tunnels, service addresses and DNS."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
@@ -8,6 +8,7 @@ import structlog
 
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
+from node.core.listen_addresses import control_ports
 from node.feature import Feature, NodeContext
 from node.network.discovery_startup import ServiceDiscovery
 from node.network.dns.daemon_and_standby_lifecycle import DnsService
@@ -54,12 +55,8 @@ class Network:
         self._directory = Directory(node, context.config.port_offset, state, context.observed, context.rng())
         self._relay = Relay(self._directory, self.remote, uses, self._relay_full)
         self.discovery = None if docker is None else self._make_discovery(docker)
-
-    def guest_access(self, control_ports: Callable[[], Collection[int]]) -> GuestAccess:
-        """Return the cluster as WebAssembly guests see it."""
-        context, replica = self._context, self._cluster.replica
-        names = SnapshotBuilder(context.identity.node, lambda: replica.state, context.observed, self._directory, None)
-        return GuestAccess(self._directory, names, self._relay, control_ports)
+        names = SnapshotBuilder(node, state, context.observed, self._directory, None)
+        self.guests = GuestAccess(self._directory, names, self._relay, control_ports(context.config))
 
     def feature(self) -> Feature:
         """Return the tasks."""

@@ -57,7 +57,7 @@ def service_with(path, value):
             name = "/file" if parents == ["files"] else "db"
         table = {name: f"[{text}]" if name in LISTS and not parents else text}
     top = path.partition(".")[0]
-    service = dict(WASM if top in ("module", "world", "args", "request_timeout") else CONTAINER)
+    service = dict(WASM if top in ("module", "world", "args", "request_timeout", "orca_env") else CONTAINER)
     if top in ("ports", "schedule"):
         del service["port"]
     if top == "scale":

@@ -8,10 +8,11 @@ from wasmtime import _ffi as ffi
 
 from node.runtime.wasm.component_values import VALUE_BYTES, lower_resource
 from node.runtime.wasm.engine import Program
+from node.runtime.wasm.guest_setup import Setup
 from node.runtime.wasm.guest_threads import Outcome
 from node.runtime.wasm.wasi.host import Host, running
 from node.runtime.wasm.wasi.registry import Resource
-from node.runtime.wasm.wasi_command_runner import EXIT_TRAP, Setup, classify_exit, forget, limit_store, set_wasi, watch
+from node.runtime.wasm.wasi_command_runner import EXIT_TRAP, classify_exit, forget, limit_store, set_wasi, watch
 from orca.model.spec import WasmWorld
 
 

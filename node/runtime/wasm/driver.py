@@ -29,19 +29,13 @@ from node.runtime.interface import (
 )
 from node.runtime.wasm.engine import Program, WasmEngine, installed_version
 from node.runtime.wasm.guest_output_channel import Handler
+from node.runtime.wasm.guest_setup import MEMORY_BYTES_DEFAULT, Setup
 from node.runtime.wasm.guest_threads import Call, Outcome, Output, Pool, StopReason
 from node.runtime.wasm.http_server import Limits, Listener
 from node.runtime.wasm.logs import AllocationLog
 from node.runtime.wasm.mounts import prepare_mounts
 from node.runtime.wasm.request_handlers import WagiHandler
-from node.runtime.wasm.wasi_command_runner import (
-    EXIT_ABANDONED,
-    EXIT_STOPPED,
-    MEMORY_BYTES_DEFAULT,
-    Setup,
-    define_host,
-    run_core,
-)
+from node.runtime.wasm.wasi_command_runner import EXIT_ABANDONED, EXIT_STOPPED, define_host, run_core
 from orca.clock_rng_ids import Clock
 from orca.errors import (
     InstanceNotFoundError,

@@ -4,7 +4,7 @@ import contextlib
 import errno
 import socket
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from ipaddress import ip_address
 from typing import Final, Protocol
@@ -37,6 +37,9 @@ class ConnectionLimitError(OSError):
 class ClusterAccess(Protocol):
     """The cluster as a replica on this node sees it."""
 
+    control_ports: set[int]
+    """The ports of this node's daemon, which no guest may reach."""
+
     def resolve(self, caller: AllocationId, name: str) -> list[str] | None:
         """Return the addresses of a name in the cluster, or None if the name is for the host's resolver."""
 
@@ -45,9 +48,6 @@ class ClusterAccess(Protocol):
 
     def connect(self, caller: AllocationId, address: Address, port: int) -> AbstractAsyncContextManager[Stream]:
         """Connect to a reachable address. Raises OSError."""
-
-    def control_ports(self) -> Collection[int]:
-        """Return the ports on which this node's daemon takes orders."""
 
 
 class GuestNetwork:
@@ -121,7 +121,7 @@ class GuestNetwork:
         """
         address = canonical_address(address)
         reason = self._allowed.objection(address, port, name)
-        if not reason and self._cluster is not None and port in self._cluster.control_ports() and _is_own(address):
+        if not reason and self._cluster is not None and port in self._cluster.control_ports and _is_own(address):
             reason = "it is a port of the node's daemon"
         if reason:
             host = f"{name} ({address})" if name and name != str(address) else address

@@ -7,12 +7,13 @@ from node.runtime.wasm.component_runner import run_component
 from node.runtime.wasm.engine import Program
 from node.runtime.wasm.guest_network import GuestNetwork
 from node.runtime.wasm.guest_output_channel import Sink
+from node.runtime.wasm.guest_setup import Setup
 from node.runtime.wasm.guest_threads import Call, Outcome
 from node.runtime.wasm.logs import AllocationLog
 from node.runtime.wasm.wagi import MalformedOutputError, Request, Response
 from node.runtime.wasm.wasi.host import Host
 from node.runtime.wasm.wasi.http_types import IncomingRequest, ResponseOutparam
-from node.runtime.wasm.wasi_command_runner import EXIT_TRAP, Setup
+from node.runtime.wasm.wasi_command_runner import EXIT_TRAP
 from orca.model.spec import WasmWorld
 
 

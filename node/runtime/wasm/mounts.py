@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from node.runtime.interface import Workload
-from node.runtime.wasm.wasi_command_runner import Mount
+from node.runtime.wasm.guest_setup import Mount
 from orca.errors import RuntimeFailedError
 from orca.model.ids import split_service_id
 from orca.model.spec import MountKind, MountSpec

@@ -5,10 +5,11 @@ import msgspec
 from node.runtime.interface import LogStream
 from node.runtime.wasm.engine import Program
 from node.runtime.wasm.guest_output_channel import Sink
+from node.runtime.wasm.guest_setup import Setup
 from node.runtime.wasm.guest_threads import Call, Outcome
 from node.runtime.wasm.logs import AllocationLog
 from node.runtime.wasm.wagi import Request, Response, make_environment, parse_response
-from node.runtime.wasm.wasi_command_runner import Setup, run_core
+from node.runtime.wasm.wasi_command_runner import run_core
 
 
 class WagiHandler:

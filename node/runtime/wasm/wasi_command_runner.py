@@ -9,20 +9,15 @@ import struct
 import sys
 import threading
 import time
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-import msgspec
-
 from node.runtime.wasm.engine import Program
+from node.runtime.wasm.guest_setup import Setup
 from node.runtime.wasm.guest_stdio_capture import WASI, Stdio, make_streams
 from node.runtime.wasm.guest_threads import Call, Outcome, Output, StopReason, current
 
 if TYPE_CHECKING:
     import wasmtime
-
-MEMORY_BYTES_DEFAULT: Final = 256 * 2**20
-"""The default memory limit; one is always needed, because guests share the node's process."""
 
 EXIT_TRAP: Final = 134
 EXIT_STOPPED: Final = 143
@@ -38,24 +33,6 @@ _SUBSCRIPTIONS_MAX: Final = 4096
 _CLOCK: Final = 0
 _CLOCK_REALTIME: Final = 0
 _ABSOLUTE: Final = 1
-
-
-class Mount(msgspec.Struct, frozen=True, kw_only=True):
-    """A host directory that the guest sees at `target`."""
-
-    source: str
-    target: str
-    is_read_only: bool = False
-
-
-class Setup(msgspec.Struct, frozen=True, kw_only=True):
-    """A guest's arguments, environment, input, mounts and memory limit."""
-
-    args: tuple[str, ...]
-    env: Mapping[str, str]
-    stdin: bytes = b""
-    mounts: tuple[Mount, ...] = ()
-    memory_bytes_max: int = MEMORY_BYTES_DEFAULT
 
 
 class _Native:

@@ -30,7 +30,7 @@ async def test_a_start_that_fails_is_tried_again_ever_more_slowly(autojump_clock
             if len(tries) < 3:
                 raise OSError("busy")
 
-        async def serve(self, listener):
+        async def serve(self, listener, _neighbours):
             serving.set()
 
     host = BusyHost()

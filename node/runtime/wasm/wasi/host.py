@@ -9,9 +9,9 @@ from typing import Final
 
 from node.runtime.wasm.byte_pipe import CAPACITY_BYTES, Pipe
 from node.runtime.wasm.guest_network import GuestNetwork
+from node.runtime.wasm.guest_setup import Setup
 from node.runtime.wasm.guest_threads import TICK_S, Call, Output
 from node.runtime.wasm.wasi.registry import Resource
-from node.runtime.wasm.wasi_command_runner import Setup
 
 _RESOURCES_MAX: Final = 16_384
 

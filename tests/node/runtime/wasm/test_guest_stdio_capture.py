@@ -6,8 +6,9 @@ import wasmtime
 
 from node.runtime.wasm import compiler, engine, guest_stdio_capture
 from node.runtime.wasm.engine import Program
+from node.runtime.wasm.guest_setup import Setup
 from node.runtime.wasm.guest_threads import Call, Outcome, StopReason
-from node.runtime.wasm.wasi_command_runner import Setup, define_host, run_core
+from node.runtime.wasm.wasi_command_runner import define_host, run_core
 
 pytestmark = pytest.mark.integration
 
