@@ -6,7 +6,6 @@ import json
 import os
 import socket
 import ssl
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 from types import SimpleNamespace
@@ -38,6 +37,7 @@ def upstreams(tmp_path_factory):
         "https": HttpServer(trusted),
         "untrusted": HttpServer(untrusted),
         "unlisted": HttpServer(),
+        "slow": HttpServer(),
         "udp": UdpServer(),
     }
     with contextlib.ExitStack() as stack:
@@ -58,7 +58,7 @@ def node(upstreams):
         node.file("shared/inside.txt", "inside")
         for name, target in (("up", "../outside.txt"), ("absolute", node.directory / "outside.txt"), ("loop", "loop")):
             (node.directory / "shared" / name).symlink_to(target)
-        ports = (upstreams.http.port, upstreams.https.port, upstreams.untrusted.port, upstreams.udp.port, node.api)
+        ports = (node.api, *(getattr(upstreams, name).port for name in ("http", "https", "untrusted", "slow", "udp")))
         allowed = f"{PATIENT}allowed_hosts = {json.dumps([f'127.0.0.1:{port}' for port in ports])}\n"
         storage = f"""
             env = {{ GREETING = "hi" }}
@@ -294,8 +294,7 @@ def test_guests_that_exhaust_memory_fail_alone(node):
 
 def test_services_that_wait_on_a_slow_upstream_stall_nobody_else(node, upstreams):
     """Five replicas with all 16 of their requests blocked."""
-    server, count = upstreams.http, 16 * len(SLOW)
-    server.paths.clear()
+    server, count = upstreams.slow, 16 * len(SLOW)
     with ThreadPoolExecutor(count) as pool:
         try:
             paths = [f"/{name}/fetch?url={local(server, '/hang')}" for name in SLOW * 16]
@@ -306,6 +305,5 @@ def test_services_that_wait_on_a_slow_upstream_stall_nobody_else(node, upstreams
             assert node.answers()
             assert not [one for one in blocked if one.done()]
         finally:
-            released, server.release = server.release, threading.Event()
-            released.set()
+            server.release.set()
     assert {one.result().json()["error"] for one in blocked} == {"HttpResponseIncomplete"}

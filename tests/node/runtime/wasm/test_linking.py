@@ -77,3 +77,10 @@ def test_every_stable_function_of_the_standard_wit_is_implemented():
     elsewhere = {*ENGINE_INTERFACES, "wasi:cli/run", "wasi:http/incoming-handler"}
     ours = {(name, function) for name, one in INTERFACES.items() for function in one.functions if "config" not in name}
     assert ours == {one for one in wanted if one[0] not in elsewhere}
+
+
+async def test_the_engine_provides_the_function_that_0_2_12_made_stable(tmp_path):
+    text = '(import "wasi:cli/exit@0.2.12" (instance (export "exit-with-code" (func (param "status-code" u8)))))'
+    subject = WasmSubject(tmp_path)
+    async with serving(subject, subject.workload(importing(text), ports=PORTS)) as (_, client):
+        assert (await client.get("/path")).status == 200
