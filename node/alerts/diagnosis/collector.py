@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 import trio
 
-from node.alerts.diagnosis.dependencies import dependencies_of
+from node.alerts.diagnosis.dependencies import dependencies_of, hosts_in
 from node.alerts.diagnosis.log_analysis import LINES_MAX, SUSPECT_WEIGHT, Line, informative_lines
 from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation, failing_revision, open_failures
 from node.alerts.service_interfaces import ServiceReads
@@ -45,7 +45,7 @@ class _Remote(msgspec.Struct, frozen=True, kw_only=True):
     at: float
     lines: tuple[Line, ...] = ()
     stats: tuple[StatsView, ...] = ()
-    files: tuple[str, ...] = ()
+    file_hosts: tuple[str, ...] = ()
 
 
 @dataclass
@@ -106,7 +106,7 @@ class Collector:
             remote = self._cache[service] = await self._read(seen, key, remote, round_)
         remote = remote or _Remote(key=key, at=0.0)
         errors = [one.text for one in remote.lines[:2] if one.weight >= SUSPECT_WEIGHT]
-        used = dependencies_of(seen.spec, self._services.project_specs(seen.view.project), remote.files, errors)
+        used = dependencies_of(seen.spec, self._services.project_specs(seen.view.project), remote.file_hosts, errors)
         job = seen.view.rollout.waits_for
         round_.observed[service] = msgspec.structs.replace(
             seen, lines=remote.lines, stats=remote.stats, dependencies=used if job in {None, *used} else (job, *used)
@@ -165,7 +165,7 @@ class Collector:
             at=trio.current_time(),
             lines=before.lines if seen.rule is not None and _adds_nothing(lines, before.lines) else lines,
             stats=tuple(stats) or before.stats,
-            files=tuple(files) or before.files,
+            file_hosts=await trio.to_thread.run_sync(hosts_in, files) if files else before.file_hosts,
         )
 
     async def _read_log(self, seen: Observation, replica: AllocationId, until_ms: int, texts: list[str]) -> None:

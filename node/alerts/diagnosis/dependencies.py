@@ -10,6 +10,7 @@ from orca.model.ids import ServiceId
 from orca.model.spec import ContainerImage, ServiceSpec
 
 DEPENDENCIES_MAX: Final = 6
+FILE_HOSTS_MAX: Final = 100
 _HOST: Final = r"(?P<host>[a-z0-9](?:[\w.-]{0,100}\w)?)"
 _PORT: Final = r"(?P<port>\d{2,5})(?![\w:.]\w)"
 _CREDENTIALS: Final = re.compile(r"://[^/\s@]{1,200}@")
@@ -65,6 +66,11 @@ def addresses_in(text: str) -> list[Address]:
     return found
 
 
+def hosts_in(files: Iterable[str]) -> tuple[str, ...]:
+    """Return the hosts that configuration files name."""
+    return tuple(dict.fromkeys(one.host for text in files for one in addresses_in(text)))[:FILE_HOSTS_MAX]
+
+
 def service_named(host: str, specs: Iterable[ServiceSpec]) -> ServiceSpec | None:
     """Return the service that `host` resolves to."""
     name = host.partition(".")[0] if host.endswith(".orca.internal") else host
@@ -87,7 +93,7 @@ def is_server_of(line: str, spec: ServiceSpec) -> bool:
 
 
 def dependencies_of(
-    spec: ServiceSpec, siblings: Sequence[ServiceSpec], files: Sequence[str], errors: Sequence[str]
+    spec: ServiceSpec, siblings: Sequence[ServiceSpec], file_hosts: Sequence[str], errors: Sequence[str]
 ) -> tuple[ServiceId, ...]:
     """Return the `siblings` that the service's error lines, `depends_on`, environment, command or files name."""
     source = spec.source
@@ -99,7 +105,8 @@ def dependencies_of(
         *(one.host for one in logged),
         *(one.service for one in spec.depends_on),
         *(value for key, value in spec.env.items() if _HOST_VARIABLE.search(key)),
-        *(one.host for text in (*spec.env.values(), command, *files) for one in addresses_in(text)),
+        *(one.host for text in (*spec.env.values(), command) for one in addresses_in(text)),
+        *file_hosts,
     ]
     others = [one for one in siblings if one.id != spec.id]
     found = [named.id for host in dict.fromkeys(hosts) if (named := service_named(host, others)) is not None]

@@ -65,6 +65,12 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.view.replicas) and not (self.view.ready or self.view.sleeps or self.spec.may_complete)
 
     @property
+    def is_shielded(self) -> bool:
+        """Whether an earlier revision still serves all its clients, so that they do not notice the failure."""
+        serving = sum(one.is_ready and one.revision != self.revision for one in self.view.allocations)
+        return bool(self.failures) and serving >= self.view.replicas > 0
+
+    @property
     def listeners(self) -> tuple[Listener, ...]:
         """The addresses on which its container listens, or listened when its health check last failed."""
         noted = noted_listeners(self.failures[-1].message) if self.failures else ()

@@ -22,6 +22,7 @@ from node.alerts.diagnosis.replica_causes import (
 from orca.model.alert import CauseKind, Evidence, PossibleCause, RankedBy
 from orca.model.ids import ServiceId, ServiceName, display_name, service_id
 
+CHAIN_MAX: Final = 6
 _K = CauseKind
 _CONNECTION: Final = frozenset({_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.TIMEOUT})
 _OF_SERVER: Final = frozenset({_K.DISK_FULL, _K.OUT_OF_MEMORY, _K.CORRUPT_DATA})
@@ -64,8 +65,15 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
         return not self.is_clear and bool(self.line) and not is_exception(self.line)
 
 
-def diagnose(service: ServiceId, project: Project, path: tuple[ServiceId, ...] = ()) -> Diagnosis:
-    """Diagnose an observed service. `path` holds the services that led to it, which cannot be blamed in turn."""
+def diagnose(service: ServiceId, project: Project) -> Diagnosis:
+    """Diagnose an observed service."""
+    return _diagnose(service, project, (), {})
+
+
+def _diagnose(
+    service: ServiceId, project: Project, path: tuple[ServiceId, ...], done: dict[ServiceId, Diagnosis]
+) -> Diagnosis:
+    """`path` led to `service` and cannot be blamed in turn. `done` ensures that each service is examined once."""
     seen = project.observed[service]
     if certain := start_causes(seen):
         return msgspec.structs.replace(_own(seen, certain), start_error=start_error(seen))
@@ -75,7 +83,7 @@ def diagnose(service: ServiceId, project: Project, path: tuple[ServiceId, ...] =
         return _own(seen, [*unreachable, *logs.causes[: logs.is_clear]])
     if logs.kind in {None, _K.APPLICATION_ERROR, _K.INVALID_CONFIG} and (setting := setting_causes(seen, logs.line)):
         return _own(seen, setting, logs)
-    blamed = _DependencyCheck(seen, logs, project, (*path, service)).blame()
+    blamed = _DependencyCheck(seen, logs, project, (*path, service), done).blame()
     if blamed is not None:
         return blamed
     limits, exits = limit_causes(seen), exit_causes(seen)
@@ -107,9 +115,22 @@ def _own(seen: Observation, causes: Sequence[PossibleCause], logs: LogCauses | N
 class _DependencyCheck:
     """Decides whether another service explains the failure of one."""
 
-    def __init__(self, seen: Observation, logs: LogCauses, project: Project, path: tuple[ServiceId, ...]) -> None:
-        self._seen, self._logs, self._project, self._path = seen, logs, project, path
-        self._used = [project.observed[one] for one in seen.dependencies if one in project.observed and one not in path]
+    def __init__(
+        self,
+        seen: Observation,
+        logs: LogCauses,
+        project: Project,
+        path: tuple[ServiceId, ...],
+        done: dict[ServiceId, Diagnosis],
+    ) -> None:
+        self._seen, self._logs, self._project, self._path, self._done = seen, logs, project, path, done
+        dependencies = seen.dependencies if len(path) < CHAIN_MAX else ()
+        self._used = [project.observed[one] for one in dependencies if one in project.observed and one not in path]
+
+    def _diagnosis_of(self, used: Observation) -> Diagnosis:
+        if used.view.id not in self._done:
+            self._done[used.view.id] = _diagnose(used.view.id, self._project, self._path, self._done)
+        return self._done[used.view.id]
 
     def blame(self) -> Diagnosis | None:
         """Return the diagnosis if the failure concerns a dependency."""
@@ -142,25 +163,26 @@ class _DependencyCheck:
         return self._first_failing([used]) or self._wrong_port(used, address.port) or self._with_state_of(used)
 
     def _first_failing(self, candidates: Sequence[Observation], *, reads_logs: bool = True) -> Diagnosis | None:
+        candidates = [one for one in candidates if not one.is_shielded]
         for used in candidates:
             if used.is_stopped:
                 command = f"orca start {used.name}" if used.view.is_stopped else f"orca scale {used.name}=1"
                 return self._down(used, "is stopped", command)
             if used.is_down or (used.rule is not None and (self._logs.is_clear or not self._logs.is_error)):
-                found = diagnose(used.view.id, self._project, self._path)
+                found = self._diagnosis_of(used)
                 if found.causes:
                     return self._caused_by(used, found)
                 if used.is_down:
                     return self._down(used, "has no ready replica", f"orca why {used.name}")
         for used in candidates if reads_logs else ():
-            found = diagnose(used.view.id, self._project, self._path)
+            found = self._diagnosis_of(used)
             if found.causes and found.is_clear:
                 is_own = (
                     found.root == used.view.id and found.causes[0].kind in _OF_CLIENT and not is_exception(found.line)
                 )
                 if not is_own:
                     return self._caused_by(used, found)
-                if not self._logs.is_clear:
+                if found.line and not self._logs.is_clear:
                     return self._client_error(used)
         return None
 

@@ -3,13 +3,14 @@
 import msgspec
 import pytest
 
-from node.alerts.diagnosis.dependencies import dependencies_of
+from node.alerts.diagnosis import root_cause
+from node.alerts.diagnosis.dependencies import dependencies_of, hosts_in
 from node.alerts.diagnosis.incident_grouping import merge_by_root, merge_by_service
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.diagnosis.root_cause import Project, diagnose
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, RankedBy
-from orca.model.core_api_view import FieldChange, RevisionView, StatsView
+from orca.model.core_api_view import AllocationView, FieldChange, RevisionView, StatsView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.listener import Listener
 from orca.model.spec import ContainerImage, PortSpec, RouteSpec, ServiceSpec
@@ -87,6 +88,35 @@ def test_the_chain_is_followed_through_a_proxy_that_logs_only_an_address():
     found = diagnose(front.spec.id, project)
     assert (found.root, found.affected) == ("default/db", ("default/front", "default/api"))
     assert (found.causes[0].kind, found.line) == (CauseKind.INVALID_CONFIG, BAD_CONFIG)
+
+
+def test_a_dense_graph_of_failing_services_is_examined_in_linear_time(monkeypatch):
+    examined = []
+    monkeypatch.setattr(root_cause, "start_causes", lambda seen: examined.append(seen.name) or [])
+    urls = [{f"URL{step}": f"http://s{(number + step) % 40}" for step in range(1, 7)} for number in range(40)]
+    services = [service(f"s{number}", 80, rule=SURGE, env=env) for number, env in enumerate(urls)]
+    assert diagnose("default/s0", project_of(*services)).root == "default/s0"
+    assert 6 < len(examined) == len(set(examined))
+
+
+def test_a_failed_rollout_is_not_blamed_while_the_earlier_revision_serves():
+    db = service("db", 5432, BAD_CONFIG, rule=LOOP)
+    old = AllocationView(
+        id="a",
+        service=db.spec.id,
+        slot=0,
+        revision=0,
+        node="n",
+        runtime=db.spec.runtime,
+        desired=None,
+        phase=None,
+        is_ready=True,
+    )
+    shielded = replace(db, view=replace(db.view, ready=1, allocations=(old,)))
+    assert [diagnose("default/api", project_of(api(), one)).root for one in (db, shielded)] == [
+        "default/db",
+        "default/api",
+    ]
 
 
 def test_services_that_blame_each_other_get_a_diagnosis():
@@ -185,7 +215,9 @@ def test_the_model_is_consulted_only_for_an_unknown_message_and_marked_as_a_gues
 def test_a_user_name_that_equals_a_service_name_is_no_dependency():
     db = service("db", 5432, env={"POSTGRES_USER": "api", "URL": "postgres://api:pw@localhost/api"})
     assert dependencies_of(db.spec, [api().spec], (), ()) == ()
-    assert dependencies_of(db.spec, [api().spec], ["upstream app { server api:8000; }"], ()) == ("default/api",)
+    assert dependencies_of(db.spec, [api().spec], hosts_in(["upstream app { server api:8000; }"]), ()) == (
+        "default/api",
+    )
 
 
 def alert(rule, name, at_ms=0, severity=Severity.ERROR):
