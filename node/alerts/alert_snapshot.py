@@ -12,8 +12,8 @@ from orca.errors import OrcaError
 from orca.model.alert import AlertState, AlertView
 
 FRESH_S: Final = 0.5
-PAUSE_TIMES: Final = 3
-"""Polling clients keep the evaluation busy for at most a quarter of the time."""
+PAUSE_TIMES: Final = 9
+"""Polling clients keep the evaluation busy for at most a tenth of the time, unless it takes over a second."""
 PAUSE_S_MAX: Final = 10.0
 STALE_S: Final = 30.0
 POLLING_S: Final = 2.0
