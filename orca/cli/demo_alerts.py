@@ -1,7 +1,7 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
-With Docker, a container exceeds its memory limit. Then a Wasm module exits with an error message that no rule matches,
-so the node's language model chooses the cause. The alerts are the real output of `orca alerts show`.
+With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. The node's
+language model, if it has one, writes the summaries. The alerts are the real output of `orca alerts show`.
 """
 
 import platform
@@ -41,7 +41,7 @@ name = "crash"
 runtime = "wasm"
 module = "./crash.wat"
 """
-_LAST_WORDS: Final = "somebody else is listening on 8080 already, exiting\\n"
+_LAST_WORDS: Final = "error: environment variable DATABASE_URL is not set\\n"
 _CRASH_WAT: Final = f"""\
 (module
   (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
@@ -73,7 +73,7 @@ class AlertsDemo(Demo):
                 what = "a container that exceeds its memory limit"
                 alerts.append(await self._break(client, what, "hog", await self._write_hog()))
             crash = await self._write("crash", {"service.toml": _CRASH_TOML, "crash.wat": _CRASH_WAT})
-            what = "a WebAssembly module that exits with an unusual error message"
+            what = "a WebAssembly module that lacks a required setting"
             alerts.append(await self._break(client, what, "crash", crash))
         if self.console.as_json:
             self.console.data({"alerts": alerts})

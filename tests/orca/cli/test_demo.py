@@ -160,7 +160,7 @@ def test_what_crashes_without_docker_is_told_with_its_evidence() -> None:
         assert done.returncode == 0, done.stdout + done.stderr
         assert "crash-loop:default/crash: firing" in done.stdout
         assert "> crash.1: " in done.stdout
-        assert "> somebody else is listening on 8080 already, exiting" in done.stdout
+        assert "> error: environment variable DATABASE_URL is not set" in done.stdout
         assert "summary (template; " in done.stdout
         assert list(Path(home).iterdir()) == []
     finally:
@@ -175,7 +175,7 @@ def test_a_container_that_takes_too_much_memory_is_told_with_its_evidence() -> N
     done = run_demo("--break", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
     alert, spoken = json.loads(done.stdout)["alerts"]
-    assert spoken["output"] == ["somebody else is listening on 8080 already, exiting"]
+    assert spoken["output"] == ["error: environment variable DATABASE_URL is not set"]
     assert alert["id"] == "out-of-memory:default/hog"
     assert "out of memory (exit code 137)" in alert["quotes"][0]
     assert alert["causes"][0]["command"] == "orca stats hog --since 1h"
@@ -188,7 +188,7 @@ def test_a_container_that_takes_too_much_memory_is_told_with_its_evidence() -> N
 @pytest.mark.slow
 @pytest.mark.alone
 @pytest.mark.model
-def test_without_a_network_the_model_finds_the_cause_and_writes_the_summary(tmp_path):
+def test_without_a_network_the_model_writes_a_correct_summary(tmp_path):
     installed = os.environ[INSTALLED_MODEL]
     if not installed:
         pytest.skip("no language model is installed (orca model get)")
@@ -204,8 +204,8 @@ def test_without_a_network_the_model_finds_the_cause_and_writes_the_summary(tmp_
     )
     assert done.returncode == 0, done.stdout + done.stderr
     summary = " ".join(done.stdout.partition("summary (model-written by SmolLM2-")[2].split())
-    assert re.search(r"crash keeps restarting, possibly because [^.]*port[^.]* in use.*`orca ps`", summary), done.stdout
-    assert set(re.findall(r"\d+", summary.partition(":")[2].partition("`")[0])) == {"8080"}
+    expected = r"crash keeps restarting, probably because [^.(]*DATABASE_URL is missing\. Add .*`orca export crash`"
+    assert re.search(expected, summary), done.stdout
 
 
 @pytest.mark.integration
