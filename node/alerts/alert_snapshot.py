@@ -37,7 +37,7 @@ class AlertSnapshot:
         self._wanted, self._updated = Wakeup(), Wakeup()
 
     def update(self, alerts: tuple[AlertView, ...]) -> None:
-        """Store the result of an evaluation of all projects, whoever asked for it."""
+        """Store the result of an evaluation of all projects, including one for another request."""
         before = self.latest()
         self._alerts = tuple(one for one in alerts if one.state is AlertState.FIRING)
         self._taken_at = trio.current_time()

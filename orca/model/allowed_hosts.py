@@ -1,6 +1,6 @@
 """`allowed_hosts`: the destinations outside the cluster that a Wasm service may connect to. No I/O.
 
-A name, `*.DOMAIN` or `*` allows only public addresses, because whoever controls a name chooses what it resolves to.
+A name, `*.DOMAIN` or `*` allows only public addresses, because the owner of a name chooses what it resolves to.
 Any other address must be listed itself, and one on loopback together with its port.
 """
 

@@ -33,7 +33,7 @@ _TIMES: Final = 3
 
 
 class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One incident. `cause` is a `CauseKind` or the text of a rule's cause; `telling` is the decisive line.
+    """One incident. `cause` is a `CauseKind` or the text of a rule's cause.
 
     A node incident has its recorded `events` and the names of its `nodes`.
     """
@@ -43,7 +43,6 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     cause: str
     exit_code: int | None = None
     message: str = ""
-    telling: str = ""
     output: tuple[str, ...] = ()
     events: tuple[NodeEvent, ...] = ()
     nodes: dict[NodeId, str] = {}
