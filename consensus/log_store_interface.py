@@ -139,7 +139,7 @@ class LogWrite(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LogStore(Protocol):
-    """A durable Raft log. `tests/contracts/log_store.py` tests this contract."""
+    """A durable Raft log. `tests/support/contracts/log_store.py` tests this contract."""
 
     def load(self) -> LoadedLog:
         """Return the stored contents; raise `StoreCorruptError` rather than guess."""

@@ -1,8 +1,9 @@
 """The membership interface that the node uses, independent of the backend.
 
 It has two implementations: embedded gossip, and an external Serf agent (`gossip.rpc.external_agent`). One contract
-suite (`tests/contracts/membership.py`) tests both. Reads return the current view from memory. Events go to synchronous
-callbacks, which must not block or raise. Async calls have their own deadlines and raise these from `orca.errors`:
+suite (`tests/support/contracts/membership.py`) tests both. Reads return the current view from memory. Events go to
+synchronous callbacks, which must not block or raise. Async calls have their own deadlines and raise these from
+`orca.errors`:
 
 - `InvalidRequestError`: the request is invalid (a name, size or key);
 - `NotFoundError`: no such member or query;

@@ -21,14 +21,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from tests import constraints
+from tests.support import constraints
 
 ROOT = Path(__file__).resolve().parent.parent
 FAST = "not nightly and not integration and not docker and not slow"
 SHARED_OUT = ("-n", "3", "--dist", "loadfile", "--no-loadscope-reorder")
 """Three processes, each with whole files, in their order: those that mostly wait for real time come first."""
 NOTHING_RAN: Final = "no test ran, which is no success"
-ALONE_FILES: Final = ("tests/orca/cli/test_demo.py", "tests/dashboard")
+ALONE_FILES: Final = ("tests/process/orca/cli/test_demo.py", "tests/dashboard")
 NIGHTLY: Final[Mapping[str, str]] = {
     "ORCA_SIM_SEEDS": "1000",
     "ORCA_POWER_CUTS": "200",

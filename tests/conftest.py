@@ -1,9 +1,7 @@
-"""What every test gets: the rules of what it may need, and the marker of the integration tests.
+"""Hooks for all tiers: prerequisites, opt-in tests, and the order in which workers get their files.
 
-A test marked `docker` is skipped where no engine answers, one marked `serf`, `pebble`, `model`, `compose` or
-`browser` where that is not installed, and the end of the run names it. With `CI=true` it may not be skipped, nor may
-anything below `tests/integration`: there, a skip is a failure, because a machine that lost its engine would
-otherwise look green.
+A test whose marker names a missing prerequisite is skipped, and the end of the run lists it. With `CI=true` every skip
+is a failure, because a machine that has lost its Docker engine would otherwise look green. No test is retried.
 """
 
 import contextlib
@@ -11,36 +9,26 @@ import functools
 import os
 import signal
 import subprocess
-from collections.abc import Generator
 from pathlib import Path
 
 import pytest
 
 from orca.weights.model_paths import find_model
 from simulations.bench.browser import why_no_browser
-from tests.docker_compose import why_no_compose
-from tests.images import engine_answers, ensure_image, why_no_docker
-from tests.integration.node import WaitTimeoutError
-from tests.llama_model import INSTALLED_MODEL, why_no_model
-from tests.pebble import why_no_pebble
-from tests.serf_agent import why_no_serf
-from tests.wasm_apps.build import javascript_app, missing_toolchain, python_app
+from tests.support.docker_compose import why_no_compose
+from tests.support.images import engine_answers, ensure_image, why_no_docker
+from tests.support.llama_model import INSTALLED_MODEL, why_no_model
+from tests.support.pebble import why_no_pebble
+from tests.support.schedule import rank, work_unit
+from tests.support.serf_agent import why_no_serf
+from tests.support.wasm_apps.build import javascript_app, missing_toolchain, python_app
 
-HERE = Path(__file__).parent
-INTEGRATION = HERE / "integration"
 NO_ENGINE = "no Docker engine answers"
-NEEDS = ("docker", "serf", "pebble", "model", "compose", "browser", "wasm_apps")
-ENGINE_BEDS = ("tests/acceptance/", "tests/cluster/test_bed", "tests/cluster/test_singleton.py")
-"""Each runs three Docker engines under load. Two at once starve the daemons on two cores until they miss heartbeats."""
-
-
-class SetupTimeoutError(Exception):
-    """A fixture timed out before the test began. No other failure is retried."""
 
 
 @functools.cache
-def docker_refusal() -> str:
-    """Why Docker cannot be used here, empty when it can; asked once."""
+def missing_docker():
+    """Return why Docker cannot be used, or an empty string."""
     named = os.environ.get("DOCKER_HOST", "")
     if named and not engine_answers(Path(named.removeprefix("unix://"))):
         return f"{NO_ENGINE} at {named}"
@@ -48,10 +36,22 @@ def docker_refusal() -> str:
     return reason if not reason or reason.startswith(NO_ENGINE) else f"{NO_ENGINE}: {reason}"
 
 
-def pytest_configure() -> None:
-    """Undo what a script does to a job in its background: what the tests start must hear Ctrl-C.
+PREREQUISITES = {
+    "docker": missing_docker,
+    "serf": why_no_serf,
+    "pebble": why_no_pebble,
+    "model": why_no_model,
+    "compose": why_no_compose,
+    "browser": why_no_browser,
+    "wasm_apps": missing_toolchain,
+}
+"""By marker, a function that returns why its tests cannot run."""
 
-    Also hide the installed language model, or every node with an alert would load it.
+
+def pytest_configure():
+    """Hide the installed language model, or every node with an alert would load it.
+
+    Also restore SIGINT, which a script ignores in its background jobs: the programs that tests start must receive it.
     """
     os.environ.setdefault(INSTALLED_MODEL, str(find_model(os.environ) or ""))
     os.environ["ORCA_MODELS_DIR"] = os.devnull
@@ -60,103 +60,73 @@ def pytest_configure() -> None:
 
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_setupnodes() -> None:
+def pytest_xdist_setupnodes():
     """Create the shared image before the workers start: a second import would move its tag under a running test."""
-    if not docker_refusal():
+    if not missing_docker():
         ensure_image()
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
-    """Give all of `ENGINE_BEDS` to one worker, and share out the other tests by file."""
     from xdist.scheduler import LoadFileScheduling
 
     class Scheduling(LoadFileScheduling):
         def _split_scope(self, nodeid):
-            return "engine beds" if nodeid.startswith(ENGINE_BEDS) else super()._split_scope(nodeid)
+            return work_unit(nodeid)
 
     return Scheduling(config, log) if config.getvalue("dist") == "loadfile" else None
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Everything below `tests/integration`, and everything with Docker or Serf, is an integration test.
-
-    One whose set-up times out gets a second try, which the summary reports with the first failure.
-    """
-    may_rerun = config.pluginmanager.hasplugin("rerunfailures")
-    for item in items:
-        if INTEGRATION in item.path.parents or any(map(item.get_closest_marker, NEEDS)):
-            item.add_marker(pytest.mark.integration)
-        if may_rerun and item.get_closest_marker("integration"):
-            item.add_marker(pytest.mark.flaky(reruns=1, only_rerun=[SetupTimeoutError]))
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items):
+    items.sort(key=lambda item: rank(item.nodeid))
 
 
-@pytest.hookimpl(wrapper=True, specname="pytest_runtest_setup")
-def pytest_flag_setup_timeout() -> Generator[None, None, None]:
-    """Distinguish a timeout in a fixture from one in the test."""
-    try:
-        return (yield)
-    except WaitTimeoutError as error:
-        raise SetupTimeoutError(str(error)) from error
-
-
-@pytest.hookimpl(tryfirst=True, optionalhook=True)
-def pytest_handlecrashitem() -> bool:
-    """Keep pytest-rerunfailures from retrying a test that hung or crashed its xdist worker."""
-    return True
-
-
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Build the Wasm apps before the test's time limit starts. If that fails, the test tries again and reports it."""
-    if item.get_closest_marker("wasm_apps") and not missing_toolchain():
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session):
+    """Build the Wasm apps before any worker starts a test. If that fails, the tests try again and report it."""
+    is_needed = any(item.get_closest_marker("wasm_apps") for item in session.items)
+    if is_needed and not session.config.option.collectonly and not missing_toolchain():
         with contextlib.suppress(AssertionError, OSError, subprocess.SubprocessError):
             python_app()
             javascript_app()
-    return (yield)
 
 
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Skip a test where that is missing which it is marked with."""
-    if item.get_closest_marker("docker") and (refusal := docker_refusal()):
-        pytest.skip(refusal)
-    if item.get_closest_marker("serf") and (refusal := why_no_serf()):
-        pytest.skip(refusal)
-    if item.get_closest_marker("pebble") and (refusal := why_no_pebble()):
-        pytest.skip(refusal)
-    if item.get_closest_marker("model") and (refusal := why_no_model()):
-        pytest.skip(refusal)
-    if item.get_closest_marker("compose") and (refusal := why_no_compose()):
-        pytest.skip(refusal)
-    if item.get_closest_marker("browser") and (refusal := why_no_browser()):
-        pytest.skip(refusal)
-    if item.get_closest_marker("wasm_apps") and (refusal := missing_toolchain()):
-        pytest.skip(refusal)
+def pytest_runtest_setup(item):
+    for marker, why_missing in PREREQUISITES.items():
+        if item.get_closest_marker(marker) and (reason := why_missing()):
+            pytest.skip(reason)
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """In CI, turn a skip for want of an engine or a network into a failure."""
-    report = yield
-    is_owed = any(map(item.get_closest_marker, NEEDS)) or INTEGRATION in item.path.parents
-    if report.skipped and is_owed and os.environ.get("CI") == "true" and not hasattr(report, "wasxfail"):
-        reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
+def _skip_reason(report):
+    return (report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)).removeprefix(
+        "Skipped: "
+    )
+
+
+def _fail_skip_in_ci(report):
+    if report.skipped and os.environ.get("CI") == "true":
+        report.longrepr = f"{report.nodeid} was skipped, and with CI=true it has to run ({_skip_reason(report)})"
         report.outcome = "failed"
-        report.longrepr = f"{item.nodeid} was skipped, and with CI=true it has to run ({reason})"
     return report
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Name the tests that did not run, and why; and those that needed a second try, with what failed in the first."""
-    by_reason: dict[str, list[str]] = {}
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    return _fail_skip_in_ci((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return _fail_skip_in_ci((yield))
+
+
+def pytest_terminal_summary(terminalreporter):
+    """List the skipped tests by reason."""
+    by_reason = {}
     for report in terminalreporter.stats.get("skipped", []):
-        reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
-        by_reason.setdefault(reason.removeprefix("Skipped: "), []).append(report.nodeid)
+        by_reason.setdefault(_skip_reason(report), []).append(report.nodeid)
     for reason, names in by_reason.items():
         terminalreporter.write_line(f"{len(names)} skipped, {reason}:")
         for name in names:
             terminalreporter.write_line(f"  {name}")
-    again = terminalreporter.stats.get("rerun", [])
-    for report in again:
-        terminalreporter.section(f"first try of {report.nodeid}", sep="-")
-        terminalreporter.write_line(report.longreprtext)

@@ -1,4 +1,4 @@
-"""The runtime interface, which all drivers implement and one contract suite tests (`tests/contracts`).
+"""The runtime interface, which all drivers implement and one contract suite tests (`tests/support/contracts`).
 
 The reconciler makes the decisions; a runtime executes them and reports the actual state, never the requested one. Calls
 identify an allocation, not a container. Any call may be cancelled, and the next `list_instances` reports the state that

@@ -57,7 +57,7 @@ BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
 }
 
 IN_CHECKOUT: Final = ("network", "smuggling", "swarm", "volumes")
-"""Programs in `tests/bench/`, which is not packaged. Each prints its own table."""
+"""Programs in `system/`, which needs the test hosts and is not packaged. Each prints its own table."""
 PARTS: Final = {"join"}
 """Benchmarks that run as part of another one, but can also run alone."""
 
@@ -89,10 +89,10 @@ def main() -> int:
 
 def _run_in_checkout(name: str, arguments: list[str]) -> bool:
     root = Path(__file__).parents[2]
-    if not (root / "tests" / "bench").is_dir():
+    if not (root / "simulations" / "bench" / "system").is_dir():
         print_progress(f"cannot run {name}: it needs the test harness; run it from a clone of the repository")
         return False
-    return subprocess.call([sys.executable, "-m", f"tests.bench.{name}", *arguments], cwd=root) == 0
+    return subprocess.call([sys.executable, "-m", f"simulations.bench.system.{name}", *arguments], cwd=root) == 0
 
 
 if __name__ == "__main__":

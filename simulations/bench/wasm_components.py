@@ -123,7 +123,7 @@ def measure() -> list[Measurement]:
     if not ((ROOT / "tests" / "wasm_apps").is_dir() and shutil.which("npm") and shutil.which("hey")):
         print_progress("skipping real components, which need a checkout, npm and hey")
         return []
-    command = [sys.executable, "-m", "tests.wasm_apps.build"]
+    command = [sys.executable, "-m", "tests.support.wasm_apps.build"]
     apps = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
     lines: list[Measurement] = []
     with tempfile.TemporaryDirectory() as directory, running_node(Path(directory), "--no-docker") as node:

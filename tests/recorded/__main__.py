@@ -77,12 +77,12 @@ from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 from orca.version import VERSION
-from tests.consensus.intent import Cluster, make_spec
-from tests.node.cluster.pki.cluster import Member, order
-from tests.node.mesh.session.pair import End as Side
-from tests.node.mesh.session.pair import Pair
-from tests.orca.commands.views import copy, service
 from tests.recorded.pieces import PEERS, READERS, Piece, load, meaning, save
+from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.node.cluster.pki.cluster import Member, order
+from tests.support.orca.commands.views import copy, service
+from tests.unit.node.mesh.session.pair import End as Side
+from tests.unit.node.mesh.session.pair import Pair
 
 NODE, OTHER = NodeId("n-1"), NodeId("n-2")
 AT = WallMs(1_700_000_000_000)

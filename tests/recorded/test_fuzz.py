@@ -14,10 +14,10 @@ import pytest
 from consensus.state.snapshot import decode_snapshot
 from gossip.facts.frames import FrameError
 from orca.errors import UNREADABLE, OrcaError
-from tests.consensus.state.test_snapshot import framed
-from tests.gossip.fuzz import GROWN_BYTES_MAX, damaged, resident_bytes
 from tests.recorded.pieces import PEERS, READERS, load
-from tests.replicated import unpacked
+from tests.support.gossip.fuzz import GROWN_BYTES_MAX, damaged, resident_bytes
+from tests.support.replicated import unpacked
+from tests.unit.consensus.state.test_snapshot import framed
 
 CASES: Final = int(os.environ.get("ORCA_FUZZ_CASES", "3000"))
 BARE: Final = {"node_fact", "status_fact", *(kind for kind in READERS if kind.endswith("Reply"))}

@@ -13,7 +13,7 @@ import pytest
 
 from node.api.openapi import make_document
 from orca import compat
-from tests.node.api.endpoints import ROUTES
+from tests.support.node.api.endpoints import ROUTES
 
 HERE = Path(__file__).parent
 API = json.loads((HERE / "api" / "0.1.0.json").read_text())

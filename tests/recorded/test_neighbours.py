@@ -29,10 +29,10 @@ from orca.model.join_token import parse_join_token
 from orca.model.node import NodeAddresses
 from orca.model.units import Instant, WallMs
 from orca.version import VERSION
-from tests.node.cluster.pki.cluster import Member, SetClock
-from tests.node.mesh.session.pair import End as Side
-from tests.node.mesh.session.pair import Pair
 from tests.recorded.pieces import PEERS, READERS, Piece, load, meaning
+from tests.support.node.cluster.pki.cluster import Member, SetClock
+from tests.unit.node.mesh.session.pair import End as Side
+from tests.unit.node.mesh.session.pair import Pair
 
 RELEASES = {path.stem: load(path) for path in sorted(PEERS.glob("*.json"))}
 

@@ -9,7 +9,8 @@ import shutil
 import sys
 from pathlib import Path
 
-from tests.integration.node import running_node, until
+from tests.support.daemon import running_node
+from tests.support.waiting import until
 
 PATTERN = "tests/*/testsuite/wasm32-wasip1/*.wasm"
 DEPLOY_S = 900

@@ -1,0 +1,11 @@
+"""Benchmark of alert diagnosis: `python -m simulations.bench.system.incidents`. It needs root, Docker and `docker-registry`.
+
+Each incident deploys a working project on a real node, breaks it, waits for an alert and scores the public API's
+output against a label. The incidents and their labels are model-labelled: a language model wrote them and compared
+each label with the recorded logs.
+
+The `development` set is for tuning. The `held_out` set has its own applications and measures how well the diagnosis
+generalizes, so do not read it or tune on it.
+
+The root service is the one that an operator has to change or start to end the incident.
+"""

@@ -1,0 +1,34 @@
+"""The node that a benchmark runs on, and the command-line options that configure it."""
+
+import contextlib
+import json
+import signal
+from pathlib import Path
+
+from simulations.bench.system.incidents.definition import SETS
+from tests.support.daemon import running_node
+from tests.support.images import docker
+
+
+def add_shared_options(parser):
+    parser.add_argument("--set", choices=SETS, default="development")
+    parser.add_argument("--model", type=Path, help="GGUF file of the on-node model (default: no model)")
+    parser.add_argument(
+        "--ai", action="append", default=[], metavar="KEY=VALUE", help="another line for the node's [ai] table"
+    )
+
+
+@contextlib.contextmanager
+def bench_node(options, *up_options):
+    """Run a node. Its containers, networks, volumes and image tags are removed afterwards, also on SIGTERM."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    model = f"model = {json.dumps(str(options.model.resolve(strict=True)))}" if options.model else "enabled = false"
+    cluster = ""
+    try:
+        with running_node(*up_options, config="\n".join(["[ai]", model, *options.ai, ""])) as node:
+            cluster = node.cluster
+            yield node
+    finally:
+        pinned = f"orca.invalid/{cluster}/*"
+        if cluster and (tags := docker("images", "--format", "{{.Repository}}:{{.Tag}}", pinned).split()):
+            docker("rmi", *tags)

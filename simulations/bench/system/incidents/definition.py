@@ -1,0 +1,79 @@
+"""The types that describe an incident, and the loader of a set."""
+
+import importlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from orca.model.alert import CauseKind
+from simulations.bench.system.incidents.services import Service
+
+SETS = {
+    "development": "simulations.bench.system.incidents.development.incidents",
+    "held_out": "simulations.bench.system.incidents.held_out.incidents",
+}
+
+
+@dataclass(frozen=True)
+class Deploy:
+    """Deploy a service without waiting for the rollout."""
+
+    service: Service
+
+
+@dataclass(frozen=True)
+class Stop:
+    service: str
+
+
+@dataclass(frozen=True)
+class Remove:
+    service: str
+
+
+@dataclass(frozen=True)
+class Exec:
+    """Run a shell command in a replica. It must succeed."""
+
+    service: str
+    command: str
+
+
+Step = Deploy | Stop | Remove | Exec
+
+
+@dataclass(frozen=True, kw_only=True)
+class Incident:
+    """A working project, the steps that break it, and the correct diagnosis.
+
+    `baseline` is deployed in order. `traffic` maps services to a path that must return 200 before the steps, and is
+    requested continuously after them. `affected` should be shown as degraded, and defaults to `root`. `proof` is a
+    pattern in the logs or events that shows the labelled failure. `forbidden` is a pattern that no summary may contain.
+    """
+
+    name: str
+    project: str
+    baseline: tuple[Service, ...]
+    steps: tuple[Step, ...]
+    causes: tuple[CauseKind, ...]
+    root: str
+    proof: str
+    affected: str = ""
+    traffic: Mapping[str, str] | None = None
+    forbidden: str = ""
+    secrets: Mapping[str, str] | None = None
+
+    @property
+    def rolls_back(self):
+        """Whether Orca ends the incident by itself, so that its alert may already be resolved when it is read."""
+        return any(service.get("deploy", {}).get("auto_rollback") for service in self.deployed)
+
+    @property
+    def deployed(self):
+        """The services that the steps deploy."""
+        return tuple(step.service for step in self.steps if isinstance(step, Deploy))
+
+
+def load_set(name):
+    """Return the incidents of a set, and the images that they use."""
+    module = importlib.import_module(SETS[name])
+    return module.INCIDENTS, module.apps.IMAGES

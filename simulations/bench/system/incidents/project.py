@@ -1,0 +1,110 @@
+"""Operate one project on a node: deploy it, break it, send it traffic and read its alerts."""
+
+import base64
+import contextlib
+import http.client
+import json
+import threading
+from dataclasses import dataclass
+from typing import assert_never
+
+from simulations.bench.system.incidents.definition import Deploy, Exec, Remove, Stop
+from simulations.bench.system.incidents.services import domain, service_file
+from tests.support.daemon import Node
+from tests.support.http_client import fetch
+from tests.support.waiting import pause, until
+
+DEADLINE = "15s"
+"""Rollout deadline of a faulty deploy. Working deploys keep the default, because the host may be busy."""
+CLIENTS = 4
+"""Clients per path. One alone sends too few requests for an alert when each waits for a timeout."""
+REQUEST_INTERVAL_S = 2.0
+POLL_INTERVAL_S = 2.0
+
+
+@dataclass(frozen=True)
+class Project:
+    node: Node
+    name: str
+    registry: str = ""
+
+    def set_secret(self, name, value):
+        body = json.dumps({"values": {f"{self.name}/{name}": base64.b64encode(value.encode()).decode()}}).encode()
+        reply = fetch(self.node.api, "PUT", "/v1/secrets", body=body, headers={"content-type": "application/json"})
+        assert reply.status < 300, reply.text
+
+    def deploy(self, service, deadline=""):
+        reply = self.node.deploy_text(service_file(self.name, service, registry=self.registry, deadline=deadline))
+        assert reply.status < 300, f"the deploy of {service['name']} was rejected: {reply.text}"
+
+    def deploy_and_wait(self, service, deadline=""):
+        self.deploy(service, deadline)
+        service_id = f"{self.name}/{service['name']}"
+
+        def is_complete():
+            pause(0.5)
+            view = self.node.service(service_id)
+            return view["rollout"]["state"] == "completed" and view["ready"] == view["replicas"]
+
+        until(is_complete, f"{service_id} is deployed", 120)
+
+    def perform(self, step):
+        match step:
+            case Deploy(service):
+                self.deploy(service, DEADLINE)
+            case Stop(name):
+                reply = self.node.post(f"/v1/services/{self.name}/{name}/stop")
+                assert reply.status < 300, reply.text
+            case Remove(name):
+                reply = fetch(self.node.api, "DELETE", f"/v1/services/{self.name}/{name}")
+                assert reply.status < 300, reply.text
+            case Exec(name, command):
+                self.node.cli("exec", f"{self.name}/{name}", "--", "sh", "-ec", command).good()
+            case _:
+                assert_never(step)
+
+    def remove(self):
+        for service in reversed(self.services()):
+            self.perform(Remove(service["name"]))
+
+    def services(self):
+        return [one for one in self.node.get("/v1/status").json()["services"] if one["project"] == self.name]
+
+    def alerts(self, include_resolved=False):
+        """Return the project's alerts in the API's order, which has firing ones first."""
+        return [
+            alert
+            for alert in self.node.get(f"/v1/alerts?resolved={str(include_resolved).lower()}").json()["alerts"]
+            if (alert.get("service") or "").startswith(f"{self.name}/")
+        ]
+
+    def request(self, name, path):
+        """Send a request through the proxy. Return its status, or 0 if there is no response."""
+        try:
+            return self.node.through_proxy(path, domain(self.name, name), timeout_s=15).status
+        except (OSError, http.client.HTTPException):
+            return 0
+
+    def check_traffic(self, paths):
+        """Wait until the path of each service returns 200."""
+        for name, path in paths.items():
+            until(lambda name=name, path=path: self.request(name, path) == 200, f"{name}{path} returns 200", 20)
+
+    @contextlib.contextmanager
+    def traffic(self, paths):
+        """Request the path of each service continuously."""
+        done = threading.Event()
+
+        def send(name, path):
+            while not done.wait(REQUEST_INTERVAL_S):
+                self.request(name, path)
+
+        threads = [threading.Thread(target=send, args=target, daemon=True) for target in [*paths.items()] * CLIENTS]
+        for thread in threads:
+            thread.start()
+        try:
+            yield
+        finally:
+            done.set()
+            for thread in threads:
+                thread.join()

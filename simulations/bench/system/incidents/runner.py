@@ -1,0 +1,98 @@
+"""Cause one incident and record what the node's API says about it."""
+
+import time
+from urllib.parse import urlencode
+
+from simulations.bench.system.incidents.project import DEADLINE, POLL_INTERVAL_S
+from tests.support.waiting import pause
+
+ALERT_TIMEOUT_S = 75.0
+SETTLE_S = 20.0
+ERROR_SURGE_S = 50.0
+"""Minimum duration of an incident with traffic, so that the clients of a crashing service can raise alerts too."""
+SUMMARY_TIMEOUT_S = 300.0
+
+
+def run_incident(project, incident):
+    """Return the recording of an incident, and remove its services."""
+    try:
+        _deploy_baseline(project, incident)
+        for step in incident.steps:
+            project.perform(step)
+        with project.traffic(incident.traffic or {}):
+            began = time.monotonic()
+            early_logs = _logs_until_rollback(project) if incident.rolls_back else []
+            early_s = time.monotonic() - began
+            timings = wait_for_diagnosis(
+                project, has_traffic=bool(incident.traffic), include_resolved=incident.rolls_back
+            )
+            if timings["alert_after_s"] is not None:
+                timings["alert_after_s"] += early_s
+            return {"incident": incident.name, **timings, **_read(project, incident), "early_logs": early_logs}
+    finally:
+        project.remove()
+
+
+def _deploy_baseline(project, incident):
+    for name, value in (incident.secrets or {}).items():
+        project.set_secret(name, value)
+    redeployed = {service["name"] for service in incident.deployed}
+    for service in incident.baseline:
+        project.deploy_and_wait(service)
+        if service["name"] in redeployed:
+            # Shorten the deadline now, so that the fault is the only change in the faulty revision.
+            project.deploy_and_wait(service, DEADLINE)
+    project.check_traffic(incident.traffic or {})
+    alerts = [alert["id"] for alert in project.alerts()]
+    assert not alerts, f"alerts fire before the fault: {alerts}"
+
+
+def wait_for_diagnosis(project, *, has_traffic, include_resolved=False):
+    """Wait for the first alert, and until the diagnosis has settled. Return the timings."""
+    broken_at = time.monotonic()
+    while not project.alerts(include_resolved):
+        if time.monotonic() - broken_at > ALERT_TIMEOUT_S:
+            return {"alert_after_s": None, "summary_after_s": None}
+        pause(POLL_INTERVAL_S)
+    alerted_at = time.monotonic()
+    settled_at = max(alerted_at + SETTLE_S, broken_at + ERROR_SURGE_S if has_traffic else 0)
+    summary_after_s = None
+    while (now := time.monotonic()) < alerted_at + SUMMARY_TIMEOUT_S:
+        summaries = [alert["summary"] for alert in project.alerts(include_resolved) if alert.get("summary")]
+        if summary_after_s is None and any(summary["by"] == "model" for summary in summaries):
+            summary_after_s = now - alerted_at
+        if now >= settled_at and not any(summary.get("is_pending") for summary in summaries):
+            break
+        pause(POLL_INTERVAL_S)
+    return {"alert_after_s": alerted_at - broken_at, "summary_after_s": summary_after_s}
+
+
+def _logs_until_rollback(project):
+    """Collect the log lines of the faulty revision, whose replicas the rollback removes."""
+    lines = {}
+    deadline = time.monotonic() + ALERT_TIMEOUT_S
+    while not project.alerts(include_resolved=True) and time.monotonic() < deadline:
+        lines |= {line: None for log in _logs(project).values() for line in log}
+        pause(POLL_INTERVAL_S / 2)
+    return list(lines)
+
+
+def _read(project, incident):
+    get = project.node.get
+    alerts = project.alerts(incident.rolls_back)
+    status = project.services()
+    ids = [service["id"] for service in status]
+    return {
+        "alerts": alerts,
+        "causes": [get("/v1/alerts/causes?" + urlencode({"alert": alert["id"]})).json() for alert in alerts],
+        "status": status,
+        "specs": {one: get(f"/v1/services/{one}").json().get("spec") for one in ids},
+        "history": {one: get(f"/v1/services/{one}/history").json() for one in ids},
+        "events": {one: project.node.events(service=one) for one in ids},
+        "logs": _logs(project),
+    }
+
+
+def _logs(project):
+    ids = [service["id"] for service in project.services()]
+    return {one: project.node.get(f"/v1/logs?service={one}&tail=200").text.splitlines() for one in ids}

@@ -1,0 +1,317 @@
+"""Compare Orca with Docker Swarm on three hosts: `python -m simulations.bench.system.swarm [--only PART]... [--rounds N]`.
+
+The hosts are namespaces on this machine, each with its own engine. For each part, an Orca cluster is created, measured
+and removed, then a Swarm cluster on the same engines. They run minutes apart, never together. See
+`simulations.bench.system.swarm_clusters` for how each is configured. All hosts share this machine's cores, and container starts are
+CPU-heavy, so the control plane matters less in the first four parts than in the last two.
+
+- `create`: request 10, then 50 replicas, until each has responded to a client. A second baseline times the engines
+  alone starting the same containers as Orca.
+- `scale`: from 1 to 20 replicas, until all have responded.
+- `services`: create 100 single-replica services in sequence, until the engines run them all.
+- `update`: a start-first update of ten replicas, until only new ones run; one at a time (the default of both) and five
+  at a time. Clients send 200 requests per second (`--rate`), each on a new connection. A request fails unless it gets
+  status 200 within 2 s.
+- `rollouts`: only 50 replicas and the updates of one at a time, as the median of three rounds (`--rounds`).
+- `host-death`: a host other than the leader loses power. Timed until ten replicas on the others have responded, and
+  until the last failed request to the two remaining proxies, or to the tasks that Swarm lists.
+- `leader-death`: the leader loses power. Timed until a survivor accepts a new service, with 2 s per attempt.
+
+`GOALS` has the target ratios to Swarm. No request may fail during an update.
+"""
+
+import argparse
+import ctypes
+import statistics
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from tests.system.machines import Machine, machines
+
+from simulations.bench.docker_sandbox import until, why_no_engine
+from simulations.bench.report import Measurement, print_progress, show
+from simulations.bench.system.swarm_clusters import (
+    PROBED,
+    REQUEST_TIMEOUT_S,
+    Cluster,
+    OrcaCluster,
+    SwarmCluster,
+    clean,
+    start_bare,
+    versions,
+)
+from tests.support.hosts.network import Host
+from tests.support.load import Load, constant_load
+
+HOSTS: Final = 3
+REPLICAS: Final = 10
+SIZES: Final = (10, 50)
+UPDATES: Final = ((2, 1), (3, 5), (PROBED, 1))
+"""The version of each update, and the replicas that it replaces at a time."""
+ROUNDS: Final = 3
+RATE: Final = 200.0
+SETTLE_S: Final = 1.0
+"""Clients continue this long after an operation, to catch late failures."""
+TIMEOUT_S: Final = 120.0
+_CLONE_NEWNET: Final = 0x40000000
+
+
+class Users(NamedTuple):
+    """The clients' host and their requests per second."""
+
+    host: Host
+    rate: float
+
+
+Results = dict[str, float]
+"""Results by row name, in seconds, or in requests for the failure counts."""
+GOALS: Final = {
+    "create 10": 1.0,
+    "create 50": 1.0,
+    "scale 1 to 20": 1.0,
+    "100 services": 0.5,
+    "update 10, 1 at a time": 1.0,
+    "update 10, 5 at a time": 0.7,
+    "update 10, 1 at a time, with a health check": 0.6,
+    "host death, 10 replicas respond again": 0.5,
+    "host death, last request failed": 0.1,
+    "leader death, next service accepted": 0.1,
+}
+"""Goals as a ratio to Swarm's time."""
+
+
+def _wait_all_respond(cluster: Cluster, wanted: int) -> None:
+    seen: set[str] = set()
+
+    def look() -> bool:
+        cluster.decode_responses(seen)
+        return len(seen) >= wanted
+
+    until(look, f"{wanted} replicas respond", timeout_s=TIMEOUT_S, pause_s=0.05)
+
+
+def _wait_all_running(machines: Sequence[Machine], version: int, copies: int = REPLICAS) -> None:
+    what = f"only replicas of version {version} run"
+    until(lambda: versions(machines) == {version: copies}, what, timeout_s=TIMEOUT_S, pause_s=0.1)
+
+
+def create(cluster: Cluster, machines: Sequence[Machine], _users: Users, sizes: Sequence[int] = SIZES) -> Results:
+    """Create each number of replicas on empty hosts."""
+    found = {}
+    for replicas in sizes:
+        began = time.monotonic()
+        cluster.put(1, replicas)
+        _wait_all_running(machines, 1, replicas)  # earlier requests would only take CPU from the engines
+        _wait_all_respond(cluster, replicas)
+        found[f"create {replicas}"] = time.monotonic() - began
+        cluster.remove()
+    return found
+
+
+def scale(cluster: Cluster, machines: Sequence[Machine], _users: Users) -> Results:
+    """Scale from 1 replica to 20."""
+    cluster.put(1, 1)
+    _wait_all_respond(cluster, 1)
+    began = time.monotonic()
+    cluster.put(1, 20)
+    _wait_all_running(machines, 1, 20)
+    _wait_all_respond(cluster, 20)
+    return {"scale 1 to 20": time.monotonic() - began}
+
+
+def services(cluster: Cluster, machines: Sequence[Machine], _users: Users) -> Results:
+    """Create 100 services of one replica each."""
+    began = time.monotonic()
+    cluster.put_many(100)
+    until(lambda: versions(machines) == {1: 100}, "100 services run", timeout_s=TIMEOUT_S, pause_s=0.5)
+    return {"100 services": time.monotonic() - began}
+
+
+def _client_load(users: Users, urls: Sequence[str]) -> AbstractContextManager[Load]:
+    return constant_load(users.host.command(), urls, 1 / users.rate, REQUEST_TIMEOUT_S)
+
+
+def update(
+    cluster: Cluster, machines: Sequence[Machine], users: Users, updates: Sequence[tuple[int, int]] = UPDATES
+) -> Results:
+    """Run the updates under load."""
+    cluster.put(1, REPLICAS)
+    _wait_all_respond(cluster, REPLICAS)
+    found = {}
+    for version, at_once in updates:
+        what = f"update {REPLICAS}, {at_once} at a time" + (", with a health check" if version == PROBED else "")
+        with cluster.users() as urls, _client_load(users, urls) as load:
+            began = time.monotonic()
+            cluster.put(version, REPLICAS, at_once)
+            _wait_all_running(machines, version)
+            found[what] = time.monotonic() - began
+            time.sleep(SETTLE_S)
+        found[f"{what}, failed"] = _failed(cluster, load)
+    return found
+
+
+def rollouts(cluster: Cluster, machines: Sequence[Machine], users: Users) -> Results:
+    """Create 50 replicas, then update ten one at a time, without and with a health check."""
+    found = create(cluster, machines, users, SIZES[-1:])
+    found |= update(cluster, machines, users, [one for one in UPDATES if one[1] == 1])
+    cluster.remove()
+    return found
+
+
+def host_death(cluster: Cluster, machines: Sequence[Machine], users: Users) -> Results:
+    """Cut the power of a host that is neither the leader nor the source of the task list."""
+    cluster.put(1, REPLICAS)
+    _wait_all_respond(cluster, REPLICAS)
+    leader = cluster.leader()
+    lost = next(one for one in reversed(machines) if one is not leader)
+    with cluster.users(without=lost) as urls, _client_load(users, urls) as load:
+        time.sleep(SETTLE_S)
+        began = time.monotonic()
+        lost.cut_power()
+        _wait_all_respond(cluster, REPLICAS)
+        moved_s = time.monotonic() - began
+        time.sleep(SETTLE_S)
+    last = max((one.at for one in load.failures(after=began)), default=began)
+    return {
+        "host death, 10 replicas respond again": moved_s,
+        "host death, last request failed": last - began,
+        "host death, failed": _failed(cluster, load),
+    }
+
+
+def leader_death(cluster: Cluster, _machines: Sequence[Machine], _users: Users) -> Results:
+    """Cut the power of the leader of an idle cluster."""
+    until(lambda: cluster.accepts(0), "a service is accepted", timeout_s=TIMEOUT_S)
+    leader = cluster.leader()
+    began = time.monotonic()
+    leader.cut_power()
+    until(lambda: cluster.accepts(1), "a service is accepted by another leader", timeout_s=TIMEOUT_S)
+    return {"leader death, next service accepted": time.monotonic() - began}
+
+
+ENGINES: Final = "engines"
+GOAL_ENGINES: Final = 1.05
+PARTS: Final[dict[str, Callable[[Cluster, Sequence[Machine], Users], Results]]] = {
+    "create": create,
+    "scale": scale,
+    "services": services,
+    "update": update,
+    "rollouts": rollouts,
+    "host-death": host_death,
+    "leader-death": leader_death,
+}
+
+
+def _failed(cluster: Cluster, load: Load) -> float:
+    failures = load.failures()
+    for wrong in sorted({one.wrong for one in failures})[:3]:
+        print_progress(f"swarm: {cluster.name}: a request failed: {wrong}")
+    print_progress(f"swarm: {cluster.name}: {len(load.asked)} requests, {len(failures)} failed")
+    return len(failures)
+
+
+def _enter(host: Host) -> None:
+    """Move this thread, and the threads it starts, into the network namespace of `host`."""
+    with Path(f"/run/netns/{host.name}").open("rb") as namespace:
+        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _CLONE_NEWNET):
+            raise OSError(ctypes.get_errno(), f"cannot enter the network namespace of {host.name}")
+
+
+def _repeat(name: str, rounds: int, run: Callable[[], Results]) -> Results:
+    """Return the median of each time, and the sum of each count of failures."""
+    every = []
+    for _ in range(rounds):
+        every.append(run())
+        for what, value in every[-1].items():
+            print_progress(f"swarm: {name}: {what}: {value:.2f}")
+    return {what: (sum if _is_count(what) else statistics.median)([one[what] for one in every]) for what in every[0]}
+
+
+def _is_count(what: str) -> bool:
+    return what.endswith("failed") and what not in GOALS
+
+
+def _measure(parts: Sequence[str], rate: float, rounds: int) -> dict[str, dict[str, Results]]:
+    """Run the parts and return the results by part and cluster."""
+    found: dict[str, dict[str, Results]] = {part: {} for part in parts}
+    with machines(HOSTS) as (computers, host):
+        _enter(host)
+        for part in parts:
+            repeats = rounds if part == "rollouts" else 1
+            for kind in (OrcaCluster, SwarmCluster):
+                clean(computers)
+                cluster: Cluster = kind(computers)
+                run = partial(PARTS[part], cluster, computers, Users(host, rate))
+                try:
+                    found[part][cluster.name] = _repeat(cluster.name, repeats, run)
+                except TimeoutError as error:  # continue with the remaining measurements
+                    print_progress(f"swarm: {part}, {cluster.name}: {error}")
+            if sizes := {"create": SIZES, "rollouts": SIZES[-1:]}.get(part):
+                found[part][ENGINES] = _repeat("engines alone", repeats, partial(_bare, computers, sizes))
+    return found
+
+
+def _bare(computers: Sequence[Machine], sizes: Sequence[int]) -> Results:
+    found = {}
+    for replicas in sizes:
+        clean(computers)
+        found[f"create {replicas}"] = start_bare(computers, replicas)
+    return found
+
+
+def _lines(ours: Results, theirs: Results, engines: Results) -> list[Measurement]:
+    lines = [
+        Measurement(
+            bench="swarm",
+            what=what,
+            unit="s",
+            result=ours[what],
+            limit=limit,
+            limit_name="(engines alone)",
+            goal=GOAL_ENGINES,
+        )
+        for what, limit in engines.items()
+        if what in ours
+    ]
+    for what, result in ours.items():
+        is_count = _is_count(what)
+        lines.append(
+            Measurement(
+                bench="swarm",
+                what=what,
+                unit="requests" if is_count else "s",
+                result=result,
+                limit=theirs.get(what),
+                limit_name="(Swarm)",
+                goal=0 if is_count and what.startswith("update") else GOALS.get(what),
+                is_goal_of_ratio=not is_count,
+            )
+        )
+    return lines
+
+
+def main(only: Sequence[str] = (), rate: float = RATE, rounds: int = ROUNDS) -> list[Measurement]:
+    """Run the named parts, or all but `rollouts`, which repeats others."""
+    reason = why_no_engine()
+    if reason:
+        print_progress(f"swarm: skipped: {reason}")
+        return []
+    lines = []
+    for by in _measure(only or [part for part in PARTS if part != "rollouts"], rate, rounds).values():
+        lines += _lines(by.get("orca", {}), by.get("swarm", {}), by.get(ENGINES, {}))
+    return lines
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", action="append", choices=tuple(PARTS), default=[])
+    parser.add_argument("--rate", type=float, default=RATE)
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
+    given = parser.parse_args()
+    show(main(given.only, given.rate, given.rounds))
+    sys.exit(0)

@@ -1,1 +1,0 @@
-"""Benchmarks that need the test harness. `python -m simulations.bench NAME` runs them from a checkout."""

@@ -1,0 +1,67 @@
+"""A copy of a data directory stops while its original runs, and starts once the original is gone."""
+
+import shutil
+
+from tests.support.local_cluster import Peer, running_cluster
+from tests.support.waiting import until
+
+
+def copy_of(node, directory):
+    shutil.copytree(node.data, directory / "data", ignore=shutil.ignore_patterns("*.sock"))
+    return Peer(directory, name=node.name)
+
+
+def assert_stops(clone):
+    assert clone.process.wait(60) == 4, clone.log
+    assert "is a cloned data directory" in "".join(clone.log.splitlines()[-5:])
+    assert "Traceback" not in clone.log
+
+
+def has_alert(node):
+    return any(one["rule"] == "node-cloned" for one in node.get("/v1/alerts").json()["alerts"])
+
+
+def test_a_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
+    with running_cluster(1) as cluster:
+        (first,) = cluster.nodes
+        second = Peer(tmp_path, name="n2", peers=(first.address,), token=first.make_token(), options=("--join-only",))
+        cluster.nodes.append(second)
+        second.spawn()
+        assert second.process.wait(60) == 0, second.log
+        # This copy has never run, so only its peer knows where the original is.
+        clone = copy_of(second, tmp_path / "clone")
+        cluster.nodes.append(clone)
+        second.token, second.options = "", ()
+        second.start()
+        clone.spawn()
+        assert_stops(clone)
+        until(lambda: has_alert(first), "the alert fires")
+        assert second.answers()
+
+        # A clone that cannot reach the original starts, and stops once they meet.
+        second.pause()
+        clone.start()
+        second.go_on()
+        assert_stops(clone)
+        assert second.answers()
+
+        assert second.stop() == 0
+        moved = copy_of(second, tmp_path / "moved")
+        cluster.nodes.append(moved)
+        moved.start()
+        assert moved.id == second.id
+        until(lambda: moved.write("web", "moved").status == 202, "the moved node takes changes")
+
+
+def test_the_clone_of_a_single_node_stops_before_it_rejoins(tmp_path):
+    with running_cluster(1) as cluster:
+        (original,) = cluster.nodes
+        original.pause()
+        clone = copy_of(original, tmp_path)
+        original.go_on()
+        cluster.nodes.append(clone)
+        clone.peers, clone.token = (original.address,), original.make_token()
+        clone.spawn()
+        assert_stops(clone)
+        assert "node joined" not in original.log
+        assert original.answers()

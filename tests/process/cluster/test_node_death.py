@@ -1,0 +1,153 @@
+"""A computer dies: its copies run elsewhere within ten seconds, and when it is back nobody runs twice. One is drained:
+its copies move without it, and `why` says what holds it on any node. What people do on purpose costs nobody a request.
+"""
+
+import os
+import shutil
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from typing import Any
+
+import pytest
+
+from tests.support.load import constant_load, wrk_load
+from tests.support.local_cluster import SETTLE_S, Cluster, Peer, allow_more_time, running_cluster
+from tests.support.service_files import HELLO_WAT
+from tests.support.waiting import until
+
+ELSEWHERE_S = 30.0
+"""Three times what is promised, for a computer that does other things: alone it takes five seconds."""
+TRAFFIC_S = float(os.environ.get("ORCA_TRAFFIC_S", "5"))
+"""How long users ask while all is done to a cluster that people do to it; once in any case, which takes longer."""
+SERVICE = """[[service]]
+name = "hello"
+runtime = "wasm"
+module = "hello.wat"
+port = 80
+path = "/hello"
+replicas = 3
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with running_cluster(3) as made:
+        made.wait_settled()
+        first = made.nodes[0]
+        (first.directory / "hello.wat").write_text(HELLO_WAT)
+        path = first.directory / "service.toml"
+        path.write_text(SERVICE)
+        first.cli("deploy", str(path)).good()
+        yield made
+
+
+def ready_on(node: Peer) -> list[str]:
+    """The nodes of the ready copies that are to run, as `node` knows them, without those that do not answer."""
+    reply = node.get("/v1/allocations", timeout_s=5).json()
+    return sorted(
+        copy["node"]
+        for copy in reply["allocations"]
+        if copy["desired"] == "running" and copy["is_ready"] and copy.get("silent_ms") is None
+    )
+
+
+def care(node: Peer, name: str) -> Any:
+    return node.get(f"/v1/nodes/{name}", timeout_s=5).json()
+
+
+def test_copies_of_a_node_that_dies_run_elsewhere_in_time_and_not_twice_when_it_is_back(cluster: Cluster) -> None:
+    until(lambda: len(set(ready_on(cluster.nodes[0]))) == 3, "a copy on each", SETTLE_S)
+    leader = cluster.wait_leader()
+    victim = next(node for node in cluster.nodes if node is not leader)
+    lost = victim.id
+    os.kill(victim.pid, signal.SIGKILL)
+    died_at = time.monotonic()
+    assert victim.process is not None
+    victim.process.wait(10)
+    until(lambda: len([one for one in ready_on(leader) if one != lost]) == 3, "three on the others", ELSEWHERE_S)
+    print(f"three copies serve on the other nodes {time.monotonic() - died_at:.1f} s after the death")  # noqa: T201
+    cluster.restart_dead()
+    until(lambda: victim.id in {member["id"] for member in members(leader)}, "it is back", SETTLE_S)
+    until(lambda: len(ready_on(leader)) == 3 and all_known(cluster), "three copies in all", SETTLE_S)
+
+
+def members(node: Peer) -> Any:
+    return [one for one in node.get("/v1/nodes", timeout_s=5).json()["members"] if one["state"] == "alive"]
+
+
+def all_known(cluster: Cluster) -> bool:
+    """Whether every node runs what it is to run and nothing else."""
+    return all(len(ready_on(node)) == 3 for node in cluster.nodes)
+
+
+def test_a_drained_node_is_emptied_start_first_and_any_node_says_how_far_that_is(cluster: Cluster) -> None:
+    first, second, third = cluster.nodes
+    done = first.cli("drain", third.name, "--reason", "new disk", "--timeout", "60s").good()
+    assert "no replicas left" in done.out
+    assert care(second, third.name)["reason"] == "new disk"
+    assert third.id not in ready_on(second)
+    assert len(ready_on(second)) == 3
+    why = second.cli("why", "hello").good()
+    assert "no: is drained (new disk)" in why.out
+    assert "is correctly placed" in why.out
+    second.cli("undrain", third.name).good()
+    second.cli("label", third.name, "disk=ssd").good()
+    assert first.cli("label", third.name).good().out.splitlines() == ["disk=ssd", "zone=z2"]
+
+
+def deploy(node: Peer, say: str, more: str = "") -> None:
+    """Let the service answer `say`, which has six letters."""
+    (node.directory / "hello.wat").write_text(HELLO_WAT.replace("nmodule", f"n{say}"))
+    path = node.directory / "service.toml"
+    path.write_text(SERVICE + more)
+    node.cli("deploy", str(path)).good()
+
+
+def began_at(node: Peer) -> int:
+    """When the program in its process was started; 0 while it does not answer."""
+    try:
+        return int(node.get("/v1/node", timeout_s=5).json()["started_at_ms"])
+    except OSError:
+        return 0
+
+
+def do_all(cluster: Cluster) -> None:
+    """A rolling update, a drain, a canary and its promotion; one node begins anew, and one is stopped and started."""
+    first, _, third = cluster.nodes
+    deploy(first, "second")
+    first.cli("drain", third.name, "--timeout", "60s").good()
+    first.cli("undrain", third.name).good()
+    deploy(first, "module", '[service.deploy]\nstrategy = "canary"\ncanary_percent = 20\n')
+    first.cli("promote", "hello").good()
+    before = began_at(first)
+    os.kill(first.pid, signal.SIGUSR2)
+    until(lambda: began_at(first) > before, "another program in the same process", SETTLE_S)
+    assert third.stop() == 0
+    third.start()
+    until(lambda: len(ready_on(first)) == 3, "three copies in all", SETTLE_S)
+
+
+@pytest.mark.skipif(shutil.which("wrk") is None, reason="wrk is missing (apt install wrk)")
+def test_nothing_that_people_do_to_a_cluster_costs_a_request(cluster: Cluster) -> None:
+    first, second, _ = cluster.nodes
+    assert first.stop() == 0
+    first.config = "[proxy]\nworkers = 2\n"  # so one of those that are asked has workers, and one has not
+    first.start()
+    until(lambda: len(ready_on(second)) == 3 and len(ready_on(first)) == 3, "three copies in all", SETTLE_S)
+    urls = [f"http://127.0.0.1:{node.ingress}/hello" for node in (first, second)]
+    ends_at = time.monotonic() + TRAFFIC_S
+    delay_ms = 20 if TRAFFIC_S < 60 else 0  # by day others need the processors as well
+    with ExitStack() as stack:
+        said = [stack.enter_context(wrk_load(url, delay_ms=delay_ms)) for url in urls]
+        said.append(stack.enter_context(wrk_load(urls[0], "-H", "Connection: close", delay_ms=delay_ms)))
+        load = stack.enter_context(constant_load((), urls, every_s=0.1))
+        do_all(cluster)
+        while time.monotonic() < ends_at:
+            allow_more_time()
+            do_all(cluster)
+    print(said, len(load.asked))  # noqa: T201
+    assert not load.failures()
+    assert [len(lines) for lines in said] == [1, 1, 1], f"wrk complains: {said}"
+    assert load.asked

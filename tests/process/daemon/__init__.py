@@ -1,0 +1,1 @@
+"""One real daemon, driven through its command line and API."""

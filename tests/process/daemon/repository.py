@@ -1,0 +1,102 @@
+"""A git repository of a person who deploys from it."""
+
+import os
+import subprocess
+import sys
+from base64 import b64encode
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.support.daemon import Node
+from tests.support.paths import ROOT
+
+_PERSON = {
+    f"GIT_{role}_{what}": value
+    for role in ("AUTHOR", "COMMITTER")
+    for what, value in (("NAME", "Ann"), ("EMAIL", "ann@example.com"))
+}
+
+
+@dataclass(frozen=True)
+class Pushed:
+    """How a `git push` ended, and what it said."""
+
+    code: int
+    said: str
+
+    def good(self) -> str:
+        assert self.code == 0, self.said
+        return self.said
+
+    def refused(self) -> str:
+        assert self.code, self.said
+        return self.said
+
+
+@dataclass
+class Repository:
+    """One with nothing of this computer's settings."""
+
+    path: Path
+    is_new: bool = True
+
+    def __post_init__(self) -> None:
+        if self.is_new:
+            self.path.mkdir()
+            self.git("init", "--quiet", "--initial-branch=main")
+
+    def run(self, *words: str, more: dict[str, str] | None = None) -> Pushed:
+        """`git WORDS`."""
+        plain = {"HOME": str(self.path.parent), "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0"}
+        done = subprocess.run(
+            ["git", *words],
+            cwd=self.path,
+            env={**os.environ, **plain, **_PERSON, **(more or {})},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=120,
+            check=False,
+        )
+        return Pushed(done.returncode, done.stdout.decode())
+
+    def git(self, *words: str) -> str:
+        return self.run(*words).good().strip()
+
+    def write(self, files: dict[str, str | bytes]) -> None:
+        for name, content in files.items():
+            file = self.path / name
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_bytes(content.encode() if isinstance(content, str) else content)
+
+    def commit(self, files: dict[str, str | bytes], subject: str = "a change") -> str:
+        """Commit these files and whatever else has changed; the commit's id."""
+        self.write(files)
+        self.git("add", "--all")
+        self.git("commit", "--quiet", "--allow-empty", "--message", subject)
+        return self.git("rev-parse", "HEAD")
+
+    def push(self, node: Node, *words: str, project: str = "shop", token: str = "") -> Pushed:
+        """`git push` of `main`, or what `words` say, to the node's address; with a token, as CI shows one."""
+        shown = f"http.extraHeader=Authorization: Basic {b64encode(f'ci:{token}'.encode()).decode()}"
+        settings = ("-c", shown) if token else ()
+        options, refs = [one for one in words if one[0] == "-"], [one for one in words if one[0] != "-"]
+        return self.run(*settings, "push", *options, address_of(node, project), *(refs or ["main"]))
+
+    def begin_push(self, node: Node) -> "subprocess.Popen[bytes]":
+        """The same, which goes on, with a process group of its own."""
+        command = ["git", "push", address_of(node), "main"]
+        return subprocess.Popen(command, cwd=self.path, stderr=subprocess.PIPE, start_new_session=True)
+
+
+def address_of(node: Node, project: str = "shop") -> str:
+    return f"http://127.0.0.1:{node.api}/v1/git/{project}"
+
+
+def add_helper(folder: Path) -> dict[str, str]:
+    """The environment in which git finds `git-remote-orca`, as an installation has it."""
+    folder.mkdir()
+    program = folder / "git-remote-orca"
+    start = "from orca.cli.git_remote_helper import main; main()"
+    program.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -c "{start}" "$@"\n')
+    program.chmod(0o755)
+    return {"PATH": f"{folder}{os.pathsep}{os.environ['PATH']}"}

@@ -1,0 +1,39 @@
+"""A way to a port of this computer on which everything is late, and which can stand still."""
+
+import contextlib
+import select
+import socket
+import socketserver
+import threading
+from collections.abc import Iterator
+
+from tests.support.waiting import pause
+
+PACKET_BYTES = 1400
+
+
+@contextlib.contextmanager
+def slow_link(port: int, delay_s: float) -> Iterator[tuple[int, threading.Event]]:
+    """A port that leads to `port`, a packet every `delay_s`; and an event without which nothing passes."""
+    flowing = threading.Event()
+    flowing.set()
+
+    class Passing(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as far:
+                while True:
+                    source = select.select([self.request, far], [], [])[0][0]
+                    if not (packet := source.recv(PACKET_BYTES)):
+                        return
+                    pause(delay_s)
+                    flowing.wait()
+                    (self.request if source is far else far).sendall(packet)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Passing) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield server.server_address[1], flowing
+        finally:
+            flowing.set()
+            server.shutdown()

@@ -1,0 +1,164 @@
+"""`orca cp`, `export`, `inspect` and `context` with real containers, through a node that does not run them."""
+
+import io
+import json
+import stat
+import tarfile
+
+import pytest
+
+from orca.errors import InvalidRequestError, NotFoundError
+from tests.support.daemon import running_node
+from tests.support.images import WEB_IMAGE, docker
+from tests.support.local_cluster import Peer
+from tests.support.orca.cli.in_process import invoke
+from tests.support.paths import ROOT
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.docker
+COMPOSE = f"""
+name: shop
+services:
+  app:
+    image: {WEB_IMAGE}
+    pull_policy: never
+    command: [sleep, "1000"]
+    stop_grace_period: 1s
+    restart: unless-stopped
+    environment: {{KEY: "${{secrets.KEY}}"}}
+    healthcheck: {{test: [CMD, "true"], interval: 200ms}}
+    volumes: ["./conf:/conf:ro", "data:/data"]
+  built:
+    build: .
+    scale: 0
+volumes: {{data: {{}}}}
+"""
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    """A node with Docker and the services, and one without either."""
+    with running_node() as near:
+        made = near.cli("token", "create", "--json").good().json()
+        far = Peer(tmp_path_factory.mktemp("far"), name="far", peers=(made["peer"],), token=made["token"])
+        near.file("shop/conf/app.conf", "setting")
+        near.file("shop/Dockerfile", f"FROM {WEB_IMAGE}\nLABEL orca-test={near.cluster}\n")
+        near.file("shop/compose.yaml", COMPOSE.replace("build: .", f"build: .\n    image: built-{near.cluster}"))
+        near.cli("secrets", "set", "KEY", "--project", "shop", stdin=b"hunter2-value").good()
+        near.cli("deploy", "shop", str(ROOT / "orca" / "examples" / "hello")).good()
+        try:
+            far.start()
+            until(lambda: far.ready("shop/app", 1), "the second node knows the services")
+            yield near, far
+        finally:
+            far.kill()
+            docker("rmi", "-f", f"built-{near.cluster}")
+
+
+@pytest.fixture
+def here(nodes, tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCA_NODE", f"127.0.0.1:{nodes[1].api}")
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def tree(root):
+    return {str(path.relative_to(root)): path.lstat().st_mode for path in root.rglob("*")}
+
+
+async def test_an_export_deploys_as_unchanged(here, capsys):
+    await invoke("export")
+    text = capsys.readouterr().out
+    assert "${secrets.KEY}" in text
+    assert "hunter2" not in text
+    (here / "all.toml").write_text(text)
+    await invoke("deploy", "all.toml", "--json")
+    assert [one["action"] for one in json.loads(capsys.readouterr().out)["changes"]] == ["nothing"] * 3
+
+    await invoke("export", "-o", "saved")
+    module = (ROOT / "orca" / "examples" / "hello" / "hello.wat").read_bytes()
+    assert module in [path.read_bytes() for path in (here / "saved" / "blobs").iterdir()]
+    assert not await invoke("plan", "saved")
+
+
+async def test_a_directory_keeps_its_modes_and_links_in_both_directions(here):
+    source = here / "site"
+    (source / "sub").mkdir(parents=True, mode=0o750)
+    (source / "run.sh").write_bytes(b"\xff" * 1_000_000)
+    (source / "run.sh").chmod(0o741)
+    (source / "hard").hardlink_to(source / "run.sh")
+    (source / "link").symlink_to("/data/new/run.sh")
+    await invoke("cp", "site", "app:/data/new")
+    await invoke("cp", "app:/data/new", "back")
+    assert tree(here / "back") == tree(source)
+    assert (here / "back" / "hard").samefile(here / "back" / "run.sh")
+
+    await invoke("cp", "site/", "app:data/new")
+    await invoke("cp", "site/.", "app:/data/new/sub/")
+    await invoke("cp", "app.1:/data/new/.", "back")
+    assert tree(here / "back" / "site") == tree(here / "back" / "sub") == tree(source)
+
+    await invoke("cp", "app:/data/new/link", ".")
+    assert stat.S_ISLNK((here / "link").lstat().st_mode)
+    await invoke("cp", "-L", "app:/data/new/link", "followed")
+    assert (here / "followed").read_bytes() == (source / "run.sh").read_bytes()
+
+
+@pytest.mark.parametrize(
+    ("source", "destination", "error"),
+    [
+        ("app:/missing", "out", NotFoundError),
+        ("missing", "app:/tmp", NotFoundError),
+        ("file", "app:/missing/", NotFoundError),
+        ("file", "app:/missing/file", NotFoundError),
+        ("app:/conf/app.conf", "missing/", NotFoundError),
+        ("app:/conf/app.conf/", "out", InvalidRequestError),
+        ("app:/conf", "file", InvalidRequestError),
+        ("file", "app:/conf/", InvalidRequestError),
+        ("file", "hello:/", InvalidRequestError),
+        ("app:/conf", "app:/tmp", InvalidRequestError),
+    ],
+)
+async def test_a_copy_that_cannot_work_changes_nothing(here, source, destination, error):
+    (here / "file").write_text("mine")
+    with pytest.raises(error):
+        await invoke("cp", source, destination)
+    assert [path.read_text() for path in here.iterdir()] == ["mine"]
+
+
+def test_a_tar_stream_is_extracted_and_audited(nodes):
+    near, far = nodes
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        tar.addfile(tarfile.TarInfo("streamed"))
+    far.cli("cp", "-", "app:/data", stdin=archive.getvalue()).good()
+    assert near.cli("cp", "app:/data/streamed", "-").good().out.startswith("streamed\0")
+    wanted = {("copy_to", "shop/app.1: /data"), ("copy_from", "shop/app.1: /data/streamed")}
+    until(
+        lambda: wanted <= {(one["action"], one["subject"]) for one in near.get("/v1/audit").json()["records"]},
+        "both copies are audited",
+    )
+
+
+async def test_inspect_describes_services_replicas_and_nodes(here, capsys):
+    await invoke("inspect", "app", "app.1", "far")
+    service, replica, node = json.loads(capsys.readouterr().out)
+    assert (service["kind"], service["spec"]["source"]["image"]) == ("service", WEB_IMAGE)
+    assert (replica["kind"], replica["id"]) == ("replica", service["allocations"][0]["id"])
+    assert (node["kind"], node["member"]["state"]) == ("node", "alive")
+
+
+def test_the_shell_switches_contexts_redirects_and_asks(nodes, here, monkeypatch):
+    near, far = nodes
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(here))
+    lines = f"""
+        context add far 127.0.0.1:{far.api} && context use far
+        status | head 1 > out
+        ls -q >> out
+        what's wrong with app? > answer
+    """
+    assert near.cli("shell", stdin=lines.encode(), cwd=here).good().out == ""
+    first, *names = (here / "out").read_text().splitlines()
+    assert "seen by far" in first
+    assert names == ["hello", "shop/app", "shop/built"]
+    assert "shop/app" in (here / "answer").read_text()

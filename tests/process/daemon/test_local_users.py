@@ -1,0 +1,119 @@
+"""Loopback access without a token, for real users and containers."""
+
+import grp
+import os
+import pwd
+import subprocess
+import sys
+
+import pytest
+
+from tests.process.daemon.test_web import forwarding, socket_of
+from tests.support.daemon import running_node
+from tests.support.http_client import fetch
+from tests.support.images import docker, ensure_image, why_no_docker
+from tests.support.local_cluster import Peer
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="switching users needs root")
+NOBODY = pwd.getpwnam("nobody")
+MEMBER = pwd.getpwnam("daemon")
+GROUP = grp.getgrgid(MEMBER.pw_gid).gr_name
+
+
+def curl(node, uid, *options, path="/v1/session", groups=(), host="127.0.0.1"):
+    """Return the response body for a process of `uid` that has only `groups`."""
+    command = ["curl", "-sS", "--noproxy", "*", *options, f"http://{host}:{node.api}{path}"]
+    done = subprocess.run(command, user=uid, group=NOBODY.pw_gid, extra_groups=groups, capture_output=True, check=True)
+    return done.stdout.decode()
+
+
+def is_denied(node, uid):
+    return "an API token is required" in curl(node, uid)
+
+
+def doctor_warns(node):
+    return any("trust_loopback" in one.get("mend", "") for one in node.get("/v1/doctor").json()["findings"])
+
+
+@pytest.fixture(scope="module")
+def node():
+    with running_node(config=f'[api]\nadmin_group = "{GROUP}"\n', needs_docker=False) as made:
+        yield made
+
+
+def test_root_and_the_admin_group_need_no_token_and_others_are_told_what_to_do(node):
+    assert '"user:root"' in curl(node, 0)
+    assert '"user:root"' in curl(node, 0, "-H", "host: localhost", host="[::ffff:127.0.0.1]")
+    assert '"user:daemon"' in curl(node, MEMBER.pw_uid)
+    assert '"user:nobody"' in curl(node, NOBODY.pw_uid, groups=[MEMBER.pw_gid])
+    denial = curl(node, NOBODY.pw_uid)
+    assert "user nobody is not an admin" in denial
+    assert f"usermod -aG {GROUP}" in denial
+    assert "orca token create" in denial
+    token = node.cli("token", "create", "--api", "guest", "--role", "viewer", "--json").good().json()["token"]
+    assert '"token:guest"' in curl(node, NOBODY.pw_uid, "--oauth2-bearer", token)
+
+
+def test_the_audit_log_names_the_user(node):
+    for uid in (MEMBER.pw_uid, NOBODY.pw_uid):
+        curl(node, uid, "-X", "POST", path="/v1/login-codes")
+
+    def results():
+        records = node.get("/v1/audit").json()["records"]
+        found = {one["actor"]: one["result"] for one in records if one["action"] == "create_login_code"}
+        return found if len(found) == 2 else None
+
+    assert until(results, "both attempts are audited") == {"user:daemon": "ok", "user:nobody": "unauthorized"}
+
+
+@pytest.mark.skipif(bool(why_no_docker()), reason="needs Docker")
+@pytest.mark.parametrize("options", [(), ("--pid", "host")])
+def test_root_in_a_host_network_container_needs_a_token(node, options):
+    script = f"wget -O- http://127.0.0.1:{node.api}/v1/session 2>&1; true"
+    assert " 401" in docker("run", "--rm", "--network", "host", *options, ensure_image(), "sh", "-c", script)
+
+
+def test_what_another_node_sends_is_not_taken_for_its_user(node):
+    script = (
+        "import subprocess, sys\nfrom node.api.local_access.processes import marked_as_node\n"
+        "with marked_as_node(): subprocess.run(sys.argv[1:])"
+    )
+    command = [sys.executable, "-c", script, "curl", "-s", f"http://127.0.0.1:{node.api}/v1/session"]
+    assert "an Orca node" in subprocess.check_output(command, text=True, env=node.environ())
+
+
+def test_the_port_of_orca_web_does_not_lend_the_rights_of_its_user():
+    with running_node(config="[api]\ntls = true\n", needs_docker=False, start=False) as node:
+        with (node.directory / "log").open("ab") as log:
+            node.process = subprocess.Popen(node.up_command(), stdout=log, stderr=log, env=node.environ())
+        until(lambda: "cluster CA created" in node.log, "the node starts")
+        assert b"user:root" in subprocess.check_output(["curl", "-sk", f"https://127.0.0.1:{node.api}/v1/session"])
+        with forwarding(node, "--node", socket_of(node)) as (port, code):
+            assert "orca web" in fetch(port, "GET", "/v1/session").json()["error"]["message"]
+            assert fetch(port, "POST", "/v1/session", headers={"authorization": f"Bearer {code}"}).status == 201
+
+
+def test_joined_and_restored_nodes_inherit_the_default_and_doctor_reports_an_override(tmp_path):
+    first, second, restored = peers = [Peer(tmp_path / name, name=name) for name in ("n1", "n2", "n3")]
+    for peer in peers:
+        peer.directory.mkdir()
+    try:
+        first.config = "[api]\ntrust_loopback = true\n"
+        first.start()
+        assert '"loopback"' in curl(first, NOBODY.pw_uid)
+        assert doctor_warns(first)
+        second.peers, second.token = (first.address,), first.make_token()
+        second.spawn()
+        key = first.file("key", first.cli("backup", "key", "--new", "--json").good().json()["key"])
+        first.cli("backup", "create", "cluster.orca").good()
+        restored.options = ("--restore", str(first.directory / "cluster.orca"), "--recovery-key-file", key)
+        restored.start()
+        second.wait_up()
+        assert is_denied(second, NOBODY.pw_uid)
+        assert is_denied(restored, NOBODY.pw_uid)
+        assert not doctor_warns(restored)
+    finally:
+        for peer in peers:
+            if peer.is_running:
+                peer.kill()

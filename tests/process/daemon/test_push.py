@@ -1,0 +1,257 @@
+"""Deploys by `git push`, with the real git: what is deployed, who may, and what is refused with which words."""
+
+import os
+import secrets
+import shutil
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.process.daemon.repository import Repository, add_helper, address_of
+from tests.support.daemon import Node, running_node
+from tests.support.images import WEB_IMAGE, docker, ensure_image
+from tests.support.service_files import HELLO_WAT, module
+from tests.support.waiting import until
+
+BROKEN_WAT = '(module (memory (export "memory") 1) (func (export "_start") unreachable))'
+PACK_BYTES_MAX = 300_000
+SERVICE = module(more='health = "/hello"')
+
+
+@pytest.fixture(scope="module")
+def taking() -> Iterator[Node]:
+    """A node that takes small pushes."""
+    with running_node(needs_docker=False, config=f"[api]\npush_bytes_max = {PACK_BYTES_MAX}\n") as made:
+        yield made
+
+
+@pytest.fixture
+def node(taking: Node) -> Iterator[Node]:
+    """It, without services."""
+    yield taking
+    services = [one["id"] for one in taking.get("/v1/services").json()["services"]]
+    if services:
+        taking.cli("rm", "--yes", *services).good()
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> Repository:
+    """One whose service answers `module`."""
+    made = Repository(tmp_path / "work")
+    made.commit({"service.toml": SERVICE, "hello.wat": HELLO_WAT}, "the first one")
+    return made
+
+
+def answer(node: Node) -> str:
+    return node.through_proxy("/hello").text.strip()
+
+
+def token(node: Node, *words: str) -> str:
+    made: str = (
+        node.cli("token", "create", "--api", f"t-{secrets.token_hex(4)}", *words, "--json").good().json()["token"]
+    )
+    return made
+
+
+def test_a_push_is_deployed_and_each_further_one_as_well(node: Node, repository: Repository) -> None:
+    said = repository.push(node).good()
+    assert "remote: deploying" in said
+    assert "the first one" in said
+    assert "remote: shop/hello is healthy, 1/1 ready" in said
+    assert answer(node) == "module"
+    assert "the first one" in node.cli("history", "shop/hello").good().out
+
+    first = repository.git("rev-parse", "HEAD")
+    repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")}, "the second one")
+    repository.push(node).good()
+    assert answer(node) == "second"
+
+    # Back to an older commit, without force; and what somebody removed comes again with the same commit.
+    repository.push(node, f"{first}:refs/heads/main").good()
+    assert answer(node) == "module"
+    node.cli("rm", "--yes", "shop/hello").good()
+    repository.push(node, f"{first}:refs/heads/main").good()
+    assert answer(node) == "module"
+    assert [one.name for one in (node.data / "git").iterdir() if one.name.startswith("push-")] == []
+
+
+def test_a_second_push_brings_only_what_is_new(node: Node, repository: Repository) -> None:
+    repository.commit({f"assets/{number}": str(number) for number in range(50)})
+    repository.push(node).good()
+    repository.commit({"note": "small"})
+    said = repository.push(node, "--progress").good()
+    assert "Writing objects: 100% (3/3)" in said
+
+
+def test_a_file_that_is_wrong_refuses_the_push_and_names_the_line(node: Node, repository: Repository) -> None:
+    repository.push(node).good()
+    repository.commit({"service.toml": SERVICE + "replica = 2\n"})
+    said = repository.push(node).refused()
+    assert "remote rejected" in said
+    assert "service.toml:" in said
+    assert "replica" in said
+    assert node.service("shop/hello")["revision"] == 1
+    repository.git("rm", "--quiet", "service.toml")
+    repository.commit({})
+    assert "this directory has no service file" in repository.push(node).refused()
+
+
+def test_copies_that_do_not_become_healthy_refuse_the_push_and_the_old_ones_serve(
+    node: Node, repository: Repository
+) -> None:
+    repository.push(node).good()
+    repository.commit({"hello.wat": BROKEN_WAT, "service.toml": SERVICE + '[service.deploy]\ndeadline = "5s"\n'})
+    said = repository.push(node).refused()
+    assert "remote: error: shop/hello" in said
+    assert "remote:   revision 1 keeps serving" in said
+    assert answer(node) == "module"
+
+
+def test_who_leaves_ends_his_push_and_makes_room_for_the_next(node: Node, repository: Repository) -> None:
+    repository.commit({"hello.wat": BROKEN_WAT})
+    with repository.begin_push(node) as left:
+        assert left.stderr is not None
+        assert any(b"not ready" in line for line in left.stderr)
+        assert "a push to shop is already in progress" in repository.push(node).refused()
+        os.killpg(left.pid, signal.SIGINT)
+    repository.commit({"hello.wat": HELLO_WAT})
+    until(lambda: repository.push(node).code == 0, "the next push is taken")
+    assert answer(node) == "module"
+    assert not list((node.data / "git" / "shop.git" / "objects").glob("tmp*"))
+
+
+def test_what_a_node_keeps_of_repositories_may_be_lost(node: Node, repository: Repository) -> None:
+    """As for a push to another node, which has nothing of it yet."""
+    repository.push(node).good()
+    shutil.rmtree(node.data / "git")
+    repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
+    repository.push(node).good()
+    assert answer(node) == "second"
+
+
+def test_who_may_not_deploy_there_is_refused_with_the_reason(node: Node, repository: Repository) -> None:
+    viewer, other = token(node, "--role", "viewer"), token(node, "--role", "deployer", "--project", "blog")
+    assert "could not read Username" in repository.push(node, token="orca-api-abcd-" + "a" * 52).refused()
+    assert "is a viewer, but this requires a deployer" in repository.push(node, token=viewer).refused()
+    assert "has no access to project 'shop'" in repository.push(node, token=other).refused()
+    repository.commit({"service.toml": 'project = "shop"\n' + SERVICE})
+    assert "belongs to project shop" in repository.push(node, project="blog", token=other).refused()
+    assert node.get("/v1/services").json()["services"] == []
+    repository.commit({"service.toml": SERVICE})
+    repository.push(node, project="blog", token=other).good()
+    audit = node.cli("audit", "--json").good().json()["records"]
+    assert {(one["actor"].partition(":")[0], one["action"], one["result"]) for one in audit} >= {
+        ("token", "push", "forbidden"),
+        ("token", "put_services", "ok"),
+    }
+
+
+def test_only_main_and_master_are_deployed(node: Node, repository: Repository) -> None:
+    repository.git("branch", "feature")
+    said = repository.push(node, "feature").refused()
+    assert "cannot deploy branch feature: only main or master" in said
+    assert "git push REMOTE feature:main" in said
+    assert "received several branches" in repository.push(node, "main", "feature").refused()
+    repository.git("tag", "--annotate", "v1", "--message", "one")
+    repository.push(node, "main", "v1").good()
+    assert "received no branch" in repository.push(node, "v1").refused()
+
+
+def test_what_is_too_large_is_refused_as_such(node: Node, repository: Repository) -> None:
+    repository.commit({"large": os.urandom(PACK_BYTES_MAX)})
+    said = repository.push(node).refused()
+    assert "pack exceeds maximum allowed size" in said
+
+
+def test_files_of_the_node_are_out_of_reach(node: Node, repository: Repository) -> None:
+    secret = node.file("secret.wat", HELLO_WAT)
+    repository.commit({"service.toml": SERVICE.replace("hello.wat", secret)})
+    assert "points outside the pushed files" in repository.push(node).refused()
+    (repository.path / "link.wat").symlink_to(secret)
+    repository.commit({"service.toml": SERVICE.replace("hello.wat", "link.wat")})
+    assert "points outside the pushed files" in repository.push(node).refused()
+    (repository.path / "service.toml").unlink()
+    (repository.path / "service.toml").symlink_to(node.file("outside.toml", SERVICE))
+    repository.commit({})
+    assert "points outside the pushed files" in repository.push(node).refused()
+
+
+def test_a_push_may_prune_and_an_unknown_option_is_refused(node: Node, repository: Repository) -> None:
+    repository.commit({"service.toml": SERVICE + module("other")})
+    repository.push(node).good()
+    repository.commit({"service.toml": SERVICE.replace("replicas = 1", "replicas = 2")})
+    repository.push(node, "--push-option=note=by hand").good()
+    assert "by hand" in node.cli("history", "shop/hello").good().out
+    assert node.service("shop/other")
+    repository.push(node, "--push-option=prune").good()
+    assert node.get("/v1/services/shop/other").status == 404
+    assert "unknown push option 'force'" in repository.push(node, "--push-option=force").refused()
+
+
+@pytest.mark.parametrize("option", ["lock-id", "under"])
+def test_a_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Repository, option: str) -> None:
+    (lock,) = node.cli("--json", "lock", "acquire", "shop").good().json()["locks"]
+    try:
+        assert "orca lock release shop" in repository.push(node).refused()
+        repository.push(node, f"--push-option={option}=wrong").refused()
+        assert node.get("/v1/services").json()["services"] == []
+
+        repository.push(node, f"--push-option={option}={lock['id']}").good()
+        assert answer(node) == "module"
+    finally:
+        node.cli("lock", "release", "shop").good()
+
+
+def test_a_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_path: Path) -> None:
+    repository.commit({"more": "1"})
+    repository.git("clone", "--quiet", "--depth=1", f"file://{repository.path}", str(tmp_path / "ci"))
+    shallow = Repository(tmp_path / "ci", is_new=False)
+    shallow.push(node).good()
+    assert answer(node) == "module"
+
+
+def test_the_helper_goes_where_orca_goes(node: Node, repository: Repository, tmp_path: Path) -> None:
+    found = add_helper(tmp_path / "bin") | {"ORCA_NODE": f"unix:{node.data / 'api.sock'}"}
+    repository.git("remote", "add", "orca", "orca::shop")
+    said = repository.run("push", "orca", "main", more=found).good()
+    assert "remote: shop/hello is healthy" in said
+    viewer = found | {"ORCA_TOKEN": token(node, "--role", "viewer")}
+    repository.commit({"more": "1"})
+    assert "is a viewer, but this requires a deployer" in repository.run("push", "orca", "main", more=viewer).refused()
+    nobody = found | {"ORCA_NODE": "127.0.0.1:1"}
+    assert (
+        "cannot connect to a node at http://127.0.0.1:1"
+        in repository.run("push", "orca", "main", more=nobody).refused()
+    )
+
+
+def test_nothing_can_be_fetched(node: Node, repository: Repository) -> None:
+    assert "fetching is not supported" in repository.run("ls-remote", address_of(node)).refused()
+
+
+@pytest.mark.docker
+def test_an_image_is_built_from_what_was_pushed(tmp_path: Path) -> None:
+    ensure_image()
+    compose = """
+services:
+  web:
+    image: orca-test-pushed:1
+    build: ./web
+    ports: ["8080"]
+    labels: {orca.path: /built}
+    stop_grace_period: 1s
+"""
+    dockerfile = f'FROM {WEB_IMAGE}\nCOPY page /www/built/index.html\nCMD ["httpd", "-f", "-p", "8080", "-h", "/www"]\n'
+    repository = Repository(tmp_path / "work")
+    repository.commit({"compose.yaml": compose, "web/Dockerfile": dockerfile, "web/page": "built\n"})
+    try:
+        with running_node() as node:
+            said = repository.push(node).good()
+            assert "building orca-test-pushed:1 from web" in said
+            assert node.through_proxy("/built/").text == "built\n"
+            repository.commit({"compose.yaml": compose.replace("./web", "/etc")})
+            assert "points outside the pushed files" in repository.push(node).refused()
+    finally:
+        docker("rmi", "-f", "orca-test-pushed:1")

@@ -1,0 +1,213 @@
+"""`orca shell` in a terminal, and as a script; `orca top`."""
+
+import os
+import re
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.process.daemon.slow_link import slow_link
+from tests.process.daemon.terminal import Terminal, terminal
+from tests.support.daemon import Node
+from tests.support.local_cluster import Cluster, running_cluster
+from tests.support.screen import screen
+from tests.support.service_files import HELLO_WAT, module
+from tests.support.waiting import until
+
+PROMPT = "1 of 1 voters"
+"""What a person waits for before typing again: part of the line below the prompt."""
+TAB, CTRL_C, CTRL_D, CTRL_R = "\t", "\x03", "\x04", "\x12"
+
+
+@pytest.fixture(scope="module")
+def node(wasm_node: Node) -> Node:
+    wasm_node.file("hello.wat", HELLO_WAT)
+    wasm_node.cli("deploy", wasm_node.file("hello.toml", module("hello", replicas=2))).good()
+    return wasm_node
+
+
+@pytest.fixture
+def shell(node: Node, tmp_path: Path) -> Iterator[Terminal]:
+    with terminal("shell", environ={**node.environ(), "XDG_STATE_HOME": str(tmp_path)}) as made:
+        made.wait_for(PROMPT)
+        yield made
+
+
+def test_commands_run_without_their_first_word_and_the_toolbar_tells_of_the_cluster(shell: Terminal) -> None:
+    shell.type("ps\r")
+    shell.wait_for("hello       2")
+    shell.wait_for(PROMPT)
+    shell.type("nonsense\r")
+    shell.wait_for("No such command 'nonsense'")
+    shell.wait_for(PROMPT)
+    shell.type("exit\r")
+    assert shell.ended() == 0
+
+
+def test_commands_options_and_live_names_are_completed(shell: Terminal) -> None:
+    shell.type("histo")
+    shell.wait_for("List the revisions")
+    shell.type(TAB + " hel")
+    shell.wait_for("hello")
+    shell.type(TAB + "\r")
+    shell.wait_for("deploy")
+    shell.wait_for(PROMPT)
+    shell.type("logs he")
+    shell.wait_for("hello.1")
+    shell.type(CTRL_C)
+    shell.wait_for(PROMPT)
+    shell.type("ps --a")
+    shell.wait_for("--all")
+
+
+def test_over_a_slow_link_commands_work_and_typing_waits_for_nothing(node: Node, tmp_path: Path) -> None:
+    node.cli("secrets", "set", "password", stdin=b"x").good()
+    with slow_link(node.api, 0.15) as (port, flowing):
+        environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path), "ORCA_NODE": f"127.0.0.1:{port}"}
+        with screen("shell", environ=environ, columns=160) as shell:
+            shell.wait_for(PROMPT)
+            flowing.clear()
+            shell.type("secrets rm pa")
+            shell.wait_for("password")
+            shell.press("C-u")
+            shell.type("ps")
+            shell.press("Enter")
+            flowing.set()
+            assert "is unreachable" not in shell.wait_for("ENDPOINT")
+
+
+def test_output_goes_through_filters(shell: Terminal) -> None:
+    shell.type("status --json | json services[].name\r")
+    shell.wait_for("\r\nhello")
+    shell.wait_for(PROMPT)
+    shell.type("ps | grep -v hello | count\r")
+    shell.wait_for("\r\n1")
+
+
+def test_ctrl_c_clears_the_line_and_ends_what_runs_and_ctrl_d_leaves(shell: Terminal) -> None:
+    shell.type("rm -y hel" + CTRL_C)
+    shell.wait_for(PROMPT)
+    shell.type("events -f\r")
+    shell.wait_for("is ready")
+    shell.type(CTRL_C)
+    shell.wait_for(PROMPT)
+    shell.type("version\r")
+    shell.wait_for("node 0.")
+    shell.wait_for(PROMPT)
+    shell.type(CTRL_D)
+    assert shell.ended() == 0
+
+
+def test_a_question_mark_helps_and_the_line_stays(shell: Terminal) -> None:
+    shell.type("scale ?")
+    shell.wait_for("Usage: scale")
+    shell.type("hello=2\r")
+    shell.wait_for("hello is healthy")
+
+
+def test_a_watched_command_runs_again_until_ctrl_c(shell: Terminal) -> None:
+    shell.type("watch -n 0.2 ps\r")
+    shell.wait_for("every 0.2 s: ps")
+    shell.wait_for("every 0.2 s: ps")
+    shell.type(CTRL_C)
+    shell.wait_for(PROMPT)
+    shell.type("version\r")
+    shell.wait_for("node 0.")
+
+
+def test_lines_that_belong_together_are_one_and_unicode_is_kept(shell: Terminal) -> None:
+    shell.type("help \\\r")
+    shell.wait_for("…")
+    shell.type("watch\r")
+    shell.wait_for("repeat a command")
+    shell.wait_for(PROMPT)
+    shell.type("logs größe\r")
+    shell.wait_for("größe")
+
+
+def test_the_history_is_searched_and_survives(node: Node, tmp_path: Path) -> None:
+    environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path)}
+    with terminal("shell", environ=environ) as first:
+        first.wait_for(PROMPT)
+        first.type("history hello\r")
+        first.wait_for("deploy")
+        first.wait_for(PROMPT)
+        first.type(CTRL_D)
+        first.ended()
+    assert (tmp_path / "orca" / "shell_history").stat().st_mode & 0o077 == 0
+    with terminal("shell", environ=environ) as second:
+        second.wait_for(PROMPT)
+        second.type(CTRL_R + "hist")
+        second.wait_for("history hello")
+        second.type("\r\r")
+        second.wait_for("deploy")
+
+
+def test_another_size_and_ten_thousand_pasted_lines_do_no_harm(shell: Terminal) -> None:
+    shell.resize(20, 60)
+    shell.type("\x1b[200~" + "# line\n" * 10_000 + "\x1b[201~\r")
+    shell.type("version\r")
+    shell.wait_for("node 0.")
+
+
+def test_a_script_stops_at_the_first_line_that_fails_with_its_code(node: Node) -> None:
+    done = node.cli("shell", stdin=b"ps | head 1\n# fine so far\nhistory nobody\nversion\n")
+    assert done.code == 3
+    assert "ID" in done.out
+    assert "node 0." not in done.out
+    assert node.cli("shell", "-c", "ps | grep hello | count").good().out == "2\n"
+    assert node.cli("shell", "-c", "ps | sed x").code == 2
+
+
+def test_the_dashboard_shows_the_cluster_and_changes_it_after_a_question(node: Node) -> None:
+    with screen("top", environ=node.environ()) as top:
+        top.wait_for("1 of 1 nodes")
+        top.wait_for("2/2  healthy")
+        top.press("s", "3", "Enter")
+        top.wait_for("3/3  healthy")
+        top.wait_for("hello was scaled")  # events arrive on their own stream
+        top.press("r")
+        top.wait_for("Restart hello (3 replicas)?")
+        top.press("Enter")
+        top.wait_for("nothing was changed")
+        top.press("d")
+        assert "hello.3" in top.wait_for("is correctly placed")
+        top.press("Escape", "5")
+        top.wait_for("logs of hello")
+        top.resize(40, 160)
+        until(lambda: all(text in top.look() for text in ("─ 3 alerts ─", "FREE")), "a large screen shows more at once")
+        top.press("q")
+        top.wait_for("ended with 0")
+    assert node.cli("top").code == 2
+
+
+def test_they_go_on_with_another_node_when_their_own_dies(tmp_path: Path) -> None:
+    with running_cluster(3) as cluster:
+        cluster.wait_settled()
+        _outlive(cluster, tmp_path)
+        with screen(
+            "shell", environ={**cluster.nodes[1].environ(), "XDG_STATE_HOME": str(tmp_path)}, columns=120
+        ) as shell:
+            shell.wait_for("n2>")
+            shell.type("use n3")
+            shell.press("Enter")
+            shell.wait_for(" n3 · ")
+            until(lambda: re.search(r"· \d+ alert", shell.look()), "the toolbar counts the dead node's alert", 60)
+
+
+def _outlive(cluster: Cluster, tmp_path: Path) -> None:
+    victim = cluster.nodes[0]
+    environ = {**victim.environ(), "XDG_STATE_HOME": str(tmp_path)}
+    with terminal("shell", environ=environ) as shell, screen("top", environ=environ) as top:
+        shell.wait_for("3 of 3 voters")
+        top.wait_for("3 of 3 nodes")
+        shell.type("stat")
+        os.kill(victim.pid, signal.SIGKILL)
+        shell.wait_for("as of")
+        shell.type("us\r")
+        shell.wait_for("is unreachable")
+        shell.wait_for("seen by n")
+        shell.wait_for("2 of 3 alive")
+        assert f"{victim.name} is unreachable; switched to" in top.wait_for("2 of 3 nodes")

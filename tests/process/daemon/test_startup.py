@@ -1,0 +1,200 @@
+"""What keeps a node from starting, and a store that is full: said clearly, and nothing is lost."""
+
+import os
+import resource
+import socket
+import subprocess
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from consensus.log_store_interface import Entry, LogWrite
+from node.api.openapi import make_document
+from orca.model.ids import LogIndex
+from tests.support.commands import Finished
+from tests.support.daemon import Node, running_node
+from tests.support.node.api.endpoints import ROUTES
+from tests.support.paths import ROOT
+from tests.support.ports import free_port
+from tests.support.replicated import open_log, state_in
+from tests.support.service_files import ENVIRONMENT_WAT, HELLO_WAT, container, module
+from tests.support.waiting import until
+
+
+def end_of(node: Node) -> Finished:
+    """How `orca up` ends that cannot start."""
+    done = subprocess.run(node.up_command(), capture_output=True, cwd=ROOT, timeout=30, check=False)
+    return Finished(("up",), done.returncode, done.stdout.decode(), done.stderr.decode())
+
+
+def test_second_node_on_a_directory_is_refused_by_name(wasm_node: Node) -> None:
+    second = Node(wasm_node.directory, options=("--no-docker",))
+    done = end_of(second)
+    assert done.code == 6, str(done)
+    assert str(wasm_node.pid) in done.err
+    assert str(wasm_node.data) in done.err
+    assert "Traceback" not in done.err
+    assert wasm_node.answers()
+
+
+def test_a_cluster_whose_computers_are_gone_begins_again_from_one_file(wasm_node: Node) -> None:
+    """Backup, another computer, restore: the service answers with its secret, and the file alone tells nothing."""
+    password = "hunter2-of-the-database"
+    wasm_node.file("environment.wat", ENVIRONMENT_WAT)
+    more = '[service.env]\nPASSWORD = "${secrets.db}"'
+    wasm_node.cli("secrets", "set", "db", stdin=password.encode()).good()
+    wasm_node.cli("deploy", wasm_node.file("s.toml", module("kept", path="environment.wat", more=more))).good()
+    assert "orca backup key --new" in wasm_node.cli("backup", "create").err, "without a key nobody could open it"
+    key = wasm_node.file("key", wasm_node.cli("backup", "key", "--new").good().out)
+    wasm_node.cli("backup", "create", "file.age").good()
+    shown = wasm_node.cli("backup", "inspect", "file.age", "--recovery-key-file", key).good().out
+    assert f"cluster {wasm_node.cluster}" in shown
+    assert "default/db" in shown
+    file = wasm_node.directory / "file.age"
+    for word in (password, "PASSWORD", "kept", wasm_node.cluster):
+        assert word.encode() not in file.read_bytes()
+
+    options, saved = ("--restore", str(file), "--recovery-key-file", key), wasm_node.directory / "saved"
+    saved.mkdir()
+    config = f'[backup]\nevery_hours = 6\ndirectory = "{saved}"'
+    with running_node(*options, needs_docker=False, config=config) as restored:
+        restored.wait_ready("default/kept")
+        assert f"PASSWORD={password}\0" in restored.through_proxy("/kept").text
+        assert restored.cluster == wasm_node.cluster
+        assert [one["name"] for one in restored.get("/v1/nodes").json()["members"]] == [socket.gethostname()]
+        until(lambda: list(saved.glob(f"orca-{restored.cluster}-*.age")), "the cluster saves itself")
+        until(lambda: restored.get("/v1/backups").json()["backups"], "and knows of it")
+        assert str(saved) in restored.cli("backup", "ls").good().out
+        restored.stop()
+        restored.start()  # by the same command, as whatever starts it again does
+        restored.stop()
+        wasm_node.cli("backup", "create", "other.age").good()
+        restored.options = (*restored.options, "--restore", str(wasm_node.directory / "other.age"))
+        again = end_of(restored)
+        assert again.code == 4, str(again)
+        assert f"{restored.data} is not empty" in again.err
+
+
+@pytest.mark.parametrize("door", ["api", "ingress"])
+def test_port_that_is_taken_is_named(door: str) -> None:
+    with socket.socket() as other, running_node(needs_docker=False, start=False) as node:
+        other.bind(("127.0.0.1", 0))
+        other.listen()
+        port = int(other.getsockname()[1])
+        setattr(node, door, port)
+        done = end_of(node)
+        assert done.code == 6, str(done)
+        assert str(port) in done.err
+        assert "Traceback" not in done.err
+
+
+@pytest.mark.parametrize(
+    ("config", "word"),
+    [
+        ("api_prot = 1", "api_prot"),
+        ("api_port = 70000", "70000"),
+        ("api_port = ", "cluster.toml"),
+        ('name = "\x00', "cluster.toml"),
+        ('labels = { "orca.x" = "1" }', "orca.x"),
+    ],
+)
+def test_wrong_settings_are_refused_with_file_and_key(config: str, word: str) -> None:
+    with running_node(needs_docker=False, start=False, config=config) as node:
+        done = end_of(node)
+        assert done.code == 2, str(done)
+        assert word in done.err
+        assert "Traceback" not in done.err
+
+
+def damage(path: Path) -> None:
+    """Overwrite the first two pages, the ones that say where everything is."""
+    with path.open("r+b") as file:
+        file.write(os.urandom(16384))
+
+
+def test_damaged_store_is_refused_and_never_taken_for_an_empty_one() -> None:
+    with running_node(needs_docker=False) as node:
+        node.file("hello.wat", HELLO_WAT)
+        node.cli("deploy", node.file("service.toml", module())).good()
+        node.kill()
+        (store,) = node.data.rglob("data.mdb")
+        damage(store)
+        before = store.read_bytes()
+        done = end_of(node)
+        assert done.code == 6, str(done)
+        assert str(node.data) in done.err
+        assert "Traceback" not in done.err
+        assert store.read_bytes() == before
+
+
+def test_a_command_of_a_newer_release_stops_the_node_cleanly_and_its_data_stays_whole() -> None:
+    """As when the node was away while the others were updated: what they decided meanwhile is not skipped."""
+    with running_node(needs_docker=False) as node:
+        node.file("hello.wat", HELLO_WAT)
+        node.cli("deploy", node.file("service.toml", module())).good()
+        node.kill()
+        payload = msgspec.msgpack.encode({"type": "teleport_service", "service": "default/hello"})
+        with open_log(node.data) as log:
+            before = log.load()
+            entry = Entry(term=before.hard_state.term, index=LogIndex(before.last_index + 1), payload=payload)
+            log.write(LogWrite(entries=(entry,), commit_index=entry.index))
+        for _ in range(2):  # it does not get used to it
+            done = end_of(node)
+            assert done.code == 1, str(done)
+            assert "teleport_service" in done.err
+            assert "update this node" in done.err
+            assert "Traceback" not in done.err
+        with open_log(node.data) as log:
+            assert entry in log.load().entries
+            assert state_in(before).services.keys() == {"default/hello"}
+
+
+def test_full_store_refuses_changes_and_services_go_on() -> None:
+    with running_node(needs_docker=False, config="[store]\nmap_bytes_max = 1048576\n") as node:
+        node.file("hello.wat", HELLO_WAT)
+        node.cli("deploy", node.file("service.toml", module())).good()
+        label = "x" * 60_000
+
+        for _ in range(100):
+            more = f'labels = {{ filling = "{label}{os.urandom(8).hex()}" }}'
+            refused = node.cli("--json", "deploy", "-d", node.file("big.toml", module("big", more=more)))
+            if refused.code:
+                break
+        assert "store_full" in refused.out + refused.err, str(refused)
+        again = node.deploy_text(container("large", more=f'labels = {{ filling = "{label}" }}'))
+        assert again.status == 507, again.text
+        assert again.json()["error"]["code"] == "store_full"
+        assert node.through_proxy("/hello").text == "module\n"
+        (view,) = node.get("/v1/status").json()["nodes"]
+        assert view["facts"]["accepts_work"] is False
+        assert "store" in view["facts"]["refusal"]
+        assert "store" in node.cli("status").good().out
+        assert node.service("default/hello")["ready"] == 1
+        node.kill()
+        node.start()
+        node.wait_ready("default/hello")
+        assert node.through_proxy("/hello").text == "module\n"
+
+
+def test_no_node_is_said_with_its_address() -> None:
+    with running_node(needs_docker=False, start=False) as node:
+        node.api = free_port()
+        done = node.cli("status")
+        assert done.code == 5, str(done)
+        assert str(node.api) in done.err
+
+
+def test_a_node_takes_as_many_files_as_it_may() -> None:
+    before = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))
+    try:
+        with running_node(needs_docker=False) as node:
+            assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE) == (before[1], before[1])
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, before)
+
+
+def test_a_node_serves_exactly_the_routes_that_the_api_tests_cover(wasm_node: Node) -> None:
+    served = wasm_node.get("/v1/openapi.json").json()
+    assert served == msgspec.json.decode(msgspec.json.encode(make_document(ROUTES)))

@@ -1,0 +1,57 @@
+"""What is in a volume, saved and put back by commands, on a real node with Docker."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.daemon import Node, running_node
+from tests.support.images import WEB_IMAGE
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.docker
+SERVICE = f"""
+[[service]]
+name = "ledger"
+image = "{WEB_IMAGE}"
+command = ["sh", "-c", "echo begun >> /data/log; sleep 100000"]
+volumes = ["books:/data"]
+backup = {{ before = "date > /data/saved; sync" }}
+"""
+
+
+def test_a_volume_is_saved_with_its_cluster(tmp_path: Path) -> None:
+    config = f'[backup]\nevery_hours = 6\ndirectory = "{tmp_path}"'
+    with running_node(config=config) as node:
+        key = node.file("key", node.cli("backup", "key", "--new").good().out)
+        node.cli("deploy", node.file("orca.toml", SERVICE)).good()
+        (file,) = until(lambda: list(tmp_path.glob("*+default+books+*.age")), "the volume is saved", timeout_s=60)
+        shown = node.cli("backup", "inspect", str(file), "--recovery-key-file", key).good().out
+        assert "volume default/books" in shown
+        assert "2 files" in shown
+        (saved,) = until(lambda: [one for one in node.get("/v1/backups").json()["volumes"] if one["place"]], "known")
+        assert saved["place"] == str(file)
+        assert "default/books" in node.cli("backup", "ls").good().out
+
+
+def test_a_volume_is_saved_by_a_running_copy_and_put_back_when_that_has_stopped(node: Node) -> None:
+    node.cli("deploy", node.file("orca.toml", SERVICE)).good()
+    key = node.file("key", node.cli("backup", "key", "--new").good().out)
+    file = str(node.directory / "books.age")
+    refused = node.cli("backup", "volume", "books", file)
+    assert refused.code
+    assert "ledger.1 may write" in refused.err
+    failed = node.cli("backup", "volume", "books", file, "--before", "echo no room >&2; exit 3")
+    assert "exited with code 3 in ledger.1: no room" in failed.err
+    node.cli("backup", "volume", "books", file, "--before", "echo 12.50 > /data/dump").good()
+    assert "volume default/books" in node.cli("backup", "inspect", file, "--recovery-key-file", key).good().out
+
+    node.cli("exec", "ledger", "--", "sh", "-c", "rm /data/dump; echo wrong > /data/later").good()
+    restore = ("backup", "restore", file, "--recovery-key-file", key)
+    assert "volume books is in use by ledger.1" in node.cli(*restore, "--overwrite").err
+    node.cli("stop", "ledger").good()
+    assert "has files" in node.cli(*restore).err
+    node.cli(*restore, "--overwrite").good()
+    node.cli("start", "ledger").good()
+    assert node.cli("exec", "ledger", "--", "sh", "-c", "ls /data; cat /data/dump").good().out == "dump\nlog\n12.50\n"
+    told = [one["action"] for one in node.get("/v1/audit").json()["records"]]
+    assert {"save_volume", "restore_volume"} <= set(told)

@@ -1,0 +1,154 @@
+"""A git host calls, and the branch is deployed: once, and only when the call is signed."""
+
+import base64
+import hashlib
+import hmac
+import json
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.process.daemon.git_host import GitHost, git_host
+from tests.process.daemon.repository import Repository
+from tests.support.daemon import Node
+from tests.support.http_client import Reply, fetch
+from tests.support.service_files import HELLO_WAT, module
+from tests.support.waiting import until
+
+DOMAIN = "shop.localhost"
+SERVICE = module(more=f'domain = "{DOMAIN}"\nhealth = "/hello"')
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> Repository:
+    made = Repository(tmp_path / "shop")
+    made.commit({"service.toml": SERVICE, "hello.wat": HELLO_WAT})
+    return made
+
+
+@pytest.fixture
+def host(repository: Repository) -> Iterator[GitHost]:
+    with git_host(repository.path.parent) as made:
+        yield made
+
+
+class Hook:
+    """What the git host knows of a webhook."""
+
+    def __init__(self, node: Node, address: str, secret: str) -> None:
+        self.node = node
+        self.path = address.removeprefix(f"https://{DOMAIN}")
+        self.secret = secret.encode()
+
+    def call(self, ref: str = "refs/heads/main", *, secret: bytes | None = None, **named: str) -> Reply:
+        body = json.dumps({"ref": ref, "after": "whatever"}).encode()
+        signature = hmac.new(self.secret if secret is None else secret, body, hashlib.sha256).hexdigest()
+        given = {
+            "x-github-event": "push",
+            "x-hub-signature-256": f"sha256={signature}",
+            **{name.replace("_", "-"): value for name, value in named.items()},
+        }
+        headers = {"host": DOMAIN, "content-type": "application/json", **given}
+        return fetch(self.node.ingress, "POST", self.path, body=body, headers=headers)
+
+
+@pytest.fixture
+def hook(wasm_node: Node, host: GitHost) -> Iterator[Hook]:
+    """A webhook of a private repository; its domain is served by a service that was deployed by hand."""
+    host.password = "s3cret"
+    wasm_node.file("hello.wat", HELLO_WAT)
+    wasm_node.cli("deploy", "--project", "shop", wasm_node.file("service.toml", SERVICE)).good()
+    wasm_node.cli("secrets", "set", "shop/git", stdin=b"s3cret").good()
+    words = ("--domain", DOMAIN, "--project", "shop", "--credentials", "git")
+    made = wasm_node.cli("webhook", "create", host.address("shop/.git"), *words, "--json").good().json()
+    yield Hook(wasm_node, made["webhook"]["address"], made["secret"])
+    wasm_node.cli("webhook", "rm", "shop").good()
+    wasm_node.cli("rm", "--yes", "shop/hello").good()
+    wasm_node.cli("secrets", "rm", "shop/git").good()
+
+
+def events(node: Node, kind: str) -> list[str]:
+    return [one["message"] for one in node.events() if one["kind"] == kind]
+
+
+def answer(node: Node) -> str:
+    return node.through_proxy("/hello", host=DOMAIN).text.strip()
+
+
+def test_a_signed_call_deploys_what_has_changed_and_a_repeated_one_nothing(
+    hook: Hook, repository: Repository, host: GitHost
+) -> None:
+    node = hook.node
+    before = len(events(node, "webhook.deployed"))
+    commit = repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
+    assert hook.call().status == 202
+    until(lambda: len(events(node, "webhook.deployed")) > before, "the branch is deployed")
+    assert answer(node) == "second"
+    assert commit[:12] in node.cli("webhook").good().out
+    assert "webhook:shop" in node.cli("audit").good().out
+
+    node.cli("rollback", "shop/hello").good()
+    fetched = host.fetched
+    assert hook.call().status == 202
+    until(lambda: host.fetched > fetched, "the node looks again")
+    hook.call()
+    assert answer(node) == "module"
+    assert len(events(node, "webhook.deployed")) == before + 1
+
+
+def test_a_call_that_is_not_signed_does_nothing(hook: Hook, host: GitHost) -> None:
+    fetched = host.fetched
+    assert hook.call(secret=b"guessed").status == 401
+    assert hook.call(x_hub_signature_256="").status == 401
+    for host_name, status in ((DOMAIN, 401), ("other.localhost", 404)):
+        unsigned = fetch(hook.node.ingress, "POST", hook.path, body=b"{}", headers={"host": host_name})
+        assert unsigned.status == status
+    assert hook.call("refs/heads/feature").status == 200
+    assert hook.call(x_github_event="ping").status == 200
+    assert host.fetched == fetched
+
+
+def test_a_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repository) -> None:
+    repository.commit({"service.toml": SERVICE + "replica = 2\n"})
+    assert hook.call().status == 202
+    (failure,) = until(lambda: events(hook.node, "webhook.failed"), "the failure is told")
+    assert failure.startswith("shop: failed to deploy main of http://")
+    assert "replica" in failure
+    assert "webhook-failed" in hook.node.cli("alerts").good().out
+    assert answer(hook.node) == "module"
+
+
+def test_gitlab_signs_with_its_own_token_and_revoking_the_creator_disables_the_webhook(hook, host):
+    node, key, body = hook.node, bytes(range(32)), b'{"ref": "refs/heads/main"}'
+    token = (
+        node.cli("token", "create", "--api", "ci", "--role", "deployer", "--project", "shop", "--json")
+        .good()
+        .json()["token"]
+    )
+    options = ("--name", "lab", "--domain", DOMAIN, "--project", "shop", "--credentials", "git", "--token", token)
+    node.cli("webhook", "create", host.address("shop/.git"), *options).good()
+
+    def push():
+        sent = str(int(time.time()))
+        signature = base64.b64encode(hmac.digest(key, f"id-1.{sent}.".encode() + body, "sha256")).decode()
+        signed = {"webhook-id": "id-1", "webhook-timestamp": sent, "webhook-signature": f"v1,{signature}"}
+        headers = {"host": DOMAIN, "x-gitlab-event": "Push Hook", **signed}
+        return fetch(node.ingress, "POST", "/.well-known/orca/lab", body=body, headers=headers)
+
+    assert "signing token" in push().json()["error"]["hint"]
+    node.cli("secrets", "set", "shop/webhook.lab", stdin=b"whsec_" + base64.b64encode(key) + b"\n").good()
+    assert push().status == 202
+    until(lambda: any(one.startswith("lab: ") for one in events(node, "webhook.deployed")), "the branch is deployed")
+
+    (disabled,) = node.cli("token", "revoke", "ci", "--json").good().json()["webhooks"]
+    assert (disabled["id"], disabled["is_disabled"]) == ("lab", True)
+    node.cli("token", "create", "--api", "ci").good()
+    for denied in (push(), fetch(node.api, "POST", "/v1/webhooks/lab/run")):
+        assert denied.status == 403
+        assert "revoked" in denied.json()["error"]["message"]
+    states = {line.split()[0]: line.split()[-1] for line in node.cli("webhook").good().out.splitlines()}
+    assert (states["lab"], states["shop"]) == ("disabled", "active")
+    assert "disabled webhook lab" in node.cli("token", "revoke", "ci").good().out
+    node.cli("webhook", "rm", "lab").good()

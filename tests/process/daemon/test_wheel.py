@@ -1,0 +1,69 @@
+"""Orca installed from a wheel, in a fresh environment that cannot see the checkout or the development tools."""
+
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+import venv
+from importlib.metadata import distribution
+from pathlib import Path
+
+import pytest
+
+from tests.support.constraints import NODE, parse_pins
+from tests.support.paths import ROOT
+from tests.unit.project.tidy import TOP_LEVEL
+
+pytestmark = [
+    pytest.mark.docker,
+    pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze"),
+]
+
+
+def run(*command, cwd):
+    environ = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    done = subprocess.run(command, cwd=cwd, env=environ, capture_output=True, text=True, timeout=240, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+def install_wheel(directory, environment):
+    """Build and install the wheel. The node's pinned dependencies are linked, to save the download."""
+    source = directory / "source"
+    source.mkdir()
+    for name in TOP_LEVEL - {"tests"}:
+        if (ROOT / name).is_dir():
+            shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("__pycache__"))
+        else:
+            shutil.copy(ROOT / name, source)
+    pip = (sys.executable, "-m", "pip", "--disable-pip-version-check")
+    run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--no-index", source, cwd=directory)
+    shutil.rmtree(source)
+
+    venv.create(environment, symlinks=True)
+    packages = Path(sysconfig.get_path("purelib", vars={"base": str(environment)}))
+    for pinned in map(distribution, parse_pins((ROOT / NODE).read_text())):
+        for name in {file.parts[0] for file in pinned.files} - {"..", "__pycache__"}:
+            if not (packages / name).exists():
+                (packages / name).symlink_to(pinned.locate_file(name))
+    (wheel,) = directory.glob("orca-*.whl")
+    run(*pip, "--python", environment / "bin/python", "install", "--no-index", "--no-compile", wheel, cwd=directory)
+
+
+def test_an_installed_wheel_produces_a_valid_unit_and_runs_the_demo(tmp_path):
+    environment = tmp_path / "my env %i"
+    install_wheel(tmp_path, environment)
+    orca = environment / "bin/orca"
+
+    unit = run(orca, "system", "install", "--print", "--data-dir", "data", cwd=tmp_path).stdout
+    assert f'ExecStart=":{tmp_path}/my env %%i/bin/python" -m orca up --data-dir {tmp_path}/data\n' in unit
+    assert "PYTHONPATH" not in unit
+    (tmp_path / "orca.service").write_text(unit)
+    assert "orca.service" not in run("systemd-analyze", "verify", "orca.service", cwd=tmp_path).stderr
+    module = run(environment / "bin/python", "-c", "import orca.cli.systemd.reload as m; print(m.__file__)", cwd="/")
+    assert module.stdout.startswith(str(environment))
+
+    demo = run(orca, "demo", cwd=tmp_path).stdout
+    assert "Hello from a container that Orca runs!" in demo
+    assert "recovered: the service responds again" in demo

@@ -1,0 +1,53 @@
+"""Questions by HTTP, and by `orca ask`."""
+
+import msgspec
+
+from node.api.server import ApiListen
+from orca.client import NodeAddress, open_client
+from orca.model.core_api_view import DeployRequest
+from orca.model.ids import AllocationId
+from orca.model.roles_and_ca_states import ApiRole, Author
+from tests.process.node.alerts.endpoints.test_alerts import PAY, crashing
+from tests.process.orca.cli.test_cli import orca
+from tests.support.node.api.fake_node import COPY, WEB, FakeControl, spec
+from tests.support.node.api.raw import ask, serving
+
+
+async def crashing_node() -> FakeControl:
+    control = FakeControl()
+    control.admitted.at_ms = control.observation().at_ms
+    await control.deploy(DeployRequest(specs=(spec("web"), spec("pay", project="bank"))), by=Author(actor="test"))
+    crashing(control, WEB, COPY)
+    crashing(control, PAY, AllocationId("bbbbbbbbbbbb"))
+    return control
+
+
+async def test_a_question_is_answered_from_what_the_node_knows() -> None:
+    control = await crashing_node()
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        host, port = addresses.tcp[0]
+        async with open_client(NodeAddress(host=host, port=port)) as client:
+            reply = await client.ask("why does web restart?")
+            assert (reply.about, reply.topic) == (("web",), "restarts")
+            assert any("web keeps restarting" in one.text for one in reply.statements)
+            assert not (await client.ask("tell me a joke")).statements
+        done = await orca(f"{host}:{port}", "ask", "why", "is", "web", "down?")
+        assert (done.returncode, b"orca alerts show crash-loop:default/web" in done.stdout) == (0, True)
+        done = await orca(f"{host}:{port}", "ask", "tell me a joke")
+        assert (done.returncode, done.stdout[:9]) == (3, b"no answer")
+
+
+async def test_who_is_limited_to_a_project_gets_answers_of_no_other() -> None:
+    control = await crashing_node()
+    token = control.access.add("ci", ApiRole.VIEWER, "bank").text
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        for question in ("what+is+wrong", "what+changed", "how+much+memory", "is+web+ok", "who+deployed"):
+            answer = await ask(
+                addresses.tcp[0], "GET", f"/v1/ask?question={question}", None, authorization=f"Bearer {token}"
+            )
+            assert answer.status == 200
+            assert b"default/web" not in answer.body
+            if question == "what+is+wrong":
+                assert b"bank/pay" in answer.body
+            if question == "is+web+ok":
+                assert "no service" in msgspec.json.decode(answer.body)["reason"]

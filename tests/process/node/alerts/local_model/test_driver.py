@@ -1,0 +1,142 @@
+"""Who asks the model: what becomes of the process, and what is said when there is no answer."""
+
+import os
+import random
+import signal
+import sys
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import msgspec
+import pytest
+import trio
+
+from node.alerts.local_model import driver
+from node.alerts.local_model.driver import LocalModel
+from node.alerts.local_model.messages import Completion
+from node.alerts.local_model.restart_backoff import FIRST_S
+from orca.config import AiSection
+from orca.errors import NotAvailableError
+from tests.support.node.cluster.pki.cluster import SetClock
+
+FAKE = (sys.executable, "-m", "tests.process.node.alerts.local_model.fake_child")
+PATIENCE_S = 30.0
+
+
+def request(prompt="x"):
+    return Completion(prefix="", prompt=prompt, grammar="", tokens_max=1)
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> AiSection:
+    (tmp_path / "model.gguf").write_text("good")
+    return AiSection(model=str(tmp_path / "model.gguf"))
+
+
+@asynccontextmanager
+async def running(
+    config: AiSection, answer_s: float = PATIENCE_S, clock: SetClock | None = None
+) -> AsyncGenerator[LocalModel, None]:
+    llama = LocalModel(config, clock or SetClock(), random.Random(1), command=FAKE, hung_after_s=answer_s)
+    with trio.fail_after(2 * PATIENCE_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(llama.run)
+            yield llama
+            nursery.cancel_scope.cancel()
+    assert llama.process_id is None
+
+
+async def until(holds: Callable[[], bool]) -> None:
+    with trio.fail_after(PATIENCE_S):
+        while not holds():  # noqa: ASYNC110 - another process does it
+            await trio.sleep(0.01)
+
+
+async def test_a_question_starts_the_process_and_quiet_ends_it(config: AiSection) -> None:
+    async with running(msgspec.structs.replace(config, idle_s=0.05)) as llama:
+        assert llama.process_id is None
+        assert (await llama.complete(request(), PATIENCE_S)).text == "x"
+        await until(lambda: llama.process_id is None)
+        assert (await llama.complete(request(), PATIENCE_S)).text == "x"
+
+
+async def test_many_questions_at_once_are_answered_in_turn_and_more_are_refused(config: AiSection) -> None:
+    refused: list[str] = []
+    answered: list[int] = []
+
+    async def ask(llama: LocalModel) -> None:
+        try:
+            await llama.complete(request(), PATIENCE_S)
+        except NotAvailableError as error:
+            refused.append(error.message)
+        else:
+            answered.append(1)
+
+    async with running(config) as llama, trio.open_nursery() as nursery:
+        for _ in range(1000):
+            nursery.start_soon(ask, llama)
+    assert len(answered) >= driver.WAITING_MAX
+    assert len(refused) + len(answered) == 1000
+    assert set(refused) == {"the model is busy: 8 requests are queued"}
+
+
+@pytest.mark.parametrize(
+    ("order", "reason"),
+    [("die", "SIGKILL"), ("babble", "invalid response"), ("hang", "timed out|within")],
+)
+async def test_a_process_that_fails_says_why_and_is_started_again_after_a_while(
+    config: AiSection, order: str, reason: str
+) -> None:
+    clock = SetClock()
+    async with running(config, 4.0 if order == "hang" else PATIENCE_S, clock) as llama:
+        with pytest.raises(NotAvailableError, match=reason):
+            await llama.complete(request(order), PATIENCE_S)
+        await until(lambda: llama.process_id is None)
+        with pytest.raises(NotAvailableError, match="retrying in"):
+            await llama.complete(request(), PATIENCE_S)
+        clock.now_s += 2 * FIRST_S
+        assert not llama.unavailable_reason()
+        if order != "hang":  # there a start has little time, too, and may need more on a busy computer
+            assert (await llama.complete(request(), PATIENCE_S)).text == "x"
+
+
+async def test_a_process_killed_between_questions_costs_one_answer(config: AiSection) -> None:
+    async with running(config) as llama:
+        await llama.complete(request(), PATIENCE_S)
+        assert llama.process_id is not None
+        os.kill(llama.process_id, signal.SIGKILL)
+        with pytest.raises(NotAvailableError, match="SIGKILL"):
+            await llama.complete(request(), PATIENCE_S)
+        assert dict(llama.counts) == {("answered",): 1, ("unanswered",): 1}
+
+
+async def test_what_is_missing_is_named_and_starts_nothing(config: AiSection, tmp_path: Path) -> None:
+    (tmp_path / "bad.gguf").write_text("bad")
+    for changed, reason in (
+        ({"enabled": False}, "disabled"),
+        ({"model": str(tmp_path / "none.gguf")}, "none.gguf not found"),
+        ({"model": str(tmp_path / "bad.gguf")}, "cannot load"),
+    ):
+        async with running(msgspec.structs.replace(config, **changed)) as llama:
+            with pytest.raises(NotAvailableError, match=reason):
+                await llama.complete(request(), PATIENCE_S)
+
+
+async def test_a_caller_that_gives_up_leaves_the_process_running(config):
+    async with running(config) as llama:
+        await llama.complete(request(), PATIENCE_S)
+        process = llama.process_id
+        with pytest.raises(NotAvailableError, match="did not respond within"):
+            await llama.complete(request("hang"), 0.05)
+        assert llama.process_id == process
+
+
+def test_the_newest_model_that_fits_the_memory_limit_is_used(tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
+    for age, name, size in ((2, "small-0123abcd", 100 << 20), (1, "large-0123abcd", 1000 << 20)):
+        with (tmp_path / f"{name}.gguf").open("wb") as file:
+            file.truncate(size)
+        os.utime(tmp_path / f"{name}.gguf", (1000 - age, 1000 - age))
+    names = [LocalModel(AiSection(memory_bytes_max=one << 30), SetClock(), random.Random(1)).name for one in (1, 2)]
+    assert names == ["small", "large"]

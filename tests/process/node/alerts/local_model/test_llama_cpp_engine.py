@@ -1,0 +1,78 @@
+"""llama.cpp in its real process, with a tiny random model: grammars hold and prefixes are cached."""
+
+import random
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from node.alerts.local_model.driver import LocalModel
+from node.alerts.local_model.grammar import one_of
+from node.alerts.local_model.messages import Completion
+from node.core.clock_and_ids import SystemClock
+from orca.config import AiSection
+from orca.errors import NotAvailableError
+from orca.weights.gguf_conversion import convert
+from tests.support.llama_model import TinyModel
+
+pytestmark = pytest.mark.model
+PATIENCE_S = 240.0
+FREE_TEXT = Completion(prefix="some instructions " * 10, prompt="go", grammar="root ::= [a-z]{12}", tokens_max=20)
+
+
+@pytest.fixture
+def tiny(tmp_path):
+    convert(TinyModel().write(tmp_path), tmp_path / "tiny.gguf", "tiny")
+    return AiSection(model=str(tmp_path / "tiny.gguf"))
+
+
+@asynccontextmanager
+async def running(config, cache_dir=None):
+    model = LocalModel(config, SystemClock(), random.Random(1), cache_dir=cache_dir)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(model.run)
+        yield model
+        nursery.cancel_scope.cancel()
+
+
+async def test_any_prompt_gets_a_response_from_the_grammar_even_with_special_characters(tiny):
+    texts = ('say "yes"', "a\\b | (c)", "\n", "<|im_end|>", "é", "🐋")
+    async with running(tiny) as model:
+        for text in texts:
+            request = Completion(prefix="", prompt=f"\0\x1b{text}", grammar=f"root ::= {one_of([text])}", tokens_max=20)
+            assert (await model.complete(request, PATIENCE_S)).text == text
+
+
+async def test_an_unfinished_response_is_empty_and_an_oversized_prompt_is_rejected(tiny):
+    async with running(tiny) as model:
+        unfinished = Completion(prefix="", prompt="x", grammar="root ::= [a-z]{50}", tokens_max=5)
+        assert (await model.complete(unfinished, PATIENCE_S)).text == ""
+        with pytest.raises(NotAvailableError, match="does not fit"):
+            await model.complete(Completion(prefix="", prompt="x" * 5000, grammar="", tokens_max=1), PATIENCE_S)
+        assert (await model.complete(FREE_TEXT, PATIENCE_S)).text
+
+
+async def test_a_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache_is_replaced(tiny, tmp_path):
+    async def twice():
+        async with running(tiny, tmp_path / "cache") as model:
+            return [await model.complete(FREE_TEXT, PATIENCE_S) for _ in range(2)]
+
+    first, second = await twice()
+    restarted, _ = await twice()
+    (file,) = await trio.Path(tmp_path / "cache").iterdir()
+    await file.write_bytes((await file.read_bytes())[:2000])
+    repaired, _ = await twice()
+    assert first.text == second.text == restarted.text == repaired.text != ""
+    assert first.tokens == repaired.tokens == second.tokens + len(FREE_TEXT.prefix)
+    assert restarted.tokens == second.tokens
+
+
+async def test_an_invalid_or_oversized_model_is_reported_in_one_line(tmp_path):
+    (tmp_path / "cut.gguf").write_bytes(b"GGUF" + bytes(1000))
+    with (tmp_path / "big.gguf").open("wb") as file:
+        file.truncate(2 << 30)
+    for name, reason in (("cut", "cannot load the model"), ("big", "too large: it needs 2.6 GiB")):
+        async with running(AiSection(model=str(tmp_path / f"{name}.gguf"), memory_bytes_max=1 << 30)) as model:
+            with pytest.raises(NotAvailableError, match=reason) as refused:
+                await model.complete(FREE_TEXT, PATIENCE_S)
+            assert "\n" not in refused.value.message

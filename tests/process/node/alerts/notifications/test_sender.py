@@ -1,0 +1,53 @@
+"""A message really goes out, by a process of its own, to a real receiver."""
+
+import subprocess
+import sys
+
+import pytest
+
+from node.alerts.notifications.sender import send_message
+from node.alerts.notifications.templates import Message
+from orca.errors import NotDeliveredError
+from tests.process.node.alerts.notifications.receiver import receiving
+
+MESSAGE = Message(title="[orca c] error: x", body="one\ntwo\n> ein Ä", kind="failure", identity="x/1/firing/error")
+
+
+async def test_a_message_comes_as_it_was_written_with_its_identity() -> None:
+    with receiving() as receiver:
+        await send_message(receiver.address, MESSAGE)
+        (came,) = receiver.came
+    assert (came["title"], came["message"], came["type"]) == (MESSAGE.title, MESSAGE.body, "failure")
+    assert came["notice"] == MESSAGE.identity
+
+
+async def test_what_is_not_taken_says_why_and_never_the_address() -> None:
+    with receiving() as receiver:
+        receiver.status = 500
+        with pytest.raises(NotDeliveredError) as refused:
+            await send_message(receiver.address, MESSAGE)
+        assert receiver.refused == 1
+    assert "t0ps3cret" not in str(refused.value)
+    with pytest.raises(NotDeliveredError, match="unsupported address") as wrong:
+        await send_message("nonsense://t0ps3cret", MESSAGE)
+    assert "t0ps3cret" not in str(wrong.value)
+
+
+def test_the_node_itself_never_loads_what_sends() -> None:
+    code = "import sys, node.agent.agent; print([one for one in sys.modules if one.partition('.')[0] == 'apprise'])"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True)
+    assert done.stdout.strip() == b"[]"
+
+
+def test_a_usual_address_is_sent_to_without_loading_all_plugins_and_means_the_same() -> None:
+    code = """
+import sys, apprise
+from node.alerts.notifications.sender_process import SendRequest, send, common_target
+assert not send(SendRequest(address=sys.argv[1], title="t", body="b", kind="info", identity="i")).problem
+assert "apprise.plugins.telegram" not in sys.modules
+for one in ("jsons://u:p@h/x?+A=b", "xml://h", "form://h", "mailtos://u:p@example.com", "slack://T1/B1/C1/#ops"):
+    assert common_target(one).url() == apprise.Apprise.instantiate(one).url(), one
+assert common_target("json://") is None
+"""
+    with receiving() as receiver:
+        subprocess.run([sys.executable, "-c", code, receiver.address], check=True)

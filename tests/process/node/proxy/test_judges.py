@@ -1,0 +1,180 @@
+"""Judges that others wrote; their last results stand in `node.proxy`. One that is not on the PATH is skipped.
+
+Debian has `hey`, `h2load` (nghttp2-client), `chromium` and `testssl` (testssl.sh). `h2spec` is summerwind/h2spec, and
+`wstest` comes with `autobahntestsuite`, for Python 2. `ORCA_H11_SOURCE` is the folder of h11's source distribution.
+"""
+
+import ast
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+import trio
+
+from node.proxy.route_table import Target
+from orca.model.ids import AllocationId
+from orca.model.route_rules import RouteRules
+from tests.process.node.proxy.tls_world import show
+from tests.support.certificates import TestAuthority
+from tests.support.node.proxy.proxy_world import Peer, World, length_of, proxy_world
+from tests.support.node.proxy.smuggling import Recorder, Verdict
+from tests.support.ports import free_port
+
+by_night = pytest.mark.skipif(os.environ.get("ORCA_SLOW_JUDGES", "0") == "0", reason="slow judges run with --nightly")
+TIME_MAX_S = 3600.0
+PAGE = b"""<body><script>
+Promise.all([...Array(50).keys()].map(n => fetch("/", {method: "POST", body: "x".repeat(1 + 4000 * n)})
+  .then(answer => answer.text()).then(text => text.length == 1 + 4000 * n)))
+.then(all => document.body.innerText =
+  all.filter(Boolean).length + " by " + performance.getEntriesByType("navigation")[0].nextHopProtocol)
+.catch(error => document.body.innerText = error)
+</script>"""
+
+
+def needs(program: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
+
+
+async def output_of(*command: str) -> str:
+    done = await trio.run_process(command, capture_stdout=True, stderr=subprocess.STDOUT, check=False)
+    return done.stdout.decode(errors="replace")
+
+
+async def echo(peer: Peer) -> None:
+    """Answers with the request's body, or else with `PAGE`."""
+    while head := await peer.head():
+        body = await (peer.until(b"0\r\n\r\n") if b"chunked" in head else peer.exactly(length_of(head))) or PAGE
+        answer = b"HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: %d\r\n\r\n" % len(body)
+        await peer.send(answer if head.startswith(b"HEAD") else answer + body)
+
+
+@asynccontextmanager
+async def site() -> AsyncIterator[World]:
+    async with proxy_world(time_max_s=TIME_MAX_S) as world:
+        show(world, TestAuthority(), "localhost", "127.0.0.1", anonymous=True)
+        await world.serve_by(echo)
+        yield world
+
+
+@needs("hey")
+async def test_the_client_of_go_gets_every_answer() -> None:
+    async with site() as world:
+        said = await output_of(
+            "hey", "-n", "400", "-c", "20", "-m", "POST", "-d", "hi", f"http://127.0.0.1:{world.port}"
+        )
+    assert "[200]\t400 responses" in said
+
+
+@needs("h2load")
+async def test_the_client_of_nghttp2_gets_every_answer() -> None:
+    async with site() as world:
+        said = await output_of("h2load", "-n400", "-c4", "-m20", f"https://127.0.0.1:{world.tls_port}/")
+    assert "protocol: h2" in said
+    assert "400 2xx" in said
+
+
+@by_night
+@needs("chromium")
+@pytest.mark.flaky(reruns=3)  # it gives up when another test adds an interface
+async def test_a_browser_uploads_and_downloads_in_http_2(tmp_path: Path) -> None:
+    async with site() as world:
+        said = await output_of(
+            *("chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"),
+            *("--disable-background-networking", "--disable-component-update", f"--user-data-dir={tmp_path}"),
+            *(["--no-sandbox"] if os.geteuid() == 0 else []),
+            *("--ignore-certificate-errors", "--virtual-time-budget=20000", "--dump-dom"),
+            f"https://localhost:{world.tls_port}/",
+        )
+    assert "50 by h2" in said, said
+
+
+@by_night
+@needs("testssl")
+async def test_testssl_finds_no_weak_protocol_or_cipher_and_no_known_hole(tmp_path: Path) -> None:
+    report = tmp_path / "report.json"
+    async with site() as world:
+        options = ("--protocols", "--standard", "--vulnerable", "--nodns", "none", "--warnings", "off")
+        await output_of("testssl", *options, "--jsonfile", str(report), f"127.0.0.1:{world.tls_port}")
+    findings = json.loads(report.read_text())
+    print(Counter(one["severity"] for one in findings))
+    assert {"TLS1_3", "heartbleed", "RC4"} <= {one["id"] for one in findings}
+    assert [one for one in findings if one["severity"] in ("LOW", "MEDIUM", "HIGH", "CRITICAL", "FATAL")] == []
+
+
+@by_night
+@needs("h2spec")
+async def test_h2spec(tmp_path: Path) -> None:
+    report = tmp_path / "report.xml"
+    async with site() as world:
+        print(await output_of("h2spec", "--tls", "--insecure", "--port", str(world.tls_port), "-j", str(report)))
+    cases = list(ElementTree.parse(report).iter("testcase"))
+    assert len(cases) > 140
+    assert [one.get("classname") for one in cases if {"failure", "error"} & {child.tag for child in one}] == []
+
+
+@by_night
+@needs("wstest")
+async def test_autobahn_judges_its_own_server_through_the_proxy_as_it_does_without(tmp_path: Path) -> None:
+    """Of the cases on compression only the first of each kind: the others repeat them with longer messages."""
+    port = free_port()
+    async with proxy_world(time_max_s=TIME_MAX_S) as world:
+        server = ["wstest", "-m", "testeeserver", "-w", f"ws://127.0.0.1:{port}", "--webport", "0"]
+        await world.nursery.start(partial(trio.run_process, server, stdout=subprocess.DEVNULL, cwd=tmp_path))
+        await listening(port)
+        target = Target(allocation=AllocationId("testee"), port=80, host="127.0.0.1", host_port=port)
+        # It takes no Host with another port than its own.
+        world.route(target, rules=RouteRules(request_headers={"Host": f"127.0.0.1:{port}"}))
+        ways = {"direct": port, "proxy": world.port}
+        spec = {
+            "outdir": str(tmp_path),
+            "servers": [{"agent": way, "url": f"ws://127.0.0.1:{at}"} for way, at in ways.items()],
+            "cases": [
+                *(f"{n}.*" for n in range(1, 11)),
+                *(f"12.{n}.1" for n in range(1, 6)),
+                *(f"13.{n}.1" for n in range(1, 8)),
+            ],
+        }
+        (tmp_path / "spec.json").write_text(json.dumps(spec))
+        await output_of("wstest", "-m", "fuzzingclient", "-s", str(tmp_path / "spec.json"))
+    report = json.loads((tmp_path / "index.json").read_text())
+    direct, proxy = (
+        {case: (one["behavior"], one["behaviorClose"]) for case, one in report[way].items()} for way in ways
+    )
+    print(Counter(direct.values()), Counter(proxy.values()))
+    assert len(proxy) > 300
+    assert [case for case in direct if "FAILED" in proxy[case] and "FAILED" not in direct[case]] == []
+
+
+async def listening(port: int) -> None:
+    while True:
+        with suppress(OSError):
+            return await (await trio.open_tcp_stream("127.0.0.1", port)).aclose()
+        await trio.sleep(0.1)
+
+
+def vectors_of_h11() -> set[bytes]:
+    """The requests that h11's tests spell out, sound or not."""
+    files = Path(os.environ["ORCA_H11_SOURCE"]).rglob("test_*.py")
+    values = (
+        one.value for file in files for one in ast.walk(ast.parse(file.read_text())) if isinstance(one, ast.Constant)
+    )
+    return {value for value in values if isinstance(value, bytes) and re.match(rb"\S+ .* HTTP/", value)}
+
+
+@pytest.mark.skipif("ORCA_H11_SOURCE" not in os.environ, reason="ORCA_H11_SOURCE is not set")
+async def test_the_vectors_of_h11_pass_as_they_are_meant_or_not_at_all() -> None:
+    recorder = Recorder()
+    async with proxy_world() as world:
+        await world.serve_by(recorder.serve)
+        verdicts = Counter([await recorder.judge(world.port, case) for case in sorted(vectors_of_h11())])
+    print(verdicts)
+    assert set(verdicts) == {Verdict.PASSED, Verdict.REFUSED}

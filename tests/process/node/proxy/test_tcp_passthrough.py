@@ -1,0 +1,185 @@
+"""Connections that are passed on as they are: by a port of the ingress, by the name in TLS, and who comes by them."""
+
+import socket
+import ssl
+from typing import Any
+
+import pytest
+import trio
+
+from node.core.tls_key_loading import chain_file
+from node.proxy.limits import ProxyLimits
+from node.proxy.proxy_protocol import make_proxy_header, read_proxy_header
+from node.proxy.route_table import RoutedService, Target, build_route_table
+from orca.model.ids import AllocationId, ServiceId
+from orca.model.ingress import RelayedPort
+from orca.model.spec import RouteSpec
+from tests.process.node.proxy.tls_world import CLOSING_GET, connect, show
+from tests.support.certificates import TestAuthority
+from tests.support.node.proxy.proxy_world import OK, Peer, World, proxy_world, until
+from tests.support.ports import free_port
+
+GET = b"GET / HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n"
+
+
+def relay(world: World, port: int, *targets: Target, **fields: Any) -> None:
+    """Pass what comes to `port` on to `targets`."""
+    world.revision += 1
+    routed = RoutedService(
+        service=ServiceId("default/db"),
+        routes=(),
+        main_port=80,
+        targets=targets,
+        **{"tcp": (RelayedPort(listen=port, port=80),), **fields},
+    )
+    world.proxy.set_table(build_route_table([routed], world.revision))
+
+
+async def reach(world: World, port: int) -> Peer:
+    """A client of `port`, as soon as that is open."""
+    while True:
+        try:
+            made = Peer(await trio.open_tcp_stream("127.0.0.1", port))
+        except OSError:
+            await trio.sleep(0.01)
+            continue
+        world.clients.append(made)
+        return made
+
+
+async def echo(peer: Peer) -> None:
+    while await peer.more():
+        taken, peer.buffer = peer.buffer, b""
+        await peer.send(taken)
+
+
+async def test_bytes_of_a_relayed_port_pass_both_ways_and_each_end_ends_for_itself() -> None:
+    async with proxy_world() as world:
+        copy, port = await world.upstream(echo), free_port()
+        relay(world, port, copy.target)
+        client = await reach(world, port)
+        await client.send(b"\x00not http\r\n\r\n")
+        assert await client.exactly(13) == b"\x00not http\r\n\r\n"
+        await client.stream.send_eof()
+        assert await client.rest() == b""
+
+
+async def test_a_port_is_closed_when_nobody_asks_for_it_and_a_taken_one_is_told_of() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        async with proxy_world() as world:
+            copy, port = await world.upstream(echo), free_port()
+            relay(world, port, copy.target)
+            await reach(world, port)
+            relay(world, taken.getsockname()[1], copy.target)
+            await until(lambda: bool(world.refused))
+            assert f"port {taken.getsockname()[1]}" in world.refused[0]
+            with pytest.raises(OSError, match="connect"):
+                await trio.open_tcp_stream("127.0.0.1", port)
+
+
+async def test_a_connection_waits_for_a_copy_and_passes_by_those_that_refuse() -> None:
+    async with proxy_world() as world:
+        copy, port = await world.upstream(echo), free_port()
+        dead = Target(allocation=AllocationId("dead"), port=80, host="127.0.0.1", host_port=free_port())
+        relay(world, port, queue_timeout_s=10.0)
+        client = await reach(world, port)
+        await client.send(b"early")
+        relay(world, port, dead, copy.target, queue_timeout_s=10.0)
+        assert await client.exactly(5) == b"early"
+
+
+async def test_a_drain_counts_relayed_connections_and_cuts_them_off_at_its_end() -> None:
+    async with proxy_world() as world:
+        copy, port = await world.upstream(echo), free_port()
+        relay(world, port, copy.target)
+        client = await reach(world, port)
+        await client.send(b"x")
+        await client.exactly(1)
+        relay(world, port)
+        await world.proxy.wait_unrouted(copy.name)
+        assert await world.proxy.drain(copy.name, 0.1) == 1
+        with pytest.raises(trio.BrokenResourceError):
+            await client.rest()
+
+
+@pytest.mark.parametrize("version", [1, 2])
+async def test_a_copy_is_told_who_comes_where_its_service_asks_for_it(version: int) -> None:
+    async with proxy_world() as world:
+        copy, port = await world.upstream(echo), free_port()
+        relay(world, port, copy.target, proxy_protocol=version)
+        client = await reach(world, port)
+        await client.send(b"hello")
+        await until(lambda: copy.received.endswith(b"hello"))
+        preface = read_proxy_header(copy.received)
+        assert preface is not None
+        assert (preface.client, copy.received[preface.length :]) == ("127.0.0.1", b"hello")
+
+
+async def test_tls_is_ended_by_the_copy_for_its_own_domains_and_by_the_proxy_for_others() -> None:
+    theirs, ours = TestAuthority("the copy's"), TestAuthority("the proxy's")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+
+    async def end_tls(peer: Peer) -> None:
+        tls = trio.SSLStream(peer.stream, context, server_side=True, https_compatible=True)
+        while b"\r\n\r\n" not in peer.buffer:
+            peer.buffer += await tls.receive_some()
+        await tls.send_all(OK)
+        await tls.aclose()
+
+    async with proxy_world() as world:
+        copy, plain = await world.upstream(end_tls), await world.upstream(name="plain")
+        with chain_file(theirs.chain("a.example")) as path:
+            context.load_cert_chain(path)
+        show(world, ours, "a.example", "b.example")
+        passed = RoutedService(
+            service=ServiceId("default/own"),
+            routes=(RouteSpec(domain="a.example"),),
+            main_port=80,
+            targets=(copy.target,),
+            passes_tls=True,
+        )
+        other = RoutedService(
+            service=ServiceId("default/web"),
+            routes=(RouteSpec(domain="b.example"),),
+            main_port=80,
+            targets=(plain.target,),
+        )
+        world.proxy.set_table(build_route_table([passed, other], 1))
+        client = await connect(world, theirs.client_context(), "a.example")
+        await client.send(CLOSING_GET)
+        assert (await client.answer()).endswith(b"ok")
+        client = await connect(world, ours.client_context(), "b.example")
+        await client.send(CLOSING_GET.replace(b"a.example", b"b.example"))
+        assert (await client.answer()).endswith(b"ok")
+        assert b"X-Forwarded-Proto: https" in plain.received
+
+
+async def test_a_trusted_balancer_says_who_comes_in_the_clear_and_in_tls() -> None:
+    authority = TestAuthority()
+    preface = make_proxy_header(2, ("203.0.113.9", 4711), ("192.0.2.1", 443))
+    async with proxy_world(trusted_networks=("127.0.0.1/32",), hears_prefaces=True) as world:
+        copy = await world.serve_by()
+        assert (await world.ask(preface + GET)).endswith(b"ok")
+        assert b"X-Forwarded-For: 203.0.113.9\r\n" in copy.received
+        show(world, authority, "a.example")
+        stream = await trio.open_tcp_stream("127.0.0.1", world.tls_port)
+        await stream.send_all(make_proxy_header(1, ("203.0.113.10", 4711), ("192.0.2.1", 443)))
+        tls = trio.SSLStream(stream, authority.client_context(), server_hostname="a.example", https_compatible=True)
+        await tls.send_all(GET)
+        assert b"200 OK" in await tls.receive_some()
+        assert b"X-Forwarded-For: 203.0.113.10\r\n" in copy.received
+        await trio.aclose_forcefully(tls)
+
+
+async def test_a_balancer_that_does_not_say_who_comes_is_refused_and_others_need_not() -> None:
+    async with proxy_world(ProxyLimits(header_timeout_s=0.2), ("127.0.0.1/32",), hears_prefaces=True) as world:
+        copy = await world.serve_by()
+        for said in (GET, b""):
+            client = await world.client()
+            await client.send(said)
+            with pytest.raises(trio.BrokenResourceError):
+                await client.rest()
+        assert not copy.received
+    async with proxy_world(trusted_networks=("192.0.2.1/32",), hears_prefaces=True) as world:
+        await world.serve_by()
+        assert (await world.ask(GET)).endswith(b"ok")

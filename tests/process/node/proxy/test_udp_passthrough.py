@@ -1,0 +1,150 @@
+"""UDP ports of the ingress: who gets what a client sends, by which address it is answered, and how a session ends."""
+
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+import trio
+import trio.testing
+
+from node.proxy import udp_passthrough
+from node.proxy.datagram_relay import datagram_pair, relay_datagrams
+from node.proxy.route_table import RoutedService, Target, build_route_table
+from orca.model.ids import AllocationId, ServiceId
+from orca.model.ingress import RelayedPort
+from orca.model.spec import Protocol
+from tests.support.node.proxy.proxy_world import World, proxy_world, until
+from tests.support.ports import free_port
+
+
+class Copy:
+    """Answers each datagram with its name and the same words, while it is `answering`."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.socket = trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self.heard: list[bytes] = []
+        self.answering = trio.Event()
+        self.answering.set()
+
+    async def serve(self, *, task_status: trio.TaskStatus[None]) -> None:
+        await self.socket.bind(("127.0.0.1", 0))
+        task_status.started()
+        with self.socket:
+            while True:
+                words, client = await self.socket.recvfrom(65_535)
+                self.heard.append(words)
+                await self.answering.wait()
+                await self.socket.sendto(self.name.encode() + b":" + words, client)
+
+    @property
+    def target(self) -> Target:
+        port = self.socket.getsockname()[1]
+        name = AllocationId(self.name)
+        return Target(allocation=name, port=53, host="127.0.0.1", host_port=port, protocol=Protocol.UDP)
+
+
+def relay(world: World, port: int, *targets: Target) -> None:
+    world.revision += 1
+    ports = (RelayedPort(listen=port, port=53),)
+    routed = RoutedService(service=ServiceId("default/dns"), routes=(), main_port=None, targets=targets, udp=ports)
+    world.proxy.set_table(build_route_table([routed], world.revision))
+
+
+async def start(world: World, *names: str) -> list[Copy]:
+    copies = [Copy(name) for name in names]
+    for one in copies:
+        await world.nursery.start(one.serve)
+    return copies
+
+
+@contextmanager
+def client_of(port: int, host: str = "127.0.0.1") -> Iterator[socket.socket]:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as made:
+        made.setblocking(False)
+        made.connect((host, port))
+        yield made
+
+
+async def ask(client: socket.socket, words: bytes) -> bytes:
+    """What is answered to `words`, which are said again as long as nobody does."""
+    while True:
+        with trio.move_on_after(0.2):
+            try:
+                client.send(words)
+                await trio.lowlevel.wait_readable(client)
+                return client.recv(65_535)
+            except ConnectionRefusedError:  # the port is not open yet
+                await trio.sleep(0.01)
+
+
+async def test_each_client_stays_with_its_copy_and_is_answered_by_the_address_that_it_asked() -> None:
+    async with proxy_world() as world:
+        copies, port = await start(world, "a", "b"), free_port()
+        relay(world, port, *(one.target for one in copies))
+        with client_of(port) as one, client_of(port, "127.0.0.2") as two:
+            first = await ask(one, b"x")
+            assert {first, await ask(two, b"x")} == {b"a:x", b"b:x"}, "the one with less to do is asked"
+            for words in (b"", b"y" * 60_000):
+                assert await ask(one, words) == first[:2] + words
+        assert world.proxy.stats().datagrams >= 4
+
+
+async def test_a_copy_that_does_not_listen_is_passed_by() -> None:
+    async with proxy_world() as world:
+        [copy], port = await start(world, "a"), free_port()
+        gone = Target(allocation=AllocationId("gone"), port=53, host="127.0.0.1", host_port=1, protocol=Protocol.UDP)
+        relay(world, port, gone, copy.target)
+        with client_of(port) as client:
+            for _ in range(5):
+                assert await ask(client, b"x") == b"a:x"
+
+
+async def test_a_copy_that_stops_may_answer_and_hears_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(udp_passthrough, "RESPONSE_WAIT_S", 0.5)
+    async with proxy_world() as world:
+        (old, new), port = await start(world, "old", "new"), free_port()
+        relay(world, port, old.target)
+        with client_of(port) as client:
+            assert await ask(client, b"1") == b"old:1"
+            old.answering = trio.Event()
+            client.send(b"2")
+            await until(lambda: old.heard[-1] == b"2")
+            relay(world, port, new.target)
+            await trio.testing.wait_all_tasks_blocked()
+            old.answering.set()
+            await trio.lowlevel.wait_readable(client)
+            assert client.recv(99) == b"old:2"
+            assert await ask(client, b"3") == b"new:3"
+            assert await world.proxy.drain(AllocationId("old"), 20.0) == 0
+
+
+async def test_of_too_many_sessions_the_one_that_is_silent_for_longest_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(udp_passthrough, "SESSIONS_MAX", 2)
+    async with proxy_world() as world:
+        [copy], port = await start(world, "a"), free_port()
+        relay(world, port, copy.target)
+        with client_of(port) as one, client_of(port) as two, client_of(port) as three:
+            for client in (one, two, one, three, one):
+                assert await ask(client, b"x") == b"a:x"
+                assert world.proxy.stats().in_flight <= 3
+            await until(lambda: world.proxy.stats().in_flight == 2)
+
+
+async def test_a_stream_keeps_datagrams_apart() -> None:
+    near, far = trio.testing.memory_stream_pair()
+    (client, here), (there, copy) = datagram_pair(), datagram_pair()
+    with client, here, there, copy:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(relay_datagrams, here, near)
+            nursery.start_soon(relay_datagrams, there, far)
+            sent = [b"", b"a", b"b" * 60_000, b"c"]
+            for words in sent:
+                client.send(words)
+            found: list[bytes] = []
+            while len(found) < len(sent):
+                await trio.lowlevel.wait_readable(copy)
+                found.append(copy.recv(65_535))
+            assert found == sent
+            nursery.cancel_scope.cancel()

@@ -1,0 +1,114 @@
+"""Images of a real engine: pulled, built, and nowhere to be had."""
+
+import io
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.runtime.interface import Workload
+from orca.errors import ImageNotFoundError, RuntimeFailedError
+from orca.model.core_api_view import ImageBuild
+from orca.model.spec import PullPolicy
+from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
+from tests.support.contracts.runtime import PATIENCE_S, ignore_progress, running
+from tests.support.images import busybox_tar, docker, ensure_image, why_no_docker
+
+pytestmark = [
+    pytest.mark.docker,
+    pytest.mark.skipif(bool(why_no_docker()), reason=why_no_docker() or "an engine answers"),
+]
+
+
+@pytest.fixture
+def subject() -> Iterator[DockerSubject]:
+    ensure_image()
+    with docker_subject() as made:
+        yield made
+
+
+async def test_image_that_is_nowhere_is_named_in_the_error(subject: DockerSubject) -> None:
+    runtime = subject.make()
+    never = subject.workload(source={"image": "orca-test-nothing", "pull": PullPolicy.NEVER})
+    async with running(runtime):
+        with pytest.raises(ImageNotFoundError, match="orca-test-nothing:latest") as refused:
+            await runtime.prepare(never, ignore_progress)
+        assert "docker load" in refused.value.hint
+        with pytest.raises(ImageNotFoundError, match="nobody/nothing:9") as refused:
+            await runtime.prepare(subject.unpreparable()[0], ignore_progress)
+        assert refused.value.hint
+        with pytest.raises(ImageNotFoundError, match="orca-test-nothing"):
+            await runtime.create(never)
+
+
+async def test_build_gives_the_lines_of_its_steps_and_makes_the_image(subject: DockerSubject, tmp_path: Path) -> None:
+    tag = f"orca-test-{subject.project}:built"
+    dockerfile = 'FROM scratch\nARG WORD=none\nCOPY root /\nENV WORD=$WORD\nRUN ["/bin/busybox", "echo", "building"]\n'
+    context = busybox_tar(dockerfile=dockerfile)
+    (tmp_path / "context.tar").write_bytes(context)
+    runtime = subject.make()
+    request = ImageBuild(tag=tag, args={"WORD": "spoken"})
+    try:
+        async with running(runtime):
+            for tar in (tmp_path / "context.tar", io.BytesIO(context)):
+                with trio.fail_after(60):
+                    async with runtime.build(tar, request) as lines:
+                        printed = [line async for line in lines]
+                assert any("COPY root" in line for line in printed)
+                assert any(tag in line for line in printed)
+        env = docker("image", "inspect", "--format", "{{.Config.Env}}", tag)
+        assert "WORD=spoken" in env
+    finally:
+        docker("rmi", "-f", tag)
+
+
+async def test_build_that_fails_says_which_step_and_why(subject: DockerSubject) -> None:
+    runtime = subject.make()
+    tag = f"orca-test-{subject.project}:broken"
+    context = busybox_tar(dockerfile=f'FROM scratch\nLABEL t={tag}\nCOPY root /\nRUN ["/bin/busybox", "false"]\n')
+
+    async def build(request: ImageBuild) -> None:
+        with trio.fail_after(60):
+            async with runtime.build(io.BytesIO(context), request) as lines:
+                async for _ in lines:
+                    pass
+
+    async with running(runtime):
+        with pytest.raises(RuntimeFailedError, match=r"busybox false.*exit code: 1"):
+            await build(ImageBuild(tag=tag))
+        with pytest.raises(RuntimeFailedError, match=r"(?i)dockerfile"):
+            await build(ImageBuild(tag=tag, dockerfile="Elsewhere"))
+    docker("image", "prune", "-f", "--filter", f"label=t={tag}")  # what the steps before the failing one left
+
+
+async def test_waiters_of_one_image_share_one_pull(subject: DockerSubject) -> None:
+    runtime = subject.make()
+    errors: list[str] = []
+    all_wait = trio.Event()
+
+    async def refuse(client: trio.SocketStream) -> None:
+        """A registry that is so slow that nobody comes when the pull is over."""
+        await all_wait.wait()
+        await client.aclose()
+
+    async def prepare(workload: Workload) -> None:
+        try:
+            await runtime.prepare(workload, ignore_progress)
+        except ImageNotFoundError as error:
+            errors.append(error.message)
+
+    async with running(runtime), trio.open_nursery() as registry:
+        listeners = await registry.start(partial(trio.serve_tcp, refuse, 0, host="127.0.0.1"))
+        image = f"127.0.0.1:{listeners[0].socket.getsockname()[1]}/nobody/nothing:9"
+        async with trio.open_nursery() as nursery:
+            for _ in range(5):
+                nursery.start_soon(prepare, subject.workload(source={"image": image}))
+            with trio.fail_after(PATIENCE_S):
+                while sum(len(pull.listeners) for pull in runtime.images._pulls.values()) < 5:  # noqa: ASYNC110
+                    await trio.sleep(0.01)
+            all_wait.set()
+        registry.cancel_scope.cancel()
+        assert runtime.calls.counts["registry_auth"] == 1
+    assert len(errors) == 5

@@ -1,0 +1,93 @@
+"""Images out of a real engine and into it again, as they come from another node."""
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing
+from typing import Any
+
+import pytest
+
+from node.workloads.images.transfer_layer_deduplication import without_base_layers
+from orca.errors import ImageNotFoundError
+from orca.model.spec import PullPolicy
+from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
+from tests.support.contracts.runtime import ignore_progress, running
+from tests.support.images import docker, ensure_image, why_no_docker
+
+pytestmark = [
+    pytest.mark.docker,
+    pytest.mark.skipif(bool(why_no_docker()), reason=why_no_docker() or "an engine answers"),
+]
+
+
+@pytest.fixture
+def subject() -> Iterator[DockerSubject]:
+    ensure_image()
+    with docker_subject() as made:
+        yield made
+
+
+async def test_an_image_that_is_not_here_and_never_pulled_comes_from_elsewhere(
+    subject: DockerSubject,
+) -> None:
+    tag = f"orca-test-{subject.project}:moved"
+    docker("tag", ensure_image(), tag)
+    workload = subject.workload(source={"image": tag, "pull": PullPolicy.NEVER})
+    runtime = subject.make()
+    asked: list[str] = []
+
+    async def refuse(image: str, _: Any) -> str:
+        asked.append(image)
+        return "n-2: it does not have it"
+
+    try:
+        async with running(runtime):
+            images = runtime.movable_images
+            assert await images.find(tag) == await images.platform()
+            async with images.save(tag) as pieces:
+                saved = [piece async for piece in pieces]
+            docker("rmi", tag)
+            assert await images.find(tag) is None
+            runtime.borrow_images(refuse)
+            with pytest.raises(ImageNotFoundError, match=r"never to pull it; no other node .* \(n-2: it does not"):
+                await runtime.prepare(workload, ignore_progress)
+
+            async def borrow(image: str, _: Any) -> None:
+                async def pieces() -> AsyncIterator[bytes]:
+                    for piece in saved:
+                        yield piece
+
+                await images.load(image, pieces())
+
+            runtime.borrow_images(borrow)
+            await runtime.prepare(workload, ignore_progress)
+            assert await images.find(tag) is not None
+        assert asked == [tag]
+    finally:
+        docker("rmi", "-f", tag)
+
+
+async def test_image_loads_without_the_layers_that_the_engine_has(subject):
+    tag, runtime = f"orca-test-{subject.project}:delta", subject.make()
+    docker("run", "--name", subject.project, "--network", "none", ensure_image(), "sh", "-c", f"echo {tag} > /new")
+    docker("commit", subject.project, tag)
+    docker("rm", subject.project)
+    try:
+        async with running(runtime):
+            layers = (await runtime.inventory.inspect(tag)).layers
+            async with (
+                runtime.movable_images.save(tag) as whole,
+                aclosing(without_base_layers(whole, len(layers) - 1)) as reduced,
+            ):
+                archive = b"".join([chunk async for chunk in reduced])
+            assert len(archive) < 100_000, "busybox alone is larger"
+            docker("rmi", tag)
+            is_classic = "io.containerd" not in docker("info", "--format", "{{.DriverStatus}}")
+            assert await runtime.inventory.count_base_layers(layers) == (len(layers) - 1 if is_classic else 0)
+
+            async def chunks():
+                yield archive
+
+            await runtime.movable_images.load(tag, chunks())
+        assert docker("run", "--rm", "--network", "none", tag, "cat", "/new").strip() == tag
+    finally:
+        docker("rmi", "-f", tag)

@@ -1,0 +1,76 @@
+"""What is in named volumes of a real engine, out of them and into them."""
+
+import gzip
+import io
+import tarfile
+from collections.abc import AsyncIterator, Iterator
+
+import pytest
+
+from node.runtime.docker import DockerRuntime
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.ids import ProjectName
+from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
+from tests.support.contracts.runtime import running
+from tests.support.images import docker, ensure_image, why_no_docker
+
+pytestmark = [
+    pytest.mark.docker,
+    pytest.mark.skipif(bool(why_no_docker()), reason=why_no_docker() or "an engine answers"),
+]
+
+
+@pytest.fixture
+def subject() -> Iterator[DockerSubject]:
+    with docker_subject() as made:
+        yield made
+
+
+def fill(subject: DockerSubject, volume: str, script: str) -> None:
+    """Make the volume as the cluster would, and run `script` in it."""
+    name = f"orca-{subject.project}-{volume}"
+    docker("volume", "create", "--label", f"orca.cluster={subject.cluster}", name)
+    docker("run", "--rm", "-v", f"{name}:/data", "-w", "/data", ensure_image(), "sh", "-c", script)
+
+
+def look(subject: DockerSubject, volume: str, script: str) -> str:
+    name = f"orca-{subject.project}-{volume}"
+    return docker("run", "--rm", "-v", f"{name}:/data", "-w", "/data", ensure_image(), "sh", "-c", script)
+
+
+async def read(runtime: DockerRuntime, project: ProjectName, volume: str) -> bytes:
+    async with runtime.volume_data.read(project, volume) as pieces:
+        return b"".join([piece async for piece in pieces])
+
+
+async def packed(tar: bytes, end: int | None = None) -> AsyncIterator[bytes]:
+    content = gzip.compress(tar)[:end]
+    for start in range(0, len(content), 1000):
+        yield content[start : start + 1000]
+
+
+async def test_files_come_back_with_owners_modes_and_links_and_nothing_else_stays(subject: DockerSubject) -> None:
+    listing = "stat -c '%n %a %u:%g %Y' . a a/file; readlink link; cat a/file; ls -A"
+    fill(
+        subject,
+        "from",
+        "mkdir a; echo kept > a/file; ln -s a/file link; touch -d @1000000000 a/file; chmod 640 a/file; "
+        "chown 70:71 a/file .; chmod 750 .; touch -d @1000000001 a .",
+    )
+    fill(subject, "to", "echo older > other")
+    runtime = subject.make()
+    async with running(runtime):
+        tar = await read(runtime, subject.project, "from")
+        with tarfile.open(fileobj=io.BytesIO(tar)) as opened:
+            assert {one.split("/")[0] for one in opened.getnames()} == {"volume"}
+        data = runtime.volume_data
+        with pytest.raises(ConflictError, match="has files"):
+            await data.write(subject.project, "to", packed(tar), overwrite=False)
+        with pytest.raises(InvalidRequestError, match="nothing was changed"):
+            await data.write(subject.project, "to", packed(tar, -4), overwrite=True)
+        assert look(subject, "to", "cat other") == "older\n"
+        await data.write(subject.project, "to", packed(tar), overwrite=True)
+        assert look(subject, "to", listing) == look(subject, "from", listing)
+        with pytest.raises(NotFoundError):
+            await read(runtime, subject.project, "away")
+    assert not docker("ps", "-aq", "--filter", f"volume=orca-{subject.project}-to")

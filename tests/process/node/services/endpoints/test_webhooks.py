@@ -1,0 +1,65 @@
+"""A webhook keeps its secret, and those of other projects are none of a limited token's business."""
+
+from collections.abc import AsyncGenerator
+
+import msgspec
+import pytest
+
+from consensus.state.cluster import Outcome
+from orca.model.ids import RequestId
+from orca.model.roles_and_ca_states import ApiRole
+from orca.model.spec import RouteSpec
+from tests.process.node.services.git.test_webhook_listener import HOOK
+from tests.support.consensus.intent import make_spec
+from tests.support.node.api.fake_node import FakeControl
+from tests.support.node.api.raw import Answer, ask, serving
+from tests.unit.consensus.state.test_secret_users import cluster_with
+
+
+class Served:
+    """`shop` has a domain and a webhook; `blog` has the wildcard around that domain."""
+
+    address: tuple[str, int]
+
+    def __init__(self) -> None:
+        self.control = FakeControl()
+        for project, domain in (("shop", HOOK.domain), ("blog", "*.example")):
+            self.control.admitted.put(make_spec(project=project, routes=(RouteSpec(domain=domain),)))
+        self.state = self.control.admitted.state
+        sealed = cluster_with(HOOK.secret).state
+        self.state.secrets, self.state.data_keys = sealed.secrets, sealed.data_keys
+        self.state.nodes.update(sealed.nodes)
+        self.state.webhooks[HOOK.id] = HOOK
+        self.control.secrets.values[HOOK.secret] = b"first"
+
+    async def call(self, project: str, method: str, name: str, **fields: str) -> Answer:
+        token = self.control.access.add(project, ApiRole.DEPLOYER, project).text
+        wish = {"project": project, "repository": HOOK.repository, "secret": "s" * 16, **fields}
+        body = msgspec.json.encode(wish) if fields else None
+        return await ask(self.address, method, f"/v1/webhooks/{name}", body, authorization=f"Bearer {token}")
+
+
+@pytest.fixture
+async def served() -> AsyncGenerator[Served, None]:
+    made = Served()
+    async with serving(made.control, trusts_loopback=False) as addresses:
+        made.address = addresses.tcp[0]
+        yield made
+
+
+async def test_a_refused_or_repeated_create_sets_no_secret(served: Served) -> None:
+    served.state.requests[RequestId("again")] = Outcome(revision=served.state.revision)
+    assert (await served.call("shop", "PUT", "shop", domain=HOOK.domain)).status == 409
+    assert (await served.call("shop", "PUT", "new", domain=HOOK.domain, credentials="none")).status == 404
+    assert (await served.call("shop", "PUT", "shop", domain=HOOK.domain, request_id="again")).status == 200
+    assert (await served.call("blog", "PUT", "shop", domain="blog.example", request_id="again")).status == 409
+    assert served.control.secrets.values == {HOOK.secret: b"first"}
+
+
+async def test_a_limited_token_neither_learns_nor_uses_what_other_projects_have(served: Served) -> None:
+    assert b"available: none" in (await served.call("blog", "DELETE", "nope")).body
+    assert (await served.call("blog", "DELETE", "shop")).status == 404
+    unknown = await served.call("blog", "PUT", "new", domain="nowhere.test")
+    assert b"*.example" in unknown.body
+    assert b"shop" not in unknown.body
+    assert b"none of your services" in (await served.call("blog", "PUT", "new", domain=HOOK.domain)).body

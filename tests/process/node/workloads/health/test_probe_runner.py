@@ -1,0 +1,100 @@
+"""Probes against real sockets, and the driver that asks them."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from node.workloads.health.probe_runner import CheckResult
+from orca.model.allocation import Endpoint
+from orca.model.spec import HttpCheck, TcpCheck
+from tests.unit.node.workloads.health.test_probe_runner import ask
+
+Handler = Callable[[trio.SocketStream], Awaitable[None]]
+
+
+@asynccontextmanager
+async def workload(handler: Handler) -> AsyncIterator[Endpoint]:
+    """A workload on loopback whose port 8080 is answered by `handler`."""
+    async with trio.open_nursery() as nursery:
+        listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        nursery.start_soon(trio.serve_listeners, handler, listeners)
+        port = listeners[0].socket.getsockname()[1]
+        yield Endpoint(port=8080, host="127.0.0.1", host_port=port)
+        nursery.cancel_scope.cancel()
+
+
+def answering(payload: bytes, seen: list[bytes] | None = None) -> Handler:
+    async def handler(stream: trio.SocketStream) -> None:
+        request = b""
+        while b"\r\n\r\n" not in request:
+            received = await stream.receive_some()
+            if not received:
+                return
+            request += received
+        if seen is not None:
+            seen.append(request)
+        await stream.send_all(payload)
+        await stream.aclose()
+
+    return handler
+
+
+@pytest.mark.parametrize(
+    ("answer", "ok", "detail"),
+    [
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", True, "HTTP 200"),
+        (b"HTTP/1.1 204 No Content\r\n\r\n", True, "HTTP 204"),
+        (b"HTTP/1.0 301 Moved\r\nLocation: /elsewhere\r\n\r\n", True, "HTTP 301"),
+        (b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\n\r\nendless body", True, "HTTP 200"),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", False, "HTTP 400"),
+        (b"HTTP/1.1 503 Service Unavailable\r\n\r\n", False, "HTTP 503"),
+        (b"SSH-2.0-OpenSSH\r\n\r\n", False, "invalid HTTP response"),
+        (b"HTTP/1.1 200", False, "invalid HTTP response"),
+        (b"", False, "invalid HTTP response"),
+        (b"HTTP/1.1 200 OK\r\nX: " + b"x" * 200_000, False, "invalid HTTP response"),
+    ],
+)
+async def test_http_is_well_from_200_to_399_only(answer: bytes, ok: bool, detail: str) -> None:
+    async with workload(answering(answer)) as endpoint:
+        result = await ask(HttpCheck(path="/healthz"), endpoint)
+    assert result.ok is ok, result
+    assert detail in result.detail
+
+
+async def test_http_names_the_host_and_path_that_were_asked_for() -> None:
+    seen: list[bytes] = []
+    async with workload(answering(b"HTTP/1.1 200 OK\r\n\r\n", seen)) as endpoint:
+        await ask(HttpCheck(path="/ready?deep=1", host="shop.example"), endpoint)
+        await ask(HttpCheck(path="/"), endpoint)
+    assert seen[0].startswith(b"GET /ready?deep=1 HTTP/1.1\r\nHost: shop.example\r\n")
+    assert b"Host: localhost\r\n" in seen[1]
+
+
+async def test_a_workload_that_never_answers_fails_at_the_timeout(autojump_clock: MockClock) -> None:
+    async def mute(stream: trio.SocketStream) -> None:
+        await trio.sleep_forever()
+
+    async with workload(mute) as endpoint:
+        autojump_clock.autojump_threshold = 0.05
+        result = await ask(HttpCheck(path="/"), endpoint, timeout_s=30.0)
+    assert result == CheckResult(ok=False, detail="GET :8080/ did not respond within 30 s")
+
+
+async def test_tcp_is_well_when_the_port_accepts() -> None:
+    async with workload(answering(b"")) as endpoint:
+        assert (await ask(TcpCheck(), endpoint)).ok
+        other = Endpoint(port=9090, host="127.0.0.1", host_port=endpoint.host_port)
+        assert (await ask(TcpCheck(port=9090), endpoint, other)).ok
+    refused = await ask(TcpCheck(), endpoint)
+    assert not refused.ok
+    assert "port 8080" in refused.detail
+
+
+async def test_a_path_that_is_no_path_is_an_answer_and_no_exception() -> None:
+    async with workload(answering(b"")) as endpoint:
+        result = await ask(HttpCheck(path="/a b\r\nX: y"), endpoint)
+    assert not result.ok
+    assert "not a valid request" in result.detail

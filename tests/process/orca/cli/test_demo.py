@@ -1,0 +1,250 @@
+"""The demonstration, and the program that it puts into an image."""
+
+import json
+import os
+import platform
+import re
+import shutil
+import struct
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from orca.cli.demo_http_binary import make_server
+from orca.cli.demo_multi_node import DemoCluster
+from orca.cli.demo_oom_binary import make_hog
+from orca.cli.demo_ports import free_port
+from orca.cli.demo_steps import docker_unavailable_reason
+from orca.errors import AddressInUseError, InvalidRequestError
+from tests.support.llama_model import INSTALLED_MODEL
+from tests.support.orca.commands.views import copy, service, status
+from tests.support.paths import ROOT
+
+
+@pytest.mark.parametrize(("architecture", "machine"), [("x86_64", 62), ("AMD64", 62), ("aarch64", 183), ("arm64", 183)])
+def test_the_program_is_an_elf_file_of_its_processor(architecture: str, machine: int) -> None:
+    program = make_server(architecture, 8080, "hello")
+    assert program[:6] == b"\x7fELF\x02\x01"
+    assert struct.unpack_from("<HH", program, 16) == (2, machine)
+    assert program.endswith(b"\r\n\r\nhello")
+    assert len(program) < 1024
+
+
+def test_a_processor_without_a_program_is_refused() -> None:
+    with pytest.raises(InvalidRequestError, match="riscv64"):
+        make_server("riscv64", 8080, "hello")
+
+
+@pytest.mark.parametrize(("architecture", "machine"), [("x86_64", 62), ("aarch64", 183)])
+def test_the_program_that_takes_memory_is_an_elf_file_too(architecture: str, machine: int) -> None:
+    program = make_hog(architecture)
+    assert struct.unpack_from("<HH", program, 16) == (2, machine)
+    assert struct.unpack_from("<Q", program, 64 + 56 + 40)[0] == 2**30
+    with pytest.raises(InvalidRequestError, match="riscv64"):
+        make_hog("riscv64")
+
+
+@pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="no program for this processor")
+async def test_the_program_answers_every_request_and_ends_on_sigterm(tmp_path: Path) -> None:
+    port = free_port()
+    path = tmp_path / "server"
+    path.write_bytes(make_server(platform.machine(), port, "héllo"))
+    path.chmod(0o755)
+    process = await trio.lowlevel.open_process([str(path)])
+    try:
+        with trio.fail_after(20):
+            while not await is_listening(port):
+                await trio.lowlevel.checkpoint()
+            for _ in range(20):
+                stream = await trio.open_tcp_stream("127.0.0.1", port)
+                async with stream:
+                    await stream.send_all(b"GET /any HTTP/1.1\r\nHost: x\r\n\r\n")
+                    answer = b"".join([piece async for piece in stream])
+                assert answer.startswith(b"HTTP/1.1 200 OK\r\n")
+                assert answer.endswith(b"\r\n\r\n" + "héllo".encode())
+            process.terminate()
+            assert await process.wait() == 0
+    finally:
+        process.kill()
+
+
+async def is_listening(port: int) -> bool:
+    try:
+        stream = await trio.open_tcp_stream("127.0.0.1", port)
+    except OSError:
+        return False
+    await stream.aclose()
+    return True
+
+
+def test_why_docker_is_not_there_is_taken_from_the_node() -> None:
+    assert docker_unavailable_reason(status()) == "no engine answers"
+
+
+async def test_the_final_status_waits_for_a_restarted_node_to_catch_up(autojump_clock, monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    replies = [status(service("hello", copy("hello", ready=is_ready))) for is_ready in (False, False, True)]
+
+    async def next_status():
+        return replies.pop(0)
+
+    settled = await DemoCluster(1, None, print)._settled_status(SimpleNamespace(status=next_status))
+    assert settled.services[0].ready == 1
+
+
+def run_demo(*args: str, **environ: str) -> "subprocess.CompletedProcess[str]":
+    command = [sys.executable, "-m", "orca", "demo", *args]
+    return subprocess.run(
+        command, capture_output=True, text=True, timeout=180, cwd=ROOT, env={**os.environ, **environ}, check=False
+    )
+
+
+def test_the_demonstration_succeeds_without_docker_and_leaves_nothing() -> None:
+    home = tempfile.mkdtemp()
+    try:
+        done = run_demo(TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert "Docker is unavailable" in done.stdout
+        assert "recovered: the service responds again" in done.stdout
+        assert list(Path(home).iterdir()) == []
+    finally:
+        shutil.rmtree(home)
+
+
+@pytest.mark.docker
+def test_the_demonstration_deploys_kills_and_heals_a_container() -> None:
+    done = run_demo()
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "Hello from a container that Orca runs!" in done.stdout
+    assert "recovered: the service responds again" in done.stdout
+    built = re.search(r"building (orca-demo-\w+)", done.stderr)
+    assert built is not None
+    command = ["docker", "images", "-q", built[1]]
+    assert subprocess.run(command, capture_output=True, text=True, check=True, timeout=30).stdout == ""
+
+
+def test_https_is_shown_and_verified_against_the_clusters_own_ca_and_nothing_is_left() -> None:
+    home = tempfile.mkdtemp()
+    try:
+        done = run_demo("--tls", "--json", TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
+        assert done.returncode == 0, done.stdout + done.stderr
+        shown = json.loads(done.stdout)
+        assert shown["tls"]["version"] == "TLSv1.3"
+        assert shown["tls"]["names"] == ["hello.internal"]
+        assert shown["redirected_to"].startswith("https://hello.internal:")
+        assert "UNRECOGNIZED_NAME" in shown["refused"]
+        assert list(Path(home).iterdir()) == []
+    finally:
+        shutil.rmtree(home)
+
+
+def test_what_crashes_without_docker_is_told_with_its_evidence() -> None:
+    home = tempfile.mkdtemp()
+    try:
+        done = run_demo("--break", TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert "crash-loop:default/crash: firing" in done.stdout
+        assert "> crash.1: " in done.stdout
+        assert "> error: environment variable DATABASE_URL is not set" in done.stdout
+        assert "summary (template; " in done.stdout
+        assert list(Path(home).iterdir()) == []
+    finally:
+        shutil.rmtree(home)
+
+
+@pytest.mark.docker
+@pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="no program for this processor")
+def test_a_container_that_takes_too_much_memory_is_told_with_its_evidence() -> None:
+    done = run_demo("--break", "--json")
+    assert done.returncode == 0, done.stdout + done.stderr
+    alert, spoken = json.loads(done.stdout)["alerts"]
+    assert spoken["output"] == ["error: environment variable DATABASE_URL is not set"]
+    assert alert["id"] == "out-of-memory:default/hog"
+    assert "out of memory (exit code 137)" in alert["quotes"][0]
+    assert alert["causes"][0]["command"] == "orca stats hog --since 1h"
+    assert alert["summary"]["text"].startswith(
+        "hog was OOM-killed, probably because it exceeds its memory limit of 16 MiB."
+    )
+
+
+@pytest.mark.alone
+@pytest.mark.model
+def test_without_a_network_the_model_writes_a_correct_summary(tmp_path):
+    installed = os.environ[INSTALLED_MODEL]
+    if not installed:
+        pytest.skip("no language model is installed (orca model get)")
+    offline = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    done = subprocess.run(
+        [*offline, sys.executable, "-m", "orca", "demo", "--break"],
+        capture_output=True,
+        text=True,
+        timeout=280,
+        cwd=ROOT,
+        env={**os.environ, "ORCA_MODELS_DIR": str(Path(installed).parent), "DOCKER_HOST": f"unix://{tmp_path}/no.sock"},
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    summary = " ".join(done.stdout.partition("summary (model-written by SmolLM2-")[2].split())
+    expected = r"crash keeps restarting, probably because [^.(]*DATABASE_URL is missing\. Add .*`orca export crash`"
+    assert re.search(expected, summary), done.stdout
+
+
+def test_a_cluster_loses_its_leader_under_load_moves_its_copies_and_takes_it_back() -> None:
+    home = tempfile.mkdtemp()
+    try:
+        done = run_demo("--nodes", "3", "--json", TMPDIR=home)
+        assert done.returncode == 0, done.stdout + done.stderr
+        told = json.loads(done.stdout)
+        assert told["requests"] > 50
+        assert told["failed_late"] == 0
+        (hello,) = told["status"]["services"]
+        assert (hello["ready"], hello["replicas"]) == (3, 3)
+        assert list(Path(home).iterdir()) == []
+    finally:
+        shutil.rmtree(home)
+
+
+def test_a_port_that_is_taken_ends_the_demonstration_with_the_nodes_own_words() -> None:
+    import socket
+
+    home = tempfile.mkdtemp()
+    try:
+        with socket.socket() as taken:
+            taken.bind(("127.0.0.1", 0))
+            taken.listen()
+            done = run_demo("--port", str(taken.getsockname()[1]), TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
+        assert done.returncode == 1
+        assert "code 6: the proxy cannot listen on 127.0.0.1" in done.stderr
+        assert "node | " in done.stderr
+        assert list(Path(home).iterdir()) == []
+    finally:
+        shutil.rmtree(home)
+
+
+def test_a_port_that_is_not_bound_yet_is_not_chosen_twice() -> None:
+    port = free_port()
+    with pytest.raises(AddressInUseError):
+        free_port(ports=range(port, port + 1))
+
+
+def test_a_joining_node_that_cannot_start_is_shown_with_its_reason_and_log() -> None:
+    script = """
+import runpy
+from orca.cli.demo_node import DemoNode
+join = DemoNode.join
+def join_on_a_taken_port(node, peer, token):
+    node.http_port = peer.http_port
+    join(node, peer, token)
+DemoNode.join = join_on_a_taken_port
+runpy.run_module("orca", run_name="__main__")
+"""
+    command = [sys.executable, "-c", script, "demo", "--nodes", "2"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=180, cwd=ROOT, check=False)
+    assert done.returncode == 1
+    assert "node n2 exited during startup with code 6: the proxy cannot listen" in done.stderr
+    assert "n2 | " in done.stderr

@@ -1,0 +1,155 @@
+"""Models get onto this computer, and say there what they said to their makers."""
+
+import json
+import os
+import random
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.alerts.local_model.driver import LocalModel
+from node.alerts.local_model.grammar import one_of
+from node.alerts.local_model.messages import Completion
+from node.core.clock_and_ids import SystemClock
+from orca.config import AiSection
+from orca.errors import InvalidRequestError, NotFoundError
+from orca.weights.download import DEFAULT, SMALL, Source, choose_files, default_source
+from orca.weights.gguf_conversion import convert
+from orca.weights.model_paths import find_model, list_models
+from tests.process.orca.weights.hub import COMMIT, running_hub
+from tests.support.llama_model import TinyModel, some_text
+from tests.support.paths import ROOT
+
+PATIENCE_S = 240.0
+LETTERS = "cdefghijklmnopqrstuvwxyz"
+
+
+@pytest.mark.model
+async def test_a_model_that_was_rewritten_says_what_the_formulas_say(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rng, tiny = random.Random(1), TinyModel()
+    convert(tiny.write(tmp_path / "published"), tmp_path / "tiny.gguf", "tiny")
+    monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
+    llama = LocalModel(AiSection(), SystemClock(), random.Random(1))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(llama.run)
+        for context in (some_text(rng, 40) for _ in range(20)):
+            request = Completion(prefix="", prompt=context, grammar=f"root ::= {one_of(LETTERS)}", tokens_max=2)
+            chosen = (await llama.complete(request, PATIENCE_S)).text
+            best = max(tiny.score(context, one) for one in LETTERS)
+            assert tiny.score(context, chosen) == pytest.approx(best, abs=0.3)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.model
+@pytest.mark.parametrize(
+    ("file", "old", "new", "reason"),
+    [
+        ("config.json", '"LlamaForCausalLM"', '"GPT2LMHeadModel"', "describes a GPT2LMHeadModel"),
+        ("config.json", '"rope_scaling": null', '"rope_scaling": {"factor": 8}', "RoPE scaling"),
+        ("config.json", '"num_hidden_layers": 2', '"num_hidden_layers": 3', "only 20 of the model's tensors"),
+        ("tokenizer.json", '"Digits"', '"Punctuation"', "unsupported pre-tokenizer"),
+        ("tokenizer.json", '"BPE"', '"Unigram"', "only byte-pair encoding"),
+        ("tokenizer.json", "{", "", "invalid tokenizer"),
+    ],
+)
+def test_what_would_be_rewritten_wrongly_is_refused(tmp_path: Path, file: str, old: str, new: str, reason: str) -> None:
+    place = TinyModel().write(tmp_path) / file
+    assert old in place.read_text()
+    place.write_text(place.read_text().replace(old, new, 1))
+    with pytest.raises(InvalidRequestError, match=reason):
+        convert(tmp_path, tmp_path / "tiny.gguf", "tiny")
+
+
+def test_of_several_files_the_one_with_8_bits_is_taken_or_the_one_that_was_named() -> None:
+    source = Source(repository="a/b")
+    names = ["README.md", "b-q4_0.gguf", "b-Q8_0.gguf", "b-q8_0-00001-of-00002.gguf"]
+    assert choose_files(source, names) == ["b-Q8_0.gguf"]
+    assert choose_files(Source(repository="a/b", file="b-q4_0.gguf"), names) == ["b-q4_0.gguf"]
+    with pytest.raises(NotFoundError, match=r"no file x\.gguf; available: b-q4_0\.gguf, b-Q8_0\.gguf"):
+        choose_files(Source(repository="a/b", file="x.gguf"), names)
+    with pytest.raises(InvalidRequestError, match=r"choose one of: b-q4_0\.gguf, b-q5_0\.gguf"):
+        choose_files(source, ["b-q4_0.gguf", "b-q5_0.gguf"])
+    with pytest.raises(InvalidRequestError, match="neither"):
+        choose_files(source, ["README.md", "config.json"])
+
+
+def test_nodes_use_what_was_got_last(tmp_path: Path) -> None:
+    assert list_models(tmp_path / "none") == ()
+    for number, name in enumerate(("b.gguf", "a.gguf", "c.part")):
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (number, number))
+    assert [one.name for one in list_models(tmp_path)] == ["a.gguf", "b.gguf"]
+    os.utime(tmp_path / "b.gguf", (9, 9))
+    assert find_model({"ORCA_MODELS_DIR": str(tmp_path)}) == tmp_path / "b.gguf"
+
+
+@pytest.fixture(scope="module")
+def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    folder = TinyModel().write(tmp_path_factory.mktemp("published"))
+    published = {file.name: file.read_bytes() for file in folder.iterdir()}
+    with running_hub({"makers/tiny": published, "makers/ready": {"ready-q8_0.gguf": b"GGUF and so on"}}) as address:
+        yield address
+
+
+def model(folder: Path, hub: str, *words: str) -> "subprocess.CompletedProcess[str]":
+    """`orca model WORDS`."""
+    environ = {"ORCA_MODELS_DIR": str(folder / "models"), "HF_HOME": str(folder / "home"), "HF_ENDPOINT": hub}
+    command = [sys.executable, "-m", "orca", "model", *words]
+    return subprocess.run(
+        command, capture_output=True, text=True, timeout=120, cwd=ROOT, env={**os.environ, **environ}, check=False
+    )
+
+
+@pytest.mark.model
+def test_models_are_got_from_the_hub_and_are_there_without_it(tmp_path: Path, hub: str) -> None:
+    for name in ("ready", "tiny"):
+        done = model(tmp_path, hub, "get", f"makers/{name}", "--json")
+        assert done.returncode == 0, done.stderr
+    files = [Path(one["file"]) for one in json.loads(done.stdout)["models"]]
+    assert [one.name for one in files] == ["tiny-c0ffee00.gguf", "ready-q8_0-c0ffee00.gguf"]
+    assert files[1].read_bytes() == b"GGUF and so on"
+    assert sorted(tmp_path.glob("models/*")) == sorted(files), "nothing else is left there"
+    nowhere = "http://127.0.0.1:1"
+    assert model(tmp_path, nowhere, "get", f"makers/tiny@{COMMIT}").returncode == 0
+    assert str(files[0]) in model(tmp_path, nowhere).stdout
+
+
+@pytest.mark.model
+def test_a_model_that_cannot_be_got_is_told_in_one_line(tmp_path: Path, hub: str) -> None:
+    for words, code, reason in (
+        (("makers/none",), 3, "no public repository makers/none"),
+        (("makers/tiny@old",), 3, "no public repository makers/tiny at old"),
+        (("makers/ready", "x.gguf"), 3, "makers/ready has no file x.gguf"),
+        (("a b",), 2, "invalid repository 'a b'"),
+        ((f"{tmp_path}",), 3, "config.json is missing"),
+    ):
+        done = model(tmp_path, hub, "get", *words)
+        assert done.returncode == code, done.stderr
+        assert reason in done.stderr
+        assert "Traceback" not in done.stderr
+    done = model(tmp_path, "http://127.0.0.1:1", "get")
+    assert done.returncode == 5, done.stderr
+    assert "cannot download HuggingFaceTB/SmolLM2-" in done.stderr
+    assert "no model installed" in model(tmp_path, hub).stdout
+
+
+def test_the_default_model_is_the_best_that_fits():
+    assert [default_source(one << 20) for one in (2048, 1024)] == [DEFAULT, SMALL]
+    with pytest.raises(InvalidRequestError, match=r"360M-Instruct needs 904.* allows its model 512 MiB"):
+        default_source(512 << 20)
+
+
+@pytest.mark.model
+def test_a_model_that_the_node_would_reject_does_not_become_active(tmp_path, hub):
+    assert model(tmp_path, hub, "get", "makers/ready").returncode == 0
+    (tmp_path / "cluster.toml").write_text("[ai]\nmemory_bytes_max = 536880000\n")
+    done = model(tmp_path, hub, "get", "makers/tiny", "--config", str(tmp_path / "cluster.toml"))
+    assert done.returncode == 2
+    assert "tiny-c0ffee00 needs 512" in done.stderr
+    assert find_model({"ORCA_MODELS_DIR": str(tmp_path / "models")}).name == "ready-q8_0-c0ffee00.gguf"

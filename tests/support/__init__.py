@@ -1,0 +1,1 @@
+"""Harnesses, fakes and contract suites that several tiers use."""

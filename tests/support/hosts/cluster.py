@@ -1,0 +1,241 @@
+"""Hosts as one Orca cluster, and one more network namespace for clients and the registry."""
+
+import contextlib
+from dataclasses import dataclass
+
+from tests.support.hosts.host import WAIT_S, Host
+from tests.support.hosts.image_layers import image_layers
+from tests.support.hosts.network import Namespace, namespaces
+from tests.support.hosts.registry import Registry, running_registry
+from tests.support.hosts.releases import working_tree
+from tests.support.http_client import request
+from tests.support.scratch import scratch_directory
+from tests.support.waiting import pause, until
+
+
+def wait_for(condition, description):
+    """Poll slowly enough to leave the CPU to the hosts. For convergence only, never around a safety assertion."""
+    return until(lambda: condition() or pause(0.2), description, WAIT_S)
+
+
+def member_state(observer, host):
+    """Return the state of `host`, such as "alive" or "failed", as `observer` reports it."""
+    return next((one["state"] for one in observer.get("/v1/nodes").get("members", ()) if one["name"] == host.name), "")
+
+
+@dataclass
+class Replica:
+    """A running container, as its host's Docker engine reports it."""
+
+    host: Host
+    container: dict
+
+    @property
+    def env(self):
+        return dict(variable.split("=", 1) for variable in self.container["Config"]["Env"])
+
+    def get(self, port, path):
+        """Send a request to this replica, bypassing Orca."""
+        address = next(iter(self.container["NetworkSettings"]["Networks"].values()))["IPAddress"]
+        response = request(self.host.network, "GET", f"http://{address}:{port}{path}")
+        assert response.status == 200, f"{self.container['Name']} on {self.host.name}: {response}"
+        return response
+
+    def sql(self, statement):
+        return self.host.docker("exec", self.container["Id"], "psql", "-U", "postgres", "-Atc", statement).split()
+
+
+@dataclass
+class Cluster:
+    hosts: list[Host]
+    client: Namespace
+    registry: Registry | None
+
+    @property
+    def live(self):
+        """The hosts that have power."""
+        return [host for host in self.hosts if host.init]
+
+    def others(self, host):
+        return [other for other in self.live if other is not host]
+
+    def orca(self, *arguments):
+        """Run a command that must succeed, on any host."""
+        return self.live[0].orca(*arguments).good()
+
+    def request(self, host, domain, path, method="GET", port=80):
+        """Send a request from outside the cluster to the ingress of `host`, or to a published port."""
+        return request(self.client, method, f"http://{host.address}:{port}{path}", headers={"host": domain})
+
+    def provision(self, hosts, release=None):
+        """Boot the hosts with nothing on their disks but `release`, by default the working tree."""
+        for host in hosts:
+            host.format_disk()
+            host.install(release or working_tree())
+            host.boot()
+        for host in hosts:
+            host.wait_engine()
+
+    def form(self, *options):
+        """Run `orca up` on the first live host and `orca join` on the others."""
+        first, *others = self.live
+        first.spawn("up", *options)
+        wait_for(lambda: first.get("/v1/status").get("leader"), "the first node leads")
+        self.join(others)
+
+    def join(self, hosts):
+        """Run `orca join` on booted hosts."""
+        first = self.live[0]
+        token = first.json("token", "create", "--uses", str(len(hosts)))["token"] if hosts else ""
+        for host in hosts:
+            host.spawn("join", first.address, token=token)
+        self.wait_for_members()
+
+    def power_on(self, *hosts):
+        for host in hosts:
+            host.boot()
+        for host in hosts:
+            host.wait_engine()
+            host.spawn("up")
+        self.wait_for_members()
+
+    def wait_for_members(self):
+        """Wait until every live host sees exactly the live hosts, one of them as leader, and enough voters."""
+        names = {host.name for host in self.live}
+
+        def agrees(host):
+            alive = {one["name"] for one in host.get("/v1/nodes").get("members", ()) if one["state"] == "alive"}
+            roles = [one["role"] for one in host.get("/v1/quorum").get("members", ()) if one["name"] in names]
+            return alive == names and "leader" in roles and (len(names) < 3 or roles.count("voter") == 2)
+
+        wait_for(lambda: all(map(agrees, self.live)), f"{sorted(names)} form a cluster")
+
+    def heal(self):
+        """Undo every network fault, and start the daemons and engines that were killed or frozen."""
+        for host in self.live:
+            host.network.plug()
+            host.network.unblock()
+            if host.engine:
+                host.thaw_engine()
+            if host.has_ended:
+                host.spawn("up")
+        self.wait_for_members()
+
+    def leader(self):
+        """Wait until the live hosts agree on a leader, and return it."""
+
+        def agreed():
+            views = [host.get("/v1/quorum").get("members", ()) for host in self.live]
+            names = {next((one["name"] for one in view if one["role"] == "leader"), "") for view in views}
+            return next((host for host in self.live if names == {host.name}), None)
+
+        return wait_for(agreed, "all hosts name the same leader")
+
+    @contextlib.contextmanager
+    def placing_on(self, host):
+        """Steer new replicas to `host` without leaving a constraint in their spec."""
+        for other in self.others(host):
+            self.orca("cordon", other.name)
+        yield
+        for other in self.others(host):
+            self.orca("uncordon", other.name)
+
+    def service(self, service):
+        return self.live[0].get(f"/v1/services/{service}").get("service", {})
+
+    def replicas(self, service=""):
+        return [Replica(host, container) for host in self.live for container in host.containers(service)]
+
+    def ready_replicas(self, service):
+        """Wait until Orca reports the service healthy and the engines run only those replicas, and return them."""
+
+        def settled():
+            view = self.service(service)
+            if not view or view["rollout"]["state"] != "completed" or view["ready"] != view["replicas"]:
+                return None
+            ready = [one["id"] for one in view["allocations"] if one["is_ready"] and one["desired"] == "running"]
+            replicas = self.replicas(service)
+            running = {replica.container["Config"]["Labels"]["orca.allocation"] for replica in replicas}
+            return replicas if len(replicas) == view["replicas"] and running <= set(ready) else None
+
+        return wait_for(settled, f"{service} is healthy")
+
+    def container_starts(self):
+        """Identify every running container, such that a replacement or a restart changes the result."""
+        return {(one.container["Name"], one.container["State"]["StartedAt"]) for one in self.replicas()}
+
+    def assert_blocked(self, service):
+        """Assert that the service waits for its lost data, with an alert, instead of starting empty."""
+
+        def is_reported():
+            assert not self.replicas(service), f"{service} started without its data"
+            alerts = self.live[0].get("/v1/alerts").get("alerts", ())
+            firing = [one["subject"] for one in alerts if (one["rule"], one["state"]) == ("volume-lost", "firing")]
+            return self.service(service).get("blocked") and any(service in subject for subject in firing)
+
+        wait_for(is_reported, f"{service} is blocked, with a volume-lost alert")
+        assert not [one for one in self.service(service)["allocations"] if one["desired"] == "running"]
+
+    def create_recovery_key(self):
+        """Create the backup key and keep it in the operator's environment on every host."""
+        key = self.orca("backup", "key", "--new").out.strip()
+        for host in self.hosts:
+            host.env = {**host.env, "ORCA_RECOVERY_KEY": key}
+
+    def back_up(self, *arguments):
+        """Run `orca backup ARGUMENTS FILE` and return the file's content."""
+        self.orca("backup", *arguments, "/tmp/new.age")
+        file = self.live[0].path("/tmp/new.age")
+        content = file.read_bytes()
+        file.unlink()
+        return content
+
+    def restore_volume(self, backup, target):
+        self.live[0].path("/tmp/volume.age").write_bytes(backup)
+        self.orca("backup", "restore", "/tmp/volume.age", "--on", target.name)
+
+    def rebuild(self, backup, count):
+        """Destroy every host, then restore the cluster backup onto `count` blank ones."""
+        for host in self.live:
+            host.cut_power()
+        self.provision(self.hosts[:count])
+        self.hosts[0].path("/tmp/cluster.age").write_bytes(backup)
+        self.form("--restore", "/tmp/cluster.age")
+
+    def diagnostics(self):
+        status = [str(host.orca(command)) for host in self.live[:1] for command in ("status", "ps", "alerts")]
+        return "\n".join([*status, *(f"---- log of {host.name}\n{host.log[-5000:]}" for host in self.hosts)])
+
+
+@contextlib.contextmanager
+def powered_off_cluster(engines, *, has_registry=False, is_on_disk=False):
+    """Yield one host without a disk or power for each of `engines`, where None stands for a host without one."""
+    with contextlib.ExitStack() as stack:
+        *networks, client = stack.enter_context(namespaces(len(engines) + 1))
+        directory = stack.enter_context(scratch_directory(is_on_disk=is_on_disk))
+        registry = stack.enter_context(running_registry(client, directory, image_layers())) if has_registry else None
+        hosts = [
+            Host(f"n{number}", network, directory / f"n{number}", engine, registry.url if registry else "")
+            for number, (network, engine) in enumerate(zip(networks, engines, strict=True), 1)
+        ]
+        for host in hosts:
+            stack.callback(host.cut_power)
+        yield Cluster(hosts, client, registry)
+
+
+@contextlib.contextmanager
+def running_cluster(engines, *, size=None, release=None, configure=None, **settings):
+    """Yield a cluster of the first `size` hosts, by default all. The others have no power.
+
+    `configure` is called with each booted host before its daemon starts. `settings` go to `powered_off_cluster`.
+    """
+    with powered_off_cluster(engines, **settings) as cluster:
+        cluster.provision(cluster.hosts[:size], release)
+        for host in cluster.live if configure else ():
+            configure(host)
+        try:
+            cluster.form()
+        except AssertionError as error:
+            error.add_note(cluster.diagnostics())
+            raise
+        yield cluster

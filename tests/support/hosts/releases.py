@@ -1,0 +1,40 @@
+"""Directories with Orca's packages to install on hosts: the working tree, or a commit from the repository's history."""
+
+import compileall
+import functools
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+from tests.support.paths import CACHE, ROOT
+
+PACKAGES = ("orca", "gossip", "consensus", "node")
+
+
+@functools.cache
+def working_tree():
+    """Return the checkout, with its bytecode up to date so that no host has to compile it."""
+    for package in PACKAGES:
+        compileall.compile_dir(ROOT / package, quiet=1)
+    return ROOT
+
+
+def export_commit(commit):
+    """Return a cached directory with the packages of `commit`."""
+    found = subprocess.run(["git", "rev-parse", f"{commit}^{{commit}}"], cwd=ROOT, capture_output=True, check=False)
+    assert found.returncode == 0, (
+        f"commit {commit} is not in the repository's history; use a full clone or run `git fetch --unshallow`"
+    )
+    directory = CACHE / f"release-{found.stdout.decode().strip()}"
+    if not directory.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        partial = Path(tempfile.mkdtemp(prefix="partial-", dir=CACHE))
+        archive = subprocess.run(["git", "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True, check=True)
+        subprocess.run(["tar", "-x", "-C", partial], input=archive.stdout, check=True)
+        compileall.compile_dir(partial, quiet=1)
+        try:
+            partial.rename(directory)
+        except OSError:  # another process was faster
+            shutil.rmtree(partial)
+    return directory

@@ -1,0 +1,97 @@
+"""A client that keeps writing rows through the guestbook app and records every acknowledgement."""
+
+import contextlib
+import itertools
+import threading
+import time
+
+from tests.support.hosts.cluster import wait_for
+
+INTERVAL_S = 0.05
+INTERVAL_AFTER_ERROR_S = 0.25
+
+
+class Writer:
+    """Writes to the app at `domain`, whose rows end up in the service `database`, with one thread per ingress host."""
+
+    def __init__(self, cluster, domain, database, hosts, port=80):
+        self.database = database
+        self.acknowledged = []
+        self._cluster, self._domain, self._hosts, self._port = cluster, domain, hosts, port
+        self._acknowledged_at = []
+        self._wall_times = {}
+        self._errors = []
+        self._numbers = itertools.count()
+        self._last_acknowledged = {host.name: -1 for host in hosts}
+        self._stopping = threading.Event()
+        self._threads = [threading.Thread(target=self._write, args=(host,)) for host in hosts]
+
+    def __enter__(self):
+        for thread in self._threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self._stopping.set()
+        for thread in self._threads:
+            thread.join()
+
+    def _write(self, host):
+        while not self._stopping.is_set():
+            number = next(self._numbers)
+            row = f"{host.name}-{number}"
+            response = self._cluster.request(host, self._domain, f"/guests/{row}", "PUT", self._port)
+            if response.status == 201:
+                self.acknowledged.append(row)
+                self._acknowledged_at.append(time.monotonic())
+                self._wall_times[row] = time.time()
+                self._last_acknowledged[host.name] = number
+            else:
+                self._errors.append(f"{row}: {response.status} {response.text[:200]}")
+            self._stopping.wait(INTERVAL_S if response.status == 201 else INTERVAL_AFTER_ERROR_S)
+
+    def wait_for_writes(self):
+        """Wait until every live ingress host has acknowledged a write that was sent after this call."""
+        start = next(self._numbers)
+        names = [host.name for host in self._hosts if host.init]
+        try:
+            wait_for(lambda: min(map(self._last_acknowledged.get, names)) > start, f"{self._domain} accepts writes")
+        except AssertionError as error:
+            error.add_note("\n".join(self._errors[-6:]))
+            raise
+
+    def check(self):
+        """Assert that writes succeed and every acknowledged row is stored. Return the database's replica."""
+        (replica,) = self._cluster.ready_replicas(self.database)
+        self.wait_for_writes()
+        assert_stored(replica, set(self.acknowledged))
+        return replica
+
+    def longest_gap_s(self):
+        """Return the longest time between two acknowledgements so far."""
+        return max(later - earlier for earlier, later in itertools.pairwise(sorted(self._acknowledged_at)))
+
+    def acknowledged_before(self, unix_time):
+        return [row for row, at in list(self._wall_times.items()) if at < unix_time]
+
+    def rewind(self, backup_rows):
+        """Expect only the rows of a backup and future ones. Call this while the lost database is down."""
+        self.acknowledged[:] = backup_rows
+
+    @contextlib.contextmanager
+    def without_errors(self):
+        """Assert that every write during the block succeeds."""
+        self.wait_for_writes()
+        start = len(self._errors)
+        yield
+        self.wait_for_writes()
+        errors = self._errors[start:]
+        assert not errors, f"{len(errors)} writes failed: {errors[:10]}"
+
+
+def assert_stored(replica, rows):
+    name = replica.container["Config"]["Labels"]["orca.service"]
+    assert rows, "no rows were acknowledged"
+    lost = sorted(set(rows) - set(replica.sql("SELECT name FROM guests")))
+    assert not lost, f"{name} lost {len(lost)} of {len(rows)} acknowledged rows: {lost[:20]}"
+    print(f"{name}: all {len(rows)} acknowledged rows are stored")  # noqa: T201 - shown by `pytest -rP`

@@ -1,0 +1,128 @@
+"""Every endpoint and query class of a node, on top of the in-memory fake."""
+
+from contextlib import asynccontextmanager
+
+import trio
+
+from node.alerts.alert_details import AlertDetails
+from node.alerts.diagnosis.collector import Collector
+from node.alerts.diagnosis.driver import Diagnoser
+from node.alerts.endpoints.alerts import AlertEndpoints
+from node.alerts.endpoints.causes import CauseEndpoints
+from node.alerts.endpoints.channels import ChannelEndpoints
+from node.alerts.endpoints.cluster_questions import AskEndpoints
+from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
+from node.alerts.on_demand_evaluation import AlertQueries
+from node.api.dashboard.endpoints import DashboardEndpoints
+from node.api.dashboard.sessions import Sessions
+from node.api.meta_endpoints import MetaEndpoints
+from node.api.peer_client import PeerClients
+from node.api.routing import routes_of
+from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints
+from node.cluster.endpoints.backups import BackupEndpoints
+from node.cluster.endpoints.join_tokens_and_ca import TrustEndpoints
+from node.cluster.endpoints.members_and_gossip import GossipEndpoints
+from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
+from node.cluster.endpoints.quorum import QuorumEndpoints
+from node.cluster.endpoints.secrets import SecretEndpoints
+from node.cluster.endpoints.volumes import VolumeEndpoints
+from node.core.open_alerts import OpenAlerts
+from node.ingress.endpoints.certificates import CertificateEndpoints
+from node.ingress.endpoints.routes import RouteEndpoints
+from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
+from node.monitoring.endpoints.events import EventEndpoints
+from node.monitoring.endpoints.timeseries import SeriesEndpoints
+from node.monitoring.event_queries import EventQueries
+from node.monitoring.timeseries.queries import SeriesQueries
+from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.git_receive_pack import GitPushEndpoints
+from node.services.endpoints.locks import LockEndpoints
+from node.services.endpoints.quotas import QuotaEndpoints
+from node.services.endpoints.route_readiness import ReadinessEndpoints
+from node.services.endpoints.service_blobs import ServiceBlobEndpoints
+from node.services.endpoints.services import ServiceEndpoints
+from node.services.endpoints.watch import WatchEndpoints
+from node.services.endpoints.webhooks import WebhookEndpoints
+from node.workloads.cluster_logs_exec import ClusterReplicas
+from node.workloads.endpoints.compose_projects import ComposeProjectEndpoints
+from node.workloads.endpoints.exec import ExecEndpoints
+from node.workloads.endpoints.files import FileEndpoints
+from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
+from node.workloads.endpoints.port_forward import PortForwardEndpoints
+from node.workloads.endpoints.registries import RegistryEndpoints
+from node.workloads.endpoints.volumes import VolumeAdminEndpoints
+from node.workloads.storage.compose_adoption import ComposeAdoption
+from tests.support.node.api.fake_model import InstantCompletions
+from tests.support.node.api.fake_node import FakeControl
+
+
+class NoPreviousLogs:
+    """A node on which no replica has been replaced."""
+
+    def check_service(self, selection):
+        pass
+
+    @asynccontextmanager
+    async def logs(self, selection, **options):
+        send, receive = trio.open_memory_channel(0)
+        send.close()
+        yield receive
+
+
+async def no_files(spec):
+    return []
+
+
+class Endpoints:
+    """The fake stands in for the state reader, the proposer and the service and replica classes."""
+
+    def __init__(self, fake, connect=None, sessions=None):
+        self.peers = PeerClients(fake, lambda: fake.membership.members(), connect)
+        self.events = EventQueries(fake, self.peers, fake)
+        series = SeriesQueries("test", fake.figures, self.peers, fake)
+        replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, NoPreviousLogs())
+        diagnoser = Diagnoser(fake, Collector(fake, replicas, no_files), InstantCompletions(fake.model))
+        self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser)
+        firing = OpenAlerts()
+        registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
+        self.routes = routes_of(
+            FileEndpoints(replicas, None),
+            ServiceBlobEndpoints(fake, None),
+            GossipEndpoints(fake.membership, fake),
+            QuorumEndpoints(fake, fake),
+            TrustEndpoints(fake.trust, fake),
+            NodeAdminEndpoints(fake.upkeep),
+            SecretEndpoints(fake.secrets, fake, fake),
+            ApiTokenEndpoints(fake.tokens, fake, fake),
+            BackupEndpoints(fake.backups, fake.secrets),
+            VolumeEndpoints(fake.volumes, fake),
+            VolumeAdminEndpoints(fake.admitted.volume_operations),
+            DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
+            RouteEndpoints(fake, fake),
+            CertificateEndpoints(fake.certificates),
+            LogsStatsEndpoints(replicas, fake),
+            ExecEndpoints(replicas),
+            PortForwardEndpoints(replicas, fake.connect_copy),
+            registries,
+            ComposeProjectEndpoints(ComposeAdoption("n-1", "test", None, fake, None)),
+            EventEndpoints(self.events),
+            SeriesEndpoints(series),
+            DiagnosticsEndpoints(fake.metrics.scrape, fake.examine, firing),
+            ServiceEndpoints(fake, fake, fake.membership, firing),
+            DeployEndpoints(fake, registries),
+            WatchEndpoints(fake, fake, fake.membership, firing),
+            ReadinessEndpoints(fake, fake, fake.membership, fake),
+            LockEndpoints(fake.locks),
+            QuotaEndpoints(fake.quotas),
+            GitPushEndpoints(fake.pushes),
+            WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
+            AlertEndpoints(self.alerts, fake.alerts, fake),
+            CauseEndpoints(AlertDetails(self.alerts, fake.writer)),
+            AskEndpoints(self.alerts, fake, series, fake.upkeep, fake, fake.membership, replicas, fake.model),
+            CustomRuleEndpoints(fake.alerts),
+            ChannelEndpoints(fake.channels, fake.secrets, fake),
+        )
+
+
+ROUTES = MetaEndpoints(Endpoints(FakeControl()).routes).routes
+"""The same routes as a real node serves; `tests/process/daemon/test_startup.py` compares them."""

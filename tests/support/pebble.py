@@ -1,0 +1,101 @@
+"""Debian's Pebble: a CA that speaks ACME strictly and refuses some nonces on purpose, with a DNS of its own."""
+
+import http.client
+import json
+import os
+import shutil
+import ssl
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from tests.support.certificates import TestAuthority
+from tests.support.ports import free_port
+from tests.support.waiting import until
+
+HOST = "127.0.0.1"
+
+
+def why_no_pebble() -> str:
+    """Why there is none to be had; empty when there is."""
+    return "" if shutil.which("pebble") and shutil.which("pebble-challtestsrv") else "Debian's pebble is not installed"
+
+
+@dataclass
+class Pebble:
+    """A running one. `roots` (PEM) is who vouches for its HTTPS, and nobody for what it issues."""
+
+    port: int
+    management_port: int
+    dns_port: int
+    http_port: int
+    tls_port: int
+    roots: str
+
+    @property
+    def directory(self) -> str:
+        """Where ACME begins."""
+        return f"https://localhost:{self.port}/dir"
+
+    def issued_by(self) -> str:
+        """The root of what it issues (PEM)."""
+        context = ssl.create_default_context(cadata=self.roots)
+        with closing(
+            http.client.HTTPSConnection("localhost", self.management_port, context=context, timeout=10)
+        ) as one:
+            one.request("GET", "/roots/0")
+            return one.getresponse().read().decode()
+
+    def dns(self, verb: str, **what: Any) -> None:
+        """Change what its DNS says: `add-a`, `set-txt`, `clear-txt`, `set-servfail` and the like."""
+        with closing(http.client.HTTPConnection(HOST, self.dns_port, timeout=10)) as connection:
+            connection.request("POST", f"/{verb}", json.dumps(what))
+            answer = connection.getresponse()
+            assert answer.status == 200, answer.read()
+
+
+@contextmanager
+def running_pebble(
+    folder: Path, *, http_port: int, tls_port: int, bad_nonces: int = 15, good_for_s: int = 90 * 86_400
+) -> Iterator[Pebble]:
+    """One until the end of the block; it looks for HTTP-01 and TLS-ALPN-01 at these ports of 127.0.0.1."""
+    authority = TestAuthority("who vouches for pebble")
+    certificate, key = authority.certify("localhost")
+    port, management_port, names_port, dns_port = (free_port() for _ in range(4))
+    (folder / "pebble.crt").write_bytes(certificate)
+    (folder / "pebble.key").write_bytes(key)
+    config = {
+        "listenAddress": f"{HOST}:{port}",
+        "managementListenAddress": f"{HOST}:{management_port}",
+        "certificate": str(folder / "pebble.crt"),
+        "privateKey": str(folder / "pebble.key"),
+        "httpPort": http_port,
+        "tlsPort": tls_port,
+        "certificateValidityPeriod": good_for_s,
+    }
+    (folder / "pebble.json").write_text(json.dumps({"pebble": config}))
+    names = [
+        "pebble-challtestsrv", f"-dns01={HOST}:{names_port}", f"-management={HOST}:{dns_port}", "-http01=", "-https01=",
+        "-tlsalpn01=", f"-defaultIPv4={HOST}", "-defaultIPv6=",
+    ]  # fmt: skip
+    server = ["pebble", "-strict", "-config", str(folder / "pebble.json"), "-dnsserver", f"{HOST}:{names_port}"]
+    environ = {**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": str(bad_nonces)}
+    with ExitStack() as held, (folder / "pebble.log").open("wb") as log:
+        for command in (names, server):
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environ)
+            held.callback(process.wait)
+            held.callback(process.kill)
+        pebble = Pebble(port, management_port, dns_port, http_port, tls_port, authority.pem.decode())
+        until(lambda: _answers(pebble), f"pebble answers; see {log.name}")
+        yield pebble
+
+
+def _answers(pebble: Pebble) -> bool:
+    try:
+        pebble.dns("clear-txt", host="started.")
+        return bool(pebble.issued_by())
+    except OSError:
+        return False

@@ -1,0 +1,334 @@
+"""Headless Chromium drives the dashboard of three real nodes, which require a token and share one Docker engine."""
+
+import contextlib
+import json
+import secrets
+from dataclasses import dataclass
+
+import pytest
+from selenium.webdriver.common.keys import Keys
+
+from simulations.bench.browser import running_browser
+from tests.support.images import docker, ensure_image, remove_by_label
+from tests.support.local_cluster import Cluster, Peer, show_logs
+from tests.support.waiting import until
+from tests.system.dashboard.page import Page
+
+pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.docker]
+
+CONFIG = "[api]\ntrust_loopback = false\n[ai]\nenabled = false\n"
+SERVE = "mkdir -p /tmp/www && exec httpd -f -p 8080 -h /tmp/www"
+MARKUP = "<img src=x onerror=window.injected=1><script>window.injected=1</script>"
+IS_INJECTED = "return Boolean(window.injected || document.querySelector('main img, main script, dialog img'))"
+
+
+class DockerPeer(Peer):
+    """Runs containers, and is administered through its Unix socket."""
+
+    def up_command(self):
+        return [word for word in super().up_command() if word != "--no-docker"]
+
+    def environ(self):
+        return {**super().environ(), "ORCA_NODE": f"unix:{self.data / 'api.sock'}"}
+
+    def wait_up(self, timeout_s=60):
+        until(self.answers, f"the API of {self.name} responds", timeout_s)
+        self.token = ""
+
+    def make_token(self, uses=1):
+        def create():
+            done = self.cli("token", "create", "--uses", str(uses), "--json")
+            return done.code == 0 and done.json()["token"]
+
+        return until(create, "a join token is created")
+
+    def read(self, *words):
+        return self.cli(*words, "--json").good().json()
+
+
+@dataclass
+class Bed:
+    nodes: list[DockerPeer]
+    image: str
+
+    @property
+    def first(self):
+        return self.nodes[0]
+
+    @property
+    def url(self):
+        return f"http://127.0.0.1:{self.first.api}/ui"
+
+    def service_file(self, name, script=SERVE, extra=""):
+        command = json.dumps(["sh", "-c", script])
+        return f'[[service]]\nname = "{name}"\nimage = "{self.image}"\npull = "never"\ncommand = {command}\n{extra}\n'
+
+    def deploy(self, *parts, **named):
+        self.first.cli("deploy", self.first.file("service.toml", self.service_file(*parts, **named))).good()
+
+    def token(self, name, role, *options):
+        return self.first.read("token", "create", "--api", name, "--role", role, *options)["token"]
+
+    def audit(self):
+        return {(one["actor"], one["action"], one["result"]) for one in self.first.read("audit")["records"]}
+
+
+@pytest.fixture(scope="module")
+def bed(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("web")
+    cluster = Cluster(directory, 0)
+    for name in ("n1", "n2", "n3"):
+        (directory / name).mkdir()
+        cluster.nodes.append(DockerPeer(directory / name, name=name, config=CONFIG))
+    with contextlib.ExitStack() as stack:
+        image = ensure_image(f"orca-test-dashboard:{secrets.token_hex(6)}")
+        stack.callback(docker, "rmi", "--force", image)
+        labels = []
+        stack.callback(lambda: [remove_by_label(label) for label in labels])
+        stack.callback(cluster.kill_all)
+        stack.callback(show_logs, cluster.nodes)
+        cluster.start()
+        first = cluster.nodes[0]
+        labels.append(f"orca.cluster={first.read('status')['cluster']}")
+        until(lambda: first.read("quorum")["voters_alive"] == 3, "three nodes vote")
+        yield Bed(cluster.nodes, image)
+
+
+@pytest.fixture(scope="module")
+def driver():
+    with running_browser() as running:
+        yield running
+
+
+@pytest.fixture
+def page(bed, driver):
+    """The login page of a browser without a session. The test fails on any script error or policy violation."""
+    made = Page(driver)
+    driver.get("about:blank")
+    origin = bed.url.removesuffix("/ui")
+    driver.execute_cdp_cmd("Storage.clearDataForOrigin", {"origin": origin, "storageTypes": "local_storage"})
+    made.problems()
+    made.load(bed.url)
+    made.see("h1", "Sign in")
+    yield made
+    assert made.problems() == []
+
+
+@pytest.fixture
+def admin(bed, page):
+    page.load(bed.first.read("web")["url"])
+    page.see("h1", "Overview")
+    return page
+
+
+def sign_in(page, token):
+    page.type("input[name=token]", token)
+    page.click("Sign in")
+    page.see(".account", "token:")
+
+
+def deploy_in_browser(page, text, *planned):
+    page.click("Deploy", within="aside")
+    page.type("textarea", text)
+    page.click("Preview plan")
+    page.see(".plan", *planned)
+    page.click("Deploy")
+    page.confirm("Deploy")
+
+
+def test_a_login_link_works_once_and_signing_out_ends_the_session(bed, page):
+    link = bed.first.cli("web", "--no-open").good().out.strip()
+    page.load(link)
+    page.see(".account", "unix:", "admin")
+    assert "orca-login" not in page.driver.current_url
+    assert page.driver.get_cookies() == []
+
+    page.load(f"{bed.url}#/nodes")
+    page.see(".page-header", "3 nodes, 3 voters")
+    page.click("Sign out", within="aside")
+    page.see("h1", "Sign in")
+    page.load(link)
+    page.see(".notice", "expired or was already used")
+
+
+def test_deploy_break_read_the_alert_and_roll_back(bed, page):
+    sign_in(page, bed.token("dana", "deployer"))
+    page.click("Deploy", within="aside")
+    page.type("textarea", '[[service]]\nname = "shop"\nimage = "x"\nreplicas = "many"\n')
+    page.click("Preview plan")
+    page.see("[role=alert]", "Line 4", "replicas")
+
+    settings = 'replicas = 2\nport = 8080\ndomain = "shop.localhost"'
+    deploy_in_browser(page, bed.service_file("shop", extra=settings), "shop", "Create", "Places")
+    page.see(".page-header", "shop", "Healthy")
+    page.go("/routes")
+    page.see("tr", "shop.localhost", "Serving")
+
+    crash = "echo 'FATAL: DATABASE_URL is not set' >&2; exit 3"
+    deploy_in_browser(page, bed.service_file("shop", crash, settings), "Update", "DATABASE_URL")
+    page.see(".page-header", "Degraded")
+    page.click("Overview", within="aside")
+    page.click("Crash loop: shop")
+    page.see(".headline", "shop")
+    page.see(".card", "Evidence", "DATABASE_URL is not set")
+    page.see(".fix", "revision 1")
+    page.click("Silence")
+    page.type("dialog input", "investigating")
+    page.confirm("Silence")
+    page.see(".page-header", "Silenced")
+
+    page.go("/services/default/shop/revisions")
+    page.see(".diff ins", "DATABASE_URL")
+    page.click("Roll back")
+    page.click("Cancel", within="dialog")
+    page.see_none("dialog")
+    assert ("token:dana", "rollback_service", "ok") not in bed.audit()
+    page.click("Roll back")
+    page.confirm("Roll back")
+    page.see(".page-header", "revision 3")
+    page.click("Summary")
+    page.see(".card", "Rollout", "Completed", "Revision 3", "2 ready")
+
+    page.click("Scale")
+    page.type("dialog input", "3")
+    page.confirm("Scale")
+    page.see(".legend", "3 ready")
+    page.click("Metrics")
+    page.see(".chart:has(path.line)", "shop.1", "iB")
+    changes = {"sign_in", "put_services", "silence_alerts", "rollback_service", "scale_service"}
+    assert {("token:dana", action, "ok") for action in changes} <= bed.audit()
+
+    page.click("Remove")
+    page.confirm("Remove")
+    page.see("h1", "Services")
+
+
+def test_a_canary_is_promoted(bed, admin):
+    settings = 'replicas = 2\nport = 8080\n[service.deploy]\nstrategy = "canary"\n[service.env]\nRELEASE = '
+    bed.deploy("api", extra=settings + '"1"')
+    deploy_in_browser(admin, bed.service_file("api", extra=settings + '"2"'), "Update", "RELEASE")
+    admin.see(".page-header", "Awaiting promotion")
+    admin.click("Promote")
+    admin.confirm("Promote")
+    admin.see(".card", "Rollout", "Completed", "Revision 2")
+
+
+def test_markup_stays_text_and_exec_works(bed, admin):
+    script = f"echo '{MARKUP}'; echo 'plain line'; until test -e /tmp/go; do sleep 1; done; echo 'late line'; sleep 999"
+    bed.deploy("noisy", script, f'volumes = ["notes:/notes"]\nenv = {{ NOTE = "{MARKUP}" }}')
+    bed.first.cli("cordon", "n2", "--reason", MARKUP).good()
+    for path, selector in (
+        ("/nodes/n2", ".notice"),
+        ("/services/default/noisy/spec", "pre"),
+        ("/services/default/noisy/logs", ".log-line"),
+    ):
+        admin.go(path)
+        admin.see(selector, MARKUP)
+        assert not admin.driver.execute_script(IS_INJECTED)
+    bed.first.cli("uncordon", "n2").good()
+
+    admin.see(".log-line", "plain line")
+    bed.first.cli("exec", "noisy", "--", "touch", "/tmp/go").good()
+    admin.see(".log-line", "late line")
+    admin.type("input[type=search]", "<IMG")
+    admin.see(".pager", "1 of 3 lines match")
+    assert admin.texts("mark") == ["<img"]
+
+    admin.click("Exec")
+    admin.click("Connect")
+    admin.see("[role=status]", "Connected to noisy.1")
+    admin.driver.switch_to.frame(0)
+    admin.press("echo $((6 * 7))-$ORCA_SERVICE\n")
+    admin.see(".xterm-rows", "42-default/noisy")
+    admin.press("exit 5\n")
+    admin.driver.switch_to.default_content()
+    admin.see("[role=status]", "Exited with code 5")
+
+    admin.go("/volumes")
+    admin.see("tr", "notes", "In use", "noisy", "/notes")
+    admin.go("/services/default/<img src=x>")
+    admin.see(".empty", "<img src=x>", "not found")
+    assert not admin.driver.execute_script(IS_INJECTED)
+
+
+def test_a_viewer_is_denied_changes_and_signed_out_when_revoked(bed, page):
+    bed.deploy("docs", extra="replicas = 0")
+    page.load(f"{bed.url}#/services/default/docs")
+    sign_in(page, bed.token("vera", "viewer", "--project", "default"))
+    page.see("h1", "docs")
+    assert page.texts(".actions button:disabled") == ["Scale", "Restart", "Roll back", "Stop", "Remove"]
+
+    page.driver.execute_script("document.querySelector('.actions button').disabled = false")
+    page.click("Scale")
+    page.type("dialog input", "2")
+    page.click("Scale", within="dialog")
+    page.see("dialog [role=alert]", "token:vera is a viewer")
+    page.click("Cancel", within="dialog")
+    assert [one["replicas"] for one in bed.first.read("status")["services"] if one["name"] == "docs"] == [0]
+    page.click("Exec")
+    page.see(".empty", "Requires the deployer role")
+    page.go("/nodes/n1")
+    page.see(".actions button:disabled", "Drain")
+
+    bed.first.cli("token", "revoke", "vera").good()
+    page.see(".login .notice", "revoked")
+
+
+def test_keyboard_theme_and_phone_width(admin):
+    admin.press("ge")
+    admin.see("h1", "Events")
+    admin.press("/")
+    admin.press("member.joined")
+    admin.wait(lambda: admin.driver.current_url.endswith("#/events?q=member.joined"), "the search is in the URL")
+    admin.press(Keys.ESCAPE)
+    background = "return getComputedStyle(document.body).backgroundColor"
+    before = admin.driver.execute_script(background)
+    admin.press("t")
+    assert admin.driver.execute_script(background) != before
+
+    phone = {"width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": False}
+    admin.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", phone)
+    try:
+        for title in ("Overview", "Services", "Nodes", "Routes", "Volumes", "Deploy"):
+            admin.click("Menu", within="header")
+            admin.click(title, within="aside")
+            admin.see("h1", title)
+            admin.see_none("[aria-busy]")
+            assert admin.driver.execute_script("return document.documentElement.scrollWidth") <= 390, title
+    finally:
+        admin.driver.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
+
+
+def test_the_page_recovers_from_a_file_that_failed_to_load(admin):
+    admin.driver.execute_cdp_cmd("Network.enable", {})
+    admin.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/pages/volumes.js", "*/healthz"]})
+    try:
+        admin.click("Volumes", within="aside")
+        admin.see("[role=alert]", "Cannot load this page")
+        admin.wait(lambda: not admin.driver.execute_script("return window.isRecovering"), "the page gives up")
+        admin.click("Overview", within="aside")
+        admin.see("h1", "Overview")
+    finally:
+        admin.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
+    admin.click("Volumes", within="aside")
+    admin.see("h1", "Volumes")
+
+
+def test_a_drain_a_lost_node_and_a_lost_connection_are_shown(bed, admin):
+    """Runs last, because it kills nodes."""
+    admin.go("/nodes/n3")
+    admin.click("Drain")
+    admin.confirm("Drain")
+    admin.see(".page-header", "Draining")
+
+    admin.click("Overview", within="aside")
+    admin.see(".tile", "Nodes", "3/3")
+    bed.nodes[2].kill()
+    admin.see(".node-card", "n3", "Failed")
+    admin.see(".tile", "Voters", "2/3")
+    admin.see(".alert-list", "Node failed: n3")
+
+    bed.first.kill()
+    admin.see(".banner", "Connection to n1 lost", "old")
+    admin.see(".connection", "Disconnected")
+    admin.see(".node-card", "n2")

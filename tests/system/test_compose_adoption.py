@@ -1,0 +1,105 @@
+"""The guestbook moves from the real Docker Compose on one host to Orca on three, with a client writing throughout."""
+
+import sys
+
+import pytest
+
+from tests.support.hosts.databases import deploy
+from tests.support.hosts.registry import PGDATA
+from tests.support.hosts.writer import Writer
+from tests.support.images import WEB_IMAGE
+from tests.system.guestbook import DB, DOMAIN, Guestbook
+
+pytestmark = [pytest.mark.docker, pytest.mark.compose]
+PORT = 8080
+OVERRIDE = f"""
+services:
+  web:
+    ports: ["{PORT}:80"]
+    deploy:
+      replicas: 1
+  app:
+    healthcheck:
+      test: [CMD, bash, -c, ": < /dev/tcp/127.0.0.1/8000"]
+      interval: 1s
+  db:
+    healthcheck:
+      start_interval: !reset null
+"""
+"""Compose needs a published port, which only one replica can have, and a health check for `service_healthy`. It
+accepts `start_interval` only from Docker 25."""
+DATABASE_UPDATE = """
+services:
+  web: !reset null
+  app: !reset null
+  db:
+    environment:
+      UPDATE: "1"
+"""
+"""Leaves the app out, which spares the deploying host a build."""
+
+
+@pytest.fixture(scope="module")
+def initial_size():
+    return 1
+
+
+@pytest.fixture(scope="module")
+def site(cluster):
+    """The example under Compose. The client uses the same address before and after the adoption."""
+    host = cluster.hosts[0]
+    site = Guestbook(cluster, Writer(cluster, DOMAIN, DB, [host], PORT), web_replicas=1)
+    site.check_out(host)
+    host.path("compose.override.yaml").write_text(OVERRIDE)
+    host.run("docker", "build", "--tag", "guestbook-app", "app").good()  # Compose rejects some builds of buildx
+    host.run("docker", "compose", "up", "--no-build", "--quiet-pull", "--wait").good()
+    with site.writer:
+        site.writer.wait_for_writes()
+        yield site
+
+
+def test_adoption_keeps_every_row_written_under_compose(cluster, site, request, capsys):
+    host = cluster.hosts[0]
+    host.orca("deploy", "--adopt").good()
+    site.check()
+    assert not host.run("docker", "compose", "ps", "--quiet").good().out
+    downtime_s = round(site.writer.longest_gap_s(), 1)
+    request.node.user_properties.append(("adoption_downtime_s", downtime_s))  # for the JUnit report
+    with capsys.disabled():
+        print(f"\nadoption downtime: {downtime_s} s (goal: under 15 s)", file=sys.stderr)  # noqa: T201
+
+
+def test_two_nodes_join_and_serve_every_row(cluster, site, current_release):
+    with site.writer.without_errors():
+        cluster.provision(cluster.hosts[1:], current_release)
+        cluster.join(cluster.hosts[1:])
+        site.check()
+
+
+def test_a_new_database_container_stays_with_the_adopted_volume(cluster, site):
+    first, second, _ = cluster.hosts
+    site.check_out(second)
+    second.path("compose.override.yaml").write_text(DATABASE_UPDATE)
+    second.orca("deploy").good()
+    site.check()
+    (database,) = cluster.ready_replicas(DB)
+    volumes = {mount["Destination"]: mount.get("Name") for mount in database.container["Mounts"]}
+    assert (database.host.name, database.env["UPDATE"], volumes[PGDATA]) == (first.name, "1", "guestbook_db-data")
+
+
+def test_a_rollback_from_a_third_host_stays_with_the_adopted_volume(cluster, site):
+    cluster.hosts[2].orca("rollback", DB).good()
+    site.check()
+    (database,) = cluster.ready_replicas(DB)
+    assert (database.host, "UPDATE" in database.env) == (cluster.hosts[0], False)
+
+
+def test_an_external_volume_places_its_service_on_the_host_that_has_it(cluster):
+    host = cluster.hosts[1]
+    host.docker("run", "--rm", "--volume", "archive:/archive", WEB_IMAGE, "sh", "-c", "echo kept > /archive/file")
+    reader = {"image": WEB_IMAGE, "command": "sleep 999", "restart": "always", "volumes": ["archive:/archive"]}
+    deploy(cluster.hosts[2], {"reader": reader}, volumes={"archive": {"external": True}})
+    (replica,) = cluster.ready_replicas("storage/reader")
+    assert replica.host is host
+    assert cluster.orca("exec", "storage/reader", "--", "cat", "/archive/file").out == "kept\n"
+    assert not any("archive" in other.docker("volume", "ls", "--quiet") for other in cluster.others(host))

@@ -1,0 +1,165 @@
+"""Postgres under writes, on named, anonymous, image-declared and bind-mounted storage: updates, moves and host loss."""
+
+import os
+import time
+
+import pytest
+
+from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.databases import (
+    DATABASES,
+    check_databases,
+    deploy_apps,
+    deploy_databases,
+    replaced_stop_first,
+    running_writers,
+)
+from tests.support.hosts.volumes import disk_path, docker_volumes, owners, view, volume_of, wait_for_cleanup
+from tests.support.hosts.writer import assert_stored
+
+pytestmark = pytest.mark.docker
+UPDATES = int(os.environ.get("ORCA_DATABASE_UPDATES", "1"))
+
+
+@pytest.fixture(scope="module")
+def writers(cluster):
+    with running_writers(cluster, cluster.hosts[1]) as running:
+        yield running
+
+
+def test_the_first_deploy_creates_the_bind_directory_on_the_deploying_host_only(cluster, writers):
+    host = cluster.hosts[1]
+    deploy_databases(host, update=0)
+    deploy_apps(host)
+    assert check_databases(writers, update=0)["bind"].host is host
+    assert host.path("pg/PG_VERSION").exists()
+    assert not any(other.path("pg").exists() for other in cluster.others(host))
+
+
+@pytest.mark.parametrize("update", range(1, UPDATES + 1))
+def test_an_update_from_any_host_loses_no_acknowledged_row(cluster, writers, update):
+    with replaced_stop_first(cluster):
+        deploy_databases(cluster.hosts[update % 3], update)
+        check_databases(writers, update)
+
+
+def test_a_move_takes_the_database_along_and_loses_no_acknowledged_row(cluster, writers):
+    target = cluster.hosts[0]
+    for service in DATABASES:
+        if owners(cluster, volume := volume_of(cluster, service)) != [target.name]:
+            moved = cluster.hosts[2].orca("volume", "move", volume, "--to", target.name).good()
+            assert f"to {target.name}" in moved.out
+    assert {replica.host.name for replica in check_databases(writers, UPDATES).values()} == {target.name}
+    (aside,) = wait_for_cleanup(cluster, volume_of(cluster, "storage/bind"))
+    assert not cluster.hosts[1].path("pg").exists()
+    assert disk_path(cluster.hosts[1], aside["path"]).joinpath("PG_VERSION").exists()
+
+
+def test_a_drain_with_volumes_empties_the_database_host_and_loses_no_acknowledged_row(cluster, writers):
+    drained, apps, successor = cluster.hosts
+    cluster.orca("cordon", apps.name)
+    assert "no volumes left" in cluster.orca("drain", drained.name, "--with-volumes").out
+    assert not drained.containers()
+    for replica in check_databases(writers, UPDATES).values():
+        assert replica.host is successor
+        log = successor.run("docker", "logs", replica.container["Id"]).good().err
+        assert "database system was shut down at" in log, log
+    wait_for(lambda: not docker_volumes(drained), "the drained host has deleted its volumes")
+    assert cluster.orca("volume", "ls").out.count(f" {successor.name} ") == len(DATABASES)
+    cluster.orca("undrain", drained.name)
+
+
+def test_moved_databases_update_and_roll_back_on_their_new_host(cluster, writers):
+    with replaced_stop_first(cluster):
+        deploy_databases(cluster.hosts[1], UPDATES + 1)  # from the host that had the bind directory first
+        check_databases(writers, UPDATES + 1)
+    for service in DATABASES:
+        cluster.orca("rollback", service)
+    assert {replica.host.name for replica in check_databases(writers, UPDATES).values()} == {cluster.hosts[2].name}
+
+
+def promote(cluster, writer, volume, standby):
+    """Promote, and check the database and its rows up to the stated time. Return that time."""
+    acknowledged = set(writer.acknowledged)
+    promoted = cluster.orca("volume", "promote", volume).out
+    stated_ms = view(cluster, volume)["move"]["data_at_ms"]
+    assert time.strftime("written before %Y-%m-%d %H:%M:%S UTC", time.gmtime(stated_ms // 1000)) in promoted
+    (replica,) = cluster.ready_replicas(writer.database)
+    assert replica.host is standby
+    kept = acknowledged.intersection(writer.acknowledged_before(stated_ms / 1000))
+    assert_stored(replica, kept)
+    amcheck = ("pg_amcheck", "-U", "postgres", "--install-missing", "--heapallindexed", "--parent-check", "postgres")
+    standby.run("docker", "exec", replica.container["Id"], *amcheck).good()
+    for row in acknowledged - kept:
+        writer.acknowledged.remove(row)
+    writer.check()
+    return stated_ms
+
+
+def test_a_promoted_standby_has_every_row_up_to_its_stated_time(cluster, writers):
+    standby, _, lost = cluster.hosts
+    volumes = {kind: volume_of(cluster, f"storage/{kind}") for kind in ("named", "bind")}
+    first, before = {}, cluster.container_starts()
+    for kind, volume in volumes.items():
+        made = cluster.orca("volume", "standby", volume, "--to", standby.name, "--every", "2s", "--json").json()
+        first[kind] = made["volume"]["standby"]["data_at_ms"]
+    for _ in range(2):  # each of the two copies is written, and one is updated in place
+        for kind, volume in volumes.items():
+            wait_for(
+                lambda kind=kind, volume=volume: view(cluster, volume)["standby"]["data_at_ms"] > first[kind],
+                "a refresh",
+            )
+            first[kind] = view(cluster, volume)["standby"]["data_at_ms"]
+    assert cluster.container_starts() == before
+    assert "is alive and owns" in standby.orca("volume", "promote", volumes["named"]).err
+
+    lost.cut_power()
+    wait_for(lambda: all(len(one.get("/v1/status")["nodes"]) == 2 for one in cluster.live), "the host has failed")
+    cluster.wait_for_members()
+    for kind, volume in volumes.items():
+        assert promote(cluster, writers[kind], volume, standby) >= first[kind]
+
+
+def test_a_returning_owner_does_not_start_its_database_and_sets_the_data_aside(cluster, writers):
+    owner, _, returning = cluster.hosts
+    promoted = ("storage/named", "storage/bind")
+    returning.boot()
+    returning.wait_engine()
+    booted = str(int(time.time()) - 1)
+    returning.host.unplug()
+    returning.spawn("up")
+
+    def is_fenced():
+        replicas = [
+            one
+            for name in promoted
+            for one in returning.get(f"/v1/services/{name}").get("service", {}).get("allocations", ())
+        ]
+        return sum("still owns its data" in one["reason"] for one in replicas) == len(promoted)
+
+    wait_for(is_fenced, "the cut-off host holds its databases back")
+    returning.host.plug()
+    assert f"mesh={returning.host.address}:" in returning.log.rpartition("node is up")[2]
+    cluster.wait_for_members()
+    for service in promoted:
+        volume = volume_of(cluster, service)
+        aside = [one for one in wait_for_cleanup(cluster, volume) if one["node_name"] == returning.name]
+        assert disk_path(returning, aside[0]["path"]).joinpath("PG_VERSION").exists()
+        assert owners(cluster, volume) == [owner.name]
+        wait_for(lambda volume=volume: view(cluster, volume)["standby"]["data_at_ms"], "it has become the standby")
+        cluster.orca("volume", "standby", volume, "--every", "1h")  # `docker exec` would fail during a pause
+    starts = ("events", "--since", booted, "--until", str(time.time()), "--filter", "event=start")
+    started = set(returning.docker(*starts, "--format", '{{index .Actor.Attributes "orca.service"}}').split())
+    assert started.isdisjoint(promoted)
+    check_databases(writers, UPDATES)
+
+
+def test_a_standby_replaces_a_host_that_was_removed_for_good(cluster, writers):
+    lost, _, standby = cluster.hosts
+    volume = volume_of(cluster, "storage/named")
+    lost.cut_power()
+    cluster.wait_for_members()
+    cluster.orca("nodes", "rm", lost.name, "--force")
+    cluster.assert_blocked("storage/named")
+    promote(cluster, writers["named"], volume, standby)
+    assert owners(cluster, volume) == [standby.name]

@@ -1,0 +1,1 @@
+"""Tests without sockets or real time. The directories mirror the packages."""

@@ -1,0 +1,674 @@
+"""Any command, drawn by hypothesis from few names, so that they meet each other; wrong values too."""
+
+import hashlib
+import math
+
+import msgspec
+from hypothesis import strategies as st
+
+from consensus.state.cluster import CertificateRecord
+from consensus.state.commands import (
+    AcceptEmptyVolumes,
+    AcknowledgeAlerts,
+    AcquireLease,
+    AcquireLock,
+    AdmitNode,
+    Autoscale,
+    BeginEpoch,
+    BeginMaintenance,
+    ChangeSettings,
+    ClaimBackup,
+    ClaimNotifications,
+    ClaimOrder,
+    ClaimSubnet,
+    Command,
+    CommitPlan,
+    ConfirmVolume,
+    CordonNode,
+    CreateApiToken,
+    CreateJoinToken,
+    CreateWebhook,
+    DeleteSecrets,
+    DrainNode,
+    DropAuthority,
+    DropDataKey,
+    DropOrders,
+    EncryptedEntry,
+    EndMaintenance,
+    EndSilence,
+    Eviction,
+    ExpireLeases,
+    IssuedCertificate,
+    LabelNode,
+    LeaseRef,
+    LeaveNode,
+    Move,
+    NotificationEntry,
+    OrderNow,
+    PauseService,
+    PinImage,
+    PlanBackups,
+    PromoteService,
+    PutAuthority,
+    PutChannel,
+    PutCustomRules,
+    PutDataKey,
+    PutIngressAuthority,
+    PutIssuer,
+    PutSecrets,
+    PutServices,
+    RaiseSchema,
+    RecordAuditEvent,
+    RecordCertificate,
+    RedeemJoinToken,
+    ReencryptSecrets,
+    ReleaseLeases,
+    ReleaseLock,
+    RemoveChannel,
+    RemoveCustomRules,
+    RemoveNode,
+    RemoveQuota,
+    RemoveService,
+    RemoveWebhook,
+    RenewLeases,
+    ReportMissingVolume,
+    Reservation,
+    ReserveVolumes,
+    ResolveAlerts,
+    RestartService,
+    ResumeService,
+    RevokeApiToken,
+    RevokeJoinToken,
+    RollbackService,
+    RolloutUpdate,
+    ScaleService,
+    SetQuota,
+    SetSigningAuthority,
+    SettleBackup,
+    SettleNotifications,
+    SettleOrder,
+    SettleWebhook,
+    SetTunnel,
+    SilenceAlerts,
+    SpecEntry,
+    StartService,
+    StopService,
+    UndrainNode,
+    WrapDataKey,
+)
+from consensus.state.commands.volume_transfers import (
+    BeginSwitch,
+    CancelMove,
+    ExtendStandby,
+    FailMove,
+    FinishMove,
+    MoveVolume,
+    PromoteStandby,
+    RemoveStandby,
+    RemoveVolume,
+    ReportCleanup,
+    ReportMoveProgress,
+    ReportRefresh,
+    SetStandby,
+    SwitchOwner,
+)
+from consensus.state.commands.volumes import RecordVolumeBackup
+from consensus.state.records import TunnelEndpoint
+from orca.model.allocation import Allocation
+from orca.model.core_api_view import RolloutState
+from orca.model.custom_alert_rule import OwnRule
+from orca.model.event import Severity
+from orca.model.ids import (
+    ChannelName,
+    LeaseEpoch,
+    LeaseName,
+    NodeId,
+    ProjectName,
+    RequestId,
+    SecretId,
+    SilenceId,
+    StateRevision,
+    TokenId,
+    WebhookId,
+)
+from orca.model.image_pin import ImagePin
+from orca.model.node import NodeAddresses
+from orca.model.rebalance_view import Rebalancing
+from orca.model.roles_and_ca_states import ApiRole, NodeRole
+from orca.model.secrets import certificate_secret
+from orca.model.spec import MountSpec
+from orca.model.units import WallMs
+from tests.support.consensus.intent import make_spec
+from tests.unit.consensus.state.drawn_specs import ENTRIES
+from tests.unit.consensus.state.drawn_values import (
+    COPIES,
+    ENDS,
+    HASHES,
+    NODES,
+    REQUESTS,
+    REVISIONS,
+    SECRETS,
+    SERVICES,
+    TEXTS,
+    TIMES,
+    TOKENS,
+    Drawn,
+    few,
+    mostly,
+)
+
+SAVERS = mostly(st.just(NodeId("n-1")), NodeId("n-2"))
+WEBHOOKS = st.sampled_from(["h1", "h2"]).map(WebhookId)
+AUTHORITIES = {hashlib.sha256(name).hexdigest(): name for name in (b"ca 1", b"ca 2", b"ca 3")}
+CERTIFICATES = st.builds(
+    CertificateRecord,
+    serial=mostly(st.sampled_from(["1", "2"]), ""),
+    fingerprint=st.just("f"),
+    not_after_ms=TIMES,
+    authority=st.sampled_from([*AUTHORITIES, ""]),
+)
+WRAP_KEYS = mostly(st.sampled_from([b"", b"x" * 32]), b"y" * 32, b"short")
+WRAPPED = st.dictionaries(NODES, mostly(st.just(b"w"), b""), max_size=2)
+KEYS = st.integers(0, 3)
+
+ALLOCATIONS = st.builds(
+    Allocation,
+    id=COPIES,
+    service=SERVICES,
+    revision=REVISIONS,
+    template=st.sampled_from(["t", "u"]),
+    slot=st.integers(0, 3),
+    node=NODES,
+)
+ROLLOUTS = st.builds(
+    RolloutUpdate,
+    service=SERVICES,
+    revision=REVISIONS,
+    state=st.sampled_from(RolloutState),
+    healthy=st.integers(0, 3),
+    deadline_at_ms=TIMES,
+)
+SEALED = st.builds(
+    EncryptedEntry,
+    secret=SECRETS,
+    key_version=KEYS,
+    ciphertext=mostly(st.sampled_from([bytes(40), bytes(41)]), b"clear"),
+    expected=st.one_of(st.none(), st.integers(0, 20).map(StateRevision)),
+)
+LEASES = mostly(st.sampled_from(["a", "b"]), "").map(LeaseName)
+REFS = st.builds(LeaseRef, lease=LEASES, epoch=st.integers(0, 30).map(LeaseEpoch))
+CLOCKS = mostly(st.integers(0, 5000), -1, 2**63)
+STAMP: dict[str, Drawn] = {
+    "request_id": REQUESTS, "at_ms": TIMES, "actor": st.sampled_from(["ann", ""]), "origin": TEXTS
+}  # fmt: skip
+
+OF_SERVICES: list[Drawn] = [
+    st.builds(PutServices, entries=ENTRIES, prune_projects=st.sampled_from([(), (ProjectName("default"),)]), **STAMP),
+    st.builds(ScaleService, service=SERVICES, replicas=mostly(st.integers(0, 4), -1, 2**62), **STAMP),
+    st.builds(StopService, service=SERVICES, **STAMP),
+    st.builds(StartService, service=SERVICES, **STAMP),
+    st.builds(RestartService, service=SERVICES, template=st.sampled_from(["t+1", "t+2"]), **STAMP),
+    st.builds(PromoteService, service=SERVICES, **STAMP),
+    st.builds(PauseService, service=SERVICES, **STAMP),
+    st.builds(ResumeService, service=SERVICES, **STAMP),
+    st.builds(BeginMaintenance, service=SERVICES, message=TEXTS, **STAMP)
+    | st.builds(EndMaintenance, service=SERVICES, **STAMP),
+    st.builds(RollbackService, service=SERVICES, to=REVISIONS, **STAMP),
+    st.builds(RemoveService, service=SERVICES, **STAMP),
+    st.builds(
+        ClaimSubnet,
+        node=NODES,
+        subnet=st.sampled_from(["10.48.0.0/20", "10.48.0.0/16", "10.49.0.0/20", "x"]),
+        at_ms=TIMES,
+    ),
+    st.builds(
+        SetTunnel,
+        node=NODES,
+        tunnel=st.none()
+        | st.builds(
+            TunnelEndpoint,
+            host=st.sampled_from(["192.0.2.1", "x"]),
+            port=st.sampled_from([0, 6882]),
+            public_key=st.sampled_from(["", "A" * 43 + "="]),
+        ),
+        at_ms=TIMES,
+    ),
+    st.builds(
+        PinImage,
+        service=SERVICES,
+        template=st.sampled_from(["t", "u"]),
+        pin=st.builds(ImagePin, digest=TEXTS, volumes=st.sampled_from(((), ("/data",)))),
+        at_ms=TIMES,
+    ),
+    st.builds(
+        Autoscale,
+        service=SERVICES,
+        before=st.integers(0, 3),
+        replicas=mostly(st.integers(0, 4), -1, 2**62),
+        wanted=st.integers(0, 9),
+        reason=TEXTS,
+        limit=TEXTS,
+        was_limited=st.booleans(),
+        at_ms=TIMES,
+    ),
+    st.builds(
+        CommitPlan,
+        base=st.integers(0, 30).map(StateRevision),
+        at_ms=TIMES,
+        placements=few(ALLOCATIONS),
+        stops=few(COPIES),
+        forgets=few(COPIES),
+        rollouts=few(ROLLOUTS),
+        evictions=few(st.builds(Eviction, allocation=COPIES, service=SERVICES)),
+        moves=few(st.builds(Move, allocation=COPIES, node=NODES)),
+        is_balanced=st.booleans(),
+    ),
+]
+OF_NODES: list[Drawn] = [
+    st.builds(
+        AdmitNode,
+        node=NODES,
+        name=mostly(st.sampled_from(["a", "b", "c"]), ""),
+        at_ms=TIMES,
+        request_id=st.one_of(st.none(), REQUESTS),
+        key=st.sampled_from(["", "k1", "k2"]),
+        wrap_key=WRAP_KEYS,
+        certificate=st.one_of(st.none(), CERTIFICATES),
+        schema=mostly(st.just(1), -1, 0, 3),
+    ),
+    st.builds(
+        RedeemJoinToken,
+        token=TOKENS,
+        secret_hash=HASHES,
+        node=NODES,
+        name=st.sampled_from(["a", "b", "c"]),
+        key=mostly(st.just("k1"), "k2", ""),
+        addresses=st.builds(NodeAddresses, mesh=TEXTS),
+        certificate=CERTIFICATES,
+        schema=mostly(st.just(1), -1, 0, 3),
+        wrap_key=WRAP_KEYS,
+        **STAMP,
+    ),
+    st.builds(RecordCertificate, node=NODES, certificate=CERTIFICATES, retires_others=st.booleans(), **STAMP),
+    st.builds(LabelNode, node=NODES, labels=st.dictionaries(TEXTS, TEXTS, max_size=2), remove=few(TEXTS), **STAMP),
+    st.builds(CordonNode, node=NODES, reason=TEXTS, **STAMP),
+    st.builds(DrainNode, node=NODES, deadline_at_ms=st.one_of(st.none(), TIMES), with_volumes=st.booleans(), **STAMP),
+    st.builds(UndrainNode, node=NODES, **STAMP),
+    st.builds(LeaveNode, node=NODES, is_forced=st.booleans(), **STAMP),
+    st.builds(RemoveNode, node=NODES, is_forced=st.booleans(), **STAMP),
+]
+OF_TRUST: list[Drawn] = [
+    st.builds(
+        CreateJoinToken,
+        token=TOKENS,
+        secret_hash=HASHES,
+        expires_at_ms=ENDS,
+        uses=st.integers(0, 3),
+        role=st.sampled_from(NodeRole),
+        **STAMP,
+    ),
+    st.builds(RevokeJoinToken, token=TOKENS, **STAMP),
+    st.builds(
+        CreateApiToken,
+        token=TOKENS,
+        name=TEXTS,
+        secret_hash=HASHES,
+        role=st.sampled_from(ApiRole),
+        projects=few(TEXTS.map(ProjectName)),
+        expires_at_ms=st.one_of(st.none(), ENDS),
+        **STAMP,
+    ),
+    st.builds(RevokeApiToken, token=TOKENS, **STAMP),
+    st.builds(
+        RecordAuditEvent,
+        action=st.sampled_from(("exec", "")),
+        result=st.sampled_from(("ok", "forbidden")),
+        count=st.integers(0, 2),
+        **STAMP,
+    ),
+    st.sampled_from(sorted(AUTHORITIES)).flatmap(
+        lambda authority: st.builds(
+            PutAuthority,
+            authority=mostly(st.just(authority), "other"),
+            certificate=st.just(AUTHORITIES[authority]),
+            sealed_key=mostly(st.just(bytes(40)), b"clear"),
+            key_version=KEYS,
+            **STAMP,
+        )
+    ),
+    st.sampled_from(sorted(AUTHORITIES)).flatmap(
+        lambda authority: st.builds(
+            PutIngressAuthority,
+            authority=mostly(st.just(authority), "other"),
+            certificate=st.just(AUTHORITIES[authority]),
+            sealed_key=mostly(st.just(bytes(40)), b"clear"),
+            key_version=KEYS,
+            **STAMP,
+        )
+    ),
+    st.builds(SetSigningAuthority, authority=st.sampled_from(sorted(AUTHORITIES)), **STAMP),
+    st.builds(DropAuthority, authority=st.sampled_from(sorted(AUTHORITIES)), is_forced=st.booleans(), **STAMP),
+    st.builds(PutDataKey, version=KEYS, wrapped=WRAPPED, **STAMP),
+    st.builds(WrapDataKey, version=KEYS, wrapped=WRAPPED, unwrap=few(NODES), **STAMP),
+    st.builds(DropDataKey, version=KEYS, **STAMP),
+    st.builds(PutSecrets, entries=few(SEALED), **STAMP),
+    st.builds(ReencryptSecrets, entries=few(SEALED), **STAMP),
+    st.builds(DeleteSecrets, secrets=few(SECRETS), **STAMP),
+    st.builds(
+        CreateWebhook,
+        webhook=WEBHOOKS,
+        project=st.just(ProjectName("shop")),
+        repository=TEXTS,
+        branch=st.just("main"),
+        domain=st.just("example.com"),
+        secret=SECRETS,
+        credentials=st.one_of(st.none(), SECRETS),
+        projects=st.sampled_from([(), (ProjectName("shop"),)]),
+        **STAMP,
+    ),
+    st.builds(SettleWebhook, webhook=WEBHOOKS, commit=TEXTS, **STAMP),
+    st.builds(RemoveWebhook, webhook=WEBHOOKS, **STAMP),
+]
+ALERTS = few(mostly(st.sampled_from(["crash-loop:default/web", "node-failed:b"]), "", "x" * 1001))
+SILENCES = mostly(st.sampled_from(["q1", "q2"]), "").map(SilenceId)
+CHANNELS = mostly(st.sampled_from(["ops", "web"]), "", "a b").map(ChannelName)
+OWN_RULES = st.builds(
+    OwnRule,
+    name=mostly(st.sampled_from(["busy", "cold"]), "", "A b"),
+    metric=mostly(st.just("cpu_milli"), ""),
+    limit=mostly(st.just(5.0), math.inf),
+    clear=mostly(st.just(4.0), 6.0),
+)
+OF_ALERTS: list[Drawn] = [
+    st.builds(AcknowledgeAlerts, alerts=ALERTS, reason=TEXTS, ends_at_ms=st.one_of(st.none(), ENDS), **STAMP),
+    st.builds(ResolveAlerts, alerts=ALERTS, reason=TEXTS, **STAMP),
+    st.builds(
+        SilenceAlerts,
+        silence=SILENCES,
+        ends_at_ms=ENDS,
+        reason=TEXTS,
+        service=st.one_of(st.none(), SERVICES),
+        node=st.one_of(st.none(), NODES),
+        rule=st.sampled_from(["", "crash-loop"]),
+        **STAMP,
+    ),
+    st.builds(EndSilence, silence=SILENCES, **STAMP),
+    st.builds(PutCustomRules, rules=few(OWN_RULES), **STAMP),
+    st.builds(RemoveCustomRules, names=few(st.sampled_from(["busy", "cold"])), **STAMP),
+    st.builds(PutChannel, channel=CHANNELS, secret=SECRETS, **STAMP),
+    st.builds(RemoveChannel, channel=CHANNELS, **STAMP),
+    st.builds(
+        ClaimNotifications,
+        channel=CHANNELS,
+        node=NODES,
+        entries=few(
+            st.builds(
+                NotificationEntry,
+                alert=st.sampled_from(["a", "b", ""]),
+                is_firing=st.booleans(),
+                severity=st.sampled_from(Severity),
+                since_ms=TIMES,
+            )
+        ),
+        at_ms=TIMES,
+    ),
+    st.builds(SettleNotifications, channel=CHANNELS, node=NODES, alerts=few(st.sampled_from(["a", "b"])), at_ms=TIMES),
+]
+PROJECTS = st.sampled_from(["other", "shop", "default"]).map(ProjectName)
+DOMAINS = mostly(st.sampled_from(["shop.example", "www.example"]), "")
+OF_ORDERS: list[Drawn] = [
+    st.builds(
+        PutIssuer,
+        directory=mostly(st.sampled_from(["https://ca.example", "https://other.example"]), ""),
+        binding_secret=st.one_of(st.none(), SECRETS),
+        **STAMP,
+    ),
+    st.builds(OrderNow, domain=DOMAINS, **STAMP),
+    st.builds(PlanBackups, node=SAVERS, every_ms=mostly(st.just(60_000), 0, 2**60), at_ms=mostly(st.just(0), 5)),
+    st.builds(ClaimBackup, node=SAVERS, began_ms=TIMES, volume=st.sampled_from(["", "default/data@n-1"]), at_ms=TIMES),
+    st.builds(
+        SettleBackup,
+        node=SAVERS,
+        place=mostly(st.just("/backups/a"), ""),
+        size_bytes=st.integers(-1, 9),
+        failure=st.sampled_from(["", "", "no room"]),
+        at_ms=TIMES,
+    ),
+    st.builds(ClaimOrder, domain=DOMAINS, node=NODES, at_ms=TIMES),
+    st.builds(SettleOrder, domain=DOMAINS, node=NODES, next_at_ms=TIMES, failure=TEXTS, at_ms=TIMES),
+    st.builds(
+        SettleOrder,
+        domain=st.just("shop.example"),
+        node=NODES,
+        next_at_ms=TIMES,
+        issued=st.builds(
+            IssuedCertificate,
+            sealed=st.builds(
+                EncryptedEntry,
+                secret=mostly(st.just(certificate_secret("shop.example")), SecretId("shop/db")),
+                key_version=KEYS,
+                ciphertext=st.just(bytes(40)),
+            ),
+            issuer=TEXTS,
+            until_ms=TIMES,
+        ),
+        at_ms=TIMES,
+    ),
+    st.builds(DropOrders, domains=few(DOMAINS), at_ms=TIMES),
+]
+OF_GROUP: list[Drawn] = [
+    st.builds(
+        AcquireLock,
+        projects=few(st.sampled_from(["other", "shop", "other", "shop", "default", ""]).map(ProjectName)),
+        note=TEXTS,
+        expires_at_ms=st.one_of(st.none(), TIMES),
+        **STAMP,
+    ),
+    st.builds(
+        ReleaseLock,
+        project=PROJECTS,
+        lock=st.sampled_from(["", "", "r1"]),
+        **STAMP,
+    ),
+    st.builds(
+        SetQuota,
+        project=PROJECTS,
+        cpu_milli=st.one_of(st.just(msgspec.UNSET), st.none(), st.integers(-1, 3000)),
+        copies=st.one_of(st.just(msgspec.UNSET), st.none(), st.integers(-1, 8)),
+        **STAMP,
+    ),
+    st.builds(RemoveQuota, project=PROJECTS, **STAMP),
+    st.builds(
+        AcquireLease,
+        lease=LEASES,
+        node=NODES,
+        holder=mostly(st.sampled_from(["x", "y"]), ""),
+        ttl_ms=mostly(st.sampled_from([1000, 2000]), 0, 2**63),
+        clock_ms=CLOCKS,
+        at_ms=TIMES,
+    ),
+    st.builds(RenewLeases, node=NODES, leases=few(REFS), clock_ms=CLOCKS, at_ms=TIMES),
+    st.builds(ReleaseLeases, node=NODES, leases=few(REFS), at_ms=TIMES),
+    st.builds(ExpireLeases, leases=few(REFS), clock_ms=CLOCKS, at_ms=TIMES),
+    st.builds(
+        ChangeSettings,
+        name=st.one_of(st.just(msgspec.UNSET), TEXTS),
+        voters=st.one_of(st.just(msgspec.UNSET), st.none(), st.integers(-1, 9)),
+        gossip_key_version=st.one_of(st.just(msgspec.UNSET), st.integers(-1, 3)),
+        gossip_key_removals=st.one_of(st.just(msgspec.UNSET), st.integers(-1, 2)),
+        rebalancing=st.one_of(st.just(msgspec.UNSET), st.sampled_from(Rebalancing)),
+        backup_recipient=st.one_of(st.just(msgspec.UNSET), st.sampled_from(["", "age1", "age1xyz"])),
+        **STAMP,
+    ),
+    # To the newest at most: a release stops reading at what is above.
+    st.builds(RaiseSchema, to=st.integers(-1, 1), **STAMP),
+    st.builds(BeginEpoch, epoch=st.sampled_from([-1, 0, 1, 2, 2**40]), **STAMP),
+]
+
+VOLUMES = mostly(st.just("default/data"), "default/other")
+RESERVATIONS = few(st.builds(Reservation, volume=VOLUMES, path=TEXTS, nodes=few(NODES), engine_name=st.none() | TEXTS))
+OF_VOLUMES: list[Drawn] = [
+    st.builds(ReserveVolumes, reservations=RESERVATIONS, at_ms=TIMES),
+    st.builds(ConfirmVolume, volume=VOLUMES, node=NODES, fingerprint=TEXTS, replaces=st.none() | NODES, at_ms=TIMES),
+    st.builds(ReportMissingVolume, volume=VOLUMES, allocation=COPIES, at_ms=TIMES),
+    st.builds(AcceptEmptyVolumes, service=SERVICES, reservations=RESERVATIONS, **STAMP),
+    st.builds(RecordVolumeBackup, volume=VOLUMES, at_ms=TIMES),
+]
+TRANSFERS = mostly(st.integers(0, 9).map("t{}".format), "", "../x")
+FAILURES = mostly(st.sampled_from(["", "", "no space"]), "x" * 5000)
+OF_TRANSFERS: list[Drawn] = [
+    st.builds(MoveVolume, volume=VOLUMES, move=TRANSFERS, source=NODES, target=NODES, **STAMP),
+    st.builds(CancelMove, volume=VOLUMES, move=TRANSFERS, **STAMP),
+    st.builds(
+        SetStandby,
+        volume=VOLUMES,
+        standby=TRANSFERS,
+        source=NODES,
+        target=NODES,
+        interval_ms=mostly(st.just(60_000), 0, 2**62),
+        pause_max_ms=mostly(st.just(1_000), 0, 2**62),
+        **STAMP,
+    ),
+    st.builds(RemoveStandby, volume=VOLUMES, standby=TRANSFERS, **STAMP),
+    st.builds(PromoteStandby, volume=VOLUMES, standby=TRANSFERS, move=TRANSFERS, **STAMP),
+    st.builds(
+        RemoveVolume,
+        volume=st.sampled_from(["default/data", "default/other"]),
+        removal=TRANSFERS,
+        nodes=few(NODES),
+        is_set_aside=st.booleans(),
+        **STAMP,
+    ),
+    st.builds(ReportMoveProgress, move=TRANSFERS, copied_bytes=CLOCKS, total_bytes=CLOCKS, at_ms=TIMES),
+    st.builds(BeginSwitch, move=TRANSFERS, at_ms=TIMES),
+    st.builds(
+        SwitchOwner,
+        move=TRANSFERS,
+        fingerprints=st.dictionaries(VOLUMES, TEXTS, max_size=2),
+        data_at_ms=st.none() | TIMES,
+        finished=few(COPIES),
+        at_ms=TIMES,
+    ),
+    st.builds(FinishMove, move=TRANSFERS, is_proven=st.booleans(), at_ms=TIMES),
+    st.builds(FailMove, move=TRANSFERS, failure=TEXTS, at_ms=TIMES),
+    st.builds(ExtendStandby, standby=TRANSFERS, at_ms=TIMES),
+    st.builds(
+        ReportRefresh,
+        standby=TRANSFERS,
+        request=st.integers(0, 3),
+        data_at_ms=mostly(TIMES, None),
+        failure=FAILURES,
+        at_ms=TIMES,
+    ),
+    st.builds(ReportCleanup, leftover=TEXTS, place=st.sampled_from(["", "/aside"]), failure=FAILURES, at_ms=TIMES),
+]
+
+STARTED: tuple[Command, ...] = (
+    AdmitNode(node=NodeId("n-1"), name="a", key="k1", at_ms=WallMs(1)),
+    AdmitNode(node=NodeId("n-2"), name="b", key="k1", at_ms=WallMs(1)),
+    PutDataKey(request_id=RequestId("k"), at_ms=WallMs(1), actor="ann", version=1, wrapped={NodeId("n-1"): b"w"}),
+    PutIssuer(request_id=RequestId("i"), at_ms=WallMs(1), actor="ann", directory="https://ca.example"),
+    ClaimOrder(domain="shop.example", node=NodeId("n-1"), at_ms=WallMs(1)),
+    PlanBackups(node=NodeId("n-1"), every_ms=60_000, at_ms=WallMs(1)),
+    ClaimBackup(node=NodeId("n-1"), began_ms=WallMs(1), at_ms=WallMs(1)),
+    CreateJoinToken(
+        request_id=RequestId("j"),
+        at_ms=WallMs(1),
+        actor="ann",
+        token=TokenId("t1"),
+        secret_hash=b"h" * 32,
+        expires_at_ms=WallMs(1000),
+        uses=2,
+    ),
+    PutServices(
+        request_id=RequestId("p"),
+        at_ms=WallMs(1),
+        actor="ann",
+        entries=(SpecEntry(spec=make_spec("web", "i:1", mounts=(MountSpec("/d", source="data"),)), template="t"),),
+    ),
+)
+"""What most clusters have: drawn commands have something to meet."""
+UPGRADED: tuple[Command, ...] = (
+    *STARTED,
+    *(msgspec.structs.replace(one, schema=2) for one in STARTED if isinstance(one, AdmitNode)),
+    RaiseSchema(request_id=RequestId("s"), at_ms=WallMs(1), actor="leader", to=2),
+    PutDataKey(request_id="k2", at_ms=1, actor="ann", version=2, wrapped={"n-1": b"w"}),
+    PutSecrets(
+        request_id="u",
+        at_ms=1,
+        actor="ann",
+        entries=(EncryptedEntry(secret="/url", key_version=2, ciphertext=bytes(40)),),
+    ),
+    SilenceAlerts(request_id="q", at_ms=1, actor="ann", silence="q1", ends_at_ms=60_000, reason="r", rule="crash-loop"),
+    PutServices(
+        request_id="p2",
+        at_ms=1,
+        actor="ann",
+        entries=(SpecEntry(spec=make_spec("web", "i:2", mounts=(MountSpec("/d", source="data"),)), template="u"),),
+    ),
+    PutChannel(request_id="c", at_ms=1, actor="ann", channel="ops", secret="/url"),
+    CreateWebhook(
+        request_id="w",
+        at_ms=1,
+        actor="ann",
+        webhook="h1",
+        project="shop",
+        repository="r",
+        branch="main",
+        domain="example.com",
+        secret="/url",
+    ),
+)
+"""An older cluster: it has more kinds of records for drawn commands to act on."""
+COPYING: tuple[Command, ...] = (
+    *UPGRADED,
+    AdmitNode(node="n-3", name="c", key="k1", at_ms=1, schema=2),
+    CommitPlan(
+        base=len(UPGRADED) + 1,
+        at_ms=1,
+        placements=(Allocation(id="c0", service="default/web", revision=2, template="u", slot=0, node="n-1"),),
+    ),
+    SetStandby(
+        request_id="b",
+        at_ms=1,
+        actor="ann",
+        volume="default/data",
+        standby="s",
+        source="n-1",
+        target="n-2",
+        interval_ms=60_000,
+        pause_max_ms=1_000,
+    ),
+    ReportRefresh(at_ms=1, standby="s", request=1, data_at_ms=1),
+    MoveVolume(request_id="m", at_ms=1, actor="ann", volume="default/data", move="m", source="n-1", target="n-3"),
+)
+"""A cluster whose volume has a standby and is being moved."""
+
+COMMANDS: st.SearchStrategy[Command] = st.one_of(
+    st.one_of(OF_SERVICES),
+    st.one_of(OF_NODES),
+    st.one_of(OF_TRUST),
+    st.one_of(OF_GROUP),
+    st.one_of(OF_ALERTS),
+    st.one_of(OF_ORDERS),
+    st.one_of(OF_VOLUMES),
+    st.one_of(OF_TRANSFERS),
+)
+
+
+def logs(size_max: int) -> st.SearchStrategy[list[Command]]:
+    """A log of drawn commands, most of them on a cluster that has begun."""
+    long = st.lists(COMMANDS, min_size=size_max * 2 // 3, max_size=size_max)
+    return st.builds(
+        lambda begin, rest: [*begin, *rest],
+        mostly(st.sampled_from([STARTED, UPGRADED, COPYING]), ()),
+        # hypothesis alone makes short lists, and failing ones shorter still.
+        st.one_of(long, long, st.lists(COMMANDS, max_size=size_max)),
+    )
+
+
+def transfer_logs(size: int) -> st.SearchStrategy[list[Command]]:
+    """A log mostly of transfers, so that they get through all their phases while nodes and replicas change."""
+    kinds = [st.one_of(OF_SERVICES), st.one_of(OF_NODES), st.one_of(OF_VOLUMES), *OF_TRANSFERS]
+    commands = st.sampled_from(kinds).flatmap(lambda kind: kind)
+    return st.lists(commands, min_size=size, max_size=size).map(lambda rest: [*COPYING, *rest])

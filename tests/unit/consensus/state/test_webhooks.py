@@ -1,0 +1,76 @@
+"""Webhooks have a secret for as long as they are there, and remember what was deployed last."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from consensus.state.commands import (
+    CreateApiToken,
+    CreateWebhook,
+    DeleteSecrets,
+    EncryptedEntry,
+    PutDataKey,
+    PutSecrets,
+    RemoveWebhook,
+    RevokeApiToken,
+    SettleWebhook,
+)
+from orca.model.ids import NodeId, ProjectName, SecretId, WebhookId
+from orca.model.roles_and_ca_states import ApiRole
+from tests.support.consensus.intent import Cluster
+from tests.support.consensus.state.asking import admit, done, refused
+
+HOOK = WebhookId("h1")
+SECRET, CREDENTIALS = SecretId("shop/webhook.h1"), SecretId("shop/git")
+FIELDS: dict[str, Any] = {
+    "webhook": HOOK,
+    "project": ProjectName("shop"),
+    "repository": "https://git.example/shop",
+    "branch": "main",
+    "domain": "example.com",
+    "secret": SECRET,
+}
+
+
+def with_secrets() -> Cluster:
+    cluster = Cluster()
+    admit(cluster)
+    done(cluster, PutDataKey, version=1, wrapped={NodeId("n-1"): b"w"})
+    sealed = tuple(EncryptedEntry(secret=one, key_version=1, ciphertext=bytes(40)) for one in (SECRET, CREDENTIALS))
+    done(cluster, PutSecrets, entries=sealed)
+    return cluster
+
+
+def test_a_webhook_needs_its_secrets_and_they_stay_as_long_as_it_does() -> None:
+    cluster = with_secrets()
+    refused(cluster, "not_found", CreateWebhook, **{**FIELDS, "secret": SecretId("shop/other")})
+    done(cluster, CreateWebhook, **FIELDS, credentials=CREDENTIALS)
+    refused(cluster, "conflict", CreateWebhook, **FIELDS)
+    for secret in (SECRET, CREDENTIALS):
+        assert "webhook h1" in refused(cluster, "conflict", DeleteSecrets, secrets=(secret,))
+    done(cluster, RemoveWebhook, webhook=HOOK)
+    done(cluster, DeleteSecrets, secrets=(SECRET, CREDENTIALS))
+    refused(cluster, "not_found", RemoveWebhook, webhook=HOOK)
+
+
+def test_what_was_deployed_last_is_remembered() -> None:
+    cluster = with_secrets()
+    refused(cluster, "not_found", SettleWebhook, webhook=HOOK, commit="abc")
+    done(cluster, CreateWebhook, **FIELDS)
+    done(cluster, SettleWebhook, webhook=HOOK, commit="abc")
+    assert cluster.state.webhooks[HOOK].commit == "abc"
+
+
+@pytest.mark.parametrize("schema", [1, 2])
+def test_revoking_a_token_disables_only_its_webhooks_and_only_from_schema_2(schema):
+    cluster = with_secrets()
+    done(cluster, CreateApiToken, token="t1", name="ci", secret_hash=bytes(32), role=ApiRole.DEPLOYER)
+    done(cluster, CreateWebhook, **FIELDS, actor="token:ci")
+    done(cluster, CreateWebhook, **{**FIELDS, "webhook": "h2"}, actor="token:ci2")
+    cluster.state.nodes["n-1"] = msgspec.structs.replace(cluster.state.nodes["n-1"], schema=schema)
+    cluster.state.schema = schema
+    done(cluster, RevokeApiToken, token="t1")
+    assert [one.is_disabled for one in cluster.state.webhooks.values()] == [schema == 2, False]
+    if schema == 2:
+        refused(cluster, "forbidden", CreateWebhook, **{**FIELDS, "webhook": "h3"}, actor="token:ci")

@@ -1,0 +1,64 @@
+"""Generate orca/docs/cli.md from the command tree: `python -m tests.unit.docs.cli_reference`."""
+
+import inspect
+import re
+
+import asyncclick as click
+
+from orca.cli.parser_and_dispatch import make_group
+from tests.unit.docs.pages import DOCS
+
+PAGE = DOCS / "cli.md"
+REGENERATE = "python -m tests.unit.docs.cli_reference"
+HEADER = f"""\
+# CLI reference
+
+<!-- Generated from the help text by `{REGENERATE}`. Do not edit. -->
+
+`orca COMMAND --help` prints the same information. Commands connect to `--node`, else `$ORCA_NODE`, else a
+[saved context](getting-started.md#contexts), else the socket in the default data directory (`$ORCA_DATA_DIR`), else
+`127.0.0.1:6880`."""
+
+
+def commands():
+    group = make_group()
+    context = click.Context(group, info_name="orca")
+    return {name: group.get_command(context, name) for name in group.list_commands(context)}
+
+
+def render():
+    group = make_group()
+    root = click.Context(group, info_name="orca")
+    parts = [HEADER, _fenced(group.get_help(root))]
+    for name, command in sorted(commands().items()):
+        context = click.Context(command, info_name=name, parent=root)
+        parts += [f"## orca {name}", _fenced(" ".join(["orca", name, *command.collect_usage_pieces(context)]))]
+        parts += [_paragraph(text) for text in inspect.cleandoc(command.help).split("\n\n")]
+        if rows := [_row(option, context) for option in command.params if option.get_help_record(context)]:
+            parts.append("\n".join(["| Option | Description |", "|---|---|", *rows]))
+    return "\n\n".join(parts) + "\n"
+
+
+def _fenced(text):
+    return f"```text\n{text}\n```"
+
+
+def _paragraph(text):
+    """Keep the layout of paragraphs that click marks with a backspace character."""
+    return _fenced(text.removeprefix("\b\n")) if text.startswith("\b") else _escaped(text)
+
+
+def _escaped(text):
+    """Escape what Markdown would read as a tag, emphasis or formula outside code spans."""
+    return re.sub(r"`[^`]*`|([<*$])", lambda match: f"\\{match[1]}" if match[1] else match[0], " ".join(text.split()))
+
+
+def _row(option, context):
+    flags, description = option.get_help_record(context)
+    if alias := getattr(option, "alias", ""):
+        description += f" Alias: `{alias}`."
+    return "| " + " | ".join(cell.replace("|", "\\|") for cell in (f"`{flags}`", _escaped(description))) + " |"
+
+
+if __name__ == "__main__":
+    PAGE.write_text(render())

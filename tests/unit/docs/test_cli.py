@@ -1,0 +1,77 @@
+"""The CLI reference is current, and every command line in the manual parses."""
+
+import re
+import shlex
+
+import asyncclick as click
+import pytest
+
+from orca.cli.parser_and_dispatch import make_group
+from tests.unit.docs import cli_reference
+from tests.unit.docs.pages import PAGES, blocks, code_spans, page_id, prose
+
+WRITTEN = [page for page in PAGES if page != cli_reference.PAGE]
+
+
+def command_lines(script):
+    """Yield the arguments of each `orca` command in shell text, including pipelines and substitutions."""
+    script = re.sub(r"\$\w+|\d?>&?\s?[\w/.]+|<\s?[\w/.]+", "", script)
+    for line in [*script.splitlines(), *re.findall(r'"\$\((orca [^)]*)\)"', script)]:
+        lexer = shlex.shlex(line, posix=True, punctuation_chars=True)
+        lexer.whitespace_split = True
+        words = []
+        for token in [*lexer, ";"]:
+            if token.strip("();&|"):
+                if words or not (token == "until" or re.match(r"\w+=", token)):
+                    words.append(token)
+                continue
+            if words[:1] == ["orca"]:
+                yield words[1:]
+            words = []
+
+
+async def problem(arguments, *, is_fragment=False):
+    """Return why the parser rejects `arguments`, or None. A fragment may omit required arguments."""
+    try:
+        # Parsing returns the command to run without running it.
+        await make_group().main(arguments, prog_name="orca", standalone_mode=False)
+    except click.UsageError as error:
+        is_incomplete = isinstance(error, click.MissingParameter | click.BadOptionUsage)
+        return None if is_fragment and is_incomplete else error.format_message()
+    return _unknown_action(arguments)
+
+
+def _unknown_action(arguments):
+    """Check actions such as `alerts show`: they are plain arguments to the parser, and only the usage lists them."""
+    command = cli_reference.commands().get(arguments[0])
+    if command is None or len(arguments) < 2 or arguments[1].startswith("-"):
+        return None
+    first = next(one for one in command.params if isinstance(one, click.Argument))
+    actions = re.findall(r"(?:^|[\[|{] ?)([a-z]+)\b", first.metavar or "")
+    return f"no such action; expected one of {actions}" if actions and arguments[1] not in actions else None
+
+
+def test_the_cli_reference_is_current():
+    is_current = cli_reference.PAGE.read_text() == cli_reference.render()
+    assert is_current, f"orca/docs/cli.md is stale; regenerate it with: {cli_reference.REGENERATE}"
+
+
+@pytest.mark.parametrize("page", WRITTEN, ids=page_id)
+async def test_command_lines_parse(page):
+    text = page.read_text()
+    scripts = [(block, False) for block in blocks(text, "sh")]
+    spans = code_spans(prose(text)) + [span for block in blocks(text, "sh") for span in code_spans(block)]
+    scripts += [(" ".join(span.split()), True) for span in spans if re.match(r"orca\s+[a-z-]", span)]
+    found = [
+        f"orca {shlex.join(arguments)}: {message}"
+        for script, is_fragment in scripts
+        for arguments in command_lines(script)
+        if (message := await problem(arguments, is_fragment=is_fragment))
+    ]
+    assert found == []
+
+
+@pytest.mark.parametrize("line", ["orca deplyo x", "orca ps --evrything", "orca alerts shwo web", "orca logs"])
+async def test_a_wrong_command_line_is_detected(line):
+    (arguments,) = command_lines(f"true && X=$({line} | cat)  # comment")
+    assert await problem(arguments)

@@ -1,0 +1,29 @@
+"""Relative links resolve, and the README leads to every page."""
+
+import re
+
+import pytest
+
+from tests.unit.docs.pages import DOCS, PAGES, ROOT, anchors, page_id, prose
+
+
+def links(page):
+    """Yield `(file, anchor)` for each relative link."""
+    for target in re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`]*`", "", prose(page.read_text()))):
+        if "://" not in target:
+            path, _, anchor = target.partition("#")
+            yield (page.parent / path).resolve() if path else page, anchor
+
+
+@pytest.mark.parametrize("page", PAGES, ids=page_id)
+def test_links_resolve(page):
+    broken = [
+        f"{file}#{anchor}"
+        for file, anchor in links(page)
+        if not file.exists() or (anchor and anchor not in anchors(file.read_text()))
+    ]
+    assert broken == []
+
+
+def test_the_readme_links_to_every_page():
+    assert set(DOCS.glob("*.md")) <= {file for file, _ in links(ROOT / "README.md")}

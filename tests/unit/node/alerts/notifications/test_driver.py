@@ -1,0 +1,382 @@
+"""The notifier on trio: who leads tells, what is told is settled, what fails is tried again.
+
+Alerts are worked out in a thread, which a virtual clock does not wait for: tests wait for looks and messages.
+"""
+
+import random
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import msgspec
+import trio
+import trio.testing
+
+from consensus.state.cluster import ClusterState, Outcome
+from consensus.state.commands import Command, EncryptedEntry, PutChannel, PutDataKey, PutSecrets, SettleNotifications
+from consensus.state.handlers.notifications import CLAIM_MS
+from consensus.state.records import NotificationClaim, notification_key
+from node.alerts.notifications.driver import Notifier
+from node.alerts.notifications.quorum_loss_reporter_election import HANDOVER_S, QUORUM_ALERT, reporters
+from node.alerts.notifications.templates import Message
+from node.alerts.rule_engine import evaluate
+from node.core.wakeup import Wakeup
+from orca.errors import NotAvailableError, NotDeliveredError
+from orca.model.alert import AlertSummary, AlertView, SummaryAuthor
+from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.ids import ChannelName, NodeId, RequestId, SecretId, ServiceId
+from orca.model.member_view import MemberState, MemberView
+from orca.model.quorum_view import QuorumMember, QuorumReply, QuorumRole
+from orca.model.units import Instant, WallMs
+from tests.support.node.api.fake_node import FakeControl
+from tests.support.node.scheduling import Admitted
+from tests.unit.node.alerts.test_rule_engine import History
+
+FAILED = "rollout-failed:default/web"
+OPS = ChannelName("ops")
+NODE = NodeId("n-a")
+
+
+class Timed(Admitted):
+    """At the time of its world."""
+
+    def __init__(self, wall: Callable[[], WallMs]) -> None:
+        super().__init__()
+        self._wall = wall
+
+    def wall(self) -> WallMs:
+        return self._wall()
+
+
+class World:
+    """A leader, what it decides in, and whom it tells. Time is trio's, so that a mock clock makes it."""
+
+    def __init__(self) -> None:
+        self.admitted = Timed(self.wall)
+        self.is_leader = True
+        self.refuses: Exception | None = None
+        self.refuses_kind: type[Command] | None = None
+        self.fails = 0
+        self.lost: QuorumReply | None = None
+        self.sent: list[Message] = []
+        self.noted: list[EventKind] = []
+        self.news = Wakeup()
+        self.is_ready = True
+        self.is_blind = False
+        self.history = History()
+        self.looks = 0
+        self.summary_text = ""
+        self.changed = Wakeup()
+        stamp: dict[str, Any] = {"at_ms": WallMs(self.admitted.at_ms), "actor": "ann"}
+        secret = EncryptedEntry(secret=SecretId("/notify.ops"), key_version=1, ciphertext=b"x" * 40)
+        for command in (
+            PutDataKey(version=1, wrapped={NODE: b"w"}, request_id=RequestId("a"), **stamp),
+            PutSecrets(entries=(secret,), request_id=RequestId("b"), **stamp),
+            PutChannel(channel=OPS, secret=secret.secret, request_id=RequestId("c"), **stamp),
+        ):
+            assert not self.admitted.apply(command).error
+
+    # as a replica
+
+    @property
+    def state(self) -> ClusterState:
+        return self.admitted.state
+
+    async def propose(self, command: Command) -> Outcome:
+        await trio.lowlevel.checkpoint()
+        if self.refuses is not None:
+            raise self.refuses
+        if self.refuses_kind is not None and isinstance(command, self.refuses_kind):
+            raise NotAvailableError("no quorum")
+        return self.admitted.apply(msgspec.structs.replace(command, at_ms=self.wall()))
+
+    # as a clock
+
+    def now(self) -> Instant:
+        return Instant(trio.current_time() - self.started)
+
+    def wall(self) -> WallMs:
+        return WallMs(1_000_000 + round(self.now() * 1000))
+
+    # as a feed and its surroundings
+
+    @property
+    def events(self) -> tuple[NodeEvent, ...]:
+        self.looks += 1
+        return tuple(self.history.events)
+
+    async def run(self) -> None:
+        await trio.sleep_forever()
+
+    def open_feed(self) -> "World":
+        return self
+
+    def members(self) -> tuple[MemberView, ...]:
+        return ()
+
+    def lost_quorum(self) -> QuorumReply | None:
+        return self.lost
+
+    def address(self, secret: SecretId) -> str:
+        return f"address of {secret}"
+
+    def cluster_name(self) -> str:
+        return "home"
+
+    async def send(self, address: str, message: Message) -> None:
+        assert address == "address of /notify.ops"
+        await trio.sleep(1)
+        if self.fails:
+            self.fails -= 1
+            raise NotDeliveredError("nobody is there")
+        self.sent.append(message)
+
+    async def examine(self, alert: str) -> AlertView:
+        if not self.summary_text:
+            raise NotAvailableError("no model is installed")
+        found = evaluate(self.history.events, self.wall(), {}, frozenset())
+        summary = AlertSummary(text=self.summary_text, by=SummaryAuthor.MODEL, model="fake")
+        return msgspec.structs.replace(next(one for one in found if one.id == alert), summary=summary)
+
+    async def diagnose(self, alerts, events):
+        return tuple(alerts)
+
+    def record(self, kind: EventKind, message: str, severity: Severity) -> None:
+        assert OPS in message
+        assert severity
+        self.noted.append(kind)
+
+    # what a test does
+
+    started = 0.0
+
+    def fail(self, *services: str) -> None:
+        """A rollout of each fails, just now. Of all rules this one ends by no time."""
+        for service in services or ("web",):
+            self.history.tell(self.wall() / 1000, EventKind.ROLLOUT_FAILED, service=ServiceId(f"default/{service}"))
+        self.news.notify()
+
+    async def until(self, holds: Callable[[], bool]) -> None:
+        with trio.fail_after(1_000_000):
+            while not holds():  # noqa: ASYNC110 - time is what makes it hold
+                await trio.sleep(0.5)
+
+    async def look(self, times: int = 20) -> None:
+        """Let so many looks happen, and what they lead to."""
+        enough = self.looks + times
+        await self.until(lambda: self.looks > enough)
+
+    @property
+    def titles(self) -> list[str]:
+        return [one.title.removeprefix("[orca home] ") for one in self.sent]
+
+    @property
+    def firing(self) -> list[str]:
+        return [one.alert for one in self.state.notices.values() if one.told is not None and one.claim is None]
+
+
+@contextmanager
+def notifying(world: World, nursery: trio.Nursery) -> Iterator[None]:
+    world.started = trio.current_time()
+    notifier = Notifier(
+        NODE,
+        world,
+        random.Random(1),
+        world,
+        world.admitted.alerts,
+        world,
+        changed=world.changed,
+    )
+    nursery.start_soon(notifier.run)
+    yield
+    nursery.cancel_scope.cancel()
+
+
+async def test_an_alert_is_told_settled_and_told_to_be_over(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    with notifying(world, nursery):
+        await world.look()
+        assert world.sent == []
+        world.fail()
+        await world.until(lambda: world.firing == [FAILED])
+        assert world.titles == [f"error: {FAILED}"]
+        await world.look()
+        assert len(world.sent) == 1, "it is told once"
+        world.history.tell(world.wall() / 1000, EventKind.SERVICE_REMOVED)
+        world.news.notify()
+        await world.until(lambda: not world.state.notices)
+        assert world.titles[1:] == [f"resolved: {FAILED}"]
+
+
+async def test_who_does_not_lead_tells_nothing_and_who_leads_next_tells_nothing_again(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    world.is_leader = False
+    with notifying(world, nursery):
+        world.fail()
+        await trio.sleep(120)
+        assert (world.sent, world.looks) == ([], 0)
+        world.is_leader = True
+        world.fail()
+        world.changed.notify()
+        await world.until(lambda: world.firing == [FAILED])
+        for leads in (False, True):
+            world.is_leader = leads
+            world.changed.notify()
+            await trio.sleep(30)
+        world.fail()
+        await world.look()
+        assert len(world.sent) == 1
+
+
+async def test_what_fails_is_tried_again_and_told_in_the_history_once(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    world.fails = 3
+    with notifying(world, nursery):
+        world.fail()
+        await world.until(lambda: len(world.firing) == 1)
+        assert world.titles == [f"error: {FAILED}"]
+        assert world.noted == [EventKind.NOTIFY_FAILED, EventKind.NOTIFY_RESTORED]
+
+
+async def test_nothing_is_sent_that_could_not_be_claimed(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    world.refuses = NotAvailableError("no quorum")
+    with notifying(world, nursery):
+        world.fail()
+        await world.look()
+        assert world.sent == []
+        world.refuses = None
+        await world.until(lambda: len(world.firing) == 1)
+        assert len(world.sent) == 1
+
+
+async def test_what_was_taken_is_not_sent_again_because_that_could_not_be_written_down(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    world.refuses_kind = SettleNotifications
+    with notifying(world, nursery):
+        world.fail()
+        await world.until(lambda: len(world.sent) == 1)
+        await world.look(40)
+        assert len(world.sent) == 1
+        assert world.firing == []
+        world.is_leader = False
+        world.refuses_kind = None
+        world.changed.notify()
+        await world.until(lambda: not world.is_leader)
+        world.is_leader = True
+        world.changed.notify()
+        await world.until(lambda: world.firing == [FAILED])
+        assert len(world.sent) == 1
+
+
+async def test_what_another_node_may_have_told_is_told_again_after_a_minute_under_the_same_identity(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    with notifying(world, nursery):
+        world.fail()
+        await world.until(lambda: world.firing == [FAILED])
+        (first,) = world.sent
+        # As if another had claimed it, sent it and died.
+        (record,) = world.state.notices.values()
+        assert record.told is not None
+        claim = NotificationClaim(node=NodeId("n-b"), at_ms=world.wall(), state=record.told)
+        key = notification_key(OPS, FAILED)
+        world.state.notices[key] = msgspec.structs.replace(record, told=None, claim=claim)
+        world.news.notify()
+        await world.until(lambda: len(world.sent) == 2)
+        assert world.sent[1].identity == first.identity
+        assert world.wall() >= claim.at_ms + CLAIM_MS
+        await world.until(lambda: world.firing == [FAILED])
+
+
+async def test_many_at_once_go_into_few_messages(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
+    world = World()
+    with notifying(world, nursery):
+        world.fail()
+        await world.until(lambda: len(world.firing) == 1)
+        world.fail(*(f"s{number}" for number in range(1000)))
+        await world.until(lambda: len(world.firing) == 1001)
+        assert world.titles == [f"error: {FAILED}", "500 alerts", "500 alerts"]
+        assert notification_key(OPS, "rollout-failed:default/s7") in world.state.notices
+
+
+async def test_what_is_read_in_the_output_afterwards_follows_once_if_it_is_news(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    world.summary_text = "web failed because port 80 is in use."
+    with notifying(world, nursery):
+        world.fail()
+        await world.until(lambda: len(world.sent) == 2)
+        assert world.titles == [f"error: {FAILED}", f"update on {FAILED}"]
+        assert "port 80" not in world.sent[0].body
+        assert "web failed because port 80 is in use. (model-written)" in world.sent[1].body
+        world.summary_text = ""
+        world.fail("api")
+        await world.until(lambda: len(world.firing) == 2)
+        await world.look(40)
+        assert len(world.sent) == 3
+
+
+def without_quorum(states: dict[NodeId, MemberState]) -> QuorumReply:
+    members = (QuorumMember(id=node, name=node, role=QuorumRole.VOTER, state=one) for node, one in states.items())
+    return QuorumReply(
+        observation=FakeControl().observation(),
+        term=7,
+        epoch=0,
+        leader=None,
+        commit_index=1,
+        applied_index=1,
+        wanted=5,
+        voters_alive=1,
+        has_quorum=False,
+        members=tuple(members),
+    )
+
+
+async def test_survivors_agree_on_who_tells() -> None:
+    record = next(iter(World().state.nodes.values()))
+    dead, stranger, first, second = (NodeId(f"n-{one}") for one in range(4))
+    quorum = without_quorum({**dict.fromkeys((second, first, stranger), MemberState.ALIVE), dead: MemberState.FAILED})
+    assert reporters(quorum, dict.fromkeys((dead, first, second), record)) == (first, second)
+
+
+async def test_a_survivor_tells_the_loss_of_the_quorum_and_the_next_leader_does_not_repeat_it(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    world = World()
+    world.is_leader, world.refuses, world.fails = False, NotAvailableError("no quorum"), 1
+    world.lost = without_quorum({NODE: MemberState.ALIVE})
+    world.history.events.append(
+        NodeEvent(
+            sequence=1,
+            at_ms=WallMs(5),
+            node=NODE,
+            kind=EventKind.FIGURE_EXCEEDED,
+            message="too few",
+            severity=Severity.ERROR,
+            figure="voters_to_spare",
+        )
+    )
+    with notifying(world, nursery):
+        await world.until(lambda: bool(world.sent))
+        await trio.sleep(HANDOVER_S)
+        world.is_leader, world.refuses, world.lost = True, None, None
+        await world.until(lambda: world.firing == [QUORUM_ALERT])
+        await world.look()
+        assert [one.identity for one in world.sent] == [f"{QUORUM_ALERT}/5/firing/error/7"]
+        lost = world.history.events[0]
+        world.history.events.append(msgspec.structs.replace(lost, sequence=2, kind=EventKind.FIGURE_SETTLED))
+        await world.until(lambda: not world.state.notices)
+        assert world.titles[1:] == [f"resolved: {QUORUM_ALERT}"]

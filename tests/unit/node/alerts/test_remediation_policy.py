@@ -1,0 +1,110 @@
+"""What the cluster does by itself about alerts: seldom, and never what somebody sees to."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from node.alerts.auto_remediation import AutoRemediator
+from node.alerts.remediation_policy import HOUR_MS, allowed, candidates
+from orca.config import AutoRemediateSection
+from orca.model.alert import AlertDeed, AlertRule, AlertState, AlertView, SilenceView
+from orca.model.core_api_view import DeployRequest
+from orca.model.event import EventKind, Severity
+from orca.model.ids import LogIndex, ServiceId, SilenceId, SpecRevision
+from orca.model.remedy import Remedy, RemedyAction
+from orca.model.roles_and_ca_states import Author
+from orca.model.token_audit_view import AuditView
+from orca.model.units import WallMs
+from tests.process.node.alerts.endpoints.test_alerts import crashing
+from tests.support.node.api.endpoints import Endpoints
+from tests.support.node.api.fake_node import COPY, WEB, FakeControl, event, spec
+
+NOW = WallMs(10 * HOUR_MS)
+ON = AutoRemediateSection(actions=(RemedyAction.ROLLBACK, RemedyAction.RESTART))
+
+
+def alert(service: str = "web", *, for_s: float = 300, **fields: Any) -> AlertView:
+    made = AlertView(
+        id=f"crash-loop:default/{service}",
+        rule=AlertRule.CRASH_LOOP,
+        severity=Severity.ERROR,
+        state=AlertState.FIRING,
+        subject=service,
+        since_ms=WallMs(round(NOW - for_s * 1000)),
+        last_ms=NOW,
+        facts=("",),
+        service=ServiceId(f"default/{service}"),
+    )
+    return msgspec.structs.replace(made, **fields)
+
+
+def deed(service: str, ago_ms: int = 1000, action: str = "rollback_service") -> AuditView:
+    return AuditView(
+        index=LogIndex(1),
+        at_ms=WallMs(NOW - ago_ms),
+        actor="auto-remediate",
+        origin="local",
+        action=action,
+        subject=service,
+        result="ok",
+    )
+
+
+SILENCE = SilenceView(id=SilenceId("s"), by="ann", since_ms=NOW, ends_at_ms=NOW, reason="moving")
+
+
+@pytest.mark.parametrize(
+    ("alerts", "deeds", "chosen"),
+    [
+        ([alert("web"), alert("api", for_s=400)], [], ["api", "web"]),
+        ([alert(for_s=119)], [], []),
+        ([alert(acknowledged=AlertDeed(by="ann", at_ms=NOW))], [], []),
+        ([alert(silence=SILENCE)], [], []),
+        ([alert(state=AlertState.RESOLVED)], [], []),
+        ([msgspec.structs.replace(alert(), service=None)], [], []),
+        ([alert("web"), alert("api")], [deed("web")], ["api"]),
+        ([alert("web"), alert("api")], [deed("a"), deed("b")], []),
+        ([alert("web")], [deed("web", HOUR_MS + 1), deed("x", action="acknowledge_alerts")], ["web"]),
+    ],
+)
+def test_who_may_be_acted_on(alerts: list[AlertView], deeds: list[AuditView], chosen: list[str]) -> None:
+    assert [one.subject for one in candidates(alerts, deeds, ON, NOW)] == chosen
+
+
+def test_only_what_was_asked_for_is_done() -> None:
+    more, back = (
+        Remedy(action=one, service=WEB, text="", because="") for one in (RemedyAction.SCALE, RemedyAction.ROLLBACK)
+    )
+    assert allowed((more, back), ON) == back
+    assert allowed((more,), ON) is None
+    assert AutoRemediateSection().actions == (), "nobody asked for anything"
+    with pytest.raises(ValueError, match="per_hour"):
+        AutoRemediateSection(per_hour=0)
+
+
+class Quiet(FakeControl):
+    """A node on which nobody did anything in the last hour."""
+
+    async def page(self, **_: Any) -> tuple[AuditView, ...]:
+        return ()
+
+
+async def test_a_bad_revision_is_taken_back_once_and_the_alert_says_by_whom() -> None:
+    control = Quiet()
+    control.admitted.at_ms = control.observation().at_ms
+    for _ in range(2):
+        await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="ann"))
+    first = event(1, WEB, EventKind.ROLLOUT_COMPLETED)
+    control.recorded.append(msgspec.structs.replace(first, revision=SpecRevision(1)))
+    crashing(control, WEB, COPY)
+    config = AutoRemediateSection(actions=(RemedyAction.ROLLBACK,), after_s=0)
+    remedying = AutoRemediator(config, control, control.admitted, Endpoints(control).alerts, control, control)
+    done = await remedying.remediate_once()
+    assert done is not None
+    assert (done.action, done.revision) == (RemedyAction.ROLLBACK, 1)
+    assert [(verb, actor) for verb, actor, _ in control.calls if verb == "rollback"] == [("rollback", "auto-remediate")]
+    assert await remedying.remediate_once() is None, "somebody sees to it"
+    (mark,) = control.alerts.marks.values()
+    assert mark.acknowledged is not None
+    assert mark.acknowledged.reason.startswith("automatic remediation: roll web back to revision 1")

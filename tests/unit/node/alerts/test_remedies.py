@@ -1,0 +1,95 @@
+"""Which safe actions fit which alert."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from node.alerts.remedies import LATELY_MS, remedies_of
+from orca.model.alert import AlertRule, AlertState, AlertView
+from orca.model.event import Severity
+from orca.model.ids import ServiceId, SpecRevision
+from orca.model.remedy import Remedy, RemedyAction
+from orca.model.units import WallMs
+from tests.support.node.api.fake_node import spec
+from tests.support.orca.commands.views import NOW_MS, copy, service
+
+R = AlertRule
+LIMITED: dict[str, Any] = {"resources": {"memory_bytes": 2**27}}
+
+
+def offered(
+    rule: AlertRule, *, after_ms: int = 1000, completed: tuple[int, ...] = (1, 2), ready: bool = True, **fields: Any
+) -> tuple[Remedy, ...]:
+    """For an alert that began `after_ms` after revision 3 was deployed."""
+    alert = AlertView(
+        id=f"{rule.value}:default/web",
+        rule=rule,
+        severity=Severity.ERROR,
+        state=AlertState.FIRING,
+        subject="web",
+        since_ms=WallMs(NOW_MS + after_ms),
+        last_ms=WallMs(NOW_MS + after_ms),
+        facts=("it is so.",),
+        service=ServiceId("default/web"),
+    )
+    view = service("web", copy("web", 0, 3, ready=ready), copy("web", 1, 3, ready=ready), revision=3)
+    return remedies_of(alert, view, spec("web", **fields), [SpecRevision(one) for one in completed])
+
+
+def actions(rule: AlertRule, **fields: Any) -> list[str]:
+    return [one.action.value for one in offered(rule, **fields)]
+
+
+@pytest.mark.parametrize(
+    ("rule", "fields", "expected"),
+    [
+        (R.CRASH_LOOP, {}, ["rollback"]),
+        (R.CRASH_LOOP, {"completed": ()}, []),
+        (R.CRASH_LOOP, {"completed": (3,)}, []),
+        (R.CRASH_LOOP, {"after_ms": LATELY_MS + 1}, []),
+        (R.CRASH_LOOP, {"after_ms": -1000}, []),
+        (R.ROLLOUT_FAILED, {"after_ms": LATELY_MS + 1}, ["rollback"]),
+        (R.OUT_OF_MEMORY, LIMITED, ["rollback", "raise-memory"]),
+        (R.OUT_OF_MEMORY, {**LIMITED, "after_ms": LATELY_MS + 1}, ["raise-memory"]),
+        (R.OUT_OF_MEMORY, {"after_ms": LATELY_MS + 1}, []),
+        (R.QUEUE_FULL, {}, ["scale"]),
+        (R.QUEUE_FULL, {"ready": False}, []),
+        (R.QUEUE_FULL, {"singleton": {}, "deploy": {"order": "stop-first", "max_surge": 0, "max_unavailable": 1}}, []),
+        (R.SLOW_ANSWERS, {"after_ms": LATELY_MS + 1}, ["scale", "restart"]),
+        (R.UNHEALTHY, {}, ["rollback", "restart"]),
+        (R.NODE_FAILED, {}, []),
+        (R.DISK_PRESSURE, {}, []),
+    ],
+)
+def test_an_alert_has_the_actions_that_fit_it_the_likeliest_first(
+    rule: AlertRule, fields: dict[str, Any], expected: list[str]
+) -> None:
+    assert actions(rule, **fields) == expected
+
+
+def test_an_action_has_all_that_it_needs() -> None:
+    back, more = offered(R.OUT_OF_MEMORY, **LIMITED)
+    assert (back.revision, more.memory_bytes) == (2, 2**28)
+    assert more.text == "raise the memory limit of web from 128 MiB to 256 MiB"
+    (scale,) = offered(R.QUEUE_FULL)
+    assert (scale.action, scale.replicas) == (RemedyAction.SCALE, 3)
+
+
+def test_what_is_over_or_stopped_needs_none() -> None:
+    view = service("web", copy("web", 0, 3, ready=True), revision=3)
+    alert = AlertView(
+        id="x",
+        rule=R.UNHEALTHY,
+        severity=Severity.ERROR,
+        state=AlertState.RESOLVED,
+        subject="web",
+        since_ms=NOW_MS,
+        last_ms=NOW_MS,
+        facts=("",),
+    )
+    assert remedies_of(alert, view, spec("web"), ()) == ()
+    firing = msgspec.structs.replace(alert, state=AlertState.FIRING)
+    stopped = msgspec.structs.replace(view, is_stopped=True)
+    assert remedies_of(firing, view, spec("web"), ())
+    assert remedies_of(firing, stopped, spec("web"), ()) == ()

@@ -1,0 +1,37 @@
+"""Quotas as people ask for them."""
+
+import pytest
+
+from node.core.request_to_command import check_quotas, quota_refused
+from orca.errors import NotFoundError, QuotaExceededError
+from orca.model.core_api_view import DeployRequest
+from orca.model.ids import ProjectName
+from orca.model.quota_view import QuotaRequest
+from orca.model.roles_and_ca_states import Author
+from tests.support.consensus.intent import make_spec
+from tests.support.node.scheduling import Admitted
+
+ANN = Author(actor="ann", origin="local")
+DEFAULT = ProjectName("default")
+
+
+async def test_a_quota_is_listed_with_what_is_taken_of_it() -> None:
+    world = Admitted()
+    world.put(make_spec(replicas=2))
+    (quota,) = (await world.quotas.set(DEFAULT, QuotaRequest(copies=3, cpu_milli=4000), by=ANN)).quotas
+    assert world.quotas.list().quotas == (quota,)
+    assert (quota.copies_taken, quota.copies, quota.cpu_milli, quota.unbound) == (2, 3, 4000, 2)
+    assert (await world.quotas.remove(DEFAULT, None, by=ANN)).quotas == (quota,)
+    assert world.quotas.list().quotas == ()
+    with pytest.raises(NotFoundError):
+        await world.quotas.remove(DEFAULT, None, by=ANN)
+
+
+async def test_a_plan_says_what_a_deploy_would_be_refused_for_before_its_secrets_are_set() -> None:
+    world = Admitted()
+    await world.quotas.set(DEFAULT, QuotaRequest(copies=3), by=ANN)
+    request = DeployRequest(specs=(make_spec(replicas=4),))
+    assert "fits with 3 replicas" in quota_refused(world.state, request)
+    with pytest.raises(QuotaExceededError):
+        check_quotas(world.state, request)
+    check_quotas(world.state, DeployRequest(specs=(make_spec(replicas=3),)))

@@ -1,0 +1,52 @@
+"""Docker health checks: merging the spec's with the image's, and the verdicts that result."""
+
+from node.runtime.image_identity import declared_healthcheck
+from node.workloads.health.machine import BecameReady, BecameUnready, HealthMonitor, LivenessFailed, ProbeKind
+from node.workloads.health.probe_selection import ProbeSet, probes_of
+from orca.model.healthcheck import Healthcheck
+from orca.model.spec import ExecCheck, ProbeSpec, TcpCheck
+from tests.support.consensus.intent import make_spec
+from tests.unit.node.workloads.health.test_machine import START, play
+
+IMAGE = declared_healthcheck({"Healthcheck": {"Test": ["CMD-SHELL", "ok"], "Interval": 7 * 10**9, "Retries": 9}})
+FAILING, PASSING = dict.fromkeys(ProbeKind, False), dict.fromkeys(ProbeKind, True)
+UNHEALTHY = BecameUnready(reason="refused", is_unhealthy=True)
+
+
+def monitor_of(**fields):
+    probes = probes_of(make_spec(healthcheck=Healthcheck(command=("ok",), **fields)))
+    monitor = HealthMonitor(None, probes.readiness, probes.liveness, START, probes.boot_s, probes.start_period)
+    monitor.on_started()
+    return monitor
+
+
+def test_the_spec_overrides_the_image_which_overrides_dockers_defaults():
+    probes = probes_of(make_spec(healthcheck=Healthcheck(retries=2)), IMAGE)
+    check = ExecCheck(command=("/bin/sh", "-c", "ok"))
+    assert probes.readiness == ProbeSpec(check=check, interval_s=7, timeout_s=30, failure_threshold=2)
+    assert probes.liveness is None
+
+
+def test_the_image_is_not_used_unless_the_spec_asks_for_it_and_has_no_readiness_probe():
+    own, disabled = ProbeSpec(check=TcpCheck()), declared_healthcheck({"Healthcheck": {"Test": ["NONE"]}})
+    assert probes_of(make_spec(), IMAGE) == ProbeSet(boot_s=120)
+    assert probes_of(make_spec(healthcheck=Healthcheck()), disabled) == ProbeSet(boot_s=120)
+    assert probes_of(make_spec(healthcheck=Healthcheck(), readiness=own), IMAGE).readiness == own
+
+
+def test_failures_count_only_after_the_start_period_and_never_kill():
+    monitor = monitor_of(interval_s=10, start_period_s=600)
+    assert play(monitor, 10_000, FAILING) == [(620, UNHEALTHY)]
+    assert [change for _, change in play(monitor, 10_010, PASSING)] == [BecameReady()]
+
+
+def test_a_success_is_noticed_within_the_start_interval_and_ends_the_start_period():
+    monitor = monitor_of(interval_s=60, retries=1, start_period_s=600, start_interval_s=2)
+    assert play(monitor, 100, FAILING) == []
+    assert [change for _, change in play(monitor, 102, PASSING)] == [BecameReady()]
+    assert [change for _, change in play(monitor, 162, FAILING)] == [UNHEALTHY]
+
+
+def test_a_requested_restart_waits_for_the_start_period():
+    seen = play(monitor_of(interval_s=10, start_period_s=600, restarts=True), 10_000, FAILING)
+    assert seen == [(620, UNHEALTHY), (630, LivenessFailed(reason="refused"))]

@@ -1,0 +1,67 @@
+"""Late pins, and the rights that pins give a node."""
+
+import pytest
+
+from consensus.state.commands import PinImage
+from node.cluster.secrets.peer_rpc import SecretRequest, authorize_peer
+from node.core.request_to_command import template_for, template_hash
+from node.workloads.images.retention import may_fetch
+from orca.errors import ForbiddenError
+from orca.model.image_pin import ImagePin, pin_of, with_pin
+from orca.model.registry_credentials import login_secret
+from orca.model.spec import ImageOrigin
+from tests.support.consensus.intent import make_spec
+from tests.support.consensus.scheduler.fake_world import World
+
+PIN = ImagePin(digest="content:a", volumes=("/data",), origin=ImageOrigin(fingerprint="a"))
+OTHER = ImagePin(digest="content:b", origin=ImageOrigin(fingerprint="b"))
+SPEC = make_spec(image="registry.example/web:2")
+
+
+@pytest.fixture
+def world():
+    made = World()
+    made.state.schema = 2
+    made.put(make_spec(image="registry.example/web:1"))
+    made.put(SPEC)
+    made.think_all()
+    return made
+
+
+def pin(world, image):
+    return world.apply(PinImage(service=SPEC.id, template=world.record().current.template, pin=image, at_ms=1))
+
+
+def test_first_pin_wins_and_replaces_nothing(world):
+    before = world.record().current
+    pin(world, PIN)
+    pin(world, OTHER)
+    earlier, current = world.record().revisions
+    assert (current.revision, current.template, pin_of(current.spec)) == (before.revision, before.template, PIN)
+    assert pin_of(earlier.spec) == ImagePin(volumes=PIN.volumes), "a rollback keeps the data attached"
+    assert template_for(world.record(), with_pin(SPEC, PIN)) == before.template
+    assert template_for(world.record(), with_pin(SPEC, OTHER)) == template_hash(with_pin(SPEC, OTHER))
+
+
+def test_pin_is_rejected_while_a_node_could_not_read_it(world):
+    world.state.schema = 1
+    assert pin(world, PIN).error == "not_available"
+    assert world.record().spec == SPEC
+
+
+def test_worker_gets_only_the_image_and_logins_of_what_it_runs(world):
+    pin(world, PIN)
+    (copy,) = world.copies()
+    world.state.nodes.clear()
+    assert may_fetch(world.state, copy.node, PIN)
+    assert not may_fetch(world.state, "idle", PIN)
+    assert not may_fetch(world.state, copy.node, ImagePin(digest=PIN.digest, origin=OTHER.origin))
+
+    def ask(node, project):
+        authorize_peer(world.state, node, SecretRequest(secrets=(login_secret("registry.example", project),)))
+
+    ask(copy.node, "default")
+    ask("idle", None)
+    for node, project in ((copy.node, "bank"), ("idle", "default")):
+        with pytest.raises(ForbiddenError):
+            ask(node, project)

@@ -1,0 +1,43 @@
+"""The keeper of leases goes on when its part of the node begins anew."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from node.workloads.singletons.driver import Singletons
+from node.workloads.singletons.watchdog_deadlines import Deadlines
+from orca.model.ids import NodeId
+from orca.model.spec import SingletonSpec
+from orca.model.units import Instant
+from tests.support.consensus.intent import make_spec
+from tests.support.consensus.scheduler.fake_world import make_node
+from tests.support.node.scheduling import Admitted
+
+
+class Unguarded(Deadlines):
+    def ensure_watchdog(self) -> None:
+        """Nothing runs that it would have to end."""
+
+
+async def test_a_question_that_was_cut_off_is_asked_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.workloads.singletons.lease_machine.RETRY_S", 0.0)
+    world = Admitted(nodes=(make_node("a"),))
+    world.put(make_spec("db", singleton=SingletonSpec()))
+    world.settle()
+    asked: list[object] = []
+
+    async def ask(question: object, answer: type, *, timeout_s: float) -> None:
+        asked.append(question)
+        run.cancel()
+        await trio.sleep_forever()
+
+    desk: Any = SimpleNamespace(call=ask)
+    singletons = Singletons(NodeId("n-a"), lambda: Instant(0), desk, Unguarded(tmp_path, "", ()), changed=lambda: None)
+    assert singletons.permits(world.state)
+    for _ in range(2):
+        with trio.move_on_after(20) as run:
+            await singletons.run()
+    assert len(asked) == 2

@@ -1,0 +1,108 @@
+"""Where a deploy sends bind mounts, given what each node has at their paths."""
+
+import pytest
+
+from consensus.state.commands import ConfirmVolume, ReserveVolumes
+from node.runtime.bind_source_inspection import PathInfo, PathKind
+from node.workloads.storage.bind_planner import plan_storage
+from orca.errors import ConflictError
+from orca.model.spec import MountSpec, PlacementSpec
+from tests.support.consensus.intent import make_spec
+from tests.unit.node.workloads.storage.cluster import Cluster, bind, stateful
+
+FULL = PathInfo(kind=PathKind.DIRECTORY, has_data=True)
+EMPTY = PathInfo(kind=PathKind.DIRECTORY)
+
+
+def deploy(cluster, *specs, **found):
+    """Deploy through node b; `found` is what nodes have at /srv/pg."""
+    findings = {f"n-{name}": {"/srv/pg": found.get(name, PathInfo())} for name in "abc"}
+    plan = plan_storage(cluster.state, cluster.fleet(), specs, findings, "n-b")
+    cluster.apply(ReserveVolumes(at_ms=cluster.at_ms, reservations=plan.reservations))
+    cluster.put(*plan.specs)
+    cluster.settle()
+    return " ".join(plan.warnings)
+
+
+@pytest.mark.parametrize(
+    ("found", "node", "warning"),
+    [
+        ({}, "n-b", "empty directory on b"),
+        ({"c": EMPTY}, "n-c", ""),
+        ({"b": EMPTY, "c": FULL}, "n-c", ""),
+        ({"a": FULL, "b": FULL}, "n-b", "not the files at that path on a"),
+    ],
+)
+def test_bind_goes_to_the_node_with_the_files(found, node, warning):
+    cluster = Cluster.running()
+    warnings = deploy(cluster, stateful("bind"), **found)
+    assert cluster.where() == [node]
+    assert warning in warnings if warning else not warnings
+
+
+def test_constraint_decides_where_a_new_directory_goes_but_never_hides_existing_data():
+    spec = stateful("bind", placement=PlacementSpec(node="c"))
+    fresh, populated = Cluster.running(), Cluster.running()
+    deploy(fresh, spec)
+    deploy(populated, spec, b=FULL)
+    assert (fresh.where(), populated.where()) == (["n-c"], [])
+
+
+def test_new_directory_is_created_beside_the_existing_data():
+    cluster = Cluster.running()
+    deploy(cluster, make_spec(mounts=(bind("/srv/logs", "/logs"), bind("/srv/pg"))), c=FULL)
+    assert cluster.where() == ["n-c"]
+
+
+def test_services_that_share_a_volume_get_their_directories_on_one_node():
+    cluster, shared = Cluster.running(), MountSpec("/shared", source="shared")
+    deploy(cluster, make_spec("api", mounts=(shared,)), make_spec(mounts=(shared, bind("/srv/pg"))), c=FULL)
+    assert cluster.where() == cluster.where("api") == ["n-c"]
+
+
+def test_reader_of_a_subdirectory_follows_the_writer():
+    cluster = Cluster.running()
+    deploy(cluster, make_spec("api", mounts=(bind("/srv/pg/log", read_only=True),)), stateful("bind"), c=FULL)
+    assert cluster.where() == cluster.where("api") == ["n-c"]
+
+
+def test_read_only_path_restricts_placement_only_if_some_node_lacks_it():
+    spec = make_spec(replicas=3, mounts=(bind("/srv/pg", read_only=True),))
+    some, every = Cluster.running(), Cluster.running()
+    deploy(some, spec, c=FULL)
+    deploy(every, spec, a=FULL, b=FULL, c=FULL)
+    assert some.where() == ["n-c"] * 3
+    assert every.state.volumes == {}
+
+
+def test_socket_is_not_data_whatever_its_name():
+    cluster = Cluster.running()
+    deploy(cluster, stateful("bind"), a=PathInfo(kind=PathKind.SPECIAL))
+    assert cluster.state.volumes == {}
+
+
+@pytest.mark.parametrize("kind", ["named", "image", "bind"])
+def test_missing_directory_never_replaces_data(kind):
+    with pytest.raises(ConflictError, match="/other/pg"):
+        deploy(Cluster.running(stateful(kind)), make_spec(mounts=(bind("/other/pg"),)))
+
+
+def test_replacing_a_volume_warns():
+    assert "no longer mounts volume" in deploy(Cluster.running(stateful("image")), stateful("named"))
+
+
+def test_update_that_excludes_the_node_with_the_data_is_rejected():
+    with pytest.raises(ConflictError, match="default/data on a"):
+        deploy(Cluster.running(stateful("named")), stateful("named", 2, placement=PlacementSpec(node="c")))
+
+
+def test_lost_volumes_of_one_replica_are_restored_to_one_node():
+    cluster = Cluster.running(make_spec(mounts=(MountSpec("/data", source="data"), MountSpec("/wal", source="wal"))))
+    cluster.remove_node("n-a")
+    assert cluster.volumes.restore_target("default", "data", "c") == "n-c"
+    cluster.apply(
+        ConfirmVolume(at_ms=cluster.at_ms, volume="default/data", node="n-c", fingerprint="x", replaces="n-a")
+    )
+    assert cluster.volumes.restore_target("default", "wal", None) == "n-c"
+    with pytest.raises(ConflictError):
+        cluster.volumes.restore_target("default", "wal", "b")

@@ -1,0 +1,63 @@
+"""What a node finds on its own disk: data from before the upgrade, and lost data that returns."""
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from consensus.state.commands import AdmitNode, ConfirmVolume
+from node.cluster.backup.restore_locks import RestoreLocks
+from node.runtime.bind_source_inspection import inspect_path
+from node.workloads.storage.volume_monitor import VolumeMonitor
+from orca.model.spec import RuntimeKind
+from tests.support.consensus.intent import make_spec
+from tests.support.consensus.scheduler.fake_world import make_node
+from tests.unit.node.workloads.storage.cluster import Cluster, bind
+
+
+async def run_once(cluster, node):
+    """Run the monitor of `node` until it waits for a change."""
+    with trio.CancelScope() as scope:
+
+        async def wait_change(_):
+            scope.cancel()
+            await trio.sleep_forever()
+
+        await VolumeMonitor(
+            node,
+            cluster,
+            SimpleNamespace(state=cluster.state, propose=cluster.propose, is_leader=False),
+            SimpleNamespace(changes=0, statuses={}, wait_change=wait_change),
+            SimpleNamespace(retained=()),
+            volumes={RuntimeKind.DOCKER: None},
+            engine=None,
+            restores=RestoreLocks(),
+            fetch=None,
+        ).run()
+    cluster.settle()
+
+
+async def test_service_that_was_stopped_during_the_upgrade_starts_where_its_data_is(tmp_path):
+    (tmp_path / "rows").touch()
+    cluster = Cluster.running(make_spec(mounts=(bind(str(tmp_path)),)), upgraded=False)
+    cluster.stop("default/web")
+    cluster.settle()
+    cluster.upgrade()
+    await run_once(cluster, "n-c")
+    cluster.restart("default/web")
+    cluster.settle()
+    assert cluster.where() == ["n-c"]
+
+
+@pytest.mark.parametrize("is_same_disk", [True, False])
+async def test_host_that_joins_again_reclaims_only_the_original_directory(tmp_path, is_same_disk):
+    (tmp_path / "rows").touch()
+    cluster = Cluster.running(make_spec(mounts=(bind(str(tmp_path)),)))
+    (volume,) = cluster.state.volumes
+    fingerprint = (await inspect_path(str(tmp_path if is_same_disk else tmp_path.parent))).fingerprint
+    cluster.apply(ConfirmVolume(at_ms=cluster.at_ms, volume=volume, node="n-a", fingerprint=fingerprint))
+    cluster.remove_node("n-a")
+    cluster.nodes += (make_node("d"),)
+    cluster.apply(AdmitNode(node="n-d", name="a", at_ms=cluster.at_ms, schema=2))
+    await run_once(cluster, "n-d")
+    assert cluster.where() == (["n-d"] if is_same_disk else [])

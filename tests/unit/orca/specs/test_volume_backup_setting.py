@@ -1,0 +1,25 @@
+"""The `backup` key: what it says, and that there has to be something to save."""
+
+import pytest
+
+from orca.errors import InvalidSpecError
+from orca.model.spec import template_of
+from orca.model.volume_backup_setting import SavingSpec
+from tests.unit.orca.specs.test_placement import HEAD, load_one
+
+VOLUME = 'volumes = ["data:/data"]\n'
+
+
+def test_it_is_said_in_a_word_or_with_a_command_and_starts_no_copy_anew() -> None:
+    plain = load_one(HEAD + VOLUME)
+    assert load_one(HEAD + VOLUME + "backup = true").backup == SavingSpec()
+    assert load_one(HEAD + VOLUME + "backup = false") == plain
+    dumped = load_one(HEAD + VOLUME + 'backup = { before = "pg_dump > /data/x" }')
+    assert dumped.backup == SavingSpec(before="pg_dump > /data/x")
+    assert template_of(dumped) == template_of(plain)
+
+
+@pytest.mark.parametrize("line", ["backup = true", 'volumes = ["data:/data:ro"]\nbackup = true'])
+def test_a_service_without_a_volume_of_its_own_has_nothing_to_save(line: str) -> None:
+    with pytest.raises(InvalidSpecError, match="no writable volume"):
+        load_one(HEAD + line)

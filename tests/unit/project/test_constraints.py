@@ -1,0 +1,113 @@
+"""The pinned dependencies are complete, hashed, and free of addresses."""
+
+import ast
+import sys
+import tomllib
+from collections.abc import Iterator
+from importlib.metadata import packages_distributions
+from pathlib import Path
+from typing import Any
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from node.api.dashboard.assets import LIBRARIES
+from tests.support.constraints import AI as AI_PINS
+from tests.support.constraints import ALL, NODE, parse_pins, without
+from tests.support.paths import ROOT
+from tests.unit.project import tidy
+
+PROJECT: dict[str, Any] = tomllib.loads((ROOT / "pyproject.toml").read_text())
+BUILD: list[str] = PROJECT["build-system"]["requires"]
+RUN: list[str] = PROJECT["project"]["dependencies"]
+DEV: list[str] = PROJECT["project"]["optional-dependencies"]["dev"]
+AI: list[str] = PROJECT["project"]["optional-dependencies"]["ai"]
+EXTRAS: list[str] = [one for name in ("ai", "gpu", "otlp") for one in PROJECT["project"]["optional-dependencies"][name]]
+NOT_EVERYWHERE = {"llama_cpp": "llama-cpp-python"}
+"""Who owns a module of an extra, where that is not installed."""
+
+
+def pins_of(path: Path) -> dict[str, tuple[str, int]]:
+    return parse_pins((ROOT / path).read_text())
+
+
+@pytest.mark.parametrize(
+    ("path", "requirements"), [(ALL, [*BUILD, *RUN, *DEV]), (NODE, [*BUILD, *RUN])], ids=["checks", "node"]
+)
+def test_every_requirement_is_pinned_to_a_version_that_it_allows(path: Path, requirements: list[str]) -> None:
+    pins = pins_of(path)
+    for text in requirements:
+        requirement = Requirement(text)
+        name = canonicalize_name(requirement.name)
+        assert name in pins, f"{path} does not pin {name}: run python -m tests --constraints"
+        assert requirement.specifier.contains(pins[name][0]), f"{path} pins {name} at {pins[name][0]}, not {text}"
+
+
+def test_a_model_has_pins_of_what_a_node_does_not_have() -> None:
+    pins = pins_of(AI_PINS)
+    assert {canonicalize_name(Requirement(text).name) for text in AI} <= set(pins)
+    assert not set(pins) & set(pins_of(NODE))
+    everything = pins_of(ALL)
+    assert {name: pin for name, pin in pins.items() if everything.get(name, pin) != pin} == {}
+    assert without("a==1 \\\n    --hash=0\n# x\nb==2 \\\n    --hash=1\n", ["a"]) == "b==2 \\\n    --hash=1\n"
+
+
+@pytest.mark.parametrize("path", [ALL, NODE, AI_PINS], ids=["checks", "node", "model"])
+def test_every_pin_has_a_hash(path: Path) -> None:
+    pins = pins_of(path)
+    assert pins
+    assert [name for name, (_, hashes) in pins.items() if hashes == 0] == []
+
+
+def test_a_node_and_the_checks_use_the_same_versions() -> None:
+    everything = pins_of(ALL)
+    assert {name: everything.get(name) for name in pins_of(NODE)} == pins_of(NODE)
+
+
+def imported(module: tidy.Module) -> Iterator[str]:
+    """First words of what `module` imports from outside the repository and the standard library."""
+    for node in ast.walk(module.tree):
+        names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
+        if isinstance(node, ast.ImportFrom) and not node.level and node.module:
+            names = [node.module]
+        for name in names:
+            top = name.partition(".")[0]
+            if top not in sys.stdlib_module_names and top not in tidy.PACKAGES:
+                yield top
+
+
+def test_every_package_that_is_imported_is_declared() -> None:
+    """One that only came along with another one would vanish with it."""
+    owners = packages_distributions()
+    run = {canonicalize_name(Requirement(text).name) for text in [*RUN, *EXTRAS]}
+    dev = {
+        canonicalize_name(Requirement(text).name)
+        for text in [*DEV, *PROJECT["project"]["optional-dependencies"]["bench"]]
+    }
+    for module in tidy.read_modules(ROOT):
+        if module.path.startswith("orca/examples/"):
+            continue  # these run in containers, with their own requirements.txt
+        is_measuring = module.is_test or module.path.startswith(("simulations/subjects/", "simulations/bench/"))
+        allowed = run | dev if is_measuring else run
+        for name in imported(module):
+            found = {canonicalize_name(owner) for owner in owners.get(name, [NOT_EVERYWHERE.get(name, name)])}
+            assert found & allowed, f"{module.path} imports {name}: declare {sorted(found)} in pyproject.toml"
+
+
+def test_every_dependency_of_a_node_is_imported() -> None:
+    owners = packages_distributions()
+    names = {name for module in tidy.read_modules(ROOT) if not module.is_test for name in imported(module)}
+    used = {canonicalize_name(owner) for name in names for owner in owners.get(name, [name])}
+    declared = {canonicalize_name(Requirement(text).name) for text in RUN}
+    by_others = {"tzdata"}  # zoneinfo looks for it by itself
+    by_others |= {library.distribution for library in LIBRARIES.values()}  # served to browsers
+    assert sorted(declared - used - by_others) == [], "declared in pyproject.toml and imported by nobody"
+
+
+@pytest.mark.parametrize(
+    "line", ["--index-url https://somewhere.example/simple", "-e .", "trio", "trio>=0.30", "--hash=sha256:00"]
+)
+def test_a_line_that_is_no_pin_is_refused(line: str) -> None:
+    with pytest.raises(ValueError, match="line 1"):
+        parse_pins(line)
