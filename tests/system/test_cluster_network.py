@@ -96,7 +96,7 @@ class Client:
                 psql.kill()
 
 
-def test_a_server_sees_the_address_of_a_client_on_another_host(cluster):
+def test_server_sees_the_address_of_a_client_on_another_host(cluster):
     database = {
         "image": "postgres:15",
         "environment": {"POSTGRES_PASSWORD": "secret"},
@@ -135,7 +135,7 @@ def test_another_project_cannot_connect(cluster):
         assert outsider.is_rejected(address), address
 
 
-def test_a_network_with_its_own_subnet_crosses_hosts_too(cluster):
+def test_network_with_its_own_subnet_crosses_hosts_too(cluster):
     networks = {"default": {"ipam": {"config": [{"subnet": "192.168.77.0/24"}]}}}
     database = {"image": "postgres:15", "environment": {"POSTGRES_PASSWORD": "secret"}, "tmpfs": PGDATA}
     deploy(cluster, "fixed", {"db": on("n1", database), "app": on("n2", CLIENT)}, networks=networks)
@@ -145,7 +145,7 @@ def test_a_network_with_its_own_subnet_crosses_hosts_too(cluster):
     remove(cluster, "fixed/db", "fixed/app")
 
 
-def test_a_session_and_new_connections_outlive_both_daemons(cluster):
+def test_session_and_new_connections_outlive_both_daemons(cluster):
     server, caller, third = cluster.hosts
     client, before = Client(cluster, "shop/app"), cluster.container_starts()
     rows = 0
@@ -178,7 +178,7 @@ def test_a_session_and_new_connections_outlive_both_daemons(cluster):
     assert before == cluster.container_starts()
 
 
-def test_the_relay_takes_over_while_udp_is_blocked(cluster):
+def test_relay_takes_over_while_udp_is_blocked(cluster):
     server, caller, _ = cluster.hosts
     client, address = Client(cluster, "shop/app"), address_of(*cluster.replicas("shop/db"))
     caller.host.refuse("-s", server.host.address, "-p", "udp", "!", "--dport", "7946")
@@ -196,7 +196,7 @@ def etcdctl(replica, *arguments):
     return replica.host.run("docker", "exec", replica.container["Id"], "etcdctl", *arguments)
 
 
-def test_the_manuals_etcd_forms_across_three_hosts(cluster):
+def test_documented_etcd_example_forms_across_three_hosts(cluster):
     manual = (ROOT / "orca/docs/dns.md").read_text()
     host = cluster.hosts[0]
     host.path("service.toml").write_text(manual.split("```toml\n")[1].split("```")[0])
@@ -240,7 +240,7 @@ def test_nginx_with_its_own_resolver_follows_a_redeploy_on_another_host(cluster)
     remove(cluster, "default/app", "default/full", "default/bare")
 
 
-def test_a_removed_node_cannot_connect(cluster):
+def test_removed_node_cannot_connect(cluster):
     removed = cluster.hosts[2]
     client, address = Client(cluster, "shop/third"), address_of(*cluster.replicas("shop/db"))
     wait_for(client.is_routed, "it connects as a member")
@@ -251,7 +251,7 @@ def test_a_removed_node_cannot_connect(cluster):
     assert Client(cluster, "shop/app").is_routed()
 
 
-def test_its_host_joins_again_with_a_new_identity(cluster):
+def test_host_of_removed_node_rejoins_with_a_new_identity(cluster):
     host = cluster.hosts[2]
     host.docker("rm", "--force", *host.docker("ps", "--all", "--quiet").split())
     host.docker("network", "prune", "--force")

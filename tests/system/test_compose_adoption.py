@@ -76,7 +76,7 @@ def test_two_nodes_join_and_serve_every_row(cluster, site, current_release):
         site.check()
 
 
-def test_a_new_database_container_stays_with_the_adopted_volume(cluster, site):
+def test_new_database_container_stays_with_the_adopted_volume(cluster, site):
     first, second, _ = cluster.hosts
     site.check_out(second)
     second.path("compose.override.yaml").write_text(DATABASE_UPDATE)
@@ -87,14 +87,14 @@ def test_a_new_database_container_stays_with_the_adopted_volume(cluster, site):
     assert (database.host.name, database.env["UPDATE"], volumes[PGDATA]) == (first.name, "1", "guestbook_db-data")
 
 
-def test_a_rollback_from_a_third_host_stays_with_the_adopted_volume(cluster, site):
+def test_rollback_from_a_third_host_stays_with_the_adopted_volume(cluster, site):
     cluster.hosts[2].orca("rollback", DB).good()
     site.check()
     (database,) = cluster.ready_replicas(DB)
     assert (database.host, "UPDATE" in database.env) == (cluster.hosts[0], False)
 
 
-def test_an_external_volume_places_its_service_on_the_host_that_has_it(cluster):
+def test_external_volume_places_its_service_on_the_host_that_has_it(cluster):
     host = cluster.hosts[1]
     host.docker("run", "--rm", "--volume", "archive:/archive", WEB_IMAGE, "sh", "-c", "echo kept > /archive/file")
     reader = {"image": WEB_IMAGE, "command": "sleep 999", "restart": "always", "volumes": ["archive:/archive"]}

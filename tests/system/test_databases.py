@@ -27,7 +27,7 @@ def writers(cluster):
         yield running
 
 
-def test_the_first_deploy_creates_the_bind_directory_on_the_deploying_host_only(cluster, writers):
+def test_first_deploy_creates_the_bind_directory_on_the_deploying_host_only(cluster, writers):
     host = cluster.hosts[1]
     deploy_databases(host, update=0)
     deploy_apps(host)
@@ -37,13 +37,13 @@ def test_the_first_deploy_creates_the_bind_directory_on_the_deploying_host_only(
 
 
 @pytest.mark.parametrize("update", range(1, UPDATES + 1))
-def test_an_update_from_any_host_loses_no_acknowledged_row(cluster, writers, update):
+def test_update_from_any_host_loses_no_acknowledged_row(cluster, writers, update):
     with replaced_stop_first(cluster):
         deploy_databases(cluster.hosts[update % 3], update)
         check_databases(writers, update)
 
 
-def test_a_move_takes_the_database_along_and_loses_no_acknowledged_row(cluster, writers):
+def test_move_transfers_the_database_and_loses_no_acknowledged_row(cluster, writers):
     target = cluster.hosts[0]
     for service in DATABASES:
         if owners(cluster, volume := volume_of(cluster, service)) != [target.name]:
@@ -55,7 +55,7 @@ def test_a_move_takes_the_database_along_and_loses_no_acknowledged_row(cluster, 
     assert disk_path(cluster.hosts[1], aside["path"]).joinpath("PG_VERSION").exists()
 
 
-def test_a_drain_with_volumes_empties_the_database_host_and_loses_no_acknowledged_row(cluster, writers):
+def test_drain_with_volumes_empties_the_database_host_and_loses_no_acknowledged_row(cluster, writers):
     drained, apps, successor = cluster.hosts
     cluster.orca("cordon", apps.name)
     assert "no volumes left" in cluster.orca("drain", drained.name, "--with-volumes").out
@@ -96,7 +96,7 @@ def promote(cluster, writer, volume, standby):
     return stated_ms
 
 
-def test_a_promoted_standby_has_every_row_up_to_its_stated_time(cluster, writers):
+def test_promoted_standby_has_every_row_up_to_its_stated_time(cluster, writers):
     standby, _, lost = cluster.hosts
     volumes = {kind: volume_of(cluster, f"storage/{kind}") for kind in ("named", "bind")}
     first, before = {}, cluster.container_starts()
@@ -120,7 +120,7 @@ def test_a_promoted_standby_has_every_row_up_to_its_stated_time(cluster, writers
         assert promote(cluster, writers[kind], volume, standby) >= first[kind]
 
 
-def test_a_returning_owner_does_not_start_its_database_and_sets_the_data_aside(cluster, writers):
+def test_returning_owner_does_not_start_its_database_and_sets_the_data_aside(cluster, writers):
     owner, _, returning = cluster.hosts
     promoted = ("storage/named", "storage/bind")
     returning.boot()
@@ -154,7 +154,7 @@ def test_a_returning_owner_does_not_start_its_database_and_sets_the_data_aside(c
     check_databases(writers, UPDATES)
 
 
-def test_a_standby_replaces_a_host_that_was_removed_for_good(cluster, writers):
+def test_standby_replaces_a_host_that_was_removed_permanently(cluster, writers):
     lost, _, standby = cluster.hosts
     volume = volume_of(cluster, "storage/named")
     lost.cut_power()

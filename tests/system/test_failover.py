@@ -62,7 +62,7 @@ def bed(cluster: Bed) -> Bed:
     return cluster
 
 
-def test_an_update_under_load_fails_no_request_on_any_node(bed: Bed) -> None:
+def test_update_under_load_fails_no_request_on_any_node(bed: Bed) -> None:
     found, client = bed
     with constant_load(client.command(), urls(*found)) as load:
         deploy(found[1], "two")
@@ -72,7 +72,7 @@ def test_an_update_under_load_fails_no_request_on_any_node(bed: Bed) -> None:
         assert one.request("/web/") == "two\n"
 
 
-def test_an_engine_that_hangs_is_told_and_costs_no_request(bed: Bed) -> None:
+def test_hung_engine_is_reported_and_fails_no_request(bed: Bed) -> None:
     found, client = bed
     hung = found[2]
     with constant_load(client.command(), urls(*found)) as load:
@@ -86,7 +86,7 @@ def test_an_engine_that_hangs_is_told_and_costs_no_request(bed: Bed) -> None:
     assert sum(containers(one) for one in found) == COPIES
 
 
-def test_services_call_each_other_by_name_on_whatever_computer_they_run(bed: Bed) -> None:
+def test_services_reach_each_other_by_name_across_hosts(bed: Bed) -> None:
     found, _ = bed
     serve = "mkdir -p /tmp/w && echo $ORCA_ALLOCATION > /tmp/w/index.html && exec httpd -f -p 9000 -h /tmp/w"
     path = found[0].directory / "callers.toml"
@@ -117,7 +117,7 @@ def at(node: str) -> str:
     return f'placement = {{ constraints = ["name == {node}"] }}\n'
 
 
-def test_a_command_runs_in_any_copy_from_any_computer(bed: Bed) -> None:
+def test_exec_reaches_any_replica_from_any_host(bed: Bed) -> None:
     found, _ = bed
     copies = {copy["slot"] + 1: copy for copy in heard_of(found[0])}
     assert len({copy["node"] for copy in copies.values()}) == 3
@@ -148,7 +148,7 @@ def refusal(one: Machine, name: str) -> str:
     return "" if not kinds or kinds["docker"]["is_available"] else str(kinds["docker"]["reason"])
 
 
-def test_a_node_that_is_killed_leaves_its_containers_which_serve_on(bed: Bed) -> None:
+def test_containers_of_a_killed_node_keep_serving(bed: Bed) -> None:
     found, client = bed
     one = found[1]
     others = [found[0], found[2]]
@@ -172,7 +172,7 @@ def test_a_node_that_is_killed_leaves_its_containers_which_serve_on(bed: Bed) ->
     one.orca("rm", "--yes", "patient").good()
 
 
-def test_the_leaders_computer_loses_its_power_and_users_hardly_notice(bed: Bed) -> None:
+def test_leader_power_loss_barely_affects_clients(bed: Bed) -> None:
     found, client = bed
     lost = leader(found)
     left = [one for one in found if one is not lost]
@@ -194,7 +194,7 @@ def test_the_leaders_computer_loses_its_power_and_users_hardly_notice(bed: Bed) 
     assert lost.request("/web/") == "three\n"
 
 
-def test_all_is_there_again_after_all_lost_their_power(bed: Bed) -> None:
+def test_cluster_recovers_after_every_host_loses_power(bed: Bed) -> None:
     found, client = bed
     deploy(found[0], "four")
     for one in found:
@@ -212,7 +212,7 @@ def test_all_is_there_again_after_all_lost_their_power(bed: Bed) -> None:
         assert one.request("/web/") == "four\n"
 
 
-def test_a_deploy_goes_through_while_the_leader_is_paused(bed: Bed) -> None:
+def test_deploy_succeeds_while_the_leader_is_paused(bed: Bed) -> None:
     found, client = bed
     paused = leader(found)
     left = [one for one in found if one is not paused]
@@ -231,7 +231,7 @@ def test_a_deploy_goes_through_while_the_leader_is_paused(bed: Bed) -> None:
         assert one.request("/web/") == "five\n"
 
 
-def test_the_tour_can_be_taken_on_any_computer(bed: Bed, round_number: int, tmp_path: Path) -> None:
+def test_tour_works_from_any_host(bed: Bed, round_number: int, tmp_path: Path) -> None:
     """By day the computers take turns. By night each takes all of it, and again when the leader's is dead."""
     found, _ = bed
     tour.lay_out(tmp_path, "site")

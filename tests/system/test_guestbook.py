@@ -43,7 +43,7 @@ def test_hosts_have_separate_file_systems(cluster):
             host.run("rm", file).good()
 
 
-def test_the_example_deploys_unedited(cluster, site):
+def test_example_deploys_unedited(cluster, site):
     assert site.deploy(cluster.hosts[0]) == {WEB, APP, DB, CACHE}
     site.check()
     assert any(not replica.host.path("nginx.conf").exists() for replica in cluster.replicas(WEB))
@@ -56,7 +56,7 @@ def test_deploying_unchanged_source_changes_nothing(cluster, site):
     assert cluster.container_starts() == before
 
 
-def test_a_source_change_rolls_out(cluster, site):
+def test_source_change_rolls_out(cluster, site):
     site.version = "2"
     with site.writer.without_errors():
         assert site.deploy(cluster.hosts[0]) == {APP}
@@ -65,14 +65,14 @@ def test_a_source_change_rolls_out(cluster, site):
     assert new != old
 
 
-def test_an_nginx_conf_edit_rolls_out(cluster, site):
+def test_nginx_conf_edit_rolls_out(cluster, site):
     site.site_header = "edited"
     with site.writer.without_errors():
         assert site.deploy(cluster.hosts[0]) == {WEB}
         site.check()
 
 
-def test_a_git_push_to_another_host_rolls_out_source_and_config(cluster, site):
+def test_git_push_to_another_host_rolls_out_source_and_config(cluster, site):
     host = cluster.hosts[1]
     site.version, site.site_header = "3", "pushed"
     site.check_out(host)
@@ -82,7 +82,7 @@ def test_a_git_push_to_another_host_rolls_out_source_and_config(cluster, site):
         site.check()
 
 
-def test_a_rollback_restores_the_previous_image_and_config(cluster, site):
+def test_rollback_restores_the_previous_image_and_config(cluster, site):
     site.version, site.site_header = "2", "edited"
     with site.writer.without_errors():
         for service in (APP, WEB):
@@ -92,7 +92,7 @@ def test_a_rollback_restores_the_previous_image_and_config(cluster, site):
     assert current == previous != pushed
 
 
-def test_the_database_updates_to_a_new_image_under_the_same_tag(cluster, site):
+def test_database_updates_to_a_new_image_under_the_same_tag(cluster, site):
     site.database_build = "2"
     digest = cluster.registry.push("postgres:15", build="2")
     assert site.deploy(cluster.hosts[0]) == {DB}
@@ -100,7 +100,7 @@ def test_the_database_updates_to_a_new_image_under_the_same_tag(cluster, site):
     assert digests(cluster, DB)[0].endswith(digest)
 
 
-def test_a_drain_moves_everything_but_the_database(cluster, site):
+def test_drain_moves_everything_but_the_database(cluster, site):
     database_host = site.database_host
     app_host = next(replica.host for replica in cluster.replicas(APP) if replica.host is not database_host)
     with site.writer.without_errors():
@@ -117,7 +117,7 @@ def test_a_drain_moves_everything_but_the_database(cluster, site):
 
 
 @pytest.mark.parametrize("index", range(3))
-def test_a_daemon_restart_keeps_the_database_running(cluster, site, index):
+def test_daemon_restart_keeps_the_database_running(cluster, site, index):
     host = cluster.hosts[index]
     (before,) = cluster.replicas(DB)
     host.stop_daemon()
@@ -128,7 +128,7 @@ def test_a_daemon_restart_keeps_the_database_running(cluster, site, index):
     assert after.container["State"]["StartedAt"] == before.container["State"]["StartedAt"]
 
 
-def test_a_built_image_survives_a_power_cut_of_its_builder_and_the_database_waits(cluster, site):
+def test_built_image_survives_a_power_cut_of_its_builder_and_the_database_waits(cluster, site):
     builder = site.database_host
     site.version = "4"
     site.check_out(builder)
@@ -147,7 +147,7 @@ def test_a_built_image_survives_a_power_cut_of_its_builder_and_the_database_wait
     site.check()
 
 
-def test_a_power_cut_of_every_host_loses_nothing(cluster, site):
+def test_power_cut_of_every_host_loses_nothing(cluster, site):
     for host in cluster.hosts:
         host.cut_power()
     cluster.power_on(*cluster.hosts)
@@ -155,7 +155,7 @@ def test_a_power_cut_of_every_host_loses_nothing(cluster, site):
 
 
 @pytest.mark.usefixtures("backup")
-def test_the_database_resumes_after_a_backup(site):
+def test_database_resumes_after_a_backup(site):
     site.check()
 
 
@@ -169,7 +169,7 @@ def test_losing_the_database_host_blocks_the_database(cluster, site):
     cluster.assert_blocked(DB)
 
 
-def test_a_volume_backup_restores_to_another_host(cluster, site, backup):
+def test_volume_backup_restores_to_another_host(cluster, site, backup):
     site.writer.rewind(backup.rows)
     cluster.restore_volume(backup.volume, cluster.live[-1])
     site.check()

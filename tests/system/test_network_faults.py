@@ -66,7 +66,7 @@ def follower(found: "Bed") -> Machine:
     return next(one for one in found[0] if one is not lead)
 
 
-def test_a_computer_that_is_cut_off_serves_on_alone_and_nothing_is_doubled_once_it_is_back(bed: Bed) -> None:
+def test_partitioned_host_keeps_serving_and_leaves_no_duplicates_after_healing(bed: Bed) -> None:
     found, client = bed
     cut = follower(bed)
     left = [one for one in found if one is not cut]
@@ -86,7 +86,7 @@ def test_a_computer_that_is_cut_off_serves_on_alone_and_nothing_is_doubled_once_
     assert load.failures() == []
 
 
-def test_two_that_do_not_hear_each_other_serve_through_the_third_and_nothing_moves(bed: Bed) -> None:
+def test_two_disconnected_hosts_relay_through_the_third_and_nothing_moves(bed: Bed) -> None:
     found, client = bed
     lead = leader(found)
     deaf, other = (one for one in found if one is not lead)
@@ -102,7 +102,7 @@ def test_two_that_do_not_hear_each_other_serve_through_the_third_and_nothing_mov
     assert leader(found) is lead
 
 
-def test_a_clock_that_jumps_changes_nothing(bed: Bed) -> None:
+def test_clock_that_jumps_changes_nothing(bed: Bed) -> None:
     found, client = bed
     lead = leader(found)
     other = follower(bed)
@@ -119,7 +119,7 @@ def test_a_clock_that_jumps_changes_nothing(bed: Bed) -> None:
     deploy(found[1], "one")
 
 
-def test_a_computer_is_emptied_under_load_and_no_request_fails(bed: Bed) -> None:
+def test_drain_under_load_fails_no_request(bed: Bed) -> None:
     found, client = bed
     drained = found[2]
     with constant_load(client.command(), urls(*found)) as load:
@@ -130,7 +130,7 @@ def test_a_computer_is_emptied_under_load_and_no_request_fails(bed: Bed) -> None
     assert load.failures() == []
 
 
-def test_one_joins_while_a_new_version_goes_out(bed: Bed, cluster: Bed) -> None:
+def test_node_joins_during_a_rollout(bed: Bed, cluster: Bed) -> None:
     found, client = bed
     new = cluster[0][3]
     token = until(lambda: found[0].json("token", "create"), "a token", SETTLE_S)["token"]

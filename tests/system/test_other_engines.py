@@ -93,7 +93,7 @@ def test_podman_runs_services_with_names_on_its_host_and_stays_out_of_the_tunnel
 
 
 @pytest.mark.parametrize(("kind", "program"), [(RootlessDocker, ROOTLESS_SCRIPT), (RootlessPodman, "podman")])
-def test_a_rootless_engine_runs_workers_and_says_why_it_cannot_serve(kind: type[Machine], program: str) -> None:
+def test_rootless_engine_runs_workers_and_reports_why_it_cannot_serve(kind: type[Machine], program: str) -> None:
     need(program, "rootlesskit", "slirp4netns", "newuidmap")
     with machines(1, kinds=[kind]) as ((host,), _):
         join_all([host])

@@ -82,7 +82,7 @@ def say_the_same(computers: Sequence[Computer]) -> None:
     assert len({AGE.sub("", one.orca("logs", "hello").out) for one in computers}) == 1
 
 
-def test_any_node_takes_changes_and_all_give_the_same_answers(computers: Sequence[Computer]) -> None:
+def test_any_node_accepts_changes_and_all_return_the_same_responses(computers: Sequence[Computer]) -> None:
     """The README's tour, word for word, needs containers: `test_bed.py` takes it."""
     first = computers[0]
     (first.directory / "hello.wat").write_text(HELLO_WAT)
@@ -114,7 +114,7 @@ def test_any_node_takes_changes_and_all_give_the_same_answers(computers: Sequenc
     until(lambda: ready(first, 3), "as deployed", SETTLE_S)
 
 
-def test_each_node_serves_a_copy_that_runs_on_another_one(computers: Sequence[Computer]) -> None:
+def test_each_node_proxies_to_a_replica_on_another_node(computers: Sequence[Computer]) -> None:
     first = computers[0]
     path = first.directory / "one.toml"
     path.write_text(
@@ -127,7 +127,7 @@ def test_each_node_serves_a_copy_that_runs_on_another_one(computers: Sequence[Co
     computers[2].orca("rm", "-y", "lone").good()
 
 
-def test_the_doctor_finds_all_links_open_and_a_closed_one_with_its_line(computers: Sequence[Computer]) -> None:
+def test_doctor_reports_open_links_and_a_remedy_for_a_closed_one(computers: Sequence[Computer]) -> None:
     first, second, third = computers
     reply = json.loads(third.orca("doctor", "--json").out)
     assert [one for one in reply["findings"] if one["severity"] == "error"] == []
@@ -161,7 +161,7 @@ def keys(computers: Sequence[Computer]) -> dict[str, str]:
     return {"ORCA_TOKEN": token, "ORCA_CA": str(path)}
 
 
-def test_the_shell_moves_to_another_computer_or_says_what_is_missing(
+def test_shell_connects_to_another_host_or_reports_what_is_missing(
     computers: Sequence[Computer], keys: dict[str, str]
 ) -> None:
     first = computers[0]
@@ -178,7 +178,7 @@ def test_the_shell_moves_to_another_computer_or_says_what_is_missing(
     assert "seen by n2" in first.orca(*token, *authority, "shell", "-c", "use n2 && status").good().out
 
 
-def test_metrics_are_scraped_from_another_computer_with_a_token(
+def test_metrics_are_scraped_from_another_host_with_a_token(
     computers: Sequence[Computer], keys: dict[str, str]
 ) -> None:
     scrape = ("curl", "-sk", f"https://{computers[1].host.address}:6880/metrics")
@@ -203,7 +203,7 @@ def kill_under_shells(one: Computer, keys: dict[str, str]) -> None:
         assert "no other node is reachable: n1 listens only on loopback" in unable.wait_for("$ORCA_CA")
 
 
-def test_commands_work_on_the_others_while_one_is_dead_and_its_parts_have_an_age(
+def test_commands_work_with_one_node_dead_and_mark_its_data_as_stale(
     computers: Sequence[Computer], keys: dict[str, str]
 ) -> None:
     first, second, third = computers
@@ -230,7 +230,7 @@ def test_commands_work_on_the_others_while_one_is_dead_and_its_parts_have_an_age
     until(lambda: ready(first, 3), "all copies are ready again", SETTLE_S)
 
 
-def test_a_removed_node_is_locked_out_everywhere_within_seconds(computers: Sequence[Computer]) -> None:
+def test_removed_node_is_locked_out_everywhere_within_seconds(computers: Sequence[Computer]) -> None:
     first, second, third = computers
     until(lambda: voters(first) == ["n1", "n2", "n3"], "three vote", SETTLE_S)
     second.orca("nodes", "rm", "n3", "--force").good()

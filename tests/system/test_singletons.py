@@ -121,7 +121,7 @@ def bed(cluster: Bed, log: Path) -> Iterator[Sequence[Machine]]:
     check_never_two(log)
 
 
-def test_a_computer_that_is_cut_off_ends_its_copy_before_another_starts(bed: Sequence[Machine], log: Path) -> None:
+def test_partitioned_host_stops_its_singleton_before_another_starts(bed: Sequence[Machine], log: Path) -> None:
     before, cut = len(runs(log)), holder(bed)
     cut.host.unplug()
     new_run(log, before)
@@ -129,7 +129,7 @@ def test_a_computer_that_is_cut_off_ends_its_copy_before_another_starts(bed: Seq
     assert holder(bed) is not cut
 
 
-def test_a_computer_that_is_cut_off_stops_what_asks_for_that_and_nothing_else(bed: Sequence[Machine]) -> None:
+def test_partitioned_host_stops_only_services_that_opt_in(bed: Sequence[Machine]) -> None:
     cut = next(one for one in bed if one is not leader(bed))
     for name, more in (("stops", 'keep = true, stop_after = "6s"'), ("stays", "keep = true")):
         path = cut.directory / f"{name}.toml"
@@ -143,28 +143,28 @@ def test_a_computer_that_is_cut_off_stops_what_asks_for_that_and_nothing_else(be
     cut.orca("rm", "-y", "stops", "stays").good()
 
 
-def test_an_engine_that_hangs_as_well_keeps_no_copy_alive(bed: Sequence[Machine], log: Path) -> None:
+def test_singleton_is_killed_even_if_the_engine_also_hangs(bed: Sequence[Machine], log: Path) -> None:
     before, cut = len(runs(log)), holder(bed)
     cut.freeze_engine()
     cut.host.unplug()
     new_run(log, before)
 
 
-def test_the_copy_of_a_daemon_that_is_killed_is_ended_with_its_lease(bed: Sequence[Machine], log: Path) -> None:
+def test_singleton_of_a_killed_daemon_stops_when_its_lease_expires(bed: Sequence[Machine], log: Path) -> None:
     before, killed = len(runs(log)), holder(bed)
     killed.kill()
     new_run(log, before)
     assert containers(killed, "one") == 0
 
 
-def test_the_copy_of_a_daemon_that_hangs_is_ended_with_its_lease(bed: Sequence[Machine], log: Path) -> None:
+def test_singleton_of_a_hung_daemon_stops_when_its_lease_expires(bed: Sequence[Machine], log: Path) -> None:
     before, hung = len(runs(log)), holder(bed)
     hung.send(signal.SIGSTOP)
     new_run(log, before)
     hung.send(signal.SIGCONT)
 
 
-def test_a_daemon_that_is_back_in_time_keeps_the_copy_and_its_fence(bed: Sequence[Machine], log: Path) -> None:
+def test_daemon_that_restarts_in_time_keeps_the_singleton_and_fencing_token(bed: Sequence[Machine], log: Path) -> None:
     own = log.parent / "two"
     own.mkdir()
     deploy(bed[0], own, "first", name="two", lease="2m")
@@ -188,7 +188,7 @@ def adoptions(one: Machine) -> int:
     return one.log.count("two.1 was already running and has been adopted")
 
 
-def test_a_new_version_and_a_drain_hand_the_lease_over(bed: Sequence[Machine], log: Path) -> None:
+def test_new_version_and_a_drain_hand_the_lease_over(bed: Sequence[Machine], log: Path) -> None:
     before, one = len(runs(log)), holder(bed)
     deploy(one, log, "second")
     new_run(log, before)
@@ -199,7 +199,7 @@ def test_a_new_version_and_a_drain_hand_the_lease_over(bed: Sequence[Machine], l
     drained.orca("undrain", drained.name).good()
 
 
-def test_the_leader_dies_and_the_copy_goes_on(bed: Sequence[Machine], log: Path) -> None:
+def test_singleton_keeps_running_when_the_leader_dies(bed: Sequence[Machine], log: Path) -> None:
     lead, one = leader(bed), holder(bed)
     before = len(runs(log))
     lead.kill()

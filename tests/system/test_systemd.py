@@ -75,7 +75,7 @@ def test_install_reload_crash_reboot_and_uninstall(host):
     assert "Traceback" not in host.journal()
 
 
-def test_a_failed_start_reports_the_reason_and_installs_nothing(host):
+def test_failed_start_reports_the_reason_and_installs_nothing(host):
     done = host.orca("up", "--install", "--no-docker", "--api", "127.0.0.1:7000", "--http", "127.0.0.1:7000")
     assert (done.code, done.out) == (6, ""), done
     assert "orca.service failed to start" in done.err
@@ -84,7 +84,7 @@ def test_a_failed_start_reports_the_reason_and_installs_nothing(host):
     assert host.show("ActiveState") == "inactive"
 
 
-def test_a_host_that_was_not_booted_with_systemd_is_an_error(host):
+def test_host_that_was_not_booted_with_systemd_is_an_error(host):
     host.run("mount", "-t", "tmpfs", "tmpfs", "/run/systemd").good()
     done = host.orca("up", "--install")
     assert (done.code, done.out) == (5, "")
@@ -93,7 +93,7 @@ def test_a_host_that_was_not_booted_with_systemd_is_an_error(host):
 
 
 @pytest.mark.nightly
-def test_a_failed_change_restores_the_running_unit(host):
+def test_failed_change_restores_the_running_unit(host):
     host.orca("system", "install", "--no-docker").good()
     text = host.path(UNIT).read_text()
     done = host.orca("system", "install", "--no-docker", "--api", "127.0.0.1:7000", "--http", "127.0.0.1:7000")
@@ -109,7 +109,7 @@ def test_a_failed_change_restores_the_running_unit(host):
 
 
 @pytest.mark.nightly
-def test_a_foreground_node_and_a_hand_written_unit_are_left_alone(host):
+def test_foreground_node_and_a_hand_written_unit_are_left_alone(host):
     command = host.command(sys.executable, "-m", "orca", "up", "--no-docker", "--json")
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as foreground:
         try:
@@ -129,7 +129,7 @@ def test_a_foreground_node_and_a_hand_written_unit_are_left_alone(host):
 
 
 @pytest.mark.nightly
-def test_a_second_node_joins_without_storing_its_token_and_is_ready_without_a_quorum(host):
+def test_second_node_joins_without_storing_its_token_and_is_ready_without_a_quorum(host):
     host.orca("up", "--install", "--no-docker", "--name", "n1").good()
     token = host.orca("token", "create").good().out.split()[0]
     join = ("join", "127.0.0.1", "--token", token, "--install", *SECOND)
@@ -155,7 +155,7 @@ def test_a_second_node_joins_without_storing_its_token_and_is_ready_without_a_qu
 
 
 @pytest.mark.nightly
-def test_a_cloned_node_is_not_restarted(host):
+def test_cloned_node_is_not_restarted(host):
     host.orca("up", "--install", "--no-docker", "--name", "n1").good()
     token = host.orca("token", "create").good().out.split()[0]
     host.orca("join", "127.0.0.1", "--token", token, "--install", "--unit", "orca-2", *SECOND).good()
@@ -172,7 +172,7 @@ def test_a_cloned_node_is_not_restarted(host):
 
 
 @pytest.mark.nightly
-def test_a_corrupt_store_is_not_restarted(host):
+def test_corrupt_store_is_not_restarted(host):
     host.orca("system", "install", "--no-docker").good()
     host.run("systemctl", "stop", "orca").good()
     for file in host.path("/var/lib/orca/store").rglob("*.mdb"):
@@ -183,7 +183,7 @@ def test_a_corrupt_store_is_not_restarted(host):
 
 
 @pytest.mark.nightly
-def test_a_restore_keeps_the_recovery_key_out_of_the_unit_and_the_journal(host):
+def test_restore_keeps_the_recovery_key_out_of_the_unit_and_the_journal(host):
     host.orca("up", "--install", "--no-docker").good()
     host.orca("deploy", HELLO).good()
     (key,) = (word for word in host.orca("backup", "key", "--new").good().out.split() if word.startswith("AGE-SECRET"))
@@ -197,7 +197,7 @@ def test_a_restore_keeps_the_recovery_key_out_of_the_unit_and_the_journal(host):
 
 
 @pytest.mark.nightly
-def test_a_socket_unit_holds_the_ports_while_the_node_is_down(host):
+def test_socket_unit_holds_the_ports_while_the_node_is_down(host):
     host.orca("system", "install", "--no-docker").good()
     host.orca("deploy", HELLO).good()
     host.write("/etc/systemd/system/orca.socket", "[Socket]\nListenStream=80\nListenStream=443\n")
@@ -214,7 +214,7 @@ def test_a_socket_unit_holds_the_ports_while_the_node_is_down(host):
 
 
 @pytest.mark.nightly
-def test_a_user_unit_needs_lingering_and_starts_at_boot(host):
+def test_user_unit_needs_lingering_and_starts_at_boot(host):
     denied = host.orca("up", "--install", "--no-docker", user=USER)
     assert denied.code == 7, "this host has no polkit to allow it"
     assert f"sudo loginctl enable-linger {USER}" in denied.err

@@ -212,17 +212,17 @@ def check_repair(nodes):
 
 
 @pytest.mark.parametrize("check", [check_interface, check_restart, check_repair])
-def test_the_tunnel_carries_traffic_outlives_the_daemons_and_is_repaired(nodes, check):
+def test_tunnel_carries_traffic_outlives_the_daemons_and_is_repaired(nodes, check):
     check(nodes)
 
 
-def test_the_private_key_stays_private(nodes):
+def test_private_key_stays_private(nodes):
     key = nodes[0].data / "tunnel.key"
     assert stat.S_IMODE(key.stat().st_mode) == 0o600
     assert key.read_text().strip() not in nodes[0].log
 
 
-def test_a_blocked_port_puts_only_that_pair_on_the_relay(nodes):
+def test_blocked_port_puts_only_that_pair_on_the_relay(nodes):
     first, second, third = nodes
     second.host.refuse("-s", first.host.address, "-p", "udp", "--dport", str(PORT))
     try:
@@ -244,7 +244,7 @@ def test_doctor_finds_a_path_that_loses_large_packets(nodes):
         second.host.accept_all()
 
 
-def test_a_removed_node_is_forgotten_by_its_peers_and_cleans_up(nodes):
+def test_removed_node_is_forgotten_by_its_peers_and_cleans_up(nodes):
     first, second, third = nodes
     traces = [subnet(third), f"{address(third)} ", f"-s {third.host.address}/", f"dst {third.host.address} "]
     key = wg(third, "public-key").strip() if transport_of(third) == "wireguard" else ""
@@ -279,7 +279,7 @@ def test_nodes_with_different_transports_have_no_tunnel_until_they_agree(nodes):
 
 
 @pytest.mark.parametrize("check", [check_interface, check_restart, check_repair])
-def test_so_does_the_other_transport(nodes, check):
+def test_tunnel_also_works_after_switching_to_the_other_transport(nodes, check):
     check(nodes)
 
 
@@ -294,7 +294,7 @@ def send_datagram(host, destination):
     host.run(sys.executable, "-S", "-c", program)
 
 
-def test_the_vxlan_port_is_closed_to_other_hosts_and_to_containers_also_after_a_firewall_reload(nodes):
+def test_vxlan_port_is_closed_to_other_hosts_and_to_containers_also_after_a_firewall_reload(nodes):
     first, second, third = nodes
     if transport_of(first) != "vxlan":
         pytest.skip("WireGuard authenticates its packets")

@@ -105,7 +105,7 @@ def upgrade(cluster, host, release, *, is_slow):
         cluster.orca("uncordon", one.name)
 
 
-def test_the_old_release_runs_every_kind_of_storage(cluster):
+def test_old_release_runs_every_kind_of_storage(cluster):
     first = cluster.hosts[0]
     for host in cluster.hosts:  # the old release neither creates nor ships bind sources
         host.path("pg").mkdir()
@@ -117,7 +117,7 @@ def test_the_old_release_runs_every_kind_of_storage(cluster):
     assert {replica.host.name for replica in cluster.replicas()} == {first.name}
 
 
-def test_the_old_release_runs_built_images_and_a_config_bind(cluster, writers):
+def test_old_release_runs_built_images_and_a_config_bind(cluster, writers):
     deploy_apps(cluster.hosts[-1])
     deploy(cluster.hosts[0], {"web": NGINX})
     check_databases(writers, update=0)
@@ -171,7 +171,7 @@ def test_containers_of_the_old_release_reach_each_other_through_the_tunnel(clust
     )
 
 
-def test_an_old_service_keeps_its_image_although_the_tag_moved(cluster):
+def test_old_service_keeps_its_image_although_the_tag_moved(cluster):
     cluster.orca("scale", f"{WEB}=3")
     cluster.orca("restart", WEB)
     assert [replica.env["IMAGE_BUILD"] for replica in cluster.ready_replicas(WEB)] == ["1"] * 3
@@ -191,7 +191,7 @@ def test_old_databases_update_stop_first_with_their_data(cluster, writers):
         check_databases(writers, update=1)
 
 
-def test_an_edit_to_an_old_config_bind_reaches_every_host(cluster):
+def test_edit_to_an_old_config_bind_reaches_every_host(cluster):
     write_config(cluster.hosts[0], "edited")
     deploy(cluster.hosts[0], {"web": NGINX})
     assert served_by_nginx(cluster) == {"edited"}
@@ -214,13 +214,13 @@ def test_accepting_empty_storage_starts_only_that_database(cluster, writers):
         cluster.assert_blocked(f"storage/{kind}")
 
 
-def test_an_old_volume_backup_restores(cluster, writers, old_backup):
+def test_old_volume_backup_restores(cluster, writers, old_backup):
     writers["named"].rewind(old_backup.rows)
     cluster.restore_volume(old_backup.volume, cluster.hosts[2])
     assert writers["named"].check().host is cluster.hosts[2]
 
 
-def test_an_old_cluster_backup_restores(cluster, old_backup, current_release):
+def test_old_cluster_backup_restores(cluster, old_backup, current_release):
     cluster.rebuild(old_backup.cluster, current_release, count=1)
     cluster.assert_blocked(NAMED)
     cluster.restore_volume(old_backup.volume, cluster.hosts[0])

@@ -152,7 +152,7 @@ def files(cluster):
     return files
 
 
-def test_a_move_keeps_owners_modes_links_attributes_and_holes_and_does_not_rerun_a_job(cluster, files):
+def test_move_keeps_owners_modes_links_attributes_and_holes_and_does_not_rerun_a_job(cluster, files):
     source, target, _ = cluster.hosts
     listed = cluster.orca("volume", "inspect", "data").json()[0]
     assert 3 * 2**20 < listed["locations"][0]["size_bytes"] < 10 * 2**20
@@ -164,7 +164,7 @@ def test_a_move_keeps_owners_modes_links_attributes_and_holes_and_does_not_rerun
     assert "is in use by files/ledger, files/setup" in source.orca("volume", "rm", "data").err
 
 
-def test_a_target_with_other_files_at_the_path_is_left_alone(cluster, files):
+def test_target_with_other_files_at_the_path_is_left_alone(cluster, files):
     owner, target = files.owner, cluster.hosts[2]
     foreign = disk_path(target, f"{DISK}/foreign")
     foreign.write_text("not ours")
@@ -177,7 +177,7 @@ def test_a_target_with_other_files_at_the_path_is_left_alone(cluster, files):
     assert cluster.container_starts() == before
 
 
-def test_a_disk_that_fills_up_during_a_drain_leaves_the_service_on_the_drained_host(cluster, files):
+def test_disk_that_fills_up_during_a_drain_leaves_the_service_on_the_drained_host(cluster, files):
     owner = files.owner
     target, spare = cluster.others(owner)
     cluster.orca("cordon", spare.name)
@@ -197,7 +197,7 @@ def test_a_disk_that_fills_up_during_a_drain_leaves_the_service_on_the_drained_h
     cluster.orca("uncordon", spare.name)
 
 
-def test_a_move_that_is_cancelled_during_the_switch_restarts_the_service_on_the_source(cluster, files):
+def test_move_that_is_cancelled_during_the_switch_restarts_the_service_on_the_source(cluster, files):
     owner = files.owner
     gate(owner, "stopping").touch()
     files.move(cluster.others(owner)[0])
@@ -209,7 +209,7 @@ def test_a_move_that_is_cancelled_during_the_switch_restarts_the_service_on_the_
 
 
 @pytest.mark.parametrize("side", ["source", "target"])
-def test_a_daemon_that_is_killed_during_the_switch_leaves_the_source_as_the_owner(cluster, files, side):
+def test_daemon_that_is_killed_during_the_switch_leaves_the_source_as_the_owner(cluster, files, side):
     owner = files.owner
     target = cluster.others(owner)[0]
     killed = owner if side == "source" else target
@@ -223,7 +223,7 @@ def test_a_daemon_that_is_killed_during_the_switch_leaves_the_source_as_the_owne
     files.check(owner)
 
 
-def test_the_source_keeps_its_data_until_the_target_is_healthy_even_if_both_are_killed(cluster, files):
+def test_source_keeps_its_data_until_the_target_is_healthy_even_if_both_are_killed(cluster, files):
     source = files.owner
     target = cluster.others(source)[0]
     gate(target, "starting").touch()
@@ -248,7 +248,7 @@ def test_the_source_keeps_its_data_until_the_target_is_healthy_even_if_both_are_
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(20))
-def test_a_kill_at_any_moment_leaves_one_complete_volume(cluster, files, seed):
+def test_kill_at_any_moment_leaves_one_complete_volume(cluster, files, seed):
     chance, source = random.Random(seed), files.owner
     target = chance.choice(cluster.others(source))
     killed = chance.choice((source, target))
@@ -263,7 +263,7 @@ def test_a_kill_at_any_moment_leaves_one_complete_volume(cluster, files, seed):
     files.check(target if move["phase"] == "done" else source)
 
 
-def test_a_standby_that_cannot_be_refreshed_keeps_its_copy_and_can_replace_a_deleted_volume(cluster, files):
+def test_standby_that_cannot_be_refreshed_keeps_its_copy_and_can_replace_a_deleted_volume(cluster, files):
     owner = files.owner
     standby = cluster.others(owner)[0]
     files.note_progress()
@@ -285,7 +285,7 @@ def test_a_standby_that_cannot_be_refreshed_keeps_its_copy_and_can_replace_a_del
     files.check(standby)
 
 
-def test_a_daemon_that_is_killed_during_a_refresh_leaves_nothing_paused(cluster, files):
+def test_daemon_that_is_killed_during_a_refresh_leaves_nothing_paused(cluster, files):
     owner = files.owner
     standby = cluster.others(owner)[0]
     cluster.orca("volume", "standby", VOLUME, "--to", standby.name, "--every", "1s", "--max-pause", "10m", "--detach")

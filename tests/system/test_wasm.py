@@ -45,7 +45,7 @@ def ask(cluster, action, **query):
     return json.loads(response.text)
 
 
-def test_a_component_reads_a_secret_and_calls_a_container_on_another_host(cluster):
+def test_component_reads_a_secret_and_calls_a_container_on_another_host(cluster):
     first, second = cluster.live
     shutil.copy(python_app(), first.path("app.wasm"))
     first.path("service.toml").write_text(SERVICES)
@@ -64,5 +64,5 @@ def test_its_sockets_reach_one_replica_by_name(cluster):
     assert ask(cluster, "tcp", host="backend-1", port=80, text=text).endswith("\r\n\r\nraw")
 
 
-def test_the_container_calls_the_component(cluster):
+def test_container_calls_the_component(cluster):
     assert cluster.request(cluster.hosts[1], "backend.localhost", "/back").text == '"Hello from Python"'

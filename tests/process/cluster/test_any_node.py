@@ -38,7 +38,7 @@ def messages(node: Peer) -> list[str]:
     return sorted(one["message"] for one in found)
 
 
-def test_every_node_answers_for_the_copies_of_all_and_names_the_one_that_is_dead() -> None:
+def test_every_node_reports_all_replicas_and_names_the_dead_node() -> None:
     with running_cluster(3) as cluster:
         cluster.wait_settled()
         placed = spread_out(cluster)
@@ -78,7 +78,7 @@ def bearer(token: str) -> dict[str, str]:
     return {"authorization": f"Bearer {token}"}
 
 
-def test_a_token_made_on_one_node_is_good_on_all_and_what_it_does_is_in_the_audit_of_all() -> None:
+def test_token_from_one_node_is_valid_and_audited_on_all_nodes() -> None:
     with running_cluster(3) as cluster:
         cluster.wait_settled()
         first, second, third = cluster.nodes

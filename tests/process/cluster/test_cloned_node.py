@@ -21,7 +21,7 @@ def has_alert(node):
     return any(one["rule"] == "node-cloned" for one in node.get("/v1/alerts").json()["alerts"])
 
 
-def test_a_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
+def test_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
     with running_cluster(1) as cluster:
         (first,) = cluster.nodes
         second = Peer(tmp_path, name="n2", peers=(first.address,), token=first.make_token(), options=("--join-only",))
@@ -53,7 +53,7 @@ def test_a_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
         until(lambda: moved.write("web", "moved").status == 202, "the moved node takes changes")
 
 
-def test_the_clone_of_a_single_node_stops_before_it_rejoins(tmp_path):
+def test_clone_of_a_single_node_stops_before_it_rejoins(tmp_path):
     with running_cluster(1) as cluster:
         (original,) = cluster.nodes
         original.pause()

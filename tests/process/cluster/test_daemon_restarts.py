@@ -50,7 +50,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-async def test_a_daemon_reloads_and_stops_cleanly_with_a_websocket_open_from_another_node(pair: Cluster) -> None:
+async def test_daemon_reloads_and_stops_cleanly_with_a_websocket_open_from_another_node(pair: Cluster) -> None:
     ingress, host = pair.nodes
     path = ingress.file("chat.toml", container("chat", command=WEBSOCKET_SERVER))
     ingress.cli("deploy", path).good()
@@ -75,7 +75,7 @@ async def test_a_daemon_reloads_and_stops_cleanly_with_a_websocket_open_from_ano
     assert "Traceback" not in host.log
 
 
-def test_a_restart_replaces_no_container(tmp_path: Path) -> None:
+def test_restart_replaces_no_container(tmp_path: Path) -> None:
     ensure_image()
     cluster = Cluster(tmp_path, 2)
     leader, host = cluster.nodes = [DockerPeer(**vars(one)) for one in cluster.nodes]
@@ -107,7 +107,7 @@ def test_a_restart_replaces_no_container(tmp_path: Path) -> None:
         assert leader.started_at() == before
 
 
-def test_a_deploy_succeeds_once_the_replica_of_a_node_that_never_returned_is_replaced(pair: Cluster) -> None:
+def test_deploy_succeeds_once_the_replica_of_a_node_that_never_returned_is_replaced(pair: Cluster) -> None:
     """Takes 30 s: a new leader waits that long for absent nodes."""
     first, second = pair.nodes
     first.file("hello.wat", HELLO_WAT)

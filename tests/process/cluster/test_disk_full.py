@@ -69,7 +69,7 @@ def has_alert(asked: Peer, about: Peer) -> bool:
     return any(one["rule"] == AlertRule.STORE_FULL.value and one["node"] == about.id for one in alerts)
 
 
-def test_leader_whose_disk_is_full_or_fails_lets_another_lead_and_comes_back_and_nothing_is_lost() -> None:
+def test_leader_with_full_or_failed_disk_steps_down_and_recovers_without_data_loss() -> None:
     """Clients write and read all the time; what they were told is linearizable."""
     with tempfile.TemporaryDirectory(prefix="orca-cluster-") as made:
         cluster = Cluster(Path(made), 3, "[cluster]\nvoters = 3\nvoter_replace_after_s = 600\n")

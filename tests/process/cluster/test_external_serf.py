@@ -85,7 +85,7 @@ def serves(node: Peer) -> bool:
     return False
 
 
-def test_nodes_beside_agents_form_a_cluster_that_serves_and_survives_a_node_and_an_agent() -> None:
+def test_serf_backed_cluster_serves_and_survives_node_and_agent_failures() -> None:
     with real_agents(3) as agents, delegated_cluster(agents) as cluster:
         one, two, three = cluster.nodes
         wait_states(cluster.nodes, {"n1": "alive", "n2": "alive", "n3": "alive"})
@@ -151,7 +151,7 @@ def check_agent_comes_back(cluster: Cluster, agent: RealAgent) -> None:
     assert f"id={two.id}" in agent.line_of("real2")
 
 
-def test_a_node_with_gossip_of_its_own_and_nodes_beside_agents_are_one_cluster() -> None:
+def test_builtin_gossip_and_serf_backed_nodes_form_one_cluster() -> None:
     """So a cluster can be moved from one backend to the other, node by node."""
     with real_agents(3) as agents, delegated_cluster(agents, own=1) as cluster:
         wait_states(cluster.nodes, {"n1": "alive", "n2": "alive", "n3": "alive"})
@@ -218,7 +218,7 @@ def check_newcomer(cluster: Cluster, agents: list[RealAgent]) -> None:
     wait_states(cluster.nodes, {"n1": "alive", "late": "alive"})
 
 
-def test_a_node_starts_without_its_agent_and_finds_it_when_it_comes(tmp_path: Path) -> None:
+def test_node_starts_without_its_agent_and_connects_when_it_appears(tmp_path: Path) -> None:
     agent = RealAgent(tmp_path, name="late")
     node = Peer(tmp_path, config=delegating(agent))
     try:
@@ -235,7 +235,7 @@ def test_a_node_starts_without_its_agent_and_finds_it_when_it_comes(tmp_path: Pa
             agent.kill()
 
 
-def test_an_agent_that_refuses_the_key_is_named_and_ends_nothing_that_runs() -> None:
+def test_agent_auth_failure_is_reported_and_stops_no_workload() -> None:
     with real_agents(1) as (agent,), tempfile.TemporaryDirectory(prefix="orca-node-") as made:
         node = Peer(Path(made), config=delegating(agent, "wrong"))
         try:

@@ -54,7 +54,7 @@ def known_nodes(member: Peer) -> set[str]:
     return {one["name"] for one in quorum["members"]} if quorum is not None else set()
 
 
-def test_wrong_used_expired_and_foreign_tokens_are_refused_by_name_and_nothing_changes(tmp_path: Path) -> None:
+def test_invalid_join_tokens_are_rejected_with_a_reason_and_change_nothing(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, running_cluster(1) as other:
         founder, stranger = cluster.nodes[0], other.nodes[0]
         token = founder.make_token()
@@ -115,7 +115,7 @@ def is_one_node_with_one_use(founder: Peer, peer: Peer, token: str) -> None:
     assert token.split("-")[3] not in peer.log + founder.log
 
 
-def test_a_joiner_that_is_killed_at_every_step_becomes_one_node_with_one_use(tmp_path: Path) -> None:
+def test_joiner_killed_at_every_step_joins_once_and_uses_the_token_once(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, relay_to("127.0.0.1", cluster.nodes[0].mesh) as relay:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
         token = founder.make_token()
@@ -135,7 +135,7 @@ def test_a_joiner_that_is_killed_at_every_step_becomes_one_node_with_one_use(tmp
                 peer.kill()
 
 
-def test_a_member_that_is_killed_at_every_step_of_a_join_lets_the_newcomer_in_later(tmp_path: Path) -> None:
+def test_join_succeeds_after_the_member_is_killed_at_every_step(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, relay_to("127.0.0.1", cluster.nodes[0].mesh) as relay:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
         token = founder.make_token()
@@ -172,7 +172,7 @@ def test_a_member_that_is_killed_at_every_step_of_a_join_lets_the_newcomer_in_la
 
 
 @pytest.mark.skipif(not KILLS, reason="killed at random by night only (ORCA_JOIN_KILLS)")
-def test_a_node_that_is_killed_again_and_again_while_it_joins_and_starts_becomes_one_node(tmp_path: Path) -> None:
+def test_node_killed_repeatedly_while_joining_and_starting_joins_once(tmp_path: Path) -> None:
     with running_cluster(1) as cluster:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
         token = founder.make_token()
@@ -214,7 +214,7 @@ def locked_out(cluster: Cluster, removed: Peer) -> None:
     until(lambda: words in removed.log, f"{removed.name} hears why", LOCKED_OUT_S)
 
 
-def test_a_removed_node_is_locked_out_everywhere_within_five_seconds_and_for_ever(tmp_path: Path) -> None:
+def test_removed_node_is_permanently_locked_out_within_five_seconds(tmp_path: Path) -> None:
     with running_cluster(3) as cluster:
         leader = cluster.wait_settled()
         removed = next(node for node in cluster.nodes if node is not leader)
@@ -249,7 +249,7 @@ def test_a_removed_node_is_locked_out_everywhere_within_five_seconds_and_for_eve
                 removed.kill()
 
 
-def test_a_node_leaves_hands_over_its_seat_stops_and_comes_back_as_the_same_node() -> None:
+def test_leaving_node_hands_over_its_vote_and_rejoins_as_the_same_node() -> None:
     with running_cluster(4) as cluster:
         leader = cluster.wait_settled()
         before = leader.id
@@ -270,7 +270,7 @@ def test_a_node_leaves_hands_over_its_seat_stops_and_comes_back_as_the_same_node
         cluster.wait_words("kept", ["word"])
 
 
-def test_a_change_of_the_ca_gives_every_node_a_new_certificate_and_drops_the_old_one() -> None:
+def test_ca_rotation_reissues_every_node_certificate_and_drops_the_old_ca() -> None:
     with running_cluster(3) as cluster:
         leader = cluster.wait_settled()
         old = leader.get("/v1/ca").json()["authorities"][0]["fingerprint"]

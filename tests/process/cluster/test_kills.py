@@ -71,7 +71,7 @@ def bring_back(node: Peer) -> None:
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_nothing_acknowledged_is_lost_and_all_is_linearizable_while_nodes_are_killed_at_random(count: int) -> None:
+def test_random_kills_lose_no_acknowledged_write_and_stay_linearizable(count: int) -> None:
     with running_cluster(count, config=f"[cluster]\nvoter_replace_after_s = {REPLACE_AFTER_S}\n") as cluster:
         cluster.wait_settled()
         clients, harm = Clients(cluster, SEED), Harm(cluster, SEED)

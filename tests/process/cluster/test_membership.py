@@ -53,7 +53,7 @@ def peer(directory: Path, name: str, **settings: Any) -> Peer:
     return Peer(directory / name, name=name, **settings)
 
 
-def test_all_find_each_other_again_without_seeds_after_all_were_killed_and_nobody_has_to_refute() -> None:
+def test_nodes_rejoin_without_seeds_or_refutations_after_all_were_killed() -> None:
     with running_cluster(3) as cluster:
         wait_alive(cluster.nodes, "n1", "n2", "n3")
         cluster.wait_settled()
@@ -80,7 +80,7 @@ def kill_all_when_known(cluster: Cluster) -> None:
     cluster.kill_all()
 
 
-def test_a_node_whose_peers_all_moved_finds_them_by_a_seed_with_a_name() -> None:
+def test_node_finds_moved_peers_through_a_dns_seed() -> None:
     with running_cluster(2) as cluster:
         one, two = cluster.nodes
         wait_alive(cluster.nodes, "n1", "n2")
@@ -98,7 +98,7 @@ def test_a_node_whose_peers_all_moved_finds_them_by_a_seed_with_a_name() -> None
         cluster.wait_words("kept", ["known", "again"])
 
 
-def test_a_cluster_over_ipv6() -> None:
+def test_cluster_forms_over_ipv6() -> None:
     with running_cluster(2, hosts=("[::1]", "[::1]")) as cluster:
         one, two = cluster.nodes
         wait_alive([one, two], "n1", "n2")
@@ -107,7 +107,7 @@ def test_a_cluster_over_ipv6() -> None:
 
 
 @pytest.mark.serf
-def test_an_agent_is_met_over_ipv6(tmp_path: Path) -> None:
+def test_serf_agent_joins_over_ipv6(tmp_path: Path) -> None:
     one = peer(
         tmp_path, "n1", host="[::1]", gossip=free_port("::1"), config=f'[gossip]\nkey = "{KEY}"\nprofile = "local"\n'
     )
@@ -119,7 +119,7 @@ def test_an_agent_is_met_over_ipv6(tmp_path: Path) -> None:
             agent.wait_state(one.id, "alive")
 
 
-def test_others_are_told_the_advertised_address() -> None:
+def test_peers_see_the_advertised_address() -> None:
     with tempfile.TemporaryDirectory(prefix="orca-cluster-") as made:
         cluster = Cluster(Path(made), 2)
         one, two = cluster.nodes

@@ -57,7 +57,7 @@ def care(node: Peer, name: str) -> Any:
     return node.get(f"/v1/nodes/{name}", timeout_s=5).json()
 
 
-def test_copies_of_a_node_that_dies_run_elsewhere_in_time_and_not_twice_when_it_is_back(cluster: Cluster) -> None:
+def test_replicas_of_a_dead_node_are_rescheduled_and_not_duplicated_on_return(cluster: Cluster) -> None:
     until(lambda: len(set(ready_on(cluster.nodes[0]))) == 3, "a copy on each", SETTLE_S)
     leader = cluster.wait_leader()
     victim = next(node for node in cluster.nodes if node is not leader)
@@ -82,7 +82,7 @@ def all_known(cluster: Cluster) -> bool:
     return all(len(ready_on(node)) == 3 for node in cluster.nodes)
 
 
-def test_a_drained_node_is_emptied_start_first_and_any_node_says_how_far_that_is(cluster: Cluster) -> None:
+def test_drain_is_start_first_and_any_node_reports_its_progress(cluster: Cluster) -> None:
     first, second, third = cluster.nodes
     done = first.cli("drain", third.name, "--reason", "new disk", "--timeout", "60s").good()
     assert "no replicas left" in done.out
@@ -130,7 +130,7 @@ def do_all(cluster: Cluster) -> None:
 
 
 @pytest.mark.skipif(shutil.which("wrk") is None, reason="wrk is missing (apt install wrk)")
-def test_nothing_that_people_do_to_a_cluster_costs_a_request(cluster: Cluster) -> None:
+def test_operator_actions_fail_no_request(cluster: Cluster) -> None:
     first, second, _ = cluster.nodes
     assert first.stop() == 0
     first.config = "[proxy]\nworkers = 2\n"  # so one of those that are asked has workers, and one has not

@@ -25,7 +25,7 @@ def revive(cluster: Cluster, receiver: Receiver, name: str) -> None:
     until(is_written_down, "nothing is left to be told", PATIENCE_S)
 
 
-def test_each_change_is_told_once_whoever_leads() -> None:
+def test_each_change_is_notified_once_across_leader_changes() -> None:
     with receiving() as receiver, running_cluster(3) as cluster:
         leader = cluster.wait_settled()
         follower = next(one for one in cluster.nodes if one is not leader)
@@ -59,7 +59,7 @@ def test_each_change_is_told_once_whoever_leads() -> None:
         assert other.get("/v1/secrets").json()["secrets"] == []
 
 
-def test_what_is_not_taken_is_tried_again_and_what_is_silenced_is_not_told() -> None:
+def test_failed_notification_is_retried_and_silenced_alert_is_not_sent() -> None:
     with receiving() as receiver, running_cluster(3) as cluster:
         leader = cluster.wait_settled()
         first, second = (one for one in cluster.nodes if one is not leader)
@@ -81,7 +81,7 @@ def test_what_is_not_taken_is_tried_again_and_what_is_silenced_is_not_told() -> 
         assert failed not in " ".join(receiver.titles)
 
 
-def test_the_last_of_three_tells_that_the_quorum_is_lost() -> None:
+def test_last_of_three_nodes_notifies_of_quorum_loss() -> None:
     with receiving() as receiver, running_cluster(3) as cluster:
         leader = cluster.wait_settled()
         survivor, other = (one for one in cluster.nodes if one is not leader)

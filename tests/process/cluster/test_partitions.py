@@ -23,7 +23,7 @@ CONFIG = "[cluster]\nvoters = 3\nvoter_replace_after_s = 60\n"
 _never = threading.Event()
 
 
-def test_leader_that_is_cut_off_acknowledges_nothing_and_follows_when_it_is_back() -> None:
+def test_partitioned_leader_acknowledges_nothing_and_follows_after_healing() -> None:
     with firewall(3) as wall, running_cluster(3, config=CONFIG, hosts=wall.hosts) as cluster:
         old = cluster.wait_settled()
         cluster.write("kept", "before")
@@ -42,7 +42,7 @@ def test_leader_that_is_cut_off_acknowledges_nothing_and_follows_when_it_is_back
             until(lambda node=node: node.words("kept")[:2] == ["before", "after"], "both writes are there", SETTLE_S)  # type: ignore[misc]
 
 
-def test_both_halves_show_how_old_their_knowledge_of_the_other_is_and_meet_again() -> None:
+def test_both_sides_of_a_partition_report_staleness_and_reconverge() -> None:
     """Six nodes, cut in the middle until nobody is in doubt.
 
     `python -m simulations.bench partition` shows the same to people.
@@ -113,7 +113,7 @@ def wait_seen(nodes: list[Peer], *, alive: list[Peer], timeout_s: float = SETTLE
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_all_is_linearizable_while_the_network_is_cut_at_random(count: int) -> None:
+def test_random_partitions_stay_linearizable(count: int) -> None:
     with firewall(count) as wall, running_cluster(count, config=CONFIG, hosts=wall.hosts) as cluster:
         cluster.wait_settled()
         clients = Clients(cluster, SEED)

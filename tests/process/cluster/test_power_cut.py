@@ -13,7 +13,7 @@ KEPT = 20
 """Revisions of a service that are kept."""
 
 
-def test_write_acknowledged_just_before_all_are_killed_is_there_afterwards() -> None:
+def test_write_acknowledged_just_before_all_nodes_are_killed_survives() -> None:
     """Each time through another node, the one without a vote included."""
     with running_cluster(4, config="[cluster]\nvoters = 3\n") as cluster:
         cluster.wait_settled()

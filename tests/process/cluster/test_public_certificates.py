@@ -55,7 +55,7 @@ def order_of(node: Peer, name: str) -> Any:
     return next(one for one in orders if one["domain"] == name)
 
 
-def test_any_node_proves_a_domain_every_node_shows_its_certificate_and_a_lost_one_delays_nobody(tmp_path: Path) -> None:
+def test_any_node_answers_acme_challenges_and_a_lost_node_delays_no_order(tmp_path: Path) -> None:
     http_port, tls_port = free_port(), free_port()
     with (
         running_pebble(tmp_path, http_port=http_port, tls_port=tls_port) as ca,

@@ -31,7 +31,7 @@ def seated(cluster: Cluster, node: Peer) -> list[Peer]:
     return [one for one in cluster.nodes if one.name in names]
 
 
-def test_voter_that_is_killed_for_good_is_replaced_and_the_next_write_takes_an_election_at_most() -> None:
+def test_permanently_lost_voter_is_replaced_and_writes_stall_one_election_at_most() -> None:
     with running_cluster(5, config=CONFIG) as cluster:
         leader = cluster.wait_settled()
         cluster.write("kept", "before")
@@ -53,7 +53,7 @@ def test_voter_that_is_killed_for_good_is_replaced_and_the_next_write_takes_an_e
         assert took_s < 20 * ELECTION_TIMEOUT_S, "an election, not a time-out of people's patience"
 
 
-def test_group_that_lost_its_quorum_for_good_is_started_anew_from_a_survivor() -> None:
+def test_permanently_lost_quorum_is_recovered_from_a_survivor() -> None:
     with running_cluster(5, config=CONFIG) as cluster:
         leader = cluster.wait_settled()
         cluster.write("kept", "before")
@@ -100,7 +100,7 @@ def test_group_that_lost_its_quorum_for_good_is_started_anew_from_a_survivor() -
         cluster.wait_words("kept", ["before", "anew", "together"])
 
 
-def test_of_two_nodes_the_one_without_a_vote_can_go_on_alone_and_the_other_follows_it_when_it_is_back() -> None:
+def test_nonvoter_of_two_nodes_can_recover_alone_and_the_other_follows_on_return() -> None:
     with running_cluster(2) as cluster:
         leader = cluster.wait_settled(1)
         (other,) = (node for node in cluster.nodes if node is not leader)

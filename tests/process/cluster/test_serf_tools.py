@@ -47,7 +47,7 @@ def wait_event(node: Peer, kind: str, words: str) -> None:
     until(lambda: any(k == kind and words in m for k, m in kinds_of(node)), f"{node.name} tells of {words}", SETTLE_S)
 
 
-def test_a_sealed_mixed_cluster_is_seen_and_steered_from_both_sides() -> None:
+def test_encrypted_mixed_cluster_is_managed_from_both_orca_and_serf() -> None:
     with running_cluster(2, config='[gossip]\nprofile = "local"\n') as cluster, ExitStack() as stack:
         one, two = cluster.nodes
         key = two.cli("gossip", "keys", "show").good().out.strip()
@@ -126,7 +126,7 @@ def check_ends(one: Peer, two: Peer, real: RealAgent, other: RealAgent) -> None:
     wait_event(one, "member.failed", "n2")
 
 
-def test_the_real_command_line_works_against_a_node() -> None:
+def test_serf_cli_works_against_a_node() -> None:
     port = free_port()
     config = f'[gossip]\nkey = "{KEY}"\nprofile = "local"\n'
     with (
@@ -198,7 +198,7 @@ def check_keys(rpc: str) -> None:
     ],
     ids=["an open port without a key", "a key that nobody uses", "an agent that nobody asks"],
 )
-def test_settings_that_contradict_each_other_are_refused_by_name(tmp_path: Path, text: str, words: str) -> None:
+def test_conflicting_settings_are_rejected_by_name(tmp_path: Path, text: str, words: str) -> None:
     file = tmp_path / "cluster.toml"
     file.write_text(text)
     command = [sys.executable, "-m", "orca", "up", "--no-docker", "--config", str(file)]

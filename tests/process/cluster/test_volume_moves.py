@@ -16,7 +16,7 @@ volumes = ["notes:/notes"]
 """
 
 
-def test_a_wasm_volume_moves_and_is_removed_and_bad_requests_change_nothing(monkeypatch, tmp_path):
+def test_wasm_volume_moves_and_is_removed_and_bad_requests_change_nothing(monkeypatch, tmp_path):
     up_command = Peer.up_command
     monkeypatch.setattr(Peer, "up_command", lambda self: [one for one in up_command(self) if one != "--no-docker"])
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/missing.sock")

@@ -38,7 +38,7 @@ labels = { zone = "worker" }
 """
 
 
-def test_a_worker_gets_the_secrets_of_its_copies_decides_nothing_and_lets_nobody_in(tmp_path: Path) -> None:
+def test_worker_gets_its_replicas_secrets_but_cannot_vote_or_admit_nodes(tmp_path: Path) -> None:
     with running_cluster(1) as cluster:
         (founder,) = cluster.nodes
         (tmp_path / "w1").mkdir()
@@ -73,7 +73,7 @@ domain = "{domain}"
 """
 
 
-def test_a_worker_serves_https_by_the_clusters_ca_and_by_a_certificate_that_people_brought(tmp_path: Path) -> None:
+def test_worker_serves_https_with_cluster_ca_and_user_certificates(tmp_path: Path) -> None:
     with running_cluster(1) as cluster:
         (founder,) = cluster.nodes
         (tmp_path / "w1").mkdir()

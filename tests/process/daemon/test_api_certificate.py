@@ -18,7 +18,7 @@ def curl(node, ca, name):
     ).returncode
 
 
-def test_a_certificate_gains_the_names_of_its_node_and_of_nothing_else(tmp_path):
+def test_api_certificate_gains_only_the_names_of_its_node(tmp_path):
     with running_cluster(1) as cluster:
         (first,) = cluster.nodes
         worker = Peer(tmp_path, name="n2", peers=(first.address,), token=first.make_token(role="worker"), config=NAMES)

@@ -24,7 +24,9 @@ JSON = {"content-type": "application/json"}
     ],
     ids=["cut off", "no text", "unknown key", "wrong unit", "double name", "empty", "too large"],
 )
-def test_wrong_service_file_is_refused_with_its_place(wasm_node: Node, text: bytes, words: tuple[str, ...]) -> None:
+def test_invalid_service_file_is_rejected_with_the_error_location(
+    wasm_node: Node, text: bytes, words: tuple[str, ...]
+) -> None:
     path = wasm_node.file("service.toml", text)
     for verb in ("deploy", "plan"):
         done = wasm_node.cli(verb, path)
@@ -52,7 +54,7 @@ def test_wrong_service_file_is_refused_with_its_place(wasm_node: Node, text: byt
     ],
     ids=["cut", "bytes", "type", "key", "deep", "large", "toml", "toml bytes", "nothing", "media type"],
 )
-def test_wrong_body_has_a_stable_code(
+def test_invalid_body_has_a_stable_error_code(
     wasm_node: Node, body: bytes, headers: dict[str, str], statuses: set[int]
 ) -> None:
     for path in ("/v1/deploys", "/v1/plan"):
@@ -82,7 +84,7 @@ def test_wrong_body_has_a_stable_code(
         (("frobnicate",), 2),
     ],
 )
-def test_wrong_command_has_its_exit_code_and_says_why(wasm_node: Node, args: tuple[str, ...], code: int) -> None:
+def test_invalid_command_has_its_exit_code_and_reason(wasm_node: Node, args: tuple[str, ...], code: int) -> None:
     done = wasm_node.cli(*args)
     assert done.code == code, str(done)
     assert "error: " in done.err

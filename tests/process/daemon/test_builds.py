@@ -130,7 +130,7 @@ FROM scratch
     assert leftovers(node) == []
 
 
-def test_an_image_is_built_once_and_after_the_image_that_it_uses(node, project):
+def test_image_is_built_once_and_after_the_image_that_it_uses(node, project):
     base = f"{project.name}-base"
     shared = f"{{image: {base}, build: ., deploy: {{replicas: 0}}}}"
     project.write({"Dockerfile": f"{FROM}COPY . /src\n", ".dockerignore": "*\n!word\n", "word": project.name})
@@ -142,7 +142,7 @@ def test_an_image_is_built_once_and_after_the_image_that_it_uses(node, project):
     assert node.cli("plan", str(project.path)).out.count("to be built") == 3
 
 
-def test_a_failed_or_interrupted_build_leaves_nothing_behind(node, project):
+def test_failed_or_interrupted_build_leaves_nothing_behind(node, project):
     project.compose(".")
     project.write({"Dockerfile": f"{FROM}RUN echo the reason; exit 3\n"})
     failed = project.deploy(node)
@@ -169,7 +169,7 @@ def test_a_failed_or_interrupted_build_leaves_nothing_behind(node, project):
 
 
 @needs_registry
-def test_a_private_base_image_needs_the_login_and_a_newer_one_is_deployed(node, project):
+def test_private_base_image_needs_the_login_and_a_newer_one_is_deployed(node, project):
     with running_registries() as registries:
         try:
             registries.push("base:1", "old")
@@ -188,7 +188,7 @@ def test_a_private_base_image_needs_the_login_and_a_newer_one_is_deployed(node, 
             node.cli("rm", "--yes", f"{project.name}/app")
 
 
-def test_a_limited_token_builds_for_its_project_and_reaches_nothing_else(node, project, tmp_path):
+def test_limited_token_builds_for_its_project_and_reaches_nothing_else(node, project, tmp_path):
     other = Project(tmp_path)
     cached = FROM + "RUN --mount=type=cache,target=/cache touch /cache/{} && ls /cache > /seen\n"
     other.write({"Dockerfile": cached.format("theirs")})
@@ -241,7 +241,7 @@ def test_a_limited_token_builds_for_its_project_and_reaches_nothing_else(node, p
         "{ssh: [key=link/file]}",
     ],
 )
-def test_a_push_cannot_build_from_files_outside_its_tree(node, project, tmp_path, build):
+def test_push_cannot_build_from_files_outside_its_tree(node, project, tmp_path, build):
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "file").write_text(FROM)

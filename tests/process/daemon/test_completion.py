@@ -28,7 +28,7 @@ def need(shell: str) -> None:
         pytest.skip(f"{shell} is missing (apt install {shell})")
 
 
-def test_bash_completes_verbs_and_live_names(environ: dict[str, str]) -> None:
+def test_bash_completes_subcommands_and_live_names(environ: dict[str, str]) -> None:
     script = """source <(orca completion bash)
     for words in "orca depl" "orca logs hel" "orca secrets rm pa" "orca rollback hello --to 1"; do
       COMPREPLY=(); COMP_WORDS=($words); COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
@@ -38,7 +38,7 @@ def test_bash_completes_verbs_and_live_names(environ: dict[str, str]) -> None:
     assert done.stdout.split() == ["deploy", "hello", "hello.1", "password", "1"]
 
 
-def test_fish_completes_verbs_and_live_names_with_whole_descriptions(environ: dict[str, str]) -> None:
+def test_fish_completes_subcommands_and_live_names_with_full_descriptions(environ: dict[str, str]) -> None:
     need("fish")
     script = "orca completion fish | source; complete -C 'orca logs hel'; complete -C 'orca deploy --lock-'"
     done = subprocess.run(["fish", "-c", script], env=environ, capture_output=True, text=True, check=True)
@@ -48,7 +48,7 @@ def test_fish_completes_verbs_and_live_names_with_whole_descriptions(environ: di
     assert option.endswith(".")
 
 
-def test_zsh_completes_verbs_and_live_names(environ: dict[str, str], tmp_path: Path) -> None:
+def test_zsh_completes_subcommands_and_live_names(environ: dict[str, str], tmp_path: Path) -> None:
     need("zsh")
     setup = "autoload -U compinit; compinit -u; source <(orca completion zsh); PROMPT='ready> '\n"
     with terminal("-f", "-i", environ={**environ, "HOME": str(tmp_path)}, program=("zsh",)) as zsh:

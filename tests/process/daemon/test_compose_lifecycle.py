@@ -133,7 +133,7 @@ def test_servers_with_a_restart_policy_are_healthy_and_follow_it(node, tmp_path)
     assert all(f"policy/{name} is healthy, 1/1 ready" in out for name in services), out
 
 
-def test_a_failing_healthcheck_stops_traffic_and_kills_only_on_request(node):
+def test_failing_healthcheck_stops_traffic_and_kills_only_on_request(node):
     check = {"test": "test -f /tmp/ok", "interval": "200ms", "timeout": "10s", "retries": 2}
     script = f"sleep 2; echo hello > /tmp/index.html; touch /tmp/ok; {SERVE}"  # unhealthy before it has started
     deploy(
@@ -158,7 +158,7 @@ def test_a_failing_healthcheck_stops_traffic_and_kills_only_on_request(node):
     assert node.started_at(service="health/kept") == started
 
 
-def test_the_healthcheck_of_an_image_gates_dependents(node):
+def test_healthcheck_of_an_image_gates_dependents(node):
     ensure_image(CHECKED_IMAGE, changes=["HEALTHCHECK --interval=1h --retries=30 CMD wget -qO- http://127.0.0.1:8080/"])
     late = f"sleep 3; echo ready > /tmp/index.html; {SERVE}"
     services = {
@@ -186,7 +186,7 @@ def test_the_healthcheck_of_an_image_gates_dependents(node):
 
 
 @needs_own_engine
-def test_a_server_comes_back_after_a_reboot_and_a_one_shot_does_not():
+def test_server_comes_back_after_a_reboot_and_a_one_shot_does_not():
     with tempfile.TemporaryDirectory(prefix="orca-", ignore_cleanup_errors=True) as made, own_engine(Path(made)) as one:
         url = f"unix://{one.socket}"
         ensure_image(host=url)

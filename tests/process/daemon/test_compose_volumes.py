@@ -89,7 +89,7 @@ def test_adoption_keeps_every_kind_of_volume_through_updates_and_removal(project
     project.orca("rm", "--yes", f"{project.name}/a").good()
 
 
-def test_a_deploy_says_that_it_starts_empty_and_adoption_still_brings_the_data(project):
+def test_deploy_warns_of_an_empty_volume_and_adoption_still_brings_the_data(project):
     with_every_kind_of_volume(project)
     project.compose("up", "-d")
     project.compose("down")
@@ -104,7 +104,7 @@ def test_a_deploy_says_that_it_starts_empty_and_adoption_still_brings_the_data(p
 
 
 @pytest.mark.parametrize("ending", ["failure", "interrupt"])
-def test_the_originals_run_again_if_the_deploy_does_not_succeed(project, ending):
+def test_originals_run_again_if_the_deploy_does_not_succeed(project, ending):
     project.write({"plain": None}, mounts=["plain:/plain"])
     project.compose("up", "-d")
     project.write({"plain": None}, mounts=["plain:/plain"], healthcheck={"test": "false", "interval": "1s"})
@@ -134,7 +134,7 @@ def test_nothing_is_stopped_for_a_deploy_that_cannot_start(project):
     assert docker("inspect", "-f", "{{.State.StartedAt}}", f"{project.name}-a-1") == started
 
 
-def test_a_bind_mount_is_adopted_only_where_it_is_and_never_has_two_writers(project):
+def test_bind_mount_is_adopted_only_where_it_is_and_never_has_two_writers(project):
     project.write(mounts=["./elsewhere:/plain"])
     project.compose("up", "-d")
     assert "still writes to" in project.orca("deploy").err
@@ -150,7 +150,7 @@ def test_a_bind_mount_is_adopted_only_where_it_is_and_never_has_two_writers(proj
     project.orca("rm", "--yes", f"{project.name}/a").good()
 
 
-def test_an_external_volume_must_exist_and_a_limited_token_cannot_link_it(project):
+def test_external_volume_must_exist_and_a_limited_token_cannot_link_it(project):
     exact = f"{project.name}-exact"
     project.write({"v": {"external": True, "name": exact}}, mounts=["v:/named"])
     assert "does not exist" in project.orca("plan").good().err
@@ -172,7 +172,7 @@ def test_an_external_volume_must_exist_and_a_limited_token_cannot_link_it(projec
     project.orca("rm", "--yes", f"{project.name}/a").good()
 
 
-def test_a_volume_that_orca_filled_is_not_replaced_by_one_with_the_exact_name(project):
+def test_volume_that_orca_filled_is_not_replaced_by_one_with_the_exact_name(project):
     exact = f"{project.name}-exact"
     project.write({exact: None}, mounts=[f"{exact}:/named"])  # the volume that release 0.1.0 made for `name:`
     project.orca("deploy").good()
@@ -183,7 +183,7 @@ def test_a_volume_that_orca_filled_is_not_replaced_by_one_with_the_exact_name(pr
     project.orca("rm", "--yes", f"{project.name}/a").good()
 
 
-def test_a_deployed_project_is_not_renamed_onto_empty_volumes(project):
+def test_deployed_project_is_not_renamed_onto_empty_volumes(project):
     project.write({"plain": None}, mounts=["plain:/plain"])
     project.orca("deploy").good()
     write_files(project.directory, {".env": f"COMPOSE_PROJECT_NAME={project.name}-new\n"})

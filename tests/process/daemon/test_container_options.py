@@ -77,7 +77,7 @@ def test_options_take_effect(node):
     until((node.directory / "opts/stopped").exists, "the pre_stop hook has run")
 
 
-def test_a_failed_hook_fails_the_start(node):
+def test_failed_hook_fails_the_start(node):
     deploy(node, "hook", {"a": {"post_start": [{"command": "sh -c 'exit 3'"}]}}, "--detach").good()
     reason = "post_start hook 'sh' exited with code 3"
     (replica,) = until(lambda: [one for one in node.copies("hook/a") if reason in one.get("reason", "")], reason)
@@ -85,7 +85,7 @@ def test_a_failed_hook_fails_the_start(node):
     node.cli("rm", "hook/a", "--yes").good()
 
 
-def test_an_image_keeps_its_own_init_and_cannot_supply_hooks(node):
+def test_image_keeps_its_own_init_and_cannot_supply_hooks(node):
     hook = json.dumps(json.dumps([{"command": ["sh", "-c", "echo > /hooked"]}]))
     image = ensure_image("orca-test-hooked:1", changes=[f"LABEL orca.post-start={hook}"])
     configs = {"init": {"content": "#!/bin/sh\necho $$$$ > /pid; exec sleep 999"}}
@@ -123,7 +123,7 @@ def test_every_name_resolves_where_it_should(node):
     assert docker("network", "inspect", "-f", "{{.Internal}}", network).strip() == "true"
 
 
-def test_an_external_network_joins_projects_and_other_containers(node):
+def test_external_network_joins_projects_and_other_containers(node):
     name = f"orca-test-{uuid.uuid4().hex[:8]}"
     docker("network", "create", "--label", f"orca.cluster={node.cluster}", name)
     docker(
@@ -153,7 +153,7 @@ def test_host_mode_is_routed_and_none_has_no_network(node):
     assert "eth0" not in inside(node, "modes/none", "cat /proc/net/dev")
 
 
-def test_a_guest_follows_its_owner_through_restart_and_replacement(node):
+def test_guest_follows_its_owner_through_restart_and_replacement(node):
     guest = {
         "network_mode": "service:vpn",
         "command": serve("guest"),

@@ -66,7 +66,7 @@ def tree(root):
     return {str(path.relative_to(root)): path.lstat().st_mode for path in root.rglob("*")}
 
 
-async def test_an_export_deploys_as_unchanged(here, capsys):
+async def test_export_deploys_as_unchanged(here, capsys):
     await invoke("export")
     text = capsys.readouterr().out
     assert "${secrets.KEY}" in text
@@ -81,7 +81,7 @@ async def test_an_export_deploys_as_unchanged(here, capsys):
     assert not await invoke("plan", "saved")
 
 
-async def test_a_directory_keeps_its_modes_and_links_in_both_directions(here):
+async def test_directory_keeps_its_modes_and_links_in_both_directions(here):
     source = here / "site"
     (source / "sub").mkdir(parents=True, mode=0o750)
     (source / "run.sh").write_bytes(b"\xff" * 1_000_000)
@@ -119,14 +119,14 @@ async def test_a_directory_keeps_its_modes_and_links_in_both_directions(here):
         ("app:/conf", "app:/tmp", InvalidRequestError),
     ],
 )
-async def test_a_copy_that_cannot_work_changes_nothing(here, source, destination, error):
+async def test_failed_cp_changes_nothing(here, source, destination, error):
     (here / "file").write_text("mine")
     with pytest.raises(error):
         await invoke("cp", source, destination)
     assert [path.read_text() for path in here.iterdir()] == ["mine"]
 
 
-def test_a_tar_stream_is_extracted_and_audited(nodes):
+def test_tar_stream_is_extracted_and_audited(nodes):
     near, far = nodes
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
@@ -148,7 +148,7 @@ async def test_inspect_describes_services_replicas_and_nodes(here, capsys):
     assert (node["kind"], node["member"]["state"]) == ("node", "alive")
 
 
-def test_the_shell_switches_contexts_redirects_and_asks(nodes, here, monkeypatch):
+def test_shell_switches_contexts_redirects_and_asks(nodes, here, monkeypatch):
     near, far = nodes
     monkeypatch.setenv("XDG_CONFIG_HOME", str(here))
     lines = f"""

@@ -61,7 +61,7 @@ def _settled(node: Node, revision: int) -> dict[str, object] | None:
 
 
 @pytest.mark.docker
-def test_containers_run_on_without_the_node_and_are_taken_over_as_they_are(crashing_node: Node) -> None:
+def test_containers_outlive_the_node_and_are_adopted_unchanged(crashing_node: Node) -> None:
     node = crashing_node
     before = node.started_at()
     assert len(before) == 3
@@ -76,7 +76,7 @@ def test_containers_run_on_without_the_node_and_are_taken_over_as_they_are(crash
 
 
 @pytest.mark.docker
-def test_copy_that_died_while_the_node_was_down_is_started_again(crashing_node: Node) -> None:
+def test_replica_that_died_while_the_node_was_down_is_restarted(crashing_node: Node) -> None:
     node = crashing_node
     killed, removed, kept = node.containers()
     node.kill()
@@ -90,7 +90,7 @@ def test_copy_that_died_while_the_node_was_down_is_started_again(crashing_node: 
 
 
 @pytest.mark.docker
-def test_node_that_is_told_to_stop_leaves_containers_running(crashing_node: Node) -> None:
+def test_graceful_node_stop_leaves_containers_running(crashing_node: Node) -> None:
     node = crashing_node
     before = node.started_at()
     assert node.stop() == 0
@@ -100,7 +100,7 @@ def test_node_that_is_told_to_stop_leaves_containers_running(crashing_node: Node
     assert node.started_at() == before
 
 
-def test_killed_node_without_docker_has_all_it_accepted(wasm_node: Node) -> None:
+def test_killed_node_without_docker_keeps_every_accepted_change(wasm_node: Node) -> None:
     """Accepted is what was answered with 202, at whatever moment the node died."""
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
@@ -168,7 +168,7 @@ def test_request_id_makes_a_retry_after_a_crash_safe(wasm_node: Node) -> None:
     assert fetch(node.api, "GET", "/healthz").status == 200
 
 
-def test_deploy_that_waits_goes_on_when_the_node_is_killed_and_back(wasm_node: Node) -> None:
+def test_waiting_deploy_continues_after_the_node_is_killed_and_restarted(wasm_node: Node) -> None:
     node = wasm_node
     node.file("slow.wat", sleeping(1500, f"{HEAD}slow\n"))
     slow = module(

@@ -25,7 +25,7 @@ def runs(node: Node) -> list[Any]:
     return [one for one in node.get("/v1/services").json()["services"] if one["name"].startswith("tick-")]
 
 
-def test_a_schedule_makes_a_run_at_its_moment_and_none_of_its_own(node: Node) -> None:
+def test_scheduled_service_runs_only_at_its_scheduled_time(node: Node) -> None:
     done = node.cli("deploy", node.file("tick.toml", SPEC)).good()
     assert "tick" in done.out
     first = until(lambda: runs(node), "a run at the next minute", timeout_s=75)[0]

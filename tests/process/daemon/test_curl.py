@@ -143,7 +143,7 @@ def is_full(view: Any) -> bool:
 
 
 @pytest.mark.parametrize("door", ["tcp", "unix"])
-def test_service_lives_its_whole_life_by_curl(wasm_node: Node, door: str) -> None:
+def test_service_lifecycle_works_through_curl(wasm_node: Node, door: str) -> None:
     node, life = wasm_node, Life(wasm_node, door)
     curl, accepted, settled = life.curl, life.accepted, life.settled
 
@@ -208,7 +208,7 @@ def assert_documented(life: Life) -> None:
         assert {"200", "201", "202"} & set(paths[path][method]["responses"]), f"{method} {path}"
 
 
-def test_curl_is_told_what_is_wrong_with_its_request(wasm_node: Node) -> None:
+def test_invalid_curl_request_gets_a_descriptive_error(wasm_node: Node) -> None:
     curl = Curl(wasm_node, "tcp")
     as_form = curl("POST", "/v1/services/a/b/scale", "-d", '{"replicas": 3}')
     assert as_form.status == 415

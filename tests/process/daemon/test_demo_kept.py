@@ -69,7 +69,7 @@ def kept_in_a_home(**environ: str) -> Iterator[Kept]:
         shutil.rmtree(home, ignore_errors=True)
 
 
-def test_kept_node_without_docker_answers_and_ends_as_its_document_says() -> None:
+def test_kept_node_without_docker_responds_and_stops_as_documented() -> None:
     with kept_in_a_home(DOCKER_HOST="unix:///nowhere/docker.sock") as kept:
         told = json.loads(kept.run("orca --json demo --keep"))
         node = told["node"]
@@ -85,7 +85,7 @@ def test_kept_node_without_docker_answers_and_ends_as_its_document_says() -> Non
 
 
 @pytest.mark.docker
-def test_kept_node_with_a_container_answers_and_ends_as_it_says() -> None:
+def test_kept_node_with_a_container_responds_and_stops_as_documented() -> None:
     with kept_in_a_home() as kept:
         said = kept.run("orca demo --keep")
         going_on = re.search(r"export (ORCA_NODE)=(\S+); orca status", said)

@@ -34,7 +34,7 @@ triggers = ["event:service.s*"]
 """
 
 
-def test_a_deploy_waits_for_its_jobs_and_one_that_fails_costs_nothing(wasm_node: Node) -> None:
+def test_deploy_waits_for_its_jobs_and_a_failed_job_changes_nothing(wasm_node: Node) -> None:
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
     node.file("trap.wat", TRAP)
@@ -56,7 +56,7 @@ def test_a_deploy_waits_for_its_jobs_and_one_that_fails_costs_nothing(wasm_node:
     assert node.service("default/hello")["ready"] == 1
 
 
-def test_a_module_runs_once_for_each_event_that_it_names_and_has_it_on_stdin(wasm_node: Node) -> None:
+def test_module_runs_once_per_matching_event_and_gets_it_on_stdin(wasm_node: Node) -> None:
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
     node.file("echo.wat", ECHO)

@@ -33,7 +33,7 @@ def deploy(node: Node, which: str, *words: str) -> Finished:
     return node.cli("deploy", service_file(node, which), *words)
 
 
-def test_of_two_deploys_with_a_lock_at_once_one_is_refused_and_changes_nothing(wasm_node: Node) -> None:
+def test_one_of_two_concurrent_locking_deploys_is_rejected_and_changes_nothing(wasm_node: Node) -> None:
     words = ("deploy", service_file(wasm_node, "first"), "--lock", "--note", "the first")
     with subprocess.Popen([sys.executable, "-m", "orca", *words], env=wasm_node.environ()) as first:
         until(lambda: wasm_node.get("/v1/locks").json()["locks"], "the first deploy holds the lock")
@@ -53,7 +53,7 @@ def test_of_two_deploys_with_a_lock_at_once_one_is_refused_and_changes_nothing(w
     deploy(wasm_node, "second", "--detach").good()
 
 
-def test_a_lock_that_a_person_holds_lets_in_who_names_it_and_is_released_by_hand(wasm_node: Node) -> None:
+def test_user_lock_admits_deploys_with_its_id_and_is_released_manually(wasm_node: Node) -> None:
     (lock,) = json.loads(wasm_node.cli("--json", "lock", "acquire", "-m", "moving house", "--for", "1h").good().out)[
         "locks"
     ]

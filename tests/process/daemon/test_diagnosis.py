@@ -33,7 +33,7 @@ def deploy(project, table, deadline):
     )
 
 
-def test_a_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node):
+def test_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node):
     shop = Project(node, "shop")
     for table in (DB, orders(), nginx("front", PROXY)):
         shop.deploy_and_wait(table)
@@ -81,7 +81,7 @@ def test_a_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node)
     shop.remove()
 
 
-def test_a_failed_deploy_says_where_the_container_listens(node):
+def test_failed_deploy_says_where_the_container_listens(node):
     blog = Project(node, "blog")
     blog.deploy_and_wait(catalog())
     failed = deploy(blog, catalog(command="gunicorn --workers 1 app:app"), "20s")

@@ -85,7 +85,7 @@ def runs(node: Node, engine: OwnEngine) -> dict[str, str]:
     return {one: docker("inspect", "--format", form, one, host=url) for one in node.containers(host=url)}
 
 
-def test_stopped_engine_is_said_and_comes_back(engine: OwnEngine, node_of: Node) -> None:
+def test_stopped_engine_is_reported_and_recovers(engine: OwnEngine, node_of: Node) -> None:
     node, url = node_of, f"unix://{engine.socket}"
     with constant_requests(node, "/hello") as answers:
         engine.stop()
@@ -105,7 +105,7 @@ def test_stopped_engine_is_said_and_comes_back(engine: OwnEngine, node_of: Node)
     assert kinds.count("runtime.up") >= 2
 
 
-def test_hung_engine_is_found_out_and_blocks_nobody(engine: OwnEngine, node_of: Node) -> None:
+def test_hung_engine_is_detected_and_blocks_nothing(engine: OwnEngine, node_of: Node) -> None:
     node = node_of
     before = runs(node, engine)
     restarts = [one["restarts"] for one in node.wait_ready("default/steady", 2)]

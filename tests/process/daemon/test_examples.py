@@ -48,7 +48,7 @@ def _demo_image() -> Iterator[None]:
         subprocess.run(["docker", "rmi", "-f", IMAGE], capture_output=True, check=False)
 
 
-def test_hello_answers(wasm_node: Node) -> None:
+def test_hello_example_responds(wasm_node: Node) -> None:
     wasm_node.cli("deploy", str(EXAMPLES / "hello")).good()
     assert "Hello from Orca!" in wasm_node.through_proxy("/hello").text
     assert len(wasm_node.wait_ready("default/hello", 2)) == 2
@@ -56,7 +56,7 @@ def test_hello_answers(wasm_node: Node) -> None:
 
 @pytest.mark.docker
 @pytest.mark.usefixtures("_demo_image")
-def test_web_answers_for_its_domain(node: Node) -> None:
+def test_web_example_responds_on_its_domain(node: Node) -> None:
     node.cli("deploy", str(EXAMPLES / "web")).good()
     assert "Hello from Orca" in node.through_proxy("/", "web.localhost").text
     assert node.through_proxy("/healthz", "web.localhost").text == "ok\n"
@@ -83,7 +83,7 @@ def test_compose_file_comes_up_in_the_order_of_its_dependencies(node: Node) -> N
 
 @pytest.mark.docker
 @pytest.mark.usefixtures("_demo_image")
-def test_a_compose_file_that_knows_nothing_of_orca_comes_up_and_answers_on_its_port(node: Node) -> None:
+def test_plain_compose_file_starts_and_responds_on_its_port(node: Node) -> None:
     port = free_port()
     node.file("greeting.env", "GREETING=hello from a file\n")
     path = node.file("compose.yaml", PLAIN_COMPOSE.format(image=IMAGE, port=port))

@@ -137,7 +137,7 @@ def test_service_that_fails_has_its_phase_reason_and_exit_code(node: Node, faile
     assert any(re.search(pattern, one["message"]) and one["severity"] != "info" for one in events), events
 
 
-def test_death_by_lack_of_memory_is_called_that(node: Node, failed: Failed) -> None:
+def test_oom_kill_is_reported_as_out_of_memory(node: Node, failed: Failed) -> None:
     assert failed.done.code == 1
 
     def is_told() -> bool:
@@ -147,7 +147,7 @@ def test_death_by_lack_of_memory_is_called_that(node: Node, failed: Failed) -> N
     until(is_told, "an event names memory")
 
 
-def test_last_words_are_part_of_the_outcome(failed: Failed) -> None:
+def test_failure_outcome_includes_the_last_log_lines(failed: Failed) -> None:
     outcome = failed.done.json()["wait"]
     lines = {one["service"]: outcome["logs"].get(one["unhealthy"][0]["id"], []) for one in outcome["failures"]}
     assert set(lines["default/exits"]) == {"last words"}
@@ -155,12 +155,12 @@ def test_last_words_are_part_of_the_outcome(failed: Failed) -> None:
     assert not any("records out" in line for line in lines["default/eater"])
 
 
-def test_service_beside_those_that_fail_answers_every_request(failed: Failed) -> None:
+def test_healthy_service_serves_every_request_beside_failing_ones(failed: Failed) -> None:
     assert not failures(failed.answers)
     assert len(failed.answers) > 20
 
 
-def test_container_that_prints_100_megabytes_is_well_and_its_log_bounded(node: Node, failed: Failed) -> None:
+def test_container_that_prints_100_megabytes_stays_healthy_with_a_bounded_log(node: Node, failed: Failed) -> None:
     (copy,) = node.wait_ready("default/floods")
     assert (copy["restarts"], copy["reason"]) == (0, "")
     (one,) = node.containers(service="default/floods")
@@ -190,7 +190,7 @@ def heal(node: Node, name: str, hurt: str) -> None:
 
 
 @pytest.mark.parametrize("hurt", ["kill", "rm -f", "stop -t 0"])
-def test_container_that_is_hurt_by_hand_heals(node: Node, hurt: str) -> None:
+def test_manually_disrupted_container_recovers(node: Node, hurt: str) -> None:
     name = f"hurt-{hurt.split(maxsplit=1)[0]}"
     heal(node, name, hurt)
     assert len(node.containers(service=f"default/{name}", every=True)) == 1
@@ -221,7 +221,7 @@ failure_threshold = 4
 """
 
 
-def test_liveness_restarts_a_copy_and_startup_holds_that_back_until_it_is_up(node: Node) -> None:
+def test_liveness_probe_restarts_a_replica_only_after_the_startup_probe_passes(node: Node) -> None:
     """It takes three seconds to be up, where liveness would have it killed after one."""
     script = "sleep 3; mkdir -p /tmp/www/lively && echo up | tee /tmp/www/lively/up /tmp/www/lively/index.html"
     serve = f"{script} && exec httpd -f -p 8080 -h /tmp/www"
@@ -241,7 +241,7 @@ def test_liveness_restarts_a_copy_and_startup_holds_that_back_until_it_is_up(nod
     node.cli("rm", "-y", "lively").good()
 
 
-def test_an_app_without_a_startup_probe_is_not_killed_while_it_boots(node: Node) -> None:
+def test_app_without_a_startup_probe_is_not_killed_while_it_boots(node: Node) -> None:
     """Liveness alone would kill it after a second."""
     serve = "echo booting; sleep 4; mkdir /tmp/w; echo up > /tmp/w/index.html; exec httpd -f -p 8080 -h /tmp/w"
     probes = "".join(f'[service.{kind}]\nhttp = "/"\ninterval = "300ms"\n' for kind in ("readiness", "liveness"))

@@ -10,7 +10,7 @@ from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
 
-def test_a_forwarded_port_answers_as_the_service_does(wasm_node: Node) -> None:
+def test_forwarded_port_reaches_the_service(wasm_node: Node) -> None:
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
     node.cli("deploy", node.file("hello.toml", module())).good()

@@ -60,7 +60,7 @@ def state_of(container: str) -> str:
     return docker("inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", container).strip()
 
 
-def test_what_a_lease_is_over_for_is_killed_and_nothing_else(noted: Deadlines, tmp_path: Path) -> None:
+def test_guard_kills_only_containers_with_an_expired_lease(noted: Deadlines, tmp_path: Path) -> None:
     first, second, foreign = start(A), start(B), start(A, "orca.test=other")
     try:
         noted.extend(A, Instant(boot_clock() + 2.0))
@@ -74,7 +74,7 @@ def test_what_a_lease_is_over_for_is_killed_and_nothing_else(noted: Deadlines, t
         docker("rm", "-f", foreign)
 
 
-def test_one_guard_at_a_time_and_a_new_one_when_it_is_gone(noted: Deadlines, tmp_path: Path) -> None:
+def test_only_one_guard_runs_and_a_dead_one_is_replaced(noted: Deadlines, tmp_path: Path) -> None:
     for _ in range(3):
         noted.ensure_watchdog()
     (pid,) = guards(tmp_path)
@@ -87,7 +87,7 @@ def test_one_guard_at_a_time_and_a_new_one_when_it_is_gone(noted: Deadlines, tmp
     until(lambda: state_of(container) == "exited 137", "the new one does its work", 30)
 
 
-def test_a_container_that_was_made_and_not_started_can_be_started_no_more(noted: Deadlines) -> None:
+def test_guard_prevents_a_created_container_from_starting_after_expiry(noted: Deadlines) -> None:
     """An engine may carry out a start long after it was asked."""
     docker("create", "--label", LABEL, "--label", f"orca.allocation={A}", WEB_IMAGE, "sleep", "1000")
     noted.extend(A, Instant(boot_clock()))

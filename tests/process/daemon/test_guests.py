@@ -96,7 +96,7 @@ def _others_are_served(guests: Node) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("name", sorted(ANSWERS))
-def test_guest_that_fails_costs_its_own_request_and_says_why(guests: Node, name: str) -> None:
+def test_failing_guest_fails_only_its_own_request_with_a_reason(guests: Node, name: str) -> None:
     status, body, reason = ANSWERS[name]
     for _ in range(2):
         reply = guests.through_proxy(f"/{name}")
@@ -128,7 +128,7 @@ def test_guest_that_prints_100_megabytes_sends_them_all_and_the_node_does_not_gr
 
 
 @pytest.mark.parametrize("name", sorted(JOBS))
-def test_job_that_fails_says_how_it_ended(guests: Node, name: str) -> None:
+def test_failed_job_reports_its_exit_reason(guests: Node, name: str) -> None:
     wat, more, exit_code, reason = JOBS[name]
     guests.file(f"{name}.wat", wat)
     text = f'[[service]]\nname = "{name}"\nruntime = "wasm"\nmodule = "{name}.wat"\nrestart = "never"\n{more}'
@@ -142,7 +142,7 @@ def test_job_that_fails_says_how_it_ended(guests: Node, name: str) -> None:
     assert failed[0]["severity"] == "error"
 
 
-def test_job_that_prints_100_megabytes_ends_well_and_its_log_is_bounded(guests: Node) -> None:
+def test_job_that_prints_100_megabytes_succeeds_with_a_bounded_log(guests: Node) -> None:
     guests.file("prints.wat", flooding(MEGABYTES))
     text = '[[service]]\nname = "prints"\nruntime = "wasm"\nmodule = "prints.wat"\nrestart = "never"\n'
     guests.cli("deploy", guests.file("prints.toml", text)).good()
@@ -152,7 +152,7 @@ def test_job_that_prints_100_megabytes_ends_well_and_its_log_is_bounded(guests: 
     guests.cli("rm", "-y", "prints").good()
 
 
-def test_file_that_is_no_module_is_named_with_what_is_wrong(guests: Node) -> None:
+def test_invalid_module_file_is_reported_with_the_reason(guests: Node) -> None:
     text = ""
     for file, (content, _) in REFUSALS.items():
         guests.file(file, content)
@@ -173,7 +173,7 @@ def test_file_that_is_no_module_is_named_with_what_is_wrong(guests: Node) -> Non
     guests.cli("rm", "-y", *(one.partition(".")[0] for one in REFUSALS)).good()
 
 
-def test_an_unsupported_import_fails_the_deploy_and_the_old_revision_keeps_serving(guests: Node) -> None:
+def test_unsupported_import_fails_the_deploy_and_the_old_revision_keeps_serving(guests: Node) -> None:
     guests.file("app.wat", COMPONENT)
     guests.cli("deploy", guests.file("app.toml", module("app", path="app.wat"))).good()
     guests.file("app.wat", importing(KEY_VALUE))

@@ -73,7 +73,7 @@ def change_of(outcome: ChangeOutcome) -> tuple[ChangeAction, int]:
     return change.action, change.revision
 
 
-def test_deploy_plan_and_history_tell_revisions(wasm_node: Node) -> None:
+def test_deploy_plan_and_history_report_revisions(wasm_node: Node) -> None:
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
     path = node.file("service.toml", module(replicas=2))
@@ -95,7 +95,7 @@ def test_deploy_plan_and_history_tell_revisions(wasm_node: Node) -> None:
     assert "says more" in history.revisions[0].cause
 
 
-def test_looking_verbs_show_the_service(wasm_node: Node) -> None:
+def test_read_commands_show_the_service(wasm_node: Node) -> None:
     node = wasm_node
     status = shown(node, StatusReply, "status")
     assert [(one.id, one.ready) for one in status.services] == [("default/hello", 2)]
@@ -110,7 +110,7 @@ def test_looking_verbs_show_the_service(wasm_node: Node) -> None:
     assert (versions.client, versions.node, versions.problem) == (VERSION, VERSION, "")
 
 
-def test_routes_are_shown_and_answered_with_a_page_under_maintenance(wasm_node: Node) -> None:
+def test_routes_are_listed_and_serve_a_page_during_maintenance(wasm_node: Node) -> None:
     node = wasm_node
     (route,) = shown(node, RoutesReply, "routes", "hello").routes
     assert (route.service, route.state, len(route.copies)) == ("default/hello", "", 2)
@@ -135,7 +135,7 @@ def test_logs_are_one_record_a_line(wasm_node: Node) -> None:
     assert change_of(shown(node, ChangeOutcome, "rm", "-y", "traps"))[0] is ChangeAction.REMOVE
 
 
-def test_changing_verbs_tell_what_they_did(wasm_node: Node) -> None:
+def test_write_commands_report_their_result(wasm_node: Node) -> None:
     node = wasm_node
     scaled = shown(node, ChangeOutcome, "scale", "hello=3")
     assert scaled.wait is not None
@@ -185,7 +185,7 @@ def test_changing_verbs_tell_what_they_did(wasm_node: Node) -> None:
         (("status", "--frob"), 2, "usage"),
     ],
 )
-def test_refusals_are_one_document_on_stderr(wasm_node: Node, args: tuple[str, ...], code: int, name: str) -> None:
+def test_errors_are_one_document_on_stderr(wasm_node: Node, args: tuple[str, ...], code: int, name: str) -> None:
     assert refused(wasm_node, *args, code=code)["code"] == name
 
 
@@ -212,7 +212,7 @@ def test_deploy_that_fails_shows_its_outcome_and_the_error(wasm_node: Node) -> N
     wasm_node.cli("rm", "-y", "job").good()
 
 
-def test_node_that_is_not_there_is_said_by_every_verb() -> None:
+def test_every_command_reports_an_unreachable_node() -> None:
     with running_node(needs_docker=False, start=False) as nobody:
         path = nobody.file("service.toml", '[[service]]\nname = "a"\nimage = "a"\n')
         for args in (("status",), ("ps",), ("events", "-f"), ("logs", "a"), ("deploy", path), ("rm", "-y", "a")):
@@ -224,7 +224,7 @@ def test_node_that_is_not_there_is_said_by_every_verb() -> None:
     assert str(nobody.api) in versions.problem
 
 
-def test_up_describes_the_node_and_refuses_in_json() -> None:
+def test_up_reports_the_node_and_errors_as_json() -> None:
     with running_node(needs_docker=False, start=False) as node:
         command = [*node.up_command(), "--json"]
         command[command.index("--http") + 1] = "127.0.0.1:0"
@@ -247,7 +247,7 @@ def test_up_describes_the_node_and_refuses_in_json() -> None:
 
 
 @pytest.mark.docker
-def test_exec_tells_output_by_stream_and_its_exit_code(node: Node) -> None:
+def test_exec_reports_output_by_stream_and_exit_code(node: Node) -> None:
     shown(node, ChangeOutcome, "deploy", node.file("sleeper.toml", worker("sleeper", "sleep 1000")))
     done = node.cli("--json", "exec", "sleeper.1", "--", "sh", "-c", "echo hä; sleep 0.2; echo oh >&2; exit 7")
     assert done.code == 7, str(done)

@@ -42,7 +42,7 @@ def node():
         yield made
 
 
-def test_root_and_the_admin_group_need_no_token_and_others_are_told_what_to_do(node):
+def test_root_and_admin_group_need_no_token_and_other_users_get_a_hint(node):
     assert '"user:root"' in curl(node, 0)
     assert '"user:root"' in curl(node, 0, "-H", "host: localhost", host="[::ffff:127.0.0.1]")
     assert '"user:daemon"' in curl(node, MEMBER.pw_uid)
@@ -55,7 +55,7 @@ def test_root_and_the_admin_group_need_no_token_and_others_are_told_what_to_do(n
     assert '"token:guest"' in curl(node, NOBODY.pw_uid, "--oauth2-bearer", token)
 
 
-def test_the_audit_log_names_the_user(node):
+def test_audit_log_names_the_user(node):
     for uid in (MEMBER.pw_uid, NOBODY.pw_uid):
         curl(node, uid, "-X", "POST", path="/v1/login-codes")
 
@@ -74,7 +74,7 @@ def test_root_in_a_host_network_container_needs_a_token(node, options):
     assert " 401" in docker("run", "--rm", "--network", "host", *options, ensure_image(), "sh", "-c", script)
 
 
-def test_what_another_node_sends_is_not_taken_for_its_user(node):
+def test_request_from_another_node_is_not_treated_as_a_local_user(node):
     script = (
         "import subprocess, sys\nfrom node.api.local_access.processes import marked_as_node\n"
         "with marked_as_node(): subprocess.run(sys.argv[1:])"
@@ -83,7 +83,7 @@ def test_what_another_node_sends_is_not_taken_for_its_user(node):
     assert "an Orca node" in subprocess.check_output(command, text=True, env=node.environ())
 
 
-def test_the_port_of_orca_web_does_not_lend_the_rights_of_its_user():
+def test_orca_web_port_does_not_grant_its_users_permissions():
     with running_node(config="[api]\ntls = true\n", needs_docker=False, start=False) as node:
         with (node.directory / "log").open("ab") as log:
             node.process = subprocess.Popen(node.up_command(), stdout=log, stderr=log, env=node.environ())

@@ -15,7 +15,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.docker
 
 
-def test_module_and_container_answer_through_the_proxy(node: Node) -> None:
+def test_module_and_container_respond_through_the_proxy(node: Node) -> None:
     node.file("hello.wat", HELLO_WAT)
     path = node.file("service.toml", container(replicas=2) + module())
     done = node.cli("deploy", path).good()
@@ -33,7 +33,7 @@ def test_deploy_of_the_same_file_changes_nothing(node: Node) -> None:
     assert node.started_at() == before
 
 
-def test_update_under_load_fails_no_request_and_leaves_no_old_copy(node: Node) -> None:
+def test_update_under_load_fails_no_request_and_leaves_no_old_replica(node: Node) -> None:
     path = node.file("service.toml", container(say="two", replicas=2) + module())
     old = set(node.containers())
     with constant_requests(node, "/web/") as answers:
@@ -48,7 +48,7 @@ def test_update_under_load_fails_no_request_and_leaves_no_old_copy(node: Node) -
     assert len(node.containers(service="default/web")) == 2
 
 
-def test_failed_update_says_what_died_and_the_old_revision_serves_on(node: Node) -> None:
+def test_failed_update_reports_the_crash_and_the_old_revision_keeps_serving(node: Node) -> None:
     bad = container(
         replicas=2, command="echo this is the reason >&2; exit 7", more='[service.deploy]\ndeadline = "20s"'
     )
@@ -64,7 +64,7 @@ def test_failed_update_says_what_died_and_the_old_revision_serves_on(node: Node)
     assert node.service("default/web")["rollout"]["state"] == "failed"
 
 
-def test_health_path_that_never_answers_fails_the_deploy_in_its_deadline(node: Node) -> None:
+def test_unresponsive_health_path_fails_the_deploy_at_its_deadline(node: Node) -> None:
     more = 'health = "/nothing-here"\n[service.deploy]\ndeadline = "15s"\n'
     with constant_requests(node, "/web/") as answers:
         done = node.cli("deploy", node.file("bad.toml", container(say="three", replicas=2, more=more) + module()))
@@ -119,12 +119,12 @@ def test_scale_stop_start_restart(node: Node) -> None:
 
 
 @pytest.mark.parametrize("verb", ["status", "ps", "stats", "events", "version"])
-def test_reading_verbs_answer_people_and_programs(node: Node, verb: str) -> None:
+def test_read_commands_support_text_and_json_output(node: Node, verb: str) -> None:
     assert node.cli(verb).good().out
     assert node.cli("--json", verb).good().json()
 
 
-def test_every_reading_path_answers_json(node: Node) -> None:
+def test_every_read_endpoint_returns_json(node: Node) -> None:
     paths = ["status", "node", "services", "services/default/web", "allocations", "events", "stats", "openapi.json"]
     for path in paths:
         reply = node.get(f"/v1/{path}")
@@ -133,14 +133,14 @@ def test_every_reading_path_answers_json(node: Node) -> None:
     assert "<html" in node.get("/").text.lower()
 
 
-def test_exec_runs_in_the_copy_with_and_without_a_dash(node: Node) -> None:
+def test_exec_runs_in_the_replica_with_and_without_a_dash(node: Node) -> None:
     assert node.cli("exec", "web.1", "echo", "hi").good().out == "hi\n"
     assert node.cli("exec", "web.1", "--", "echo", "hi").good().out == "hi\n"
     assert node.cli("exec", "web", "--", "sh", "-c", "exit 3").code == 3
     assert node.cli("exec", "-i", "web", "--", "cat", stdin=b"through").good().out == "through"
 
 
-def test_logs_of_all_copies_and_new_lines_as_they_come(node: Node) -> None:
+def test_logs_cover_all_replicas_and_follow_new_lines(node: Node) -> None:
     (copy,) = node.wait_ready("default/web")
     node.cli("exec", "web.1", "--", "sh", "-c", "echo first > /proc/1/fd/1").good()
     until(lambda: "first" in node.cli("logs", "web").good().out, "the line is in the logs")
@@ -165,7 +165,7 @@ def test_logs_of_all_copies_and_new_lines_as_they_come(node: Node) -> None:
     assert all(b"next" in line for line in lines), lines
 
 
-def test_same_change_by_plain_http(node: Node) -> None:
+def test_deploy_works_over_plain_http(node: Node) -> None:
     assert node.post("/v1/services/default/web/scale", {"replicas": 2}).status in {200, 202}
     node.wait_ready("default/web", 2)
     assert node.deploy_text(container("curled", say="by curl")).status == 202

@@ -110,7 +110,7 @@ def test_stream_that_broke_is_resumed_without_loss_or_repetition(busy_node: Node
     assert seen == list(range(1, last + 1))
 
 
-def test_follower_of_one_service_goes_on_where_it_was(busy_node: Node) -> None:
+def test_event_follower_of_one_service_resumes_at_its_position(busy_node: Node) -> None:
     last = make_events(busy_node, EVENTS)
     with EventStream(busy_node, f"after={last}&service=default/hello") as stream:
         busy_node.post("/v1/services/default/hello/scale", {"replicas": 2})
@@ -119,7 +119,7 @@ def test_follower_of_one_service_goes_on_where_it_was(busy_node: Node) -> None:
     assert all(one["sequence"] > last for one in taken)
 
 
-def test_command_line_shows_as_many_events_as_it_is_asked_for(busy_node: Node) -> None:
+def test_cli_shows_the_requested_number_of_events(busy_node: Node) -> None:
     last = make_events(busy_node, EVENTS)
     for limit in (1, 1000, 1001, EVENTS):
         found = busy_node.cli("--json", "events", "-n", str(limit)).good().json()
@@ -133,7 +133,7 @@ def test_command_line_shows_as_many_events_as_it_is_asked_for(busy_node: Node) -
     assert busy_node.cli("--json", "events", "-n", "10001").code == 2
 
 
-def test_every_page_of_the_history_is_whole(busy_node: Node) -> None:
+def test_every_history_page_is_complete(busy_node: Node) -> None:
     last = make_events(busy_node, EVENTS)
     forward: list[int] = []
     while page := busy_node.get(f"/v1/events?after={forward[-1] if forward else 0}&limit=997").json()["events"]:

@@ -37,7 +37,7 @@ def value(found: dict[str, Metric], name: str, sample: str = "", **labels: str) 
     return float(match)
 
 
-def test_what_the_parts_have_counted_is_there_by_name_and_label(node: Node) -> None:
+def test_component_metrics_are_exported_by_name_and_label(node: Node) -> None:
     found = scrape(node)
     assert value(found, "orca_service_copies_wanted", service="hello") == 2
     assert value(found, "orca_service_copies_ready", service="hello") == 2
@@ -72,7 +72,7 @@ def test_scheduler_probes_runtimes_events_and_the_api_are_counted(node: Node) ->
     assert {"orca_model_questions", "orca_cluster_lease_changes", "orca_cluster_alert_notices"} <= found.keys()
 
 
-def test_names_and_units_follow_the_rules_and_every_family_says_what_it_is(node: Node) -> None:
+def test_metric_names_and_units_follow_conventions_and_have_help_text(node: Node) -> None:
     for name, family in scrape(node).items():
         assert name.startswith(("orca_", "process_")), name
         assert family.documentation, name
@@ -83,7 +83,7 @@ def test_names_and_units_follow_the_rules_and_every_family_says_what_it_is(node:
         ) or not family.samples
 
 
-def test_what_only_grows_grows(node: Node) -> None:
+def test_counters_are_monotonic(node: Node) -> None:
     before = scrape(node)
     node.through_proxy("/hello")
     after = scrape(node)
@@ -91,7 +91,7 @@ def test_what_only_grows_grows(node: Node) -> None:
     assert value(after, name, total) == value(before, name, total) + 1
 
 
-def test_the_media_type_is_that_of_the_format(node: Node) -> None:
+def test_content_type_matches_the_exposition_format(node: Node) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", node.api, timeout=10)
     connection.request("GET", "/metrics")
     answer = connection.getresponse()

@@ -12,7 +12,7 @@ from tests.support.waiting import PATIENCE_S, pause, until
 IDLE_S = 5.0
 
 
-def test_idle_node_takes_next_to_no_processor_time(wasm_node: Node) -> None:
+def test_idle_node_uses_almost_no_cpu(wasm_node: Node) -> None:
     wasm_node.file("hello.wat", HELLO_WAT)
     wasm_node.cli("deploy", wasm_node.file("service.toml", module(replicas=2))).good()
     pause(1)
@@ -25,7 +25,7 @@ def test_idle_node_takes_next_to_no_processor_time(wasm_node: Node) -> None:
 
 
 @pytest.mark.docker
-def test_api_answers_while_twenty_copies_start(node: Node) -> None:
+def test_api_responds_while_twenty_replicas_start(node: Node) -> None:
     statuses: list[int | str] = []
     is_over = threading.Event()
 

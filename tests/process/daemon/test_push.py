@@ -55,7 +55,7 @@ def token(node: Node, *words: str) -> str:
     return made
 
 
-def test_a_push_is_deployed_and_each_further_one_as_well(node: Node, repository: Repository) -> None:
+def test_every_push_is_deployed(node: Node, repository: Repository) -> None:
     said = repository.push(node).good()
     assert "remote: deploying" in said
     assert "the first one" in said
@@ -77,7 +77,7 @@ def test_a_push_is_deployed_and_each_further_one_as_well(node: Node, repository:
     assert [one.name for one in (node.data / "git").iterdir() if one.name.startswith("push-")] == []
 
 
-def test_a_second_push_brings_only_what_is_new(node: Node, repository: Repository) -> None:
+def test_second_push_transfers_only_new_objects(node: Node, repository: Repository) -> None:
     repository.commit({f"assets/{number}": str(number) for number in range(50)})
     repository.push(node).good()
     repository.commit({"note": "small"})
@@ -85,7 +85,7 @@ def test_a_second_push_brings_only_what_is_new(node: Node, repository: Repositor
     assert "Writing objects: 100% (3/3)" in said
 
 
-def test_a_file_that_is_wrong_refuses_the_push_and_names_the_line(node: Node, repository: Repository) -> None:
+def test_invalid_file_rejects_the_push_and_names_the_line(node: Node, repository: Repository) -> None:
     repository.push(node).good()
     repository.commit({"service.toml": SERVICE + "replica = 2\n"})
     said = repository.push(node).refused()
@@ -98,9 +98,7 @@ def test_a_file_that_is_wrong_refuses_the_push_and_names_the_line(node: Node, re
     assert "this directory has no service file" in repository.push(node).refused()
 
 
-def test_copies_that_do_not_become_healthy_refuse_the_push_and_the_old_ones_serve(
-    node: Node, repository: Repository
-) -> None:
+def test_unhealthy_replicas_reject_the_push_and_old_ones_keep_serving(node: Node, repository: Repository) -> None:
     repository.push(node).good()
     repository.commit({"hello.wat": BROKEN_WAT, "service.toml": SERVICE + '[service.deploy]\ndeadline = "5s"\n'})
     said = repository.push(node).refused()
@@ -109,7 +107,7 @@ def test_copies_that_do_not_become_healthy_refuse_the_push_and_the_old_ones_serv
     assert answer(node) == "module"
 
 
-def test_who_leaves_ends_his_push_and_makes_room_for_the_next(node: Node, repository: Repository) -> None:
+def test_client_disconnect_ends_its_push_and_unblocks_the_next(node: Node, repository: Repository) -> None:
     repository.commit({"hello.wat": BROKEN_WAT})
     with repository.begin_push(node) as left:
         assert left.stderr is not None
@@ -122,7 +120,7 @@ def test_who_leaves_ends_his_push_and_makes_room_for_the_next(node: Node, reposi
     assert not list((node.data / "git" / "shop.git" / "objects").glob("tmp*"))
 
 
-def test_what_a_node_keeps_of_repositories_may_be_lost(node: Node, repository: Repository) -> None:
+def test_push_works_after_the_repository_cache_is_lost(node: Node, repository: Repository) -> None:
     """As for a push to another node, which has nothing of it yet."""
     repository.push(node).good()
     shutil.rmtree(node.data / "git")
@@ -131,7 +129,7 @@ def test_what_a_node_keeps_of_repositories_may_be_lost(node: Node, repository: R
     assert answer(node) == "second"
 
 
-def test_who_may_not_deploy_there_is_refused_with_the_reason(node: Node, repository: Repository) -> None:
+def test_unauthorized_push_is_rejected_with_the_reason(node: Node, repository: Repository) -> None:
     viewer, other = token(node, "--role", "viewer"), token(node, "--role", "deployer", "--project", "blog")
     assert "could not read Username" in repository.push(node, token="orca-api-abcd-" + "a" * 52).refused()
     assert "is a viewer, but this requires a deployer" in repository.push(node, token=viewer).refused()
@@ -159,7 +157,7 @@ def test_only_main_and_master_are_deployed(node: Node, repository: Repository) -
     assert "received no branch" in repository.push(node, "v1").refused()
 
 
-def test_what_is_too_large_is_refused_as_such(node: Node, repository: Repository) -> None:
+def test_oversized_push_is_rejected(node: Node, repository: Repository) -> None:
     repository.commit({"large": os.urandom(PACK_BYTES_MAX)})
     said = repository.push(node).refused()
     assert "pack exceeds maximum allowed size" in said
@@ -178,7 +176,7 @@ def test_files_of_the_node_are_out_of_reach(node: Node, repository: Repository) 
     assert "points outside the pushed files" in repository.push(node).refused()
 
 
-def test_a_push_may_prune_and_an_unknown_option_is_refused(node: Node, repository: Repository) -> None:
+def test_push_may_prune_and_an_unknown_option_is_rejected(node: Node, repository: Repository) -> None:
     repository.commit({"service.toml": SERVICE + module("other")})
     repository.push(node).good()
     repository.commit({"service.toml": SERVICE.replace("replicas = 1", "replicas = 2")})
@@ -191,7 +189,7 @@ def test_a_push_may_prune_and_an_unknown_option_is_refused(node: Node, repositor
 
 
 @pytest.mark.parametrize("option", ["lock-id", "under"])
-def test_a_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Repository, option: str) -> None:
+def test_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Repository, option: str) -> None:
     (lock,) = node.cli("--json", "lock", "acquire", "shop").good().json()["locks"]
     try:
         assert "orca lock release shop" in repository.push(node).refused()
@@ -204,7 +202,7 @@ def test_a_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Re
         node.cli("lock", "release", "shop").good()
 
 
-def test_a_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_path: Path) -> None:
+def test_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_path: Path) -> None:
     repository.commit({"more": "1"})
     repository.git("clone", "--quiet", "--depth=1", f"file://{repository.path}", str(tmp_path / "ci"))
     shallow = Repository(tmp_path / "ci", is_new=False)
@@ -212,7 +210,9 @@ def test_a_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_p
     assert answer(node) == "module"
 
 
-def test_the_helper_goes_where_orca_goes(node: Node, repository: Repository, tmp_path: Path) -> None:
+def test_git_remote_helper_connects_to_the_same_node_as_the_cli(
+    node: Node, repository: Repository, tmp_path: Path
+) -> None:
     found = add_helper(tmp_path / "bin") | {"ORCA_NODE": f"unix:{node.data / 'api.sock'}"}
     repository.git("remote", "add", "orca", "orca::shop")
     said = repository.run("push", "orca", "main", more=found).good()
@@ -227,12 +227,12 @@ def test_the_helper_goes_where_orca_goes(node: Node, repository: Repository, tmp
     )
 
 
-def test_nothing_can_be_fetched(node: Node, repository: Repository) -> None:
+def test_git_fetch_is_rejected(node: Node, repository: Repository) -> None:
     assert "fetching is not supported" in repository.run("ls-remote", address_of(node)).refused()
 
 
 @pytest.mark.docker
-def test_an_image_is_built_from_what_was_pushed(tmp_path: Path) -> None:
+def test_image_is_built_from_the_pushed_source(tmp_path: Path) -> None:
     ensure_image()
     compose = """
 services:

@@ -108,7 +108,7 @@ def test_missing_image_is_pulled_and_the_progress_is_shown(node: Node, registrie
     node.cli("rm", "-y", "large").good()
 
 
-def test_policy_says_when_the_registry_is_asked(node: Node, registries: Registries) -> None:
+def test_pull_policy_decides_when_the_registry_is_contacted(node: Node, registries: Registries) -> None:
     image = f"{registries.open}/moving:1"
     path = node.file("moving.toml", service("moving", image))
     node.cli("deploy", path).good()
@@ -130,7 +130,7 @@ def test_policy_says_when_the_registry_is_asked(node: Node, registries: Registri
     node.cli("rm", "-y", "moving", "never").good()
 
 
-def test_what_cannot_be_pulled_is_named_with_the_cause(node: Node, registries: Registries) -> None:
+def test_failed_pull_reports_the_image_and_cause(node: Node, registries: Registries) -> None:
     nowhere = f"127.0.0.1:{free_port()}"
     images = {
         "notag": (f"{registries.open}/large:9", "not found"),
@@ -185,7 +185,7 @@ def log_in(home: Path, registry: str, password: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_private_registry_is_entered_with_the_login_of_the_nodes_user(
+def test_private_registry_uses_the_login_of_the_nodes_user(
     node: Node, registries: Registries, home: Path, tmp_path: Path
 ) -> None:
     """Refused, then wrong, then unreadable, then right: each is said, and the last heals by itself."""

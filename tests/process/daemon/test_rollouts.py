@@ -46,7 +46,7 @@ def shares(node: Node, count: int = 100) -> Counter[str]:
     return Counter(node.through_proxy("/web").text.strip() for _ in range(count))
 
 
-def test_a_canary_takes_exactly_its_share_until_it_is_promoted(node: Node) -> None:
+def test_canary_takes_exactly_its_share_until_it_is_promoted(node: Node) -> None:
     with constant_requests(node, "/web") as answers:
         done = deploy(node, "second", '[service.deploy]\nstrategy = "canary"\ncanary_percent = 20\n').good()
         assert "`orca promote web` to continue" in done.out
@@ -63,7 +63,7 @@ def test_a_canary_takes_exactly_its_share_until_it_is_promoted(node: Node) -> No
     assert kinds.index("rollout.awaiting") < kinds.index("rollout.promoted")
 
 
-def test_green_takes_no_request_until_it_is_promoted_and_the_way_back_is_short(node: Node) -> None:
+def test_green_gets_no_traffic_until_promoted_and_rollback_is_fast(node: Node) -> None:
     with constant_requests(node, "/web") as answers:
         deploy(node, "second", '[service.deploy]\nstrategy = "blue-green"\nkeep_old = "10m"\n').good()
         assert shares(node, 20) == {"module": 20}
@@ -75,7 +75,7 @@ def test_green_takes_no_request_until_it_is_promoted_and_the_way_back_is_short(n
     node.wait_ready("default/web", REPLICAS)
 
 
-def test_what_never_gets_healthy_is_rolled_back_by_itself_and_the_deploy_says_so(node: Node) -> None:
+def test_unhealthy_revision_rolls_back_automatically_and_deploy_reports_it(node: Node) -> None:
     with constant_requests(node, "/web") as answers:
         done = deploy(node, "broken", '[service.deploy]\nauto_rollback = true\ndeadline = "4s"\n')
         assert done.code != 0
@@ -87,7 +87,7 @@ def test_what_never_gets_healthy_is_rolled_back_by_itself_and_the_deploy_says_so
     assert "automatic rollback" in node.cli("history", "web").good().out
 
 
-def test_a_rollout_that_is_paused_stays_where_it_is(node: Node) -> None:
+def test_paused_rollout_makes_no_progress(node: Node) -> None:
     deploy(node, "second", '[service.deploy]\nmin_healthy_time = "4s"\n', "--detach").good()
     node.cli("pause", "web").good()
     assert "paused" in node.cli("status").good().out

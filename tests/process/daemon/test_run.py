@@ -20,7 +20,7 @@ def names(node: Node) -> list[str]:
     return [one["id"] for one in node.get("/v1/services").json()["services"]]
 
 
-def test_a_command_runs_in_an_image_and_hands_its_output_and_exit_code_through(node: Node) -> None:
+def test_run_passes_through_output_and_exit_code(node: Node) -> None:
     done = node.cli("run", "-e", "WHO=me", WEB_IMAGE, "--", "sh", "-c", "echo hello $WHO; echo oops >&2; exit 7")
     assert done.code == 7, f"{done}"
     assert done.out == "hello me\n"
@@ -29,14 +29,14 @@ def test_a_command_runs_in_an_image_and_hands_its_output_and_exit_code_through(n
     assert node.cli("run", WEB_IMAGE, "true").good().out == ""
 
 
-def test_every_line_comes_once_and_in_order_also_the_last_ones(node: Node) -> None:
+def test_run_prints_every_line_once_and_in_order(node: Node) -> None:
     done = node.cli("run", WEB_IMAGE, "--", "sh", "-c", "for i in $(seq 3000); do echo $i; done; sleep 1; echo end")
     assert done.good().out.split() == [*map(str, range(1, 3001)), "end"]
     pieces = node.cli("--json", "run", WEB_IMAGE, "--", "echo", "once").good().out.splitlines()
     assert list(map(json.loads, pieces)) == [{"stream": "stdout", "text": "once\n"}, {"exit_code": 0}]
 
 
-def test_a_run_of_a_service_has_its_variables_and_leaves_it_alone(node: Node) -> None:
+def test_run_of_a_service_inherits_its_environment_and_does_not_affect_it(node: Node) -> None:
     spec = worker("lender", "exec sleep 1000", more='[service.env]\nLENT = "yes"')
     node.cli("deploy", node.file("lender.toml", spec)).good()
     assert node.cli("run", "lender", "--", "sh", "-c", "echo $LENT").good().out == "yes\n"
@@ -44,21 +44,21 @@ def test_a_run_of_a_service_has_its_variables_and_leaves_it_alone(node: Node) ->
     node.cli("rm", "lender", "--yes").good()
 
 
-def test_what_cannot_run_says_why_and_is_removed(node: Node) -> None:
+def test_run_that_cannot_start_reports_why_and_is_removed(node: Node) -> None:
     done = node.cli("run", WEB_IMAGE, "--", "/no/such/program")
     assert done.code != 0
     assert "/no/such/program" in done.err
     assert names(node) == []
 
 
-def test_a_detached_run_stays_to_be_looked_at(node: Node) -> None:
+def test_detached_run_is_kept_for_inspection(node: Node) -> None:
     name = node.cli("run", "-d", WEB_IMAGE, "--", "echo", "from afar").good().out.strip()
     until(lambda: node.service(f"default/{name}")["allocations"][0]["phase"] == "completed" or None, "it has ended")
     assert "from afar" in node.cli("logs", name).good().out
     node.cli("rm", name, "--yes").good()
 
 
-def test_ctrl_c_stops_and_removes_it(node: Node) -> None:
+def test_ctrl_c_stops_and_removes_the_run(node: Node) -> None:
     command = [sys.executable, "-m", "orca", "run", WEB_IMAGE, "--", "sh", "-c", "echo begun; exec sleep 1000"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=node.environ(), cwd=ROOT) as process:
         try:

@@ -74,7 +74,7 @@ def set_secret(node: Node, name: str, value: str, *options: str) -> str:
     return node.cli("secrets", "set", name, *options, stdin=value.encode()).good().out
 
 
-def test_a_deploy_that_names_a_secret_that_is_not_set_is_refused_and_says_how_to_set_it(node: Node) -> None:
+def test_deploy_with_a_missing_secret_is_rejected_with_a_hint(node: Node) -> None:
     done = node.cli("deploy", node.file("service.toml", SERVICE))
     assert done.code == 2, str(done)
     assert "orca secrets set shop/db" in done.err
@@ -82,7 +82,7 @@ def test_a_deploy_that_names_a_secret_that_is_not_set_is_refused_and_says_how_to
     assert node.get("/v1/services").json()["services"] == []
 
 
-def test_a_copy_has_its_secrets_in_the_environment_and_in_a_file_that_lies_in_memory(node: Node) -> None:
+def test_replica_gets_secrets_in_its_environment_and_an_in_memory_file(node: Node) -> None:
     set_secret(node, "db", PASSWORD + "\n", "--project", "shop")
     set_secret(node, "token", TOKEN, "--cluster")
     node.cli("deploy", node.file("service.toml", SERVICE)).good()
@@ -96,7 +96,7 @@ def test_a_copy_has_its_secrets_in_the_environment_and_in_a_file_that_lies_in_me
     assert Path(source).parent.stat().st_mode & 0o077 == 0
 
 
-def test_a_changed_secret_gives_its_users_new_copies_and_no_request_fails(node: Node) -> None:
+def test_changed_secret_replaces_replicas_without_failing_a_request(node: Node) -> None:
     before = node.containers(service="shop/web")
     told = set_secret(node, "shop/db", NEWER)
     assert "replacing the replicas of shop/web" in told
@@ -108,7 +108,7 @@ def test_a_changed_secret_gives_its_users_new_copies_and_no_request_fails(node: 
     assert node.service("shop/web")["revision"] == 2
 
 
-def test_a_secret_in_use_is_not_removed_and_the_listing_says_who_uses_it(node: Node) -> None:
+def test_secret_in_use_cannot_be_removed_and_the_listing_shows_its_services(node: Node) -> None:
     done = node.cli("secrets", "rm", "shop/db")
     assert done.code == 4, str(done)
     assert "used by shop/web" in done.err
@@ -118,7 +118,7 @@ def test_a_secret_in_use_is_not_removed_and_the_listing_says_who_uses_it(node: N
     assert "token (cluster)" in listed
 
 
-def test_a_rotation_of_the_data_key_keeps_the_values_and_the_copies(node: Node) -> None:
+def test_data_key_rotation_keeps_values_and_replicas(node: Node) -> None:
     before = node.started_at(service="shop/web")
     assert node.cli("secrets", "rotate", "--json").good().json()["version"] == 2
     assert node.started_at(service="shop/web") == before
@@ -133,7 +133,7 @@ def test_a_rotation_of_the_data_key_keeps_the_values_and_the_copies(node: Node) 
     until(lambda: node.through_proxy("/web/env").text == f"pg://u:{NEWER}@db\n", "it opened its secrets again")
 
 
-def test_the_secrets_of_an_unmodified_compose_file_are_sealed_before_it_is_deployed(node: Node) -> None:
+def test_compose_secrets_are_encrypted_before_the_deploy(node: Node) -> None:
     node.file("compose/key.txt", "compose-key-of-nobody")
     path = node.file("compose/compose.yaml", COMPOSE)
     assert node.cli("plan", path).good()
@@ -149,7 +149,7 @@ def test_values_are_imported_from_an_env_file(node: Node) -> None:
     node.cli("secrets", "rm", "ONE", "TWO").good()
 
 
-def test_what_a_failing_probe_prints_is_told_without_the_secret(node: Node) -> None:
+def test_failed_probe_output_is_reported_with_secrets_redacted(node: Node) -> None:
     """The copy stays, so that the next test looks everywhere else."""
     node.cli("deploy", "--detach", node.file("talker.toml", TALKER)).good()
     until(lambda: b"nobody takes" in node.get("/v1/allocations").body, "the probe's words are the reason")
@@ -157,7 +157,7 @@ def test_what_a_failing_probe_prints_is_told_without_the_secret(node: Node) -> N
     assert "nobody takes [redacted]" in " ".join(node.cli("ask", "why is shop/talker down?").good().out.split())
 
 
-def test_no_value_is_in_clear_anywhere_but_in_the_copies_that_use_it(node: Node, tmp_path: Path) -> None:
+def test_secret_plaintext_exists_only_in_replicas_that_use_it(node: Node, tmp_path: Path) -> None:
     """Log, every answer of the API, store, data directory, the replicated state unpacked, labels, the command lines and
     environments of processes."""
     values = [PASSWORD, NEWER, TOKEN, "compose-key-of-nobody", "first-of-import", "second-of-import"]

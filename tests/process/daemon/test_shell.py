@@ -35,7 +35,7 @@ def shell(node: Node, tmp_path: Path) -> Iterator[Terminal]:
         yield made
 
 
-def test_commands_run_without_their_first_word_and_the_toolbar_tells_of_the_cluster(shell: Terminal) -> None:
+def test_commands_run_without_the_orca_prefix_and_the_toolbar_shows_the_cluster(shell: Terminal) -> None:
     shell.type("ps\r")
     shell.wait_for("hello       2")
     shell.wait_for(PROMPT)
@@ -62,7 +62,7 @@ def test_commands_options_and_live_names_are_completed(shell: Terminal) -> None:
     shell.wait_for("--all")
 
 
-def test_over_a_slow_link_commands_work_and_typing_waits_for_nothing(node: Node, tmp_path: Path) -> None:
+def test_slow_link_does_not_block_commands_or_typing(node: Node, tmp_path: Path) -> None:
     node.cli("secrets", "set", "password", stdin=b"x").good()
     with slow_link(node.api, 0.15) as (port, flowing):
         environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path), "ORCA_NODE": f"127.0.0.1:{port}"}
@@ -86,7 +86,7 @@ def test_output_goes_through_filters(shell: Terminal) -> None:
     shell.wait_for("\r\n1")
 
 
-def test_ctrl_c_clears_the_line_and_ends_what_runs_and_ctrl_d_leaves(shell: Terminal) -> None:
+def test_ctrl_c_clears_or_interrupts_and_ctrl_d_exits(shell: Terminal) -> None:
     shell.type("rm -y hel" + CTRL_C)
     shell.wait_for(PROMPT)
     shell.type("events -f\r")
@@ -100,14 +100,14 @@ def test_ctrl_c_clears_the_line_and_ends_what_runs_and_ctrl_d_leaves(shell: Term
     assert shell.ended() == 0
 
 
-def test_a_question_mark_helps_and_the_line_stays(shell: Terminal) -> None:
+def test_question_mark_shows_help_and_keeps_the_line(shell: Terminal) -> None:
     shell.type("scale ?")
     shell.wait_for("Usage: scale")
     shell.type("hello=2\r")
     shell.wait_for("hello is healthy")
 
 
-def test_a_watched_command_runs_again_until_ctrl_c(shell: Terminal) -> None:
+def test_watched_command_runs_again_until_ctrl_c(shell: Terminal) -> None:
     shell.type("watch -n 0.2 ps\r")
     shell.wait_for("every 0.2 s: ps")
     shell.wait_for("every 0.2 s: ps")
@@ -117,7 +117,7 @@ def test_a_watched_command_runs_again_until_ctrl_c(shell: Terminal) -> None:
     shell.wait_for("node 0.")
 
 
-def test_lines_that_belong_together_are_one_and_unicode_is_kept(shell: Terminal) -> None:
+def test_continuation_lines_are_joined_and_unicode_is_kept(shell: Terminal) -> None:
     shell.type("help \\\r")
     shell.wait_for("…")
     shell.type("watch\r")
@@ -127,7 +127,7 @@ def test_lines_that_belong_together_are_one_and_unicode_is_kept(shell: Terminal)
     shell.wait_for("größe")
 
 
-def test_the_history_is_searched_and_survives(node: Node, tmp_path: Path) -> None:
+def test_history_is_searchable_and_persistent(node: Node, tmp_path: Path) -> None:
     environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path)}
     with terminal("shell", environ=environ) as first:
         first.wait_for(PROMPT)
@@ -145,14 +145,14 @@ def test_the_history_is_searched_and_survives(node: Node, tmp_path: Path) -> Non
         second.wait_for("deploy")
 
 
-def test_another_size_and_ten_thousand_pasted_lines_do_no_harm(shell: Terminal) -> None:
+def test_shell_survives_a_resize_and_ten_thousand_pasted_lines(shell: Terminal) -> None:
     shell.resize(20, 60)
     shell.type("\x1b[200~" + "# line\n" * 10_000 + "\x1b[201~\r")
     shell.type("version\r")
     shell.wait_for("node 0.")
 
 
-def test_a_script_stops_at_the_first_line_that_fails_with_its_code(node: Node) -> None:
+def test_script_stops_at_the_first_line_that_fails_with_its_code(node: Node) -> None:
     done = node.cli("shell", stdin=b"ps | head 1\n# fine so far\nhistory nobody\nversion\n")
     assert done.code == 3
     assert "ID" in done.out
@@ -161,7 +161,7 @@ def test_a_script_stops_at_the_first_line_that_fails_with_its_code(node: Node) -
     assert node.cli("shell", "-c", "ps | sed x").code == 2
 
 
-def test_the_dashboard_shows_the_cluster_and_changes_it_after_a_question(node: Node) -> None:
+def test_top_shows_the_cluster_and_applies_changes_after_confirmation(node: Node) -> None:
     with screen("top", environ=node.environ()) as top:
         top.wait_for("1 of 1 nodes")
         top.wait_for("2/2  healthy")
@@ -183,7 +183,7 @@ def test_the_dashboard_shows_the_cluster_and_changes_it_after_a_question(node: N
     assert node.cli("top").code == 2
 
 
-def test_they_go_on_with_another_node_when_their_own_dies(tmp_path: Path) -> None:
+def test_shell_and_top_fail_over_to_another_node(tmp_path: Path) -> None:
     with running_cluster(3) as cluster:
         cluster.wait_settled()
         _outlive(cluster, tmp_path)

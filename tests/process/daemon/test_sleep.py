@@ -7,7 +7,7 @@ from tests.support.waiting import until
 SCALE = "[service.scale]\nmin = 0\nmax = 1\n"
 
 
-def test_a_request_wakes_a_service_that_sleeps_and_gets_its_answer(wasm_node: Node) -> None:
+def test_request_wakes_a_sleeping_service_and_gets_a_response(wasm_node: Node) -> None:
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
     path = node.file("hello.toml", module(more=SCALE))

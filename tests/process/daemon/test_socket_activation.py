@@ -84,7 +84,7 @@ def test_dual_stack_sockets_serve_plain_addresses_across_a_reload(tmp_path):
         assert {entry["client"] for entry in entries} == {"127.0.0.1", "::1"}
 
 
-def test_a_socket_on_another_address_than_the_ingress_is_explained():
+def test_socket_on_another_address_than_the_ingress_is_explained():
     with running_node(needs_docker=False, start=False) as node:
         with pytest.raises(AssertionError, match="the node ended with 6"):
             activate(node)
@@ -93,7 +93,7 @@ def test_a_socket_on_another_address_than_the_ingress_is_explained():
 
 @pytest.mark.docker
 @pytest.mark.nightly
-def test_the_proxy_protocol_header_of_an_ipv4_client_is_ipv4():
+def test_proxy_protocol_header_of_an_ipv4_client_is_ipv4():
     ensure_image()
     port = free_port()
     ingress = f'[service.ingress]\ntcp = ["{port}:8080"]\nproxy_protocol = "v1"'

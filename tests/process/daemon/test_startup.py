@@ -28,7 +28,7 @@ def end_of(node: Node) -> Finished:
     return Finished(("up",), done.returncode, done.stdout.decode(), done.stderr.decode())
 
 
-def test_second_node_on_a_directory_is_refused_by_name(wasm_node: Node) -> None:
+def test_second_node_on_a_data_directory_is_rejected(wasm_node: Node) -> None:
     second = Node(wasm_node.directory, options=("--no-docker",))
     done = end_of(second)
     assert done.code == 6, str(done)
@@ -38,7 +38,7 @@ def test_second_node_on_a_directory_is_refused_by_name(wasm_node: Node) -> None:
     assert wasm_node.answers()
 
 
-def test_a_cluster_whose_computers_are_gone_begins_again_from_one_file(wasm_node: Node) -> None:
+def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_node: Node) -> None:
     """Backup, another computer, restore: the service answers with its secret, and the file alone tells nothing."""
     password = "hunter2-of-the-database"
     wasm_node.file("environment.wat", ENVIRONMENT_WAT)
@@ -77,7 +77,7 @@ def test_a_cluster_whose_computers_are_gone_begins_again_from_one_file(wasm_node
 
 
 @pytest.mark.parametrize("door", ["api", "ingress"])
-def test_port_that_is_taken_is_named(door: str) -> None:
+def test_port_in_use_is_reported(door: str) -> None:
     with socket.socket() as other, running_node(needs_docker=False, start=False) as node:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -99,7 +99,7 @@ def test_port_that_is_taken_is_named(door: str) -> None:
         ('labels = { "orca.x" = "1" }', "orca.x"),
     ],
 )
-def test_wrong_settings_are_refused_with_file_and_key(config: str, word: str) -> None:
+def test_invalid_settings_are_rejected_with_file_and_key(config: str, word: str) -> None:
     with running_node(needs_docker=False, start=False, config=config) as node:
         done = end_of(node)
         assert done.code == 2, str(done)
@@ -113,7 +113,7 @@ def damage(path: Path) -> None:
         file.write(os.urandom(16384))
 
 
-def test_damaged_store_is_refused_and_never_taken_for_an_empty_one() -> None:
+def test_corrupt_store_is_rejected_and_never_treated_as_empty() -> None:
     with running_node(needs_docker=False) as node:
         node.file("hello.wat", HELLO_WAT)
         node.cli("deploy", node.file("service.toml", module())).good()
@@ -128,7 +128,7 @@ def test_damaged_store_is_refused_and_never_taken_for_an_empty_one() -> None:
         assert store.read_bytes() == before
 
 
-def test_a_command_of_a_newer_release_stops_the_node_cleanly_and_its_data_stays_whole() -> None:
+def test_command_from_a_newer_release_stops_the_node_and_keeps_its_data_intact() -> None:
     """As when the node was away while the others were updated: what they decided meanwhile is not skipped."""
     with running_node(needs_docker=False) as node:
         node.file("hello.wat", HELLO_WAT)
@@ -150,7 +150,7 @@ def test_a_command_of_a_newer_release_stops_the_node_cleanly_and_its_data_stays_
             assert state_in(before).services.keys() == {"default/hello"}
 
 
-def test_full_store_refuses_changes_and_services_go_on() -> None:
+def test_full_store_rejects_changes_and_services_keep_running() -> None:
     with running_node(needs_docker=False, config="[store]\nmap_bytes_max = 1048576\n") as node:
         node.file("hello.wat", HELLO_WAT)
         node.cli("deploy", node.file("service.toml", module())).good()
@@ -177,7 +177,7 @@ def test_full_store_refuses_changes_and_services_go_on() -> None:
         assert node.through_proxy("/hello").text == "module\n"
 
 
-def test_no_node_is_said_with_its_address() -> None:
+def test_unreachable_node_is_reported_with_its_address() -> None:
     with running_node(needs_docker=False, start=False) as node:
         node.api = free_port()
         done = node.cli("status")
@@ -185,7 +185,7 @@ def test_no_node_is_said_with_its_address() -> None:
         assert str(node.api) in done.err
 
 
-def test_a_node_takes_as_many_files_as_it_may() -> None:
+def test_node_raises_its_open_file_limit() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))
     try:
@@ -195,6 +195,6 @@ def test_a_node_takes_as_many_files_as_it_may() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
 
 
-def test_a_node_serves_exactly_the_routes_that_the_api_tests_cover(wasm_node: Node) -> None:
+def test_node_serves_exactly_the_routes_that_the_api_tests_cover(wasm_node: Node) -> None:
     served = wasm_node.get("/v1/openapi.json").json()
     assert served == msgspec.json.decode(msgspec.json.encode(make_document(ROUTES)))

@@ -93,7 +93,7 @@ def test_directory_replaced_by_an_empty_one_blocks_until_it_is_back(node, tmp_pa
 
 
 @pytest.mark.parametrize("source", ["data", "./data"])
-def test_deleted_data_blocks_until_it_is_restored_or_given_up(node, tmp_path, source):
+def test_deleted_data_blocks_until_it_is_restored_or_abandoned(node, tmp_path, source):
     app = App(node, tmp_path, "deleted-named" if source == "data" else "deleted-bind", f"{source}:/data")
 
     def lose_data():

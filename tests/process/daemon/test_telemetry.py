@@ -8,7 +8,7 @@ from tests.support.waiting import until
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 
 
-def test_a_collector_is_told_of_requests_calls_deploys_and_all_metrics() -> None:
+def test_collector_receives_requests_calls_deploys_and_all_metrics() -> None:
     with collecting() as far:
         config = f'[telemetry]\notlp = "{far.url}"\nsample = 0.0\nmetrics_every_s = 1\n'
         with running_node(needs_docker=False, config=config) as node:

@@ -12,7 +12,7 @@ PATIENCE_S = 90.0
 FAILING_WAT = HELLO_WAT.replace("content-type: text/plain\\n\\nmodule\\n", "status: 500\\ncontent-type: a/b\\n\\n")
 
 
-def test_a_service_that_answers_with_errors_is_an_alert_and_its_figures_are_drawn(wasm_node: Node) -> None:
+def test_service_errors_raise_an_alert_and_its_metrics_are_charted(wasm_node: Node) -> None:
     node = wasm_node
     node.file("bad.wat", FAILING_WAT)
     scale = "[service.scale]\nmax = 2\nrequests = 1\n"
@@ -48,7 +48,7 @@ def test_a_service_that_answers_with_errors_is_an_alert_and_its_figures_are_draw
 
 @pytest.mark.docker
 @pytest.mark.nightly
-def test_a_container_near_its_memory_limit_is_an_alert_until_it_is_gone(node: Node) -> None:
+def test_container_near_its_memory_limit_is_an_alert_until_it_is_gone(node: Node) -> None:
     holds = "dd if=/dev/zero bs=60M count=1 | sleep 600"  # what nobody reads stays in its memory
     limit = '[service.resources]\nmemory = "64Mi"\n'
     node.cli("deploy", node.file("hog.toml", worker("hog", holds, more=limit))).good()

@@ -70,18 +70,18 @@ def is_shown(node: Node, context: ssl.SSLContext, name: str) -> bool:
 
 
 @pytest.mark.parametrize("name", ["secure.internal", "any.wild.internal"])
-def test_a_deployed_domain_is_served_in_tls_to_whoever_trusts_the_ca_of_the_ingress(secure: Node, name: str) -> None:
+def test_deployed_domain_is_served_over_tls_with_the_ingress_ca(secure: Node, name: str) -> None:
     context = trusting(secure)
     until(lambda: is_shown(secure, context, name), "its certificate is there")
 
 
-def test_the_cas_of_nodes_and_of_names_are_not_the_same(secure: Node) -> None:
+def test_node_ca_and_ingress_ca_differ(secure: Node) -> None:
     of_nodes = secure.get("/v1/ca").json()["authorities"][0]["certificate"]
     with pytest.raises(ssl.SSLCertVerificationError):
         get(https_port(secure), ssl.create_default_context(cadata=of_nodes), "secure.internal")
 
 
-def test_a_name_that_nobody_serves_is_refused_and_an_address_is_the_nodes_own(secure: Node) -> None:
+def test_unknown_sni_is_rejected_and_an_ip_address_gets_the_node_certificate(secure: Node) -> None:
     context = trusting(secure)
     until(lambda: is_shown(secure, context, "secure.internal"), "certificates are there")
     with pytest.raises(ssl.SSLError, match=r"(?i)unrecognized.name"):
@@ -95,7 +95,7 @@ def test_a_name_that_nobody_serves_is_refused_and_an_address_is_the_nodes_own(se
     assert ("DNS", "localhost") in shown["subjectAltName"]
 
 
-def test_a_domain_that_is_deployed_later_is_served_and_one_that_is_removed_no_more(secure: Node) -> None:
+def test_tls_follows_domains_as_they_are_deployed_and_removed(secure: Node) -> None:
     context = trusting(secure)
     later = SERVICE.replace('"secure"', '"later"').replace("secure.internal", "later.internal")
     text = re.sub(r", .\*\.wild.internal.", "", later)
@@ -106,7 +106,7 @@ def test_a_domain_that_is_deployed_later_is_served_and_one_that_is_removed_no_mo
     assert is_shown(secure, context, "secure.internal")
 
 
-def test_the_ca_is_replaced_at_once(secure: Node) -> None:
+def test_ca_is_replaced_immediately(secure: Node) -> None:
     before = trusting(secure)
     shown = secure.cli("ca", "rotate", "--ingress").good().out
     after = ssl.create_default_context(cadata=shown)
@@ -115,7 +115,7 @@ def test_the_ca_is_replaced_at_once(secure: Node) -> None:
     assert secure.cli("ca", "show", "--ingress").good().out == shown
 
 
-def test_certificates_come_back_after_a_restart(secure: Node) -> None:
+def test_certificates_survive_a_restart(secure: Node) -> None:
     context = trusting(secure)
     secure.stop()
     secure.start()
@@ -134,7 +134,7 @@ tls = {{ certificate = "{certificate}", key = "{key}" }}
 """
 
 
-def test_a_certificate_of_ones_own_comes_from_files_and_is_exchanged_as_secrets(secure: Node) -> None:
+def test_user_certificate_loads_from_files_and_rotates_through_secrets(secure: Node) -> None:
     theirs, later = TestAuthority("theirs"), TestAuthority("theirs later")
     certificate, key = theirs.certify("brought.example")
     secure.file("own.crt", certificate)
@@ -154,7 +154,7 @@ def test_a_certificate_of_ones_own_comes_from_files_and_is_exchanged_as_secrets(
     assert [one["id"] for one in after] == [one["id"] for one in copies], "no copy was replaced for it"
 
 
-def test_a_certificate_that_could_not_be_shown_is_refused_before_anything_changes(secure: Node) -> None:
+def test_unusable_certificate_is_rejected_before_anything_changes(secure: Node) -> None:
     certificate, key = TestAuthority().certify("other.example")
     secure.file("wrong.crt", certificate)
     secure.file("wrong.key", key)
@@ -175,7 +175,7 @@ def test_handshakes_are_counted(secure: Node) -> None:
     assert re.search(r"^orca_proxy_tls_handshakes_failed_total [1-9]", text, re.MULTILINE)
 
 
-def test_a_port_that_was_asked_for_and_is_taken_is_an_error_and_tls_may_be_off() -> None:
+def test_explicit_tls_port_in_use_is_an_error_and_tls_can_be_disabled() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken, running_node(needs_docker=False, start=False) as node:
         port = taken.getsockname()[1]
         done = node.cli("up", "--data-dir", str(node.data), "--http", f"127.0.0.1:{node.ingress}", "--https", str(port))

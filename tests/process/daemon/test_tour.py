@@ -21,13 +21,13 @@ def _image() -> Iterator[None]:
     subprocess.run(["docker", "rmi", "-f", IMAGE], capture_output=True, check=False)
 
 
-def test_every_command_of_the_tour_is_a_step_here() -> None:
+def test_every_tour_command_is_covered_by_a_step() -> None:
     assert commands() == list(SHOWN)
 
 
 @pytest.mark.docker
 @pytest.mark.usefixtures("_image")
-def test_the_tour_can_be_taken_at_the_prompt(node: Node, tmp_path: Path) -> None:
+def test_tour_works_at_the_shell_prompt(node: Node, tmp_path: Path) -> None:
     for left_by_a_first_try in ("web", "hello"):
         node.cli("rm", "--yes", left_by_a_first_try)
     lay_out(tmp_path)

@@ -19,7 +19,7 @@ backup = {{ before = "date > /data/saved; sync" }}
 """
 
 
-def test_a_volume_is_saved_with_its_cluster(tmp_path: Path) -> None:
+def test_volume_is_saved_with_its_cluster(tmp_path: Path) -> None:
     config = f'[backup]\nevery_hours = 6\ndirectory = "{tmp_path}"'
     with running_node(config=config) as node:
         key = node.file("key", node.cli("backup", "key", "--new").good().out)
@@ -33,7 +33,7 @@ def test_a_volume_is_saved_with_its_cluster(tmp_path: Path) -> None:
         assert "default/books" in node.cli("backup", "ls").good().out
 
 
-def test_a_volume_is_saved_by_a_running_copy_and_put_back_when_that_has_stopped(node: Node) -> None:
+def test_volume_is_backed_up_while_running_and_restored_once_stopped(node: Node) -> None:
     node.cli("deploy", node.file("orca.toml", SERVICE)).good()
     key = node.file("key", node.cli("backup", "key", "--new").good().out)
     file = str(node.directory / "books.age")

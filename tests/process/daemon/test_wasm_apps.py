@@ -120,7 +120,7 @@ def test_both_toolchains_serve_requests(node):
     assert call(node, "js", "timer") != call(node, "js", "timer")
 
 
-def test_a_handler_sees_the_request_and_its_output_is_logged(node):
+def test_handler_sees_the_request_and_its_output_is_logged(node):
     reply = node.through_proxy("/py/request?a=b", headers={"host": "localhost", "x-a": "1"}, body=b"abc")
     seen = reply.json()
     assert reply.headers["content-type"] == "application/json"
@@ -129,7 +129,7 @@ def test_a_handler_sees_the_request_and_its_output_is_logged(node):
     assert logged(node, "py", "handling /py/request?a=b")
 
 
-def test_the_scheme_is_https_behind_tls_and_a_client_cannot_claim_it(node):
+def test_scheme_is_https_behind_tls_and_a_client_cannot_claim_it(node):
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
 
@@ -146,13 +146,13 @@ def test_the_scheme_is_https_behind_tls_and_a_client_cannot_claim_it(node):
     assert claimed.json()["scheme"] == "Scheme_Http"
 
 
-def test_a_request_body_above_10_mib_is_streamed(node):
+def test_request_body_above_10_mib_is_streamed(node):
     body = os.urandom(12 * 2**20)
     seen = node.through_proxy("/py/request", body=body, timeout_s=200).json()
     assert (seen["length"], seen["sha256"]) == (len(body), hashlib.sha256(body).hexdigest())
 
 
-def test_a_handler_may_ignore_a_large_body(node):
+def test_handler_may_ignore_a_large_body(node):
     assert node.through_proxy("/py/", body=bytes(2**20)).json() == "Hello from Python"
 
 
@@ -168,11 +168,11 @@ def test_bodies_flow_both_ways_at_once_and_end_with_trailers(node):
         assert list(talk.receive().headers) == [(b"x-sum", b"3")]
 
 
-def test_a_response_ends_when_its_body_is_finished_although_the_guest_runs_on(node):
+def test_response_ends_when_its_body_is_finished_although_the_guest_runs_on(node):
     assert call(node, "closed", "linger") == "early"
 
 
-def test_a_body_shorter_than_its_content_length_does_not_look_complete(node):
+def test_body_shorter_than_its_content_length_does_not_look_complete(node):
     with contextlib.suppress(ConnectionError, IncompleteRead):
         assert node.through_proxy("/py/truncate").status >= 500
     assert logged(node, "py", "the body has 5 bytes, but its Content-Length is 100")
@@ -195,7 +195,7 @@ def test_outgoing_https_verifies_the_certificate(node, upstreams):
     assert not upstreams.untrusted.paths
 
 
-def test_a_guest_sets_its_own_timeout(node, upstreams):
+def test_guest_sets_its_own_timeout(node, upstreams):
     reply = call(node, "py", "fetch", url=local(upstreams.http, "/hang"), timeout_ms=50)
     assert reply == {"error": "ConnectionReadTimeout"}
 
@@ -209,7 +209,7 @@ def test_services_in_a_shared_network_are_reachable_by_name(node):
     assert call(node, "closed", "fetch", url="http://hello:81/") == {"error": "ConnectionRefused"}
 
 
-def test_a_service_in_another_network_is_not(node):
+def test_service_in_another_network_is_unreachable(node):
     for name in ("apart", "apart.other.default.orca.internal"):
         assert call(node, "closed", "fetch", url=f"http://{name}/") == DENIED
 
@@ -238,7 +238,7 @@ def test_names_that_are_not_allowed_are_not_looked_up_and_nothing_may_listen(nod
     assert call(node, "py", "listen") == {"error": "EACCES"}
 
 
-def test_the_api_is_unreachable_even_if_it_is_listed(node):
+def test_api_is_unreachable_even_if_it_is_listed(node):
     for host in ("127.0.0.1", "localhost", "[::ffff:127.0.0.1]"):
         assert call(node, "py", "fetch", url=f"http://{host}:{node.api}/v1/status") == DENIED
     assert call(node, "py", "tcp", host="127.0.0.1", port=node.api, text="x") == {"error": "EACCES"}
@@ -246,20 +246,20 @@ def test_the_api_is_unreachable_even_if_it_is_listed(node):
     assert logged(node, "py", "it is a port of the node's daemon")
 
 
-def test_a_volume_at_the_root_keeps_files_between_requests(node):
+def test_volume_at_the_root_keeps_files_between_requests(node):
     assert call(node, "py", "files", root=".") == [["b", "hard", "two"], "../two", "1x34", 4, 2000, 2, False]
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda _: call(node, "py", "append", path="/count", text="x"), range(20)))
     assert call(node, "py", "read", path="/count") == "x" * 20
 
 
-def test_a_secret_file_is_readable_and_never_on_disk(node):
+def test_secret_file_is_readable_and_never_on_disk(node):
     assert call(node, "py", "read", path="/run/secrets/token") == SECRET
     small = [path for path in node.data.rglob("*") if path.is_file() and path.stat().st_size < 2**20]
     assert not [path for path in small if SECRET.encode() in path.read_bytes()]
 
 
-def test_a_mount_confines_the_guest(node):
+def test_mount_confines_the_guest(node):
     assert call(node, "py", "read", path="/shared/inside.txt") == "inside"
     for path, error in (("up", "EPERM"), ("absolute", "EPERM"), ("../outside.txt", "EPERM"), ("loop", "ELOOP")):
         assert call(node, "py", "read", path=f"/shared/{path}") == {"error": error}
@@ -274,7 +274,7 @@ def test_wasi_config_serves_the_environment_and_orca_variables_can_be_omitted(no
     assert call(node, "public", "config", key="missing") == {"one": None, "all": {"A": "b"}, "env": {"A": "b"}}
 
 
-def test_a_command_component_calls_a_service(node):
+def test_command_component_calls_a_service(node):
     text = '[[service]]\nname = "job"\nmodule = "python.wasm"\nworld = "command"\nrestart = "never"\n'
     node.cli("deploy", node.file("job.toml", f'{text}args = ["fetch", "http://hello/"]')).good()
     assert logged(node, "job", r'"body": "module\n"')
@@ -293,7 +293,7 @@ def test_guests_that_exhaust_memory_fail_alone(node):
     assert call(node, "small") == "Hello from Python"
 
 
-def test_services_that_wait_on_a_slow_upstream_stall_nobody_else(node, upstreams):
+def test_services_waiting_on_a_slow_upstream_stall_no_others(node, upstreams):
     """Five replicas with all 16 of their requests blocked."""
     server, count = upstreams.slow, 16 * len(SLOW)
     with ThreadPoolExecutor(count) as pool:

@@ -47,7 +47,7 @@ def forwarding(node, *options):
             process.kill()
 
 
-def test_a_remote_node_is_reached_through_a_local_port_that_grants_nothing(tls_node):
+def test_remote_node_is_reached_through_a_local_port_that_grants_nothing(tls_node):
     token = on_socket(tls_node, "token", "create", "--api", "laptop", "--role", "viewer", "--json").json()["token"]
     (authority,) = on_socket(tls_node, "ca", "show", "--json").json()["authorities"]
     ca = tls_node.file("ca.pem", authority["certificate"])
@@ -60,7 +60,7 @@ def test_a_remote_node_is_reached_through_a_local_port_that_grants_nothing(tls_n
         assert fetch(port, "GET", "/v1/status", headers=bearer(session.json()["secret"])).status == 200
 
 
-def test_the_socket_of_a_tls_node_yields_a_link_but_is_not_forwarded(tls_node):
+def test_socket_of_a_tls_node_yields_a_link_but_is_not_forwarded(tls_node):
     with forwarding(tls_node, "--node", socket_of(tls_node)) as (port, code):
         assert fetch(port, "GET", "/v1/status").status == 401
         assert fetch(port, "POST", "/v1/session", headers=bearer(code)).json()["role"] == "admin"
@@ -69,7 +69,7 @@ def test_the_socket_of_a_tls_node_yields_a_link_but_is_not_forwarded(tls_node):
 
 
 @pytest.mark.parametrize("options", [("--port", "70000"), ("--direct", "--port", "8000")])
-def test_an_unusable_port_is_rejected(tls_node, options):
+def test_unusable_port_is_rejected(tls_node, options):
     done = on_socket(tls_node, "web", *options)
     assert (done.code, done.out) == (2, "")
     assert "--port" in done.err

@@ -77,7 +77,7 @@ def answer(node: Node) -> str:
     return node.through_proxy("/hello", host=DOMAIN).text.strip()
 
 
-def test_a_signed_call_deploys_what_has_changed_and_a_repeated_one_nothing(
+def test_signed_webhook_deploys_changes_and_a_repeat_deploys_nothing(
     hook: Hook, repository: Repository, host: GitHost
 ) -> None:
     node = hook.node
@@ -98,7 +98,7 @@ def test_a_signed_call_deploys_what_has_changed_and_a_repeated_one_nothing(
     assert len(events(node, "webhook.deployed")) == before + 1
 
 
-def test_a_call_that_is_not_signed_does_nothing(hook: Hook, host: GitHost) -> None:
+def test_unsigned_webhook_does_nothing(hook: Hook, host: GitHost) -> None:
     fetched = host.fetched
     assert hook.call(secret=b"guessed").status == 401
     assert hook.call(x_hub_signature_256="").status == 401
@@ -110,7 +110,7 @@ def test_a_call_that_is_not_signed_does_nothing(hook: Hook, host: GitHost) -> No
     assert host.fetched == fetched
 
 
-def test_a_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repository) -> None:
+def test_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repository) -> None:
     repository.commit({"service.toml": SERVICE + "replica = 2\n"})
     assert hook.call().status == 202
     (failure,) = until(lambda: events(hook.node, "webhook.failed"), "the failure is told")

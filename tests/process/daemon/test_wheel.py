@@ -51,7 +51,7 @@ def install_wheel(directory, environment):
     run(*pip, "--python", environment / "bin/python", "install", "--no-index", "--no-compile", wheel, cwd=directory)
 
 
-def test_an_installed_wheel_produces_a_valid_unit_and_runs_the_demo(tmp_path):
+def test_installed_wheel_produces_a_valid_unit_and_runs_the_demo(tmp_path):
     environment = tmp_path / "my env %i"
     install_wheel(tmp_path, environment)
     orca = environment / "bin/orca"

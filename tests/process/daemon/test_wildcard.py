@@ -34,7 +34,7 @@ exec curl -fsS -d "$data" http://%s/$what
 """
 
 
-def test_a_wildcard_is_proved_by_a_program_in_dns_and_renewed_before_it_ends(tmp_path: Path) -> None:
+def test_wildcard_is_validated_by_a_dns_hook_and_renewed_before_expiry(tmp_path: Path) -> None:
     good_for_s = 15
     with (
         running_pebble(tmp_path, http_port=free_port(), tls_port=free_port(), good_for_s=good_for_s) as ca,

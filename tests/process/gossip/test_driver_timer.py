@@ -50,7 +50,7 @@ class Alarm:
         raise AssertionError("nobody connects")
 
 
-async def test_the_timer_follows_the_deadline_to_both_sides(autojump_clock: trio.testing.MockClock) -> None:
+async def test_timer_follows_the_deadline_in_both_directions(autojump_clock: trio.testing.MockClock) -> None:
     began_at = trio.current_time()
     alarm = Alarm(began_at + 10)
     driver = GossipDriver(alarm, VirtualClock(), publish=lambda _: None)
@@ -68,7 +68,7 @@ async def test_the_timer_follows_the_deadline_to_both_sides(autojump_clock: trio
     assert alarm.stalls == 0, "a deadline that had passed when it was set is nobody's delay"
 
 
-async def test_a_loop_that_stood_still_is_noticed_whatever_is_read_first(mock_clock: trio.testing.MockClock) -> None:
+async def test_event_loop_stall_is_detected_in_any_read_order(mock_clock: trio.testing.MockClock) -> None:
     """In each round either the timer's task or the reader's has its turn first, by chance."""
     for _ in range(12):
         alarm = Alarm(trio.current_time() + 1)

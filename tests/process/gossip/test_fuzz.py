@@ -113,7 +113,7 @@ async def grows_little(say: Callable[[int], Awaitable[None]]) -> None:
     assert grown <= GROWN_BYTES_MAX, f"{grown} bytes more after {SOCKET_CASES} byte strings"
 
 
-async def test_a_member_survives_any_bytes_on_its_sockets_and_counts_them() -> None:
+async def test_member_survives_any_bytes_on_its_sockets_and_counts_them() -> None:
     async with live_member("hit") as hit, live_member("friend") as friend:
         await hit.join(friend.address)
         frames = [b"\x08" + payload for payload in [*FRAMES, *user_payloads(PacketCodec())]]
@@ -132,7 +132,7 @@ async def test_a_member_survives_any_bytes_on_its_sockets_and_counts_them() -> N
         assert hit.statuses()["friend"] == "alive"
 
 
-async def test_the_rpc_port_survives_any_bytes_and_counts_them() -> None:
+async def test_rpc_port_survives_any_bytes_and_counts_them() -> None:
     server = RpcServer(is_backend(MemoryBackend()), auth_key=AUTH_KEY, port=0)
     async with trio.open_nursery() as nursery:
         address: Address = await nursery.start(server.run)

@@ -90,13 +90,13 @@ def test_in_ci_a_docker_test_may_not_skip_itself_either(tmp_path: Path, mark: st
     ],
     ids=["passed", "failed", "broken", "none", "skipped"],
 )
-def test_the_counts_are_those_of_pytest(tmp_path: Path, text: str, options: tuple[str, ...], expected: Counts) -> None:
+def test_counts_are_those_of_pytest(tmp_path: Path, text: str, options: tuple[str, ...], expected: Counts) -> None:
     report = tmp_path / "report.xml"
     run_pytest(tmp_path, text, f"--junitxml={report}", *options)
     assert runner.read_report(report) == expected
 
 
-def test_a_run_in_which_no_test_is_selected_has_failed(capfd: pytest.CaptureFixture[str]) -> None:
+def test_run_in_which_no_test_is_selected_has_failed(capfd: pytest.CaptureFixture[str]) -> None:
     options = Options(
         expression="no_test_is_called_this", only=["tests"], extra=["tests/process/project/test_runner.py"]
     )
@@ -104,7 +104,7 @@ def test_a_run_in_which_no_test_is_selected_has_failed(capfd: pytest.CaptureFixt
     assert " 1 errors in " in capfd.readouterr().out.splitlines()[-1]
 
 
-def test_a_report_that_was_never_written_counts_nothing(tmp_path: Path) -> None:
+def test_report_that_was_never_written_counts_nothing(tmp_path: Path) -> None:
     assert not runner.read_report(tmp_path / "absent.xml").is_good
 
 
@@ -116,18 +116,18 @@ def test_a_report_that_was_never_written_counts_nothing(tmp_path: Path) -> None:
         (Counts(), "no tests ran in 61.2s"),
     ],
 )
-def test_the_summary_has_the_form_of_pytest(counts: Counts, line: str) -> None:
+def test_summary_has_the_form_of_pytest(counts: Counts, line: str) -> None:
     assert runner.summary_line(counts, 61.2).strip("= ") == line
 
 
 @pytest.mark.parametrize(
     "counts", [Counts(), Counts(skipped=3), Counts(passed=1, failed=1), Counts(passed=1, errors=1)]
 )
-def test_only_a_run_that_passed_something_and_failed_nothing_is_good(counts: Counts) -> None:
+def test_run_succeeds_only_with_passes_and_no_failures(counts: Counts) -> None:
     assert not counts.is_good
 
 
-def test_a_stage_whose_tool_fails_or_is_absent_has_failed(capfd: pytest.CaptureFixture[str]) -> None:
+def test_stage_whose_tool_fails_or_is_absent_has_failed(capfd: pytest.CaptureFixture[str]) -> None:
     assert runner.run_static(Stage("x", "fails", (sys.executable, "-c", "raise SystemExit(3)"))).counts == Counts(
         failed=1
     )
@@ -136,13 +136,13 @@ def test_a_stage_whose_tool_fails_or_is_absent_has_failed(capfd: pytest.CaptureF
     assert "is not there" in capfd.readouterr().out
 
 
-def test_fast_leaves_out_what_is_slow_and_extra_arguments_reach_pytest(tmp_path: Path) -> None:
+def test_fast_skips_slow_tests_and_extra_arguments_reach_pytest(tmp_path: Path) -> None:
     parsed, extra = runner.parse_arguments(["--fast", "-k", "vote", "--", "-x", "--lf"])
     stage = runner.test_stage(Options(fast=parsed.fast, expression=parsed.expression, extra=extra), tmp_path / "r.xml")
     assert stage.command[-6:] == ("-m", runner.FAST, "-k", "vote", "-x", "--lf")
 
 
-def test_the_nightly_run_gives_every_long_test_its_full_length_unless_told_otherwise(tmp_path: Path) -> None:
+def test_nightly_run_uses_full_lengths_unless_overridden(tmp_path: Path) -> None:
     environment = {"ORCA_POWER_CUTS": "7"}
     runner.lengthen(environment)
     assert environment == {**runner.NIGHTLY, "ORCA_POWER_CUTS": "7"}
@@ -155,7 +155,7 @@ def test_only_the_nightly_run_selects_the_tests_marked_nightly(tmp_path: Path) -
         assert ("not nightly" in command) is not options.nightly
 
 
-def test_the_nightly_run_knows_every_length_that_a_test_reads() -> None:
+def test_nightly_run_knows_every_length_that_a_test_reads() -> None:
     text = "".join(path.read_text() for folder in ("tests", "simulations") for path in (ROOT / folder).rglob("*.py"))
     read = set(re.findall(r'environ\.get\("(ORCA_[A-Z_]+)", (?:"\d|"wireguard|SEEDS_DEFAULT)', text))
     assert {name for name in read if not name.startswith("ORCA_BENCH") and not name.endswith("_SEED")} == set(

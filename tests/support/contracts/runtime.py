@@ -169,7 +169,7 @@ class RuntimeContract:
             assert first.state == runtime.state()
             assert first.state.kind is runtime.kind
 
-    async def test_prepare_can_be_repeated_and_run_twice_at_once(self, subject: Subject) -> None:
+    async def test_prepare_can_be_repeated_and_run_concurrently(self, subject: Subject) -> None:
         workload, steps = subject.serving(), list[PrepareProgress]()
         runtime = subject.make()
         async with running(runtime):
@@ -180,14 +180,14 @@ class RuntimeContract:
                 await runtime.prepare(workload, steps.append)
         assert all(step.total == 0 or step.current <= step.total for step in steps), steps
 
-    async def test_prepare_says_when_the_image_or_module_is_not_there(self, subject: Subject) -> None:
+    async def test_prepare_reports_a_missing_image_or_module(self, subject: Subject) -> None:
         workload, expected = subject.unpreparable()
         runtime = subject.make()
         async with running(runtime):
             with trio.fail_after(PATIENCE_S), pytest.raises(expected):
                 await runtime.prepare(workload, ignore_progress)
 
-    async def test_created_instance_is_listed_with_what_it_was_made_of_but_does_not_run(self, subject: Subject) -> None:
+    async def test_created_instance_is_listed_with_its_spec_but_does_not_run(self, subject: Subject) -> None:
         workload = subject.serving()
         runtime = subject.make()
         async with running(runtime):
@@ -203,7 +203,7 @@ class RuntimeContract:
             assert instance.exit_code is None
             assert await runtime.endpoints(workload.allocation) == ()
 
-    async def test_start_makes_it_run_says_so_once_and_repeats_harmlessly(self, subject: Subject) -> None:
+    async def test_start_runs_the_instance_publishes_once_and_is_idempotent(self, subject: Subject) -> None:
         workload = subject.serving()
         runtime = subject.make()
         async with running(runtime) as recorder:
@@ -327,7 +327,7 @@ class RuntimeContract:
                 async with runtime.logs(workload.allocation, since_ms=last) as later:
                     assert [line async for line in later] == []
 
-    async def test_long_line_comes_in_pieces_that_join_to_the_line(self, subject: Subject) -> None:
+    async def test_long_line_is_split_into_chunks_that_rejoin(self, subject: Subject) -> None:
         long = "0123456789" * 5_000
         workload = subject.printing((long, "after"))
         runtime = subject.make()
@@ -339,7 +339,7 @@ class RuntimeContract:
             assert "".join(texts[:-1]) == long
             assert texts[-1] == "after"
 
-    async def test_following_goes_on_over_a_restart_and_ends_with_removal(self, subject: Subject) -> None:
+    async def test_log_follow_continues_over_a_restart_and_ends_on_removal(self, subject: Subject) -> None:
         workload = subject.printing(("hello",))
         runtime = subject.make()
         texts: list[str] = []
@@ -379,7 +379,7 @@ class RuntimeContract:
                 async with runtime.logs(workload.allocation, follow=True):
                     pass
 
-    async def test_stats_of_a_running_instance_count_something(self, subject: Subject) -> None:
+    async def test_running_instance_has_nonzero_stats(self, subject: Subject) -> None:
         workload = subject.serving()
         runtime = subject.make()
         async with running(runtime):
@@ -391,7 +391,7 @@ class RuntimeContract:
             assert stats.cpu_ns >= 0
             assert stats.memory_bytes > 0
 
-    async def test_exec_gives_output_and_exit_code_or_says_that_there_is_none(self, subject: Subject) -> None:
+    async def test_exec_returns_output_and_exit_code_or_reports_unsupported(self, subject: Subject) -> None:
         workload = subject.serving()
         runtime = subject.make()
         async with running(runtime):
@@ -416,7 +416,7 @@ class RuntimeContract:
                 return
             assert await run_command(runtime, workload.allocation, ("cat",), stdin=b"x" * 3000) == (b"x" * 3000, 0)
 
-    async def test_second_runtime_object_finds_what_the_first_left(self, subject: Subject) -> None:
+    async def test_second_runtime_object_finds_existing_instances(self, subject: Subject) -> None:
         workload = subject.serving()
         first = subject.make()
         async with running(first):
@@ -434,9 +434,7 @@ class RuntimeContract:
             await recorder.wait_for(InstanceExited, workload.allocation)
 
     @pytest.mark.parametrize("patience_s", [0.0, 0.05, 0.3])
-    async def test_cancelled_calls_leave_something_that_is_listed_truly(
-        self, subject: Subject, patience_s: float
-    ) -> None:
+    async def test_cancelled_calls_leave_an_accurate_listing(self, subject: Subject, patience_s: float) -> None:
         workload = subject.serving()
         runtime = subject.make()
         async with running(runtime):

@@ -136,7 +136,7 @@ def deploy_in_browser(page, text, *planned):
     page.confirm("Deploy")
 
 
-def test_a_login_link_works_once_and_signing_out_ends_the_session(bed, page):
+def test_login_link_works_once_and_signing_out_ends_the_session(bed, page):
     link = bed.first.cli("web", "--no-open").good().out.strip()
     page.load(link)
     page.see(".account", "unix:", "admin")
@@ -203,7 +203,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see("h1", "Services")
 
 
-def test_a_canary_is_promoted(bed, admin):
+def test_canary_is_promoted(bed, admin):
     settings = 'replicas = 2\nport = 8080\n[service.deploy]\nstrategy = "canary"\n[service.env]\nRELEASE = '
     bed.deploy("api", extra=settings + '"1"')
     deploy_in_browser(admin, bed.service_file("api", extra=settings + '"2"'), "Update", "RELEASE")
@@ -251,7 +251,7 @@ def test_markup_stays_text_and_exec_works(bed, admin):
     assert not admin.driver.execute_script(IS_INJECTED)
 
 
-def test_a_viewer_is_denied_changes_and_signed_out_when_revoked(bed, page):
+def test_viewer_is_denied_changes_and_signed_out_when_revoked(bed, page):
     bed.deploy("docs", extra="replicas = 0")
     page.load(f"{bed.url}#/services/default/docs")
     sign_in(page, bed.token("vera", "viewer", "--project", "default"))
@@ -299,7 +299,7 @@ def test_keyboard_theme_and_phone_width(admin):
         admin.driver.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
 
 
-def test_the_page_recovers_from_a_file_that_failed_to_load(admin):
+def test_page_recovers_from_a_file_that_failed_to_load(admin):
     admin.driver.execute_cdp_cmd("Network.enable", {})
     admin.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/pages/volumes.js", "*/healthz"]})
     try:
@@ -314,7 +314,7 @@ def test_the_page_recovers_from_a_file_that_failed_to_load(admin):
     admin.see("h1", "Volumes")
 
 
-def test_a_drain_a_lost_node_and_a_lost_connection_are_shown(bed, admin):
+def test_drain_a_lost_node_and_a_lost_connection_are_shown(bed, admin):
     """Runs last, because it kills nodes."""
     admin.go("/nodes/n3")
     admin.click("Drain")

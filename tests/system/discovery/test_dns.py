@@ -91,7 +91,7 @@ def host_resolver(hosts):
             process.kill()
 
 
-def test_an_ingress_on_udp_port_53_works_beside_service_discovery(hosts, host, client):
+def test_ingress_on_udp_port_53_works_beside_service_discovery(hosts, host, client):
     more = 'ports = ["53/udp"]\n[service.ingress]\nudp = [53]\n[service.placement]\nnode = "n1"'
     deploy(host, worker("authority", "sleep 999", more=more))
     query = "import dnslib, sys; print(dnslib.DNSRecord.question('own.test').send(sys.argv[1], timeout=30))"
@@ -132,7 +132,7 @@ def test_no_query_fails_while_the_daemon_is_down_or_starting(host, client, numbe
     until(lambda: [one.name() for one in standbys(host)] == ["sh"], "only a new waiting shell is left", SETTLE_S)
 
 
-def test_a_replica_has_its_names_before_it_is_ready_and_can_bind_to_them(host, client):
+def test_replica_has_its_names_before_it_is_ready_and_can_bind_to_them(host, client):
     script = "exec httpd -f -p $(busybox ping -c1 -W1 peer-$ORCA_SLOT | busybox awk -F'[()]' 'NR == 1 {print $2}'):7000"
     unready = '[service.readiness]\nexec = ["false"]\n[service.placement]\nnode = "n1"'
     deploy(host, worker("peer", script, replicas=2, more=unready), "--detach")
@@ -147,7 +147,7 @@ def test_a_replica_has_its_names_before_it_is_ready_and_can_bind_to_them(host, c
     host.orca("rm", "--yes", "peer").good()
 
 
-def test_the_redirect_returns_after_a_firewall_reload_and_a_killed_standby_is_replaced(host, client):
+def test_redirect_returns_after_a_firewall_reload_and_a_killed_standby_is_replaced(host, client):
     (shell,) = standbys(host)
     shell.kill()
     host.host.run("iptables", "-t", "nat", "-D", "PREROUTING", "-d", NODE_ADDRESS, "-j", "ORCA-DNS-C6120001")
@@ -156,7 +156,7 @@ def test_the_redirect_returns_after_a_firewall_reload_and_a_killed_standby_is_re
     until(lambda: set(standbys(host)) - {shell}, "another shell waits", SETTLE_S)
 
 
-def test_the_standby_ends_when_its_snapshot_is_deleted_or_the_containers_have_stopped(host, client):
+def test_standby_ends_when_its_snapshot_is_deleted_or_the_containers_have_stopped(host, client):
     host.kill()
     assert lookup(client, f"far.{DOMAIN}", server=NODE_ADDRESS)
     (host.data / "dns.json").unlink()
@@ -171,7 +171,7 @@ def test_the_standby_ends_when_its_snapshot_is_deleted_or_the_containers_have_st
     assert (host.data / "dns-standby.log").read_text() == ""
 
 
-def test_a_node_that_leaves_keeps_no_standby(hosts, host):
+def test_node_that_leaves_keeps_no_standby(hosts, host):
     leaving = hosts[1]
     assert standbys(leaving)
     leaving.orca("leave", "--force").good()

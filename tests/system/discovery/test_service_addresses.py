@@ -123,7 +123,7 @@ def client(host: Machine) -> Client:
     return Client(host, "client")
 
 
-def test_an_address_resolved_before_the_first_start_survives_redeploys_and_moves(host: Machine, client: Client) -> None:
+def test_address_resolved_before_the_first_start_survives_redeploys_and_moves(host: Machine, client: Client) -> None:
     deploy(host, echo("app", replicas=0))
     address = client.resolve("app")
     for version, node in (("one", "n1"), ("two", "n1"), ("away", "n2"), ("back", "n1")):
@@ -151,9 +151,7 @@ def test_same_host_connections_do_not_need_the_daemon(host: Machine, client: Cli
     assert client.resolve("db") == address
 
 
-def test_a_connection_opened_before_the_replica_is_ready_does_not_need_the_daemon(
-    host: Machine, client: Client
-) -> None:
+def test_connection_opened_before_the_replica_is_ready_does_not_need_the_daemon(host: Machine, client: Client) -> None:
     deploy(host, echo("late").replace("exec busybox", "sleep 2; exec busybox"), "--detach")
     until(lambda: container_ids(host, "late"), "it has started")
     with client.session(client.resolve("late")) as (connection, _):
@@ -161,7 +159,7 @@ def test_a_connection_opened_before_the_replica_is_ready_does_not_need_the_daemo
         assert echoes(connection)
 
 
-def test_a_udp_socket_follows_a_redeploy_and_keeps_its_source_address(host: Machine, client: Client) -> None:
+def test_udp_socket_follows_a_redeploy_and_keeps_its_source_address(host: Machine, client: Client) -> None:
     deploy(host, echo("stats", replicas=0))
     target = (client.resolve("stats"), PORT)
     with client.open(socket.SOCK_DGRAM) as sender:
@@ -178,7 +176,7 @@ def test_a_udp_socket_follows_a_redeploy_and_keeps_its_source_address(host: Mach
 
 
 @pytest.mark.parametrize("filters_bridges", [0, 1])
-def test_a_replica_reaches_itself_and_its_siblings(host: Machine, filters_bridges: int) -> None:
+def test_replica_reaches_itself_and_its_siblings(host: Machine, filters_bridges: int) -> None:
     """Recent versions of Docker no longer pass bridged packets through iptables."""
     host.host.run("sh", "-c", f"echo {filters_bridges} > /proc/sys/net/bridge/bridge-nf-call-iptables")
     name = f"pair{filters_bridges}"
@@ -191,12 +189,12 @@ def test_a_replica_reaches_itself_and_its_siblings(host: Machine, filters_bridge
     assert reached == set(container_ids(host, name))
 
 
-def test_a_single_replica_can_bind_to_its_own_name(client: Client) -> None:
+def test_single_replica_can_bind_to_its_own_name(client: Client) -> None:
     assert client.resolve("client") == client.address
 
 
 @pytest.mark.parametrize("index", [0, 1], ids=["same host", "other host"])
-def test_an_open_connection_is_drained_while_new_ones_go_to_the_successor(hosts, host, client, index):
+def test_open_connection_is_drained_while_new_ones_go_to_the_successor(hosts, host, client, index):
     name, target = f"slow{index}", hosts[index]
     deploy(host, echo(name, node=target.name, more='drain_timeout = "5m"'))
     address = client.resolve(name)
@@ -208,7 +206,7 @@ def test_an_open_connection_is_drained_while_new_ones_go_to_the_successor(hosts,
     until(lambda: old not in container_ids(target, name), "the drained replica stops")
 
 
-def test_a_connection_wakes_a_service_that_was_scaled_to_zero(host: Machine, client: Client) -> None:
+def test_connection_wakes_a_service_that_was_scaled_to_zero(host: Machine, client: Client) -> None:
     deploy(host, echo("idle", more=f"port = {PORT}\ndomain = 'idle.test'\n[service.scale]\nmin = 0\nmax = 1"))
     address = client.resolve("idle")
     host.orca("scale", "idle=0").good()
@@ -229,7 +227,7 @@ def test_only_services_with_a_common_network_connect(host: Machine, client: Clie
     assert [both.version(address) for address in addresses.values()] == list(addresses)
 
 
-def test_a_container_address_cached_before_an_upgrade_survives_redeploys(host: Machine, client: Client) -> None:
+def test_container_address_cached_before_an_upgrade_survives_redeploys(host: Machine, client: Client) -> None:
     deploy(host, echo("old"))
     cached = Client(host, "old").address
     host.kill()
@@ -243,7 +241,7 @@ def test_a_container_address_cached_before_an_upgrade_survives_redeploys(host: M
         assert client.version(cached) == version
 
 
-def test_the_rules_return_after_a_firewall_reload(host: Machine, client: Client) -> None:
+def test_rules_return_after_a_firewall_reload(host: Machine, client: Client) -> None:
     deploy(host, echo("db"))
     address = client.resolve("db")
     host.host.run("iptables", "-t", "nat", "-F")
@@ -288,7 +286,7 @@ def test_every_name_crosses_hosts_and_an_internal_network_reaches_nothing_else(h
         assert docker("exec", client.id, "sh", "-c", script, host=host.engine).strip() == expected
 
 
-def test_a_service_with_its_own_dns_server_still_resolves_services(host: Machine) -> None:
+def test_service_with_its_own_dns_server_still_resolves_services(host: Machine) -> None:
     deploy(host, echo("picky", more='dns = "127.0.0.9"'))
     picky = Client(host, "picky")
     with picky.open(socket.SOCK_DGRAM) as server, ThreadPoolExecutor(1) as thread:
@@ -306,7 +304,7 @@ def test_a_service_with_its_own_dns_server_still_resolves_services(host: Machine
     assert picky.resolve("client").startswith("198.18.")
 
 
-def test_a_replica_whose_resolv_conf_was_deleted_starts_again(host: Machine) -> None:
+def test_replica_whose_resolv_conf_was_deleted_starts_again(host: Machine) -> None:
     deploy(host, echo("lost"))
     (before,) = container_ids(host, "lost")
     allocation = docker("inspect", "-f", '{{index .Config.Labels "orca.allocation"}}', before, host=host.engine).strip()

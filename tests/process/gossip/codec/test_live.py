@@ -104,7 +104,7 @@ async def received(udp: socket.socket, codec: PacketCodec, kind: type) -> list[o
                 return list(messages)
 
 
-async def test_an_exchange_that_we_compress_is_read_by_a_real_agent() -> None:
+async def test_exchange_that_we_compress_is_read_by_a_real_agent() -> None:
     """LZW as we write it, with codes of more than nine bits."""
     nodes = tuple(
         PushPullNode(
@@ -124,6 +124,6 @@ async def test_an_exchange_that_we_compress_is_read_by_a_real_agent() -> None:
         await agent.logs("EventMemberJoin: quiet-19")
 
 
-async def test_a_stream_ping_is_answered() -> None:
+async def test_stream_ping_is_acknowledged() -> None:
     async with running_agent("real") as agent:
         assert await ask(agent, Ping(sequence=9, node="real"), codec_for(b"")) == Ack(sequence=9)

@@ -15,7 +15,7 @@ CHURN_S = float(os.environ.get("ORCA_CHURN_S", "20"))
 SEED = int(os.environ.get("ORCA_CHURN_SEED", "1"))
 
 
-async def test_through_all_coming_and_going_nobody_is_buried_alive() -> None:
+async def test_churn_causes_no_false_deaths() -> None:
     """ORCA_CHURN_S: for how many seconds (1800 for the real thing), ORCA_CHURN_SEED: who and what."""
     faulthandler.dump_traceback_later(CHURN_S + 300.0, exit=True)  # in place of the limit that every test has
     async with trio.open_nursery() as nursery:

@@ -84,7 +84,7 @@ async def heard_by_all(agent: Agent, *words: str, until: str = "") -> str:
 
 
 @WAYS
-async def test_three_real_agents_and_three_of_ours_agree_on_all_that_happens(key: bytes) -> None:
+async def test_three_serf_agents_and_three_orca_agents_agree_on_all_events(key: bytes) -> None:
     """One cluster for all of it, since each takes its time to form; who ends does so last."""
     async with mixed(key) as (real, ours):
         await tags_are_seen_and_change(real, ours)
@@ -206,7 +206,7 @@ async def deaths_are_seen(real: list[Agent], ours: list[LiveMember]) -> None:
     await ours[0].sees(expected)
 
 
-async def test_an_agent_finds_back_by_its_snapshot(tmp_path: Path) -> None:
+async def test_agent_rejoins_from_its_snapshot(tmp_path: Path) -> None:
     port, snapshot = free_port(), tmp_path / "serf.snapshot"
     extra = (f"-snapshot={snapshot}", "-rejoin")
     async with live_member("ours0") as ours:

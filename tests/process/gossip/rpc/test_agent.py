@@ -47,7 +47,7 @@ async def until_status(client: RpcClient, node: str, status: MemberStatus | None
             await trio.sleep(0.05)
 
 
-async def test_members_tags_and_filters_are_told_as_serf_knows_them() -> None:
+async def test_members_tags_and_filters_match_serf() -> None:
     async with running_agent("rpc-a", tags=["zone=east"]) as agent, client_of(agent) as client:
         (member,) = await client.members()
         assert member.node == "rpc-a"
@@ -65,7 +65,7 @@ async def test_members_tags_and_filters_are_told_as_serf_knows_them() -> None:
             await client.change_tags({"long": "x" * 600})
 
 
-async def test_stats_and_coordinates_are_told() -> None:
+async def test_stats_and_coordinates_are_reported() -> None:
     async with running_agent("rpc-a", tags=["zone=east"]) as agent, client_of(agent) as client:
         stats = await client.stats()
         assert stats["agent"]["name"] == "rpc-a"
@@ -131,7 +131,7 @@ def _joined(node: str, news: MembersChanged) -> bool:
     return news.change is StatusChange.JOINED and node in [member.node for member in news.members]
 
 
-async def test_queries_are_asked_and_answered_by_clients() -> None:
+async def test_clients_send_and_respond_to_queries() -> None:
     question = QueryParams(
         name="load",
         payload=b"?",
@@ -186,7 +186,7 @@ async def test_keys_are_installed_used_removed_and_listed() -> None:
         assert set(wrong.failures) == {"rpc-a", "rpc-b"}
 
 
-async def test_the_log_is_followed_from_its_last_lines_on() -> None:
+async def test_log_is_followed_from_its_last_lines_on() -> None:
     async with running_agent("rpc-a") as agent, client_of(agent) as client, client.follow_log("debug") as lines:
         with trio.fail_after(10):
             while "Serf agent starting" not in await lines.receive():
@@ -208,7 +208,7 @@ async def follow_until_killed(client: RpcClient, agent: Agent) -> None:
                 pass
 
 
-async def test_a_wrong_key_or_none_is_forbidden_and_a_dead_agent_is_unreachable() -> None:
+async def test_wrong_key_or_none_is_forbidden_and_a_dead_agent_is_unreachable() -> None:
     async with running_agent("rpc-a") as agent:
         address = Address(HOST, agent.rpc_port)
         with pytest.raises(ForbiddenError, match="Invalid authentication token"):

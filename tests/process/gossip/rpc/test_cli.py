@@ -115,7 +115,7 @@ async def test_serf_keys_info_rtt_reachability_and_leave_work() -> None:
         assert at.backend.last_call() == ("leave",)
 
 
-async def test_serf_monitor_shows_the_log_and_what_happens() -> None:
+async def test_serf_monitor_shows_the_log_and_events() -> None:
     async with served() as at, trio.open_nursery() as nursery:
         process = await trio.lowlevel.open_process(
             command_line(at, "monitor", "-log-level=warn"), stdout=subprocess.PIPE, stderr=subprocess.STDOUT
@@ -144,7 +144,7 @@ async def test_serf_monitor_shows_the_log_and_what_happens() -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_serf_is_told_when_its_key_is_wrong() -> None:
+async def test_serf_cli_gets_an_error_for_a_wrong_key() -> None:
     async with served() as at:
         assert "Invalid authentication token" in await serf(at, "members", key="wrong", is_refused=True)
         assert "Authentication required" in await serf(at, "members", key="", is_refused=True)

@@ -62,7 +62,7 @@ async def answering(answer: Answer) -> AsyncIterator[Address]:
         encode_reply_header(2) + b"\xdd\x00\x00\xff\xff" * 10,
     ],
 )
-async def test_what_is_no_answer_is_the_agents_fault(garbage: bytes) -> None:
+async def test_malformed_response_is_an_agent_error(garbage: bytes) -> None:
     def answer(command: str, seq: int) -> bytes | None:
         return garbage if command == "members" else obliging(command, seq)
 
@@ -71,7 +71,7 @@ async def test_what_is_no_answer_is_the_agents_fault(garbage: bytes) -> None:
             await client.members()
 
 
-async def test_a_lost_connection_ends_calls_and_streams() -> None:
+async def test_lost_connection_ends_calls_and_streams() -> None:
     def answer(command: str, seq: int) -> bytes | None:
         return None if command == "stats" else obliging(command, seq)
 
@@ -88,7 +88,7 @@ async def test_a_lost_connection_ends_calls_and_streams() -> None:
             await client.members()
 
 
-async def test_a_silent_agent_is_given_up_in_time(mock_clock: trio.testing.MockClock) -> None:
+async def test_silent_agent_times_out(mock_clock: trio.testing.MockClock) -> None:
     mock_clock.autojump_threshold = 0.2  # real seconds: what the kernel carries is not overtaken
 
     def answer(command: str, seq: int) -> bytes | None:
@@ -116,7 +116,7 @@ async def test_query_records_without_a_node_are_dropped() -> None:
         assert [result async for result in stream] == [Acked("a"), Responded("a", b"low")]
 
 
-async def test_a_caller_that_gives_up_does_not_confuse_the_next_one() -> None:
+async def test_cancelled_call_does_not_affect_the_next() -> None:
     held: list[bytes] = []
     caller = trio.CancelScope()
 
@@ -136,7 +136,7 @@ async def test_a_caller_that_gives_up_does_not_confuse_the_next_one() -> None:
         assert held
 
 
-async def test_a_stream_granted_too_late_is_stopped() -> None:
+async def test_stream_granted_too_late_is_stopped() -> None:
     heard: list[str] = []
     held: list[bytes] = []
     caller = trio.CancelScope()
@@ -164,7 +164,7 @@ async def test_a_stream_granted_too_late_is_stopped() -> None:
                 await trio.sleep(0.02)
 
 
-async def test_nobody_at_the_address_is_unreachable() -> None:
+async def test_closed_port_is_unreachable() -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = Address(*listeners[0].socket.getsockname())
     await listeners[0].aclose()
@@ -173,7 +173,7 @@ async def test_nobody_at_the_address_is_unreachable() -> None:
             pass
 
 
-async def test_what_the_block_raises_comes_out_as_it_is() -> None:
+async def test_exception_in_the_block_propagates_unchanged() -> None:
     async with answering(obliging) as address:
         with pytest.raises(KeyError, match="mine"):
             async with connect(address):

@@ -70,12 +70,12 @@ async def agent_cluster(keys: Sequence[bytes]) -> AsyncIterator[AgentCluster]:
 
 @pytest.mark.serf
 @pytest.mark.parametrize("check", [*MEMBERSHIP_CHECKS, *SEALED_CHECKS], ids=lambda check: check.__name__)
-async def test_an_agent_keeps_the_contract(check: Check) -> None:
+async def test_serf_agent_satisfies_the_contract(check: Check) -> None:
     await run_check(agent_cluster, check)
 
 
 @pytest.mark.serf
-async def test_an_agent_that_goes_is_dialled_until_it_is_back_and_the_change_is_told() -> None:
+async def test_lost_agent_is_redialed_and_the_change_is_reported() -> None:
     async with running_agent("a", tags=["life=1"]) as first, following(first) as membership:
         news: list[MembershipEvent] = []
         membership.subscribe(news.append)
@@ -93,13 +93,13 @@ async def test_an_agent_that_goes_is_dialled_until_it_is_back_and_the_change_is_
             await comes(lambda: any(isinstance(one, EventReceived) for one in news))
 
 
-async def test_a_wrong_key_ends_it_at_once() -> None:
+async def test_wrong_key_fails_immediately() -> None:
     async with served() as at:
         with pytest.raises(ForbiddenError):
             await SerfMembership(at.address, "wrong", random.Random(1)).run()
 
 
-async def test_an_answer_does_not_reach_a_query_of_another_connection() -> None:
+async def test_response_does_not_reach_a_query_of_another_connection() -> None:
     async with served() as at:
         membership = SerfMembership(at.address, OUR_KEY, random.Random(1))
         async with trio.open_nursery() as nursery:
@@ -113,7 +113,7 @@ async def test_an_answer_does_not_reach_a_query_of_another_connection() -> None:
             await membership.ask(QueryParams(name="q"), print)
 
 
-def test_differences_tell_how_one_list_became_the_other() -> None:
+def test_member_list_diff_describes_the_changes() -> None:
     before = by_name(
         [
             make_member("stays"),

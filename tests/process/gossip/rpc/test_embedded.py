@@ -96,7 +96,7 @@ async def own_cluster(keys: Sequence[bytes]) -> AsyncIterator[OwnCluster]:
 
 
 @pytest.mark.parametrize("check", [*MEMBERSHIP_CHECKS, *SEALED_CHECKS], ids=lambda check: check.__name__)
-async def test_our_gossip_keeps_the_contract(check: Check) -> None:
+async def test_embedded_gossip_satisfies_the_contract(check: Check) -> None:
     await run_check(own_cluster, check)
 
 
@@ -121,7 +121,7 @@ async def test_old_events_come_with_a_join_only_when_they_are_wanted() -> None:
 
 
 @pytest.mark.serf
-async def test_serfs_command_line_works_on_our_node_in_a_cluster_with_a_real_agent() -> None:
+async def test_serf_cli_works_on_an_orca_node_in_a_mixed_cluster() -> None:
     key = bytes(range(32))
     async with (
         own_member("ours", keys=(key,), tags={"zone": "east"}, query_intervals=50) as ours,

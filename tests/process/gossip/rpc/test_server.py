@@ -42,7 +42,7 @@ from tests.support.gossip.rpc.memory_backend import (
 )
 
 
-async def test_our_client_and_our_server_understand_each_other() -> None:
+async def test_orca_client_and_server_interoperate() -> None:
     async with served() as at, connect(at.address, AUTH_KEY) as client:
         assert await client.members() == at.backend.members()
         assert [member.node for member in await client.members_filtered({"zone": "w.*"})] == ["m2"]
@@ -66,7 +66,7 @@ async def test_our_client_and_our_server_understand_each_other() -> None:
         assert at.backend.last_call() == ("leave",)
 
 
-async def test_streams_tell_what_happens_and_end_with_their_blocks() -> None:
+async def test_streams_deliver_events_and_end_with_their_blocks() -> None:
     async with served() as at, connect(at.address, AUTH_KEY) as client:
         async with client.follow_events("member-join,query") as news, client.follow_log("info") as lines:
             joined = MembersChanged(change=StatusChange.JOINED, members=(make_member("m4", 4), make_member("m5", 5)))
@@ -90,7 +90,7 @@ async def test_streams_tell_what_happens_and_end_with_their_blocks() -> None:
         assert await client.stats(), "the connection lives on"
 
 
-async def test_a_client_that_goes_leaves_nothing_behind() -> None:
+async def test_disconnected_client_leaves_no_state() -> None:
     async with served() as at:
         at.backend.is_answering = False
         async with connect(at.address, AUTH_KEY) as client, client.follow_events(), client.ask(QueryParams(name="q")):
@@ -116,7 +116,7 @@ async def test_queries_of_one_connection_are_bounded() -> None:
             pass
 
 
-async def test_a_wrong_key_and_no_key_are_forbidden() -> None:
+async def test_wrong_key_and_no_key_are_forbidden() -> None:
     async with served() as at:
         with pytest.raises(ForbiddenError, match="Invalid authentication token"):
             async with connect(at.address, "wrong"):
@@ -135,7 +135,7 @@ def test_no_port_opens_without_a_key() -> None:
             RpcServer(is_backend(MemoryBackend()), auth_key=key)
 
 
-async def test_it_listens_on_loopback_and_tells_when_the_port_is_taken() -> None:
+async def test_server_listens_on_loopback_and_reports_a_port_in_use() -> None:
     async with served() as at:
         assert at.address.host == "127.0.0.1"
         second = RpcServer(is_backend(MemoryBackend()), auth_key=AUTH_KEY, port=at.address.port)
@@ -176,7 +176,7 @@ async def everything(stream: trio.SocketStream) -> bytes:
     ],
     ids=["http", "tls", "huge list", "no type", "no handshake", "unknown", "large key", "versions"],
 )
-async def test_strangers_are_sent_away_with_a_word(sent: bytes, said: bytes, cause: str) -> None:
+async def test_unauthenticated_clients_are_disconnected_with_an_error(sent: bytes, said: bytes, cause: str) -> None:
     async with served() as at, await raw(at.address) as stream:
         await stream.send_all(sent)
         found = await everything(stream)
@@ -187,7 +187,7 @@ async def test_strangers_are_sent_away_with_a_word(sent: bytes, said: bytes, cau
             assert await client.members(), "others are served as before"
 
 
-async def test_who_never_shows_the_key_is_sent_away(mock_clock: trio.testing.MockClock) -> None:
+async def test_client_that_never_authenticates_is_disconnected(mock_clock: trio.testing.MockClock) -> None:
     mock_clock.autojump_threshold = 0.2  # real seconds: what the kernel carries is not overtaken
     async with served() as at, await raw(at.address) as stream:
         begun = trio.current_time()
@@ -199,7 +199,7 @@ async def test_who_never_shows_the_key_is_sent_away(mock_clock: trio.testing.Moc
         assert at.server.drops == {"no_greeting": 1}
 
 
-async def test_more_connections_than_allowed_are_closed_at_the_door() -> None:
+async def test_connections_over_the_limit_are_closed_on_accept() -> None:
     async with served() as at:
         streams = [await raw(at.address) for _ in range(CONNECTIONS_MAX)]
         for stream in streams:
@@ -215,7 +215,7 @@ async def test_more_connections_than_allowed_are_closed_at_the_door() -> None:
             assert await client.members()
 
 
-async def test_a_slow_reader_is_dropped_and_nobody_waits_for_it() -> None:
+async def test_slow_reader_is_dropped_without_blocking_others() -> None:
     async with served() as at, await raw(at.address) as slow, connect(at.address, AUTH_KEY) as client:
         greeting: list[Request] = [Handshake(version=1), Auth(key=AUTH_KEY), FollowEvents()]
         for seq, request in enumerate(greeting, start=1):
@@ -234,7 +234,7 @@ async def test_a_slow_reader_is_dropped_and_nobody_waits_for_it() -> None:
         assert await client.stats(), "the other client is served"
 
 
-async def test_our_client_ends_a_stream_that_nobody_reads() -> None:
+async def test_client_ends_an_unread_stream() -> None:
     async with served() as at, connect(at.address, AUTH_KEY) as client:
         with pytest.raises(NotAvailableError, match="records behind"):
             await follow_without_reading(client, at.backend)
@@ -251,7 +251,7 @@ async def follow_without_reading(client: RpcClient, backend: MemoryBackend) -> N
         assert len([one async for one in news]) == 1024
 
 
-async def test_a_list_of_thousands_of_members_arrives_whole() -> None:
+async def test_list_of_thousands_of_members_arrives_whole() -> None:
     async with served() as at, connect(at.address, AUTH_KEY) as client:
         many = [make_member(f"n{number:05}", number % 250, zone=f"z{number % 7}") for number in range(5000)]
         at.backend.table = {member.node: member for member in many}

@@ -30,7 +30,7 @@ async def test_git_is_asked_for_a_password_and_others_for_a_token() -> None:
             assert (answer.status, answer.headers["www-authenticate"].partition(" ")[0]) == (401, scheme)
 
 
-async def test_ten_thousand_wrong_tokens_are_counted_cost_the_audit_one_line_and_the_others_are_answered() -> None:
+async def test_wrong_token_flood_is_counted_audited_once_and_blocks_no_others() -> None:
     """Connection after connection guesses as fast as it can for as long as somebody with a right works on."""
     control, told = FakeControl(), Told()
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
@@ -75,7 +75,7 @@ async def test_ten_thousand_wrong_tokens_are_counted_cost_the_audit_one_line_and
     assert len([call for call in control.calls if call[0] == "stop"]) == HONEST_CALLS
 
 
-async def test_a_flood_is_told_when_to_come_back_and_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_flooding_client_gets_retry_after_and_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.api.auth_throttle.REFILL_PER_S", 0.0)
     control = FakeControl()
     async with serving(control, trusts_loopback=False) as addresses:
@@ -86,7 +86,7 @@ async def test_a_flood_is_told_when_to_come_back_and_loses_its_connection(monkey
     assert answers[-1].error()["code"] == "rate_limited"
 
 
-async def test_a_session_inside_a_copy_ends_with_the_right_to_it() -> None:
+async def test_exec_session_ends_on_revocation() -> None:
     control = FakeControl()
     token = control.access.add("ci", ApiRole.DEPLOYER)
     async with serving(control, trusts_loopback=False) as addresses:
@@ -112,7 +112,7 @@ async def test_a_session_inside_a_copy_ends_with_the_right_to_it() -> None:
 # What stays as it was, and the client's side
 
 
-async def test_who_is_trusted_for_where_he_is_is_guarded_against_pages_wherever_the_api_listens() -> None:
+async def test_address_based_trust_is_guarded_against_browser_requests() -> None:
     control = FakeControl()
     async with serving(control, ApiListen(host="0.0.0.0"), trusts_loopback=True) as addresses:
         address = ("127.0.0.1", addresses.tcp[0][1])
@@ -123,7 +123,7 @@ async def test_who_is_trusted_for_where_he_is_is_guarded_against_pages_wherever_
         assert not control.membership.is_paused
 
 
-async def test_clients_show_their_token_by_every_way(tmp_path: Path) -> None:
+async def test_clients_send_their_token_on_every_transport(tmp_path: Path) -> None:
     control = FakeControl()
     token = control.access.add("ci", ApiRole.VIEWER)
     path = str(tmp_path / "api.sock")

@@ -36,7 +36,7 @@ async def sign_in(address, credential):
     return answer.json()["secret"]
 
 
-async def test_a_login_code_opens_one_session_with_the_rights_of_its_creator(address, control):
+async def test_login_code_opens_one_session_with_the_rights_of_its_creator(address, control):
     token = control.access.add("ci", ApiRole.VIEWER, "shop").text
     code = (await call(address, "POST", "/v1/login-codes", token)).json()["code"]
     assert (await call(address, "GET", "/v1/status", code)).status == 401
@@ -59,7 +59,7 @@ async def test_revoking_a_token_ends_its_sessions_and_codes(address, control):
     assert (await call(address, "POST", "/v1/session", code)).status == 401
 
 
-async def test_a_session_cannot_extend_itself(address, control):
+async def test_session_cannot_extend_itself(address, control):
     secret = await sign_in(address, control.access.add("ci", ApiRole.ADMIN).text)
     for target in ("/v1/session", "/v1/login-codes"):
         assert (await call(address, "POST", target, secret)).status == 400
@@ -107,7 +107,7 @@ def test_many_sessions_evict_only_the_same_actors_oldest():
     assert [secret for secret in (other, *own) if sessions.find(secret) is None] == own[:1]
 
 
-async def test_the_page_has_a_strict_policy_and_is_revalidated(address):
+async def test_page_has_a_strict_policy_and_is_revalidated(address):
     page = await ask(address, "GET", "/ui")
     assert (page.status, page.headers["content-type"]) == (200, "text/html; charset=utf-8")
     policy = page.headers["content-security-policy"]
@@ -129,7 +129,7 @@ async def test_no_other_file_is_served(address, path):
     assert (await ask(address, "GET", f"/ui/{path}")).status == 404
 
 
-def test_a_missing_library_is_named(monkeypatch):
+def test_missing_library_is_named(monkeypatch):
     monkeypatch.setitem(assets.LIBRARIES, "vue.js", assets.Library("absent-dist", "absent.package", "vue.js"))
     with pytest.raises(NotAvailableError, match="absent-dist"):
         assets.file_response("lib", "vue.js", None)

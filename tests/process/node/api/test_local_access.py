@@ -36,7 +36,7 @@ def ends_of(accepted):
 
 
 @pytest.mark.parametrize("find", [query_sock_diag, search_proc_net])
-def test_a_socket_is_found_only_while_a_process_has_it_open(connection, find):
+def test_socket_is_found_only_while_a_process_has_it_open(connection, find):
     client, accepted = connection
     ends, expected = ends_of(accepted), (os.geteuid(), os.fstat(client.fileno()).st_ino)
     assert find(*ends)[:2] == expected
@@ -46,13 +46,13 @@ def test_a_socket_is_found_only_while_a_process_has_it_open(connection, find):
     assert find(*ends) is None
 
 
-def test_a_listener_on_the_port_of_a_vanished_client_is_not_taken_for_it():
+def test_listener_on_the_port_of_a_vanished_client_is_not_taken_for_it():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         assert find_socket(Endpoint.parse(*listener.getsockname()), Endpoint.parse("127.0.0.1", 1)) is None
 
 
 @pytest.mark.parametrize("resets", [False, True])
-async def test_the_node_itself_and_a_client_that_has_closed_are_denied(connection, resets):
+async def test_node_itself_and_a_client_that_has_closed_are_denied(connection, resets):
     client, accepted = connection
     access = LocalAccess(os.getuid(), "")
     with trio.socket.from_stdlib_socket(accepted.dup()) as served:

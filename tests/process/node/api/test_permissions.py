@@ -44,12 +44,12 @@ def test_every_route_has_the_reviewed_permission() -> None:
     assert sorted(row(route.key, route.permission) for route in ROUTES) == sorted(reviewed)
 
 
-def test_a_route_cannot_be_declared_without_a_permission() -> None:
+def test_route_cannot_be_declared_without_a_permission() -> None:
     with pytest.raises(TypeError, match="permission"):
         Route(method="GET", path="/x", handler=by_key, summary="x", tag="x")
 
 
-def test_only_what_gives_nothing_away_is_open_and_every_change_has_a_name_in_the_audit() -> None:
+def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> None:
     assert {key for key, rule in RULES.items() if rule.role is None} == {
         "GET /healthz",
         "GET /",
@@ -170,7 +170,7 @@ async def test_each_role_may_do_what_the_table_says_and_no_more(
 
 
 @pytest.mark.parametrize("route", ROUTES, ids=by_key)
-async def test_a_token_of_one_project_neither_sees_nor_touches_another(
+async def test_token_of_one_project_neither_sees_nor_touches_another(
     address: Address, control: FakeControl, route: Route
 ) -> None:
     rule = RULES[route.key]
@@ -190,7 +190,7 @@ async def test_a_token_of_one_project_neither_sees_nor_touches_another(
     assert OTHERS_COPY.encode() not in answer.body
 
 
-async def test_lists_hold_what_is_of_the_callers_projects_only(address: Address, control: FakeControl) -> None:
+async def test_lists_contain_only_the_callers_projects(address: Address, control: FakeControl) -> None:
     ci = {"authorization": f"Bearer {control.access.add('ci', ApiRole.VIEWER, 'default').text}"}
     every = {"authorization": f"Bearer {control.access.add('ops', ApiRole.VIEWER).text}"}
     for target, seen, unseen in (
@@ -219,7 +219,7 @@ async def test_lists_hold_what_is_of_the_callers_projects_only(address: Address,
         assert (await ask(address, "GET", target, None, **ci)).status == 404, target
 
 
-async def test_an_exec_in_a_copy_of_another_project_finds_nothing(address: Address, control: FakeControl) -> None:
+async def test_exec_in_a_replica_of_another_project_finds_nothing(address: Address, control: FakeControl) -> None:
     token = control.access.add("ci", ApiRole.DEPLOYER, "default").text
     fields = {
         "authorization": f"Bearer {token}", "upgrade": "websocket", "connection": "upgrade",
@@ -230,7 +230,7 @@ async def test_an_exec_in_a_copy_of_another_project_finds_nothing(address: Addre
     assert not control.calls
 
 
-async def test_a_deploy_that_touches_a_foreign_project_is_refused_whole(address: Address, control: FakeControl) -> None:
+async def test_deploy_that_touches_a_foreign_project_is_rejected_whole(address: Address, control: FakeControl) -> None:
     token = control.access.add("ci", ApiRole.DEPLOYER, "default", "shop").text
     specs = (spec("a"), spec("b", project="shop"), spec("c", project="bank"))
     known = dict(control.specs)
@@ -252,7 +252,7 @@ async def test_a_deploy_that_touches_a_foreign_project_is_refused_whole(address:
     assert not control.blobs
 
 
-async def test_refusals_of_changes_are_told_to_the_audit_and_those_of_reads_are_not(
+async def test_denied_writes_are_audited_and_denied_reads_are_not(
     address: Address, control: FakeControl, told: Told
 ) -> None:
     token = control.access.add("eve", ApiRole.VIEWER, "default").text
@@ -269,7 +269,7 @@ async def test_refusals_of_changes_are_told_to_the_audit_and_those_of_reads_are_
     assert all(one.origin.startswith("tcp:127.0.0.1:") for one in told.deeds)
 
 
-async def test_what_no_command_of_the_log_tells_of_is_told_when_it_is_done(
+async def test_actions_outside_the_raft_log_are_audited_on_completion(
     address: Address, control: FakeControl, told: Told
 ) -> None:
     for target, body in (("/v1/gossip/pause", None), ("/v1/gossip/events", b'{"name":"x"}')):
@@ -286,9 +286,7 @@ def ops(control: FakeControl) -> str:
     return control.access.add("ops", ApiRole.ADMIN).text
 
 
-async def test_a_linearizable_read_asks_the_group_first_and_says_so_when_it_cannot(
-    address: Address, control: FakeControl
-) -> None:
+async def test_linearizable_read_needs_a_quorum_and_reports_its_absence(address: Address, control: FakeControl) -> None:
     field = {"authorization": f"Bearer {ops(control)}"}
     assert (await ask(address, "GET", "/v1/services", None, **field)).status == 200
     assert not control.calls
@@ -313,7 +311,7 @@ async def test_a_linearizable_read_asks_the_group_first_and_says_so_when_it_cann
         ("cap_drop: [ALL], cap_add: [NET_BIND_SERVICE], tmpfs: [/run]", True),
     ],
 )
-async def test_power_over_a_node_is_not_for_a_token_of_one_project(
+async def test_project_token_cannot_administer_nodes(
     address: Address, control: FakeControl, fields: str, *, is_confined: bool
 ) -> None:
     async def deploy(*projects: str) -> Answer:

@@ -52,7 +52,7 @@ READS = (
 
 
 @pytest.mark.parametrize("target", READS)
-async def test_a_read_answers_json_and_head_answers_its_length_alone(address: Address, target: str) -> None:
+async def test_get_returns_json_and_head_returns_only_its_length(address: Address, target: str) -> None:
     got = await ask(address, "GET", target)
     assert got.status == 200
     assert got.headers["content-type"] == "application/json"
@@ -61,7 +61,7 @@ async def test_a_read_answers_json_and_head_answers_its_length_alone(address: Ad
     assert (head.status, head.body, head.headers["content-length"]) == (200, b"", got.headers["content-length"])
 
 
-async def test_health_and_page_are_served_without_anything_from_elsewhere(address: Address) -> None:
+async def test_health_and_page_need_no_external_resources(address: Address) -> None:
     assert (await ask(address, "GET", "/healthz")).body == b"ok\n"
     page = await ask(address, "GET", "/")
     assert page.headers["content-type"].startswith("text/html")
@@ -71,7 +71,7 @@ async def test_health_and_page_are_served_without_anything_from_elsewhere(addres
 
 
 @pytest.mark.parametrize("verb", ["stop", "start", "restart", "promote", "pause", "resume", "rollback"])
-async def test_a_change_takes_an_empty_body_or_a_request_id(address: Address, control: FakeControl, verb: str) -> None:
+async def test_change_takes_an_empty_body_or_a_request_id(address: Address, control: FakeControl, verb: str) -> None:
     target = f"/v1/services/default/web/{verb}"
     assert (await ask(address, "POST", target)).status == 200
     assert (await ask(address, "POST", target, b'{"request_id":"r1"}')).status == 200
@@ -79,7 +79,7 @@ async def test_a_change_takes_an_empty_body_or_a_request_id(address: Address, co
     assert getattr(control.calls[1][2], "request_id") == "r1"  # noqa: B009 - the calls are objects
 
 
-async def test_a_removed_node_answers_and_takes_no_command(address: Address, control: FakeControl) -> None:
+async def test_removed_node_responds_but_rejects_commands(address: Address, control: FakeControl) -> None:
     control.trust.removal = "n-test was removed from this cluster by ann"
     refused = await ask(address, "POST", "/v1/services/default/web/stop")
     assert (refused.status, refused.error()["code"]) == (403, "removed")
@@ -90,12 +90,12 @@ async def test_a_removed_node_answers_and_takes_no_command(address: Address, con
     assert (await ask(address, "GET", "/v1/status")).status == 200
 
 
-async def test_a_change_names_its_actor_by_the_peer(address: Address, control: FakeControl) -> None:
+async def test_change_names_its_actor_by_the_peer(address: Address, control: FakeControl) -> None:
     await ask(address, "POST", "/v1/services/default/web/stop")
     assert control.calls[0][1] == "loopback"
 
 
-async def test_the_unix_socket_is_private_and_names_its_caller_by_uid(control: FakeControl, tmp_path: Path) -> None:
+async def test_unix_socket_is_private_and_names_its_caller_by_uid(control: FakeControl, tmp_path: Path) -> None:
     path = tmp_path / ("deep" * 20) / ("deeper" * 10) / "api.sock"  # longer than a socket address holds
     path.parent.mkdir(parents=True)
     async with serving(control, ApiListen(socket_path=str(path))):
@@ -113,7 +113,7 @@ async def test_the_unix_socket_is_private_and_names_its_caller_by_uid(control: F
     assert not path.exists()
 
 
-async def test_a_stale_socket_is_replaced_and_a_live_one_is_not(control: FakeControl, tmp_path: Path) -> None:
+async def test_stale_socket_is_replaced_and_a_live_one_is_not(control: FakeControl, tmp_path: Path) -> None:
     path = tmp_path / "api.sock"
     left = socket.socket(socket.AF_UNIX)
     left.bind(str(path))
@@ -123,7 +123,7 @@ async def test_a_stale_socket_is_replaced_and_a_live_one_is_not(control: FakeCon
             await listen_unix(str(path))
 
 
-async def test_a_taken_port_is_named(address: Address, control: FakeControl) -> None:
+async def test_port_in_use_is_reported(address: Address, control: FakeControl) -> None:
     with pytest.raises(AddressInUseError, match=f"127.0.0.1:{address[1]}"):
         await make_api(control)[0].serve(ApiListen(host="127.0.0.1", port=address[1]))
 
@@ -137,7 +137,7 @@ async def test_scale_and_remove_change_the_service(address: Address, control: Fa
     assert (await ask(address, "GET", "/v1/services/default/web")).error()["code"] == "not_found"
 
 
-async def test_a_deploy_takes_json_toml_and_compose(address: Address, control: FakeControl) -> None:
+async def test_deploy_takes_json_toml_and_compose(address: Address, control: FakeControl) -> None:
     body = msgspec.json.encode(DeployRequest(specs=(spec("api"),)))
     assert (await ask(address, "POST", "/v1/deploys", body)).status == 202
     toml = b'[[service]]\nname = "db"\nimage = "db:1"\n'
@@ -149,13 +149,13 @@ async def test_a_deploy_takes_json_toml_and_compose(address: Address, control: F
     assert sorted(control.specs) == ["default/api", "default/web", "shop/cache", "shop/db"]
 
 
-async def test_a_plan_changes_nothing(address: Address, control: FakeControl) -> None:
+async def test_plan_changes_nothing(address: Address, control: FakeControl) -> None:
     body = msgspec.json.encode(DeployRequest(specs=(spec("api"),)))
     assert (await ask(address, "POST", "/v1/plan", body)).status == 200
     assert not control.calls
 
 
-async def test_a_bad_service_file_is_answered_with_every_problem(address: Address) -> None:
+async def test_invalid_service_file_response_lists_every_problem(address: Address) -> None:
     toml = b'[[service]]\nname = "db"\nimage = "db:1"\nreplica = 2\nbogus = 1\n'
     got = await ask(address, "POST", "/v1/plan?project=shop", toml, content_type="application/toml")
     assert got.status == 422
@@ -163,7 +163,7 @@ async def test_a_bad_service_file_is_answered_with_every_problem(address: Addres
     assert len(msgspec.convert(got.error()["problems"], list[dict[str, object]])) == 2
 
 
-async def test_a_blob_is_kept_once_and_refused_under_another_name(address: Address, control: FakeControl) -> None:
+async def test_blob_is_kept_once_and_rejected_under_another_name(address: Address, control: FakeControl) -> None:
     content = b"x" * 300_000
     digest = f"sha256:{hashlib.sha256(content).hexdigest()}"
     assert (await ask(address, "HEAD", f"/v1/blobs/{digest}")).status == 404
@@ -175,7 +175,7 @@ async def test_a_blob_is_kept_once_and_refused_under_another_name(address: Addre
     assert list(control.blobs.values()) == [content]
 
 
-async def test_a_build_streams_its_lines_and_ends_with_the_image_or_the_error(
+async def test_build_streams_its_lines_and_ends_with_the_image_or_the_error(
     address: Address, control: FakeControl
 ) -> None:
     got = await ask(address, "POST", "/v1/builds?tag=web:2&arg=A=1&arg=B=", b"tar", content_type="application/x-tar")
@@ -248,7 +248,7 @@ REFUSALS = (
 
 
 @pytest.mark.parametrize("case", REFUSALS, ids=lambda case: f"{case[0]} {case[1][:40]} {case[5][:20]}")
-async def test_a_wrong_request_is_refused_with_what_and_where(
+async def test_invalid_request_is_rejected_with_reason_and_location(
     address: Address, control: FakeControl, case: tuple[str, str, bytes | None, int, str, str]
 ) -> None:
     method, target, body, status, code, word = case
@@ -261,13 +261,13 @@ async def test_a_wrong_request_is_refused_with_what_and_where(
 
 
 @pytest.mark.parametrize("media", ["", "text/plain", "application/x-www-form-urlencoded"])
-async def test_a_wrong_content_type_is_415_and_names_the_right_one(address: Address, media: str) -> None:
+async def test_wrong_content_type_is_415_and_names_the_right_one(address: Address, media: str) -> None:
     got = await ask(address, "POST", "/v1/services/default/web/scale", b'{"replicas":3}', content_type=media)
     assert (got.status, got.error()["code"]) == (415, "unsupported_media_type")
     assert "application/json" in got.body.decode()
 
 
-async def test_a_body_above_its_limit_is_413_whether_it_is_declared_or_not(address: Address) -> None:
+async def test_body_above_its_limit_is_413_whether_it_is_declared_or_not(address: Address) -> None:
     head = b"POST /v1/deploys HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
     declared = parse(await converse(address, head + b"Content-Length: 9000000\r\n\r\n" + b"x" * 100_000))
     assert (declared.status, declared.error()["code"]) == (413, "payload_too_large")
@@ -276,7 +276,7 @@ async def test_a_body_above_its_limit_is_413_whether_it_is_declared_or_not(addre
     assert (chunked.status, chunked.error()["code"]) == (413, "payload_too_large")
 
 
-async def test_a_bug_is_answered_with_500_and_the_node_lives_on(address: Address, control: FakeControl) -> None:
+async def test_bug_returns_500_and_the_node_keeps_running(address: Address, control: FakeControl) -> None:
     control.crash = KeyError("secret detail")
     got = await ask(address, "GET", "/v1/status")
     assert (got.status, got.error()["code"]) == (500, "internal")
@@ -287,7 +287,7 @@ async def test_a_bug_is_answered_with_500_and_the_node_lives_on(address: Address
     assert (await ask(address, "GET", "/v1/status")).status == 200
 
 
-async def test_names_of_other_computers_are_refused_on_loopback(address: Address) -> None:
+async def test_foreign_host_header_is_rejected_on_loopback(address: Address) -> None:
     for host in ("evil.example", "evil.example:6880", "localhost.evil.example", "10.1.2.3"):
         got = await ask(address, "GET", "/v1/status", host=host)
         assert (got.status, got.error()["code"]) == (403, "forbidden"), host
@@ -295,7 +295,7 @@ async def test_names_of_other_computers_are_refused_on_loopback(address: Address
         assert (await ask(address, "GET", "/v1/status", host=host)).status == 200, host
 
 
-async def test_a_configured_name_is_taken_on_loopback(control: FakeControl) -> None:
+async def test_configured_host_header_is_accepted_on_loopback(control: FakeControl) -> None:
     async with serving(control, ApiListen(host="127.0.0.1", names=("Node.Example",))) as addresses:
         assert (await ask(addresses.tcp[0], "GET", "/v1/status", host="node.example:6880")).status == 200
 
@@ -312,7 +312,7 @@ async def test_pages_of_other_origins_change_nothing(address: Address, control: 
     assert (await ask(address, "POST", "/v1/services/default/web/stop", origin=own)).status == 200
 
 
-async def test_connections_above_the_cap_are_told_and_the_others_served(control: FakeControl) -> None:
+async def test_connections_over_the_cap_get_an_error_and_others_are_served(control: FakeControl) -> None:
     async with serving(control, ApiListen(host="127.0.0.1", connections_max=1)) as addresses:
         address = addresses.tcp[0]
         async with await trio.open_tcp_stream(*address) as first:

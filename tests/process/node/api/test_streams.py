@@ -65,9 +65,7 @@ async def address(control: FakeControl) -> AsyncGenerator[Address, None]:
         yield addresses.tcp[0]
 
 
-async def test_a_watch_tells_at_once_and_after_each_change_of_what_was_named(
-    address: Address, control: FakeControl
-) -> None:
+async def test_watch_emits_immediately_and_after_each_matching_change(address: Address, control: FakeControl) -> None:
     async with getting(address, "/v1/watch?service=default/web") as reader:
         first = msgspec.json.decode(await reader.sse(), type=ServicesReply)
         assert [service.id for service in first.services] == [WEB]
@@ -77,7 +75,7 @@ async def test_a_watch_tells_at_once_and_after_each_change_of_what_was_named(
         assert [(service.id, service.replicas) for service in second.services] == [(WEB, 5)]
 
 
-async def test_many_changes_at_once_are_told_together(address: Address, control: FakeControl) -> None:
+async def test_watch_coalesces_simultaneous_changes(address: Address, control: FakeControl) -> None:
     async with getting(address, "/v1/watch?service=default/web") as reader:
         await reader.sse()
         for replicas in range(2, 500):
@@ -89,7 +87,7 @@ async def test_many_changes_at_once_are_told_together(address: Address, control:
 
 
 @pytest.mark.parametrize("way", [("follow=1&", ()), ("", ("Accept: text/event-stream",))])
-async def test_events_are_followed_from_after_on(
+async def test_event_follow_starts_at_the_after_parameter(
     address: Address, control: FakeControl, way: tuple[str, tuple[str, ...]]
 ) -> None:
     await control.publish(*(event(number) for number in range(1, 2501)))
@@ -100,14 +98,14 @@ async def test_events_are_followed_from_after_on(
         assert msgspec.json.decode(await reader.sse(), type=NodeEvent).sequence == 2501
 
 
-async def test_a_browser_goes_on_after_the_last_event_that_it_saw(address: Address, control: FakeControl) -> None:
+async def test_browser_resumes_after_its_last_event_id(address: Address, control: FakeControl) -> None:
     await control.publish(*(event(number) for number in range(1, 51)))
     async with getting(address, "/v1/events?follow=true&after=3", "Last-Event-ID: 48") as reader:
         block = await reader.until(b"\n\n")
         assert b"id: 49\nevent: event\ndata: {" in block
 
 
-async def test_a_follower_hears_only_of_its_service_and_misses_nothing_after_a_page_of_others(
+async def test_follower_gets_only_its_service_and_misses_nothing_after_a_page_of_others(
     address: Address, control: FakeControl
 ) -> None:
     await control.publish(*(event(number) for number in range(1, 3001)), event(3001, WEB))
@@ -115,7 +113,7 @@ async def test_a_follower_hears_only_of_its_service_and_misses_nothing_after_a_p
         assert msgspec.json.decode(await reader.sse(), type=NodeEvent).sequence == 3001
 
 
-async def test_a_client_that_leaves_a_follow_stream_ends_the_log_below(address: Address, control: FakeControl) -> None:
+async def test_leaving_a_follow_stream_closes_the_underlying_log(address: Address, control: FakeControl) -> None:
     async with getting(address, "/v1/logs?service=default/web&follow=1") as reader:
         await reader.until(b"line 2")
         assert control.open_logs == 1
@@ -125,7 +123,7 @@ async def test_a_client_that_leaves_a_follow_stream_ends_the_log_below(address: 
     assert control.open_logs == 0
 
 
-async def test_a_request_sent_during_a_stream_is_answered_after_it(address: Address) -> None:
+async def test_request_sent_during_a_stream_is_answered_after_it(address: Address) -> None:
     """Pipelining (RFC 9112 §9.3.2): bytes that come while we watch for the end are not lost."""
     async with await trio.open_tcp_stream(*address) as stream:
         await stream.send_all(
@@ -138,7 +136,7 @@ async def test_a_request_sent_during_a_stream_is_answered_after_it(address: Addr
 
 
 @pytest.mark.parametrize("target", ["/v1/watch", "/v1/events?follow=1"])
-async def test_a_silent_stream_says_something_each_15_seconds(
+async def test_idle_stream_sends_a_keepalive_every_15_seconds(
     control: FakeControl, target: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     """On a virtual clock, over a stream in memory."""
@@ -154,7 +152,7 @@ async def test_a_silent_stream_says_something_each_15_seconds(
 
 
 @pytest.mark.parametrize("target", ["/v1/watch?service=default/web", "/v1/events?follow=1&service=default/web"])
-async def test_a_stream_of_one_service_is_not_silenced_by_what_happens_to_others(
+async def test_service_stream_sends_keepalives_while_other_services_are_busy(
     control: FakeControl, target: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     """A client takes 45 s without a byte for a dead node, however busy the node is with something else."""

@@ -63,7 +63,7 @@ async def test_reads_changes_and_sessions_go_over_tls(member: Member, control: F
                 await client.status()
 
 
-async def test_a_node_of_another_ca_and_one_without_tls_get_no_token(
+async def test_node_of_another_ca_and_one_without_tls_get_no_token(
     member: Member, control: FakeControl, tmp_path: Path
 ) -> None:
     token = control.access.add("ops", ApiRole.ADMIN).text
@@ -86,7 +86,7 @@ async def test_a_node_of_another_ca_and_one_without_tls_get_no_token(
     assert not control.calls
 
 
-async def test_who_connects_and_never_greets_is_let_go_and_others_are_served(
+async def test_client_that_never_handshakes_is_dropped_and_others_are_served(
     member: Member, control: FakeControl, tmp_path: Path
 ) -> None:
     token = control.access.add("ops", ApiRole.VIEWER).text
@@ -100,7 +100,7 @@ async def test_who_connects_and_never_greets_is_let_go_and_others_are_served(
             assert (await client.status()).leader
 
 
-def test_addresses_and_tokens_are_found_where_people_put_them(tmp_path: Path) -> None:
+def test_addresses_and_tokens_are_read_from_user_configuration(tmp_path: Path) -> None:
     assert parse_address("https://10.0.0.5") == NodeAddress(host="10.0.0.5", port=6880, is_tls=True)
     assert str(parse_address("https://[::1]:7000")) == "https://[::1]:7000"
     file = tmp_path / "token"

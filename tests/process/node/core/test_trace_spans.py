@@ -27,11 +27,11 @@ ASKED = f"00-{TRACE}-{SPAN}-01".encode()
         ASKED.replace(SPAN.encode(), b"0" * 16),
     ],
 )
-def test_what_is_no_traceparent_is_taken_for_none(text: bytes) -> None:
+def test_invalid_traceparent_is_ignored(text: bytes) -> None:
     assert read_traceparent(text) is None
 
 
-def test_a_traceparent_is_read_also_of_a_later_version() -> None:
+def test_traceparent_of_a_later_version_is_parsed() -> None:
     assert read_traceparent(ASKED) == TraceParent(int(TRACE, 16), int(SPAN, 16), is_recorded=True)
     assert read_traceparent(ASKED.replace(b"00-", b"01-", 1) + b"-more") is not None
     unrecorded = read_traceparent(ASKED[:-1] + b"0")
@@ -43,7 +43,7 @@ def tracer(share: float = 0.0) -> Tracer:
     return Tracer(TrioClock(), random.Random(7), share)
 
 
-async def test_the_target_sees_the_proxy_as_the_parent_of_a_followed_request() -> None:
+async def test_target_sees_the_proxy_as_the_parent_of_a_traced_request() -> None:
     async with proxy_world() as world:
         following = tracer()
         world.proxy.set_tracer(following)
@@ -65,7 +65,7 @@ async def test_the_target_sees_the_proxy_as_the_parent_of_a_followed_request() -
     assert b"traceparent: %b0" % ASKED[:-1] in third, "whose trace nobody records passes as it came"
 
 
-async def test_a_share_of_other_requests_begins_a_trace_and_too_many_are_dropped() -> None:
+async def test_untraced_requests_are_sampled_and_excess_spans_are_dropped() -> None:
     async with proxy_world() as world:
         following = tracer(share=1.0)
         world.proxy.set_tracer(following)
@@ -82,7 +82,7 @@ async def test_a_share_of_other_requests_begins_a_trace_and_too_many_are_dropped
     assert (len(following.take()), following.dropped) == (SPANS_MAX, 2)
 
 
-def test_a_collector_gets_spans_and_one_that_is_away_costs_no_more_than_they() -> None:
+def test_collector_gets_spans_and_an_outage_loses_only_spans() -> None:
     made = tracer()
     span = made.root_span("deploy web", 1_000, 2_500, {"orca.service": "default/web"}, is_error=True)
     with collecting() as far:

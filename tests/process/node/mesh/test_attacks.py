@@ -95,7 +95,7 @@ def opening(number: int, purpose: Purpose) -> bytes:
 # ---------------------------------------------------------------------------- certificates
 
 
-async def test_a_key_that_our_authority_did_not_sign_gets_nowhere(cluster: TrustedCluster) -> None:
+async def test_key_not_signed_by_the_cluster_ca_is_rejected(cluster: TrustedCluster) -> None:
     foreign = TrustedCluster(cluster=ClusterId("c-1"))  # the same name, another key
     async with two(cluster) as (a, b, nursery):
         stranger = Party(MALLORY, a.places, foreign.credentials(MALLORY))
@@ -111,7 +111,7 @@ async def test_a_key_that_our_authority_did_not_sign_gets_nowhere(cluster: Trust
     foreign.close()
 
 
-async def test_a_foreign_key_that_does_not_care_who_answers_is_turned_away_by_the_listener(
+async def test_foreign_client_that_skips_verification_is_rejected_by_the_listener(
     cluster: TrustedCluster,
 ) -> None:
     foreign = TrustedCluster(cluster=ClusterId("c-2"))
@@ -128,7 +128,7 @@ async def test_a_foreign_key_that_does_not_care_who_answers_is_turned_away_by_th
     foreign.close()
 
 
-async def test_who_has_no_certificate_is_told_so_and_left(cluster: TrustedCluster) -> None:
+async def test_peer_without_a_certificate_gets_an_error_and_is_disconnected(cluster: TrustedCluster) -> None:
     context = client_context()
     context.load_verify_locations(cluster.authority.ca_path)
     async with two(cluster) as (a, b, _nursery):
@@ -142,7 +142,7 @@ async def test_who_has_no_certificate_is_told_so_and_left(cluster: TrustedCluste
         assert b.mesh.counters.forbidden == 1
 
 
-async def test_an_expired_certificate_is_refused_by_both_sides(cluster: TrustedCluster) -> None:
+async def test_expired_certificate_is_rejected_by_both_sides(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, _b, nursery):
         old = Party(MALLORY, a.places, cluster.credentials(MALLORY, days=-1))
         await old.start(nursery)
@@ -155,7 +155,7 @@ async def test_an_expired_certificate_is_refused_by_both_sides(cluster: TrustedC
         await still_serves(a)
 
 
-async def test_a_revoked_node_is_refused_with_the_reason(cluster: TrustedCluster) -> None:
+async def test_revoked_node_is_rejected_with_the_reason(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, _b, _nursery):
         cluster.revoke(A)
         with pytest.raises(ForbiddenError, match="the certificate of n-a was revoked"):
@@ -163,7 +163,7 @@ async def test_a_revoked_node_is_refused_with_the_reason(cluster: TrustedCluster
                 pass
 
 
-async def test_a_node_that_is_revoked_loses_its_connections_at_once(cluster: TrustedCluster) -> None:
+async def test_node_that_is_revoked_loses_its_connections_immediately(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery):
         async with a.mesh.connect_stream(B, Purpose.TUNNEL) as stream:
             await stream.send_all(b"hello")
@@ -176,7 +176,7 @@ async def test_a_node_that_is_revoked_loses_its_connections_at_once(cluster: Tru
         assert not any(one.is_connected for one in b.mesh.peers())
 
 
-async def test_a_removed_node_is_told_so_by_its_peer_and_does_not_knock_on_and_on(cluster: TrustedCluster) -> None:
+async def test_removed_node_is_notified_and_stops_reconnecting(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery):
         heard: list[str] = []
         a.mesh.removed.subscribe(lambda error: heard.append(error.message))
@@ -194,7 +194,7 @@ async def test_a_removed_node_is_told_so_by_its_peer_and_does_not_knock_on_and_o
         assert heard == ["the certificate of n-a was revoked"], "who refuses is told nothing of itself"
 
 
-async def test_a_certificate_of_our_authority_that_names_another_cluster_is_refused(cluster: TrustedCluster) -> None:
+async def test_certificate_of_our_ca_that_names_another_cluster_is_rejected(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery):
         context = client_context()
         context.load_cert_chain(cluster.authority.issue(MALLORY, cluster=ClusterId("c-9")))
@@ -207,7 +207,7 @@ async def test_a_certificate_of_our_authority_that_names_another_cluster_is_refu
         assert b.mesh.counters.forbidden == 1
 
 
-async def test_who_listens_with_another_nodes_address_is_not_believed(cluster: TrustedCluster) -> None:
+async def test_impostor_at_another_nodes_address_is_rejected(cluster: TrustedCluster) -> None:
     """A man in the middle with a certificate of the cluster is still not the node that was wanted."""
     async with two(cluster) as (a, _b, nursery):
         middle = Party(MALLORY, {}, cluster.credentials(MALLORY))
@@ -239,7 +239,7 @@ async def test_who_listens_with_another_nodes_address_is_not_believed(cluster: T
     ],
     ids=["4 GB length", "flood of streams", "10,000 abandoned", "flood of pings", "more than allowed", "noise"],
 )  # fmt: skip
-async def test_a_member_that_breaks_rules_is_left_and_all_others_are_served(
+async def test_member_that_violates_the_protocol_is_dropped_and_others_are_served(
     cluster: TrustedCluster, attack: bytes, words: str
 ) -> None:
     async with two(cluster) as (a, b, _nursery), mallory(cluster, a.places[B]) as one:
@@ -258,7 +258,7 @@ async def test_a_member_that_breaks_rules_is_left_and_all_others_are_served(
         await still_serves(a)
 
 
-async def test_who_sends_and_never_reads_stops_only_itself(cluster: TrustedCluster) -> None:
+async def test_peer_that_never_reads_blocks_only_itself(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery), mallory(cluster, a.places[B]) as one:
         await one.send(opening(1, Purpose.TUNNEL))
         with trio.move_on_after(0.5):
@@ -269,7 +269,7 @@ async def test_who_sends_and_never_reads_stops_only_itself(cluster: TrustedClust
         assert status.sent_bytes < 2 * Limits().stream_bytes_max
 
 
-async def test_handshakes_that_never_end_starve_nobody(cluster: TrustedCluster) -> None:
+async def test_stalled_handshakes_starve_no_other_peer(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery):
         held = []
         for number in range(HANDSHAKES_MAX + 70):
@@ -283,7 +283,7 @@ async def test_handshakes_that_never_end_starve_nobody(cluster: TrustedCluster) 
             await stream.aclose()
 
 
-async def test_a_member_that_connects_a_thousand_times_is_slowed_down_and_leaves_nothing(
+async def test_connection_flood_from_a_member_is_throttled_and_leaks_nothing(
     cluster: TrustedCluster,
 ) -> None:
     async with two(cluster) as (a, b, _nursery):
@@ -305,7 +305,7 @@ async def test_a_member_that_connects_a_thousand_times_is_slowed_down_and_leaves
         await still_serves(a)
 
 
-async def test_a_plain_connection_that_says_nothing_is_put_out_in_time(cluster: TrustedCluster) -> None:
+async def test_silent_plain_connection_times_out(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, _b, _nursery), await trio.open_tcp_stream(*a.places[B]) as stream:
         with trio.fail_after(10):
             assert await stream.receive_some(1) == b""
@@ -327,7 +327,7 @@ async def joinable(
         nursery.cancel_scope.cancel()
 
 
-async def test_one_without_a_certificate_may_ask_to_join_and_nothing_else(cluster: TrustedCluster) -> None:
+async def test_peer_without_a_certificate_may_only_request_a_join(cluster: TrustedCluster) -> None:
     async def join(stream: TlsStream, address: str) -> None:
         await stream.send_all(b"who are you, " + address.encode() + b"? " + await stream.receive_some())
 
@@ -341,7 +341,7 @@ async def test_one_without_a_certificate_may_ask_to_join_and_nothing_else(cluste
         assert party.mesh.counters.joins == 1
 
 
-async def test_who_joins_without_end_is_cut_off(cluster: TrustedCluster) -> None:
+async def test_endless_join_is_cut_off(cluster: TrustedCluster) -> None:
     heard = 0
 
     async def join(stream: TlsStream, _address: str) -> None:
@@ -358,7 +358,7 @@ async def test_who_joins_without_end_is_cut_off(cluster: TrustedCluster) -> None
         assert heard <= JOIN_BYTES_MAX
 
 
-async def test_those_who_hold_a_place_for_joining_make_room_for_the_next(cluster: TrustedCluster) -> None:
+async def test_stalled_joiners_are_evicted_for_new_ones(cluster: TrustedCluster) -> None:
     async def join(stream: TlsStream, _address: str) -> None:
         await stream.send_all(await stream.receive_some())
 
@@ -373,7 +373,7 @@ async def test_those_who_hold_a_place_for_joining_make_room_for_the_next(cluster
         await honest.aclose()
 
 
-async def test_without_a_join_handler_nobody_joins(cluster: TrustedCluster) -> None:
+async def test_joins_are_rejected_without_a_join_handler(cluster: TrustedCluster) -> None:
     context = client_context(JOIN_ALPN)
     context.load_verify_locations(cluster.authority.ca_path)
     async with two(cluster) as (a, _b, _nursery):

@@ -13,7 +13,7 @@ from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.ports import free_port
 
 
-async def test_messages_arrive_in_order_and_say_who_sent_them(cluster: TrustedCluster) -> None:
+async def test_messages_arrive_in_order_with_their_sender(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery):
         for number in range(1000):
             a.mesh.send(B, b"%d" % number)
@@ -22,13 +22,13 @@ async def test_messages_arrive_in_order_and_say_who_sent_them(cluster: TrustedCl
         assert b.received == [(A, b"%d" % number) for number in range(1000)]
 
 
-async def test_a_connection_of_another_purpose_asks_and_answers(cluster: TrustedCluster) -> None:
+async def test_connection_for_another_purpose_supports_request_and_response(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, _b, _nursery), a.mesh.connect(B, Purpose.CONTENT) as frames:
         await frames.send([b"a question"])
         assert await frames.receive() == b"answer to a question"
 
 
-async def test_a_peer_that_returns_is_reached_again_and_its_absence_was_told(cluster: TrustedCluster) -> None:
+async def test_peer_outage_is_reported_and_a_returning_peer_is_reached(cluster: TrustedCluster) -> None:
     async with trio.open_nursery() as nursery:
         places: dict[NodeId, MeshAddress] = {}
         a, b = Party(A, places, cluster.credentials(A)), Party(B, places, cluster.credentials(B))
@@ -55,7 +55,7 @@ async def test_a_peer_that_returns_is_reached_again_and_its_absence_was_told(clu
         nursery.cancel_scope.cancel()
 
 
-async def test_messages_to_nobody_are_dropped_and_memory_stays_bounded(cluster: TrustedCluster) -> None:
+async def test_messages_to_unknown_peers_are_dropped_and_memory_stays_bounded(cluster: TrustedCluster) -> None:
     async with trio.open_nursery() as nursery:
         places: dict[NodeId, MeshAddress] = {}
         a = Party(A, places, cluster.credentials(A))
@@ -71,7 +71,7 @@ async def test_messages_to_nobody_are_dropped_and_memory_stays_bounded(cluster: 
         nursery.cancel_scope.cancel()
 
 
-async def test_a_stale_address_is_noticed(cluster: TrustedCluster) -> None:
+async def test_stale_address_is_noticed(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, _b, _nursery):
         a.places[NodeId("n-c")] = a.places[B]
         with pytest.raises(NotFoundError, match=r"expected n-c .* n-b"):
@@ -79,7 +79,7 @@ async def test_a_stale_address_is_noticed(cluster: TrustedCluster) -> None:
                 pass
 
 
-async def test_two_nodes_with_one_identity_are_told_apart(cluster: TrustedCluster) -> None:
+async def test_two_nodes_with_one_identity_are_distinguished(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, nursery):
         twin = Party(B, {B: b.places[B]}, cluster.credentials(B))
         await twin.start(nursery)
@@ -89,14 +89,14 @@ async def test_two_nodes_with_one_identity_are_told_apart(cluster: TrustedCluste
                 pass
 
 
-async def test_a_purpose_that_a_node_does_not_serve_is_refused(cluster: TrustedCluster) -> None:
+async def test_purpose_that_a_node_does_not_serve_is_rejected(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, _b, _nursery), a.mesh.connect(B, Purpose.STANDING) as frames:
         with pytest.raises(NotAvailableError, match="does not serve 'standing'"):
             await frames.receive()
 
 
 @pytest.mark.parametrize("noise", [b"GET / HTTP/1.1\r\n\r\n", b"", b"\x00\x00\x00\x01\xc1", b"\x00\x00\x00\x05\xa1"])
-async def test_noise_ends_its_own_connection_only(cluster: TrustedCluster, noise: bytes) -> None:
+async def test_garbage_ends_only_its_own_connection(cluster: TrustedCluster, noise: bytes) -> None:
     async with two(cluster) as (a, b, _nursery):
         async with await trio.open_tcp_stream(*a.places[B]) as stream:
             await stream.send_all(noise)

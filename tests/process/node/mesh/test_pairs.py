@@ -36,7 +36,7 @@ async def talk(party: Party, other: Party, pieces: int) -> None:
         assert await stream.receive_some() == b""
 
 
-async def test_when_both_dial_at_once_nothing_is_lost_and_the_smaller_ones_connection_stays(
+async def test_simultaneous_dial_loses_nothing_and_keeps_the_lower_ids_connection(
     cluster: TrustedCluster,
 ) -> None:
     async with two(cluster) as (a, b, _nursery):
@@ -62,7 +62,7 @@ async def test_streams_share_one_connection(cluster: TrustedCluster) -> None:
         assert status.sent_bytes > 50 * 2000
 
 
-async def test_a_node_that_stops_says_so_and_its_peers_notice_at_once(cluster: TrustedCluster) -> None:
+async def test_stopping_node_notifies_its_peers_immediately(cluster: TrustedCluster) -> None:
     async with trio.open_nursery() as nursery:
         a, b = (Party(node, {}, cluster.credentials(node)) for node in (A, B))
         await a.start(nursery)
@@ -77,7 +77,7 @@ async def test_a_node_that_stops_says_so_and_its_peers_notice_at_once(cluster: T
         nursery.cancel_scope.cancel()
 
 
-async def test_a_peer_that_began_anew_takes_the_place_of_its_former_life(cluster: TrustedCluster) -> None:
+async def test_restarted_peer_replaces_its_previous_incarnation(cluster: TrustedCluster) -> None:
     """Its old connection looks fine to the other for a while: nobody has told it that the process is gone."""
     async with two(cluster) as (a, b, nursery):
         await talk(a, b, 1)
@@ -88,7 +88,7 @@ async def test_a_peer_that_began_anew_takes_the_place_of_its_former_life(cluster
         assert connections(b) == []
 
 
-async def test_a_large_body_that_waits_for_its_reader_does_not_keep_others_from_going_through(
+async def test_large_unread_body_does_not_block_other_streams(
     cluster: TrustedCluster,
 ) -> None:
     async with two(cluster) as (a, b, _nursery), a.mesh.connect_stream(B, Purpose.TUNNEL) as stream:
@@ -100,7 +100,7 @@ async def test_a_large_body_that_waits_for_its_reader_does_not_keep_others_from_
         await talk(a, b, 3)
 
 
-async def test_who_is_forgotten_gets_nothing_any_more(cluster: TrustedCluster) -> None:
+async def test_forgotten_peer_gets_no_more_messages(cluster: TrustedCluster) -> None:
     async with two(cluster) as (a, b, _nursery):
         a.mesh.send(B, b"one")
         a.mesh.flush()
@@ -112,7 +112,7 @@ async def test_who_is_forgotten_gets_nothing_any_more(cluster: TrustedCluster) -
         assert [message for _, message in b.received] == [b"one", b"two"]
 
 
-async def test_a_mesh_that_does_not_run_reaches_nobody(cluster: TrustedCluster) -> None:
+async def test_stopped_mesh_reaches_no_peer(cluster: TrustedCluster) -> None:
     party = Party(A, {}, cluster.credentials(A))
     party.mesh.send(B, b"lost")
     party.mesh.flush()

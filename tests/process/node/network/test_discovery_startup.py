@@ -8,7 +8,7 @@ import trio
 from node.network.discovery_startup import ServiceDiscovery
 
 
-async def test_a_start_that_fails_is_tried_again_ever_more_slowly(autojump_clock, nursery):
+async def test_failed_start_is_retried_with_backoff(autojump_clock, nursery):
     tries = []
     serving = trio.Event()
 

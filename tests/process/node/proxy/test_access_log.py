@@ -35,14 +35,14 @@ ONE = AccessRecord(
 )
 
 
-def test_the_combined_format_is_that_of_other_web_servers_without_secrets() -> None:
+def test_combined_format_is_standard_and_omits_secrets() -> None:
     assert format_line(ONE, AccessFormat.COMBINED, shows_queries=False) == (
         b'203.0.113.9 - - [01/Jan/2024:00:00:00 +0000] "GET /cart?... HTTP/1.1" 200 12 '
         b'"https://other.example/from?..." "a\\\\b\\"c\\xe9"\n'
     )
 
 
-def test_a_json_line_says_which_copy_answered_and_how_long_it_took() -> None:
+def test_json_line_includes_replica_and_duration() -> None:
     line = format_line(ONE, AccessFormat.JSON, shows_queries=False)
     assert b"hunter2" not in line
     assert json.loads(line) == {
@@ -63,7 +63,7 @@ def test_a_json_line_says_which_copy_answered_and_how_long_it_took() -> None:
     assert json.loads(format_line(ONE, AccessFormat.JSON, shows_queries=True))["path"] == "/cart?token=hunter2"
 
 
-async def test_both_ways_through_the_proxy_and_its_own_pages_are_logged(tmp_path: Path) -> None:
+async def test_fast_path_slow_path_and_proxy_pages_are_all_logged(tmp_path: Path) -> None:
     path = tmp_path / "access.log"
     log = AccessLog(path, AccessFormat.JSON)
     async with proxy_world(access_log=log, trusted_networks=["127.0.0.1/32"]) as world:
@@ -86,7 +86,7 @@ async def test_both_ways_through_the_proxy_and_its_own_pages_are_logged(tmp_path
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_disk_that_does_not_keep_up_costs_lines_and_no_memory(
+async def test_slow_disk_drops_lines_instead_of_growing_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock
 ) -> None:
     monkeypatch.setattr(access_log, "WAITING_MAX", 2)
@@ -99,7 +99,9 @@ async def test_a_disk_that_does_not_keep_up_costs_lines_and_no_memory(
     assert log.dropped == 3
 
 
-async def test_full_files_are_renamed_and_the_oldest_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_files_are_rotated_and_the_oldest_is_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(access_log, "FILE_BYTES_MAX", 10)
     log = open_access_log("combined", tmp_path, shows_queries=False)
     assert log is not None

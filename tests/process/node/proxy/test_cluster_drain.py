@@ -68,7 +68,7 @@ async def asking(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_node_answers_when_it_neither_routes_to_the_copy_nor_waits_for_it(cluster: TrustedCluster) -> None:
+async def test_node_acknowledges_once_it_has_no_route_or_request_to_the_replica(cluster: TrustedCluster) -> None:
     may_answer = trio.Event()
 
     async def late(peer: Peer) -> None:
@@ -102,7 +102,7 @@ async def test_a_node_answers_when_it_neither_routes_to_the_copy_nor_waits_for_i
         assert (await client.rest()).endswith(b"ok")
 
 
-async def test_a_node_that_knows_nothing_of_the_copy_yet_answers_when_it_knows_that_it_stops(
+async def test_node_unaware_of_the_replica_acknowledges_once_it_learns_of_the_stop(
     cluster: TrustedCluster,
 ) -> None:
     """Its log is behind: it would learn of the copy later, and send requests there until it learns of the stop."""
@@ -123,7 +123,7 @@ async def test_a_node_that_knows_nothing_of_the_copy_yet_answers_when_it_knows_t
             await done.wait()
 
 
-async def test_a_node_that_does_not_learn_of_the_stop_or_is_dead_holds_nobody_up(
+async def test_stale_or_dead_node_does_not_block_the_drain(
     cluster: TrustedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cluster_drain, "UNROUTED_S", 0.2)

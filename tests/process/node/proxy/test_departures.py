@@ -27,7 +27,7 @@ async def assert_let_go(world: World) -> None:
 
 
 @pytest.mark.parametrize("waited_s", [0.0, 2 * WATCH_AFTER_S])
-async def test_reset_while_the_answer_is_waited_for_frees_the_target(waited_s: float) -> None:
+async def test_reset_while_waiting_for_the_response_frees_the_target(waited_s: float) -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by(silent)
         client = await world.client()
@@ -75,7 +75,7 @@ async def test_reset_after_a_long_body_frees_the_target(framing: bytes) -> None:
         await assert_let_go(world)
 
 
-async def test_reset_in_a_pause_of_the_answer_frees_the_target() -> None:
+async def test_reset_in_a_pause_of_the_response_frees_the_target() -> None:
     async def pausing(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ndata\r\n")
@@ -91,7 +91,7 @@ async def test_reset_in_a_pause_of_the_answer_frees_the_target() -> None:
         await assert_let_go(world)
 
 
-async def test_client_that_only_ends_its_half_gets_a_late_answer() -> None:
+async def test_half_closed_client_gets_a_late_response() -> None:
     async def late(peer: Peer) -> None:
         await peer.head()
         await trio.sleep(2 * WATCH_AFTER_S + RESET_POLL_S)
@@ -105,7 +105,7 @@ async def test_client_that_only_ends_its_half_gets_a_late_answer() -> None:
         assert (await client.rest()).endswith(b"ok")
 
 
-async def test_late_answers_and_the_requests_behind_them_lose_nothing() -> None:
+async def test_late_responses_and_pipelined_requests_lose_nothing() -> None:
     """What the client sends while its answer is waited for is its next request, whole."""
 
     async def late(peer: Peer) -> None:

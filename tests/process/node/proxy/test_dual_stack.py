@@ -56,7 +56,7 @@ async def test_udp_ports_respond_to_both_families(stack: ExitStack) -> None:
         assert await client.recv(16) == b"pong"
 
 
-async def test_an_inherited_ipv4_listener_keeps_its_clients_and_gains_ipv6(stack: ExitStack) -> None:
+async def test_inherited_ipv4_listener_keeps_its_clients_and_gains_ipv6(stack: ExitStack) -> None:
     inherited = socket.create_server(("", free_port()))
     socket_handoff()._inherited.append(inherited)
     port = inherited.getsockname()[1]
@@ -67,7 +67,7 @@ async def test_an_inherited_ipv4_listener_keeps_its_clients_and_gains_ipv6(stack
     assert await clients_seen(listeners, stack) == list(LOOPBACKS)
 
 
-async def test_an_inherited_dual_stack_listener_serves_alone(stack: ExitStack) -> None:
+async def test_inherited_dual_stack_listener_serves_alone(stack: ExitStack) -> None:
     inherited = socket.create_server(("", free_port()), family=socket.AF_INET6, dualstack_ipv6=True)
     socket_handoff()._inherited.append(inherited)
     listeners = await open_port(NodeConfig(), inherited.getsockname()[1])

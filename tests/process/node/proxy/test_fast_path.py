@@ -48,7 +48,7 @@ async def warm(world: World) -> Peer:
     return client
 
 
-async def test_a_long_body_arrives_byte_for_byte() -> None:
+async def test_long_body_arrives_byte_for_byte() -> None:
     async def big(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(BIG) + BIG)
@@ -64,7 +64,7 @@ async def test_a_long_body_arrives_byte_for_byte() -> None:
         assert len(upstream.connections) == 1
 
 
-async def test_a_long_body_is_copied_when_there_are_no_files_left_for_a_pipe(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_long_body_is_copied_when_no_descriptors_are_left_for_a_pipe(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(_flags: int) -> tuple[int, int]:
         raise OSError(errno.EMFILE, "too many open files")
 
@@ -90,7 +90,7 @@ async def test_a_long_body_is_copied_when_there_are_no_files_left_for_a_pipe(mon
         RouteRules(request_headers={"X-Env": "live", "X-Forwarded-Proto": ""}, timeout_s=5.0, body_bytes_max=Bytes(9)),
     ],
 )
-async def test_the_usual_rules_are_kept_in_the_lane_as_they_are_the_long_way(
+async def test_fast_path_applies_the_same_rules_as_the_slow_path(
     rules: RouteRules, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with proxy_world() as world:
@@ -127,7 +127,7 @@ def without_time(answer: bytes) -> bytes:
         ({"routes": [RouteSpec(redirect=RedirectSpec(to="https://b.example"))]}, b"308"),
     ],
 )
-async def test_who_is_refused_in_the_lane_hears_what_the_long_way_says(
+async def test_fast_path_rejections_match_the_slow_path(
     fields: dict[str, Any], status: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with proxy_world() as world:
@@ -153,7 +153,7 @@ async def test_who_is_refused_in_the_lane_hears_what_the_long_way_says(
         assert upstream.received.count(b"GET") == (status == b"429")
 
 
-async def test_a_rule_holds_for_a_request_that_leaves_the_lane_in_the_middle() -> None:
+async def test_rule_still_applies_when_a_request_leaves_the_fast_path() -> None:
     async def slow(peer: Peer) -> None:
         if b"/slow" in await peer.head():
             await peer.send(b"HTTP/1.1 103 Early Hints\r\n\r\n")
@@ -175,7 +175,7 @@ async def test_a_rule_holds_for_a_request_that_leaves_the_lane_in_the_middle() -
         assert (await other.answer()).startswith(b"HTTP/1.1 200 ")
 
 
-async def test_text_is_compressed_in_the_lane_as_it_is_the_long_way(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_fast_path_compresses_like_the_slow_path(monkeypatch: pytest.MonkeyPatch) -> None:
     text = b"all work and no play " * 10_000
     pieces = (b"%x\r\n%b\r\n" % (len(one), one) for one in (text[:100], text[100:]))
     chunked = b"".join((*pieces, b"0\r\n\r\n"))
@@ -223,7 +223,7 @@ async def test_text_is_compressed_in_the_lane_as_it_is_the_long_way(monkeypatch:
             assert heads[0] == heads[1]
 
 
-async def test_what_is_compressed_does_not_wait_for_the_next_piece() -> None:
+async def test_compressed_data_is_flushed_without_waiting_for_the_next_chunk() -> None:
     async def serve(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/css\r\nContent-Length: 2000\r\n\r\nfirst")
@@ -273,7 +273,7 @@ async def test_chunks_are_decoded_strictly_and_arrive_whole() -> None:
         (b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok", b"HTTP/1.1 200 OK\r\n"),
     ],
 )
-async def test_an_answer_that_is_not_plain_is_finished_the_long_way(answer: bytes, expected: bytes) -> None:
+async def test_unusual_response_falls_back_to_the_slow_path(answer: bytes, expected: bytes) -> None:
     async def odd(peer: Peer) -> None:
         if await peer.head():
             await peer.send(answer)
@@ -288,7 +288,7 @@ async def test_an_answer_that_is_not_plain_is_finished_the_long_way(answer: byte
         assert world.proxy.stats().requests == 2
 
 
-async def test_a_post_whose_kept_connection_dies_is_not_sent_again() -> None:
+async def test_post_is_not_retried_when_its_pooled_connection_dies() -> None:
     async def dying(peer: Peer) -> None:
         await peer.head()
         await peer.stream.aclose()
@@ -301,7 +301,7 @@ async def test_a_post_whose_kept_connection_dies_is_not_sent_again() -> None:
         assert upstream.received.count(b"POST") == 1
 
 
-async def test_bytes_behind_an_answer_are_nobodys_answer() -> None:
+async def test_bytes_after_a_response_are_discarded() -> None:
     async def talkative(peer: Peer) -> None:
         if await peer.head():
             await peer.send(OK + b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\npoison")
@@ -314,7 +314,7 @@ async def test_bytes_behind_an_answer_are_nobodys_answer() -> None:
             assert b"poison" not in await client.answer()
 
 
-async def test_an_answer_that_breaks_off_resets_the_client() -> None:
+async def test_truncated_response_resets_the_client() -> None:
     async def broken(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nonly this")
@@ -329,7 +329,7 @@ async def test_an_answer_that_breaks_off_resets_the_client() -> None:
         assert world.proxy.stats().broken == 1
 
 
-async def test_504_and_a_drain_reach_requests_in_the_lane() -> None:
+async def test_timeout_and_drain_apply_to_fast_path_requests() -> None:
     async def silent(peer: Peer) -> None:
         await peer.head()
         await trio.sleep_forever()
@@ -350,7 +350,7 @@ async def test_504_and_a_drain_reach_requests_in_the_lane() -> None:
         assert world.proxy.stats().in_flight == 0
 
 
-async def test_a_client_that_resets_while_it_waits_gives_the_target_free() -> None:
+async def test_client_reset_while_waiting_frees_the_target() -> None:
     gone = trio.Event()
 
     async def silent(peer: Peer) -> None:
@@ -392,7 +392,7 @@ async def test_plain_and_odd_requests_may_be_pipelined_in_any_order() -> None:
         assert world.proxy.stats().requests == len(kinds) + 1
 
 
-async def test_any_hundred_requests_are_shared_out_exactly_as_the_weights_say() -> None:
+async def test_any_hundred_requests_are_split_exactly_by_weight() -> None:
     """Whichever way each goes: new connections, kept ones, and tables that are swapped meanwhile."""
     async with proxy_world() as world:
         old, new = await world.upstream(name="old"), await world.upstream(name="new")
@@ -413,7 +413,7 @@ async def test_any_hundred_requests_are_shared_out_exactly_as_the_weights_say() 
         assert all(sum(taken[start : start + 100]) == 7 for start in range(31)), taken
 
 
-async def test_a_copy_that_was_never_connected_to_gets_its_share() -> None:
+async def test_replica_that_was_never_connected_to_gets_its_share() -> None:
     """Drawn in the lane and once more outside of it, it had one chance in 30 x 30, not in 30."""
     async with proxy_world() as world:
         copies = [await world.upstream(name=f"copy{number}") for number in range(30)]
@@ -425,7 +425,7 @@ async def test_a_copy_that_was_never_connected_to_gets_its_share() -> None:
         assert [one.target.allocation for one in copies if not one.received] == []
 
 
-async def test_a_client_that_ends_its_half_with_its_request_is_answered_and_then_closed() -> None:
+async def test_half_closed_client_gets_a_response_and_is_then_closed() -> None:
     async with proxy_world() as world:
         await world.serve_by()
         client = await warm(world)
@@ -436,7 +436,7 @@ async def test_a_client_that_ends_its_half_with_its_request_is_answered_and_then
         await until(lambda: world.proxy.stats().connections == 0)
 
 
-async def test_a_copy_that_closes_each_connection_is_served_in_the_lane(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replica_that_closes_each_connection_is_served_on_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     async def once(peer: Peer) -> None:
         if b"/die" not in await peer.head():
             await peer.send(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok")
@@ -451,7 +451,9 @@ async def test_a_copy_that_closes_each_connection_is_served_in_the_lane(monkeypa
         assert upstream.received.count(b"/die") == 1, "only a kept connection may die for no reason"
 
 
-async def test_each_client_of_a_balancer_is_judged_by_its_own_address(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_client_behind_a_load_balancer_is_checked_by_its_own_address(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with proxy_world(trusted_networks=("127.0.0.0/8",)) as world:
         upstream = await world.upstream()
         world.route(upstream.target, rules=RouteRules(deny=("6.6.6.6",), security_headers=True))

@@ -75,7 +75,7 @@ async def call(world: World, port: int, ask: Callable[[grpc.Channel], Any]) -> A
     return await trio.to_thread.run_sync(run)
 
 
-async def test_calls_are_answered_with_what_stands_behind_the_answer(port: int) -> None:
+async def test_grpc_responses_include_trailers(port: int) -> None:
     def ask(channel: grpc.Channel) -> list[Any]:
         echo = channel.unary_unary("/test.Echo/Echo")
         found = []
@@ -88,7 +88,7 @@ async def test_calls_are_answered_with_what_stands_behind_the_answer(port: int) 
         assert await call(world, port, ask) == [(True, "at the end")] * 3
 
 
-async def test_a_refusal_keeps_its_code_and_its_words(port: int) -> None:
+async def test_grpc_error_keeps_its_code_and_message(port: int) -> None:
     def ask(channel: grpc.Channel) -> Any:
         with pytest.raises(grpc.RpcError) as refused:
             channel.unary_unary("/test.Echo/Refuse")(b"now", timeout=20)
@@ -99,7 +99,7 @@ async def test_a_refusal_keeps_its_code_and_its_words(port: int) -> None:
         assert (error.code(), error.details()) == (grpc.StatusCode.FAILED_PRECONDITION, "not now")
 
 
-async def test_streams_go_both_ways_at_once(port: int) -> None:
+async def test_streams_are_bidirectional(port: int) -> None:
     def ask(channel: grpc.Channel) -> tuple[list[bytes], list[bytes]]:
         counted = list(channel.unary_stream("/test.Echo/Count")(b"300", timeout=20))
         heard: list[bytes] = []
@@ -121,7 +121,7 @@ async def test_streams_go_both_ways_at_once(port: int) -> None:
         assert heard == [b"ONE", b"TWO", b"THREE"]
 
 
-async def test_a_copy_that_is_gone_is_unavailable(port: int) -> None:
+async def test_replica_that_is_gone_is_unavailable(port: int) -> None:
     def ask(channel: grpc.Channel) -> Any:
         with pytest.raises(grpc.RpcError) as refused:
             channel.unary_unary("/test.Echo/Echo")(b"x", timeout=20)
@@ -131,7 +131,7 @@ async def test_a_copy_that_is_gone_is_unavailable(port: int) -> None:
         assert await call(world, 1, ask) is grpc.StatusCode.UNAVAILABLE
 
 
-async def test_a_copy_that_drops_a_call_costs_that_call_only() -> None:
+async def test_replica_that_drops_a_call_fails_only_that_call() -> None:
     """Where it says nothing but a reset, the proxy answers for it, and the next call is served."""
 
     async def drop(peer: Peer) -> None:

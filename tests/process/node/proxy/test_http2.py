@@ -112,7 +112,7 @@ async def speak(world: World, authority: TestAuthority) -> Client:
     return client
 
 
-async def test_requests_are_answered_and_their_copy_is_told_who_asks(authority: TestAuthority) -> None:
+async def test_requests_are_served_and_the_replica_gets_the_client_address(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by()
         client = await speak(world, authority)
@@ -126,7 +126,7 @@ async def test_requests_are_answered_and_their_copy_is_told_who_asks(authority: 
         assert world.proxy.stats().requests == 3
 
 
-async def test_an_answer_that_takes_long_holds_back_no_other(authority: TestAuthority) -> None:
+async def test_slow_response_blocks_no_other_stream(authority: TestAuthority) -> None:
     released = trio.Event()
 
     async def handler(peer: Peer) -> None:
@@ -171,7 +171,7 @@ async def test_bodies_go_both_ways(authority: TestAuthority, body: bytes, says_l
         assert (status, echoed == body) == ("200", True)
 
 
-async def test_who_does_not_read_one_answer_holds_up_its_copy_and_not_another_answer(authority: TestAuthority) -> None:
+async def test_unread_response_backpressures_only_its_replica(authority: TestAuthority) -> None:
     sent = 0
 
     async def handler(peer: Peer) -> None:
@@ -198,7 +198,7 @@ async def test_who_does_not_read_one_answer_holds_up_its_copy_and_not_another_an
         assert len(client.bodies[long]) == 65_535
 
 
-async def test_a_request_that_is_dropped_is_dropped_at_its_copy(authority: TestAuthority) -> None:
+async def test_cancelled_request_is_cancelled_at_its_replica(authority: TestAuthority) -> None:
     gone = trio.Event()
 
     async def handler(peer: Peer) -> None:
@@ -220,7 +220,7 @@ async def test_a_request_that_is_dropped_is_dropped_at_its_copy(authority: TestA
         assert await client.answer(await client.ask("/other")) == ("200", b"ok")
 
 
-async def test_an_answer_that_breaks_off_is_reset_and_never_ended(authority: TestAuthority) -> None:
+async def test_truncated_response_is_reset_and_never_ended_cleanly(authority: TestAuthority) -> None:
     async def handler(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
@@ -237,7 +237,7 @@ async def test_an_answer_that_breaks_off_is_reset_and_never_ended(authority: Tes
 
 
 @pytest.mark.parametrize("body", [None, b"with a body"])
-async def test_an_answer_that_comes_when_nobody_waits_any_more_harms_no_other(
+async def test_late_response_for_a_cancelled_stream_affects_no_other(
     authority: TestAuthority, body: bytes | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The client's reset is heard, and the answer is there, before its task could be told."""
@@ -259,7 +259,7 @@ async def test_an_answer_that_comes_when_nobody_waits_any_more_harms_no_other(
         assert left == {1}
 
 
-async def test_pages_of_the_proxy_and_answers_without_a_body_arrive(authority: TestAuthority) -> None:
+async def test_proxy_pages_and_bodyless_responses_arrive(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         client = await speak(world, authority)
         status, page = await client.answer(await client.ask())
@@ -270,7 +270,7 @@ async def test_pages_of_the_proxy_and_answers_without_a_body_arrive(authority: T
         assert client.heads[number]["content-length"] == "2"
 
 
-async def test_who_resets_more_than_anybody_needs_to_is_sent_away(authority: TestAuthority) -> None:
+async def test_reset_flood_closes_the_connection(authority: TestAuthority) -> None:
     """Requests that are begun and dropped cost a server far more than the client (CVE-2023-44487)."""
     async with proxy_world(ProxyLimits(linger_timeout_s=0.2)) as world:
         upstream = await world.serve_by()
@@ -291,7 +291,7 @@ NOISE = (b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n", b"\x00" * 100, b"PRI * HT
 
 
 @pytest.mark.parametrize("noise", NOISE)
-async def test_what_is_no_http2_ends_its_connection(authority: TestAuthority, noise: bytes) -> None:
+async def test_invalid_http2_closes_the_connection(authority: TestAuthority, noise: bytes) -> None:
     async with proxy_world(ProxyLimits(linger_timeout_s=0.1)) as world:
         show(world, authority, "a.example")
         peer = await connect(world, secure(authority))
@@ -303,7 +303,7 @@ async def test_what_is_no_http2_ends_its_connection(authority: TestAuthority, no
         await until(lambda: world.proxy.stats().connections == 0)
 
 
-async def test_an_idle_connection_is_ended(authority: TestAuthority) -> None:
+async def test_idle_connection_is_ended(authority: TestAuthority) -> None:
     async with proxy_world(ProxyLimits(idle_timeout_s=0.2, linger_timeout_s=0.1)) as world:
         await world.serve_by()
         client = await speak(world, authority)
@@ -315,7 +315,7 @@ async def test_an_idle_connection_is_ended(authority: TestAuthority) -> None:
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is missing (apt install curl)")
-async def test_curl_speaks_it(authority: TestAuthority, tmp_path: Path) -> None:
+async def test_curl_works_over_http2(authority: TestAuthority, tmp_path: Path) -> None:
     async with proxy_world() as world:
         await world.serve_by()
         show(world, authority, "a.example")
@@ -329,7 +329,7 @@ async def test_curl_speaks_it(authority: TestAuthority, tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is missing (apt install curl)")
-async def test_a_proxy_that_ends_says_goodbye_and_still_answers(authority: TestAuthority, tmp_path: Path) -> None:
+async def test_stopping_proxy_sends_goaway_and_finishes_requests(authority: TestAuthority, tmp_path: Path) -> None:
     may_answer = trio.Event()
 
     async def late(peer: Peer) -> None:
@@ -359,7 +359,7 @@ async def test_a_proxy_that_ends_says_goodbye_and_still_answers(authority: TestA
         assert b"GOAWAY" in done.stderr or b"Closing connection" in done.stderr
 
 
-def test_a_request_becomes_one_head() -> None:
+def test_request_becomes_one_head() -> None:
     fields = (*HEAD, (b"accept", b"*/*"))
     assert request_bytes(fields, has_body=False) == b"GET / HTTP/1.1\r\nhost: a.example\r\naccept: */*\r\n\r\n"
     waiting = request_bytes((*HEAD, (b"te", b"trailers")), has_body=False)
@@ -396,12 +396,12 @@ INJECTED = b"x\r\nGET /admin HTTP/1.1\r\nhost: b"
         (*HEAD, (b":protocol", b"websocket")),
     ],
 )
-def test_what_could_be_read_as_something_else_never_becomes_a_head(fields: tuple[Field, ...]) -> None:
+def test_ambiguous_request_is_never_converted_to_a_head(fields: tuple[Field, ...]) -> None:
     with pytest.raises(BadHeadError):
         request_bytes(fields, has_body=False)
 
 
-def test_the_allowance_fills_with_time() -> None:
+def test_frame_allowance_refills_over_time() -> None:
     allowance = FrameLimiter(0.0)
     assert [allowance.spend(0.0) for _ in range(FRAMES_MAX + 1)] == [True] * FRAMES_MAX + [False]
     assert allowance.spend(1 / FRAMES_PER_S)

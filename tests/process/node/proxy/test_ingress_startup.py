@@ -45,7 +45,7 @@ async def test_both_ports_are_opened_and_described() -> None:
     assert (len(entrance.listeners), len(entrance.tls_listeners)) == (1, 1)
 
 
-async def test_https_falls_back_and_says_so_and_without_either_port_there_is_none() -> None:
+async def test_https_falls_back_with_a_warning_and_is_off_without_either_port() -> None:
     offset = far_offset()
     config = NodeConfig(http_host="127.0.0.1", http_port=0, port_offset=offset)
     wanted, fallback = HTTPS_PORT + offset, HTTPS_FALLBACK_PORT + offset
@@ -61,7 +61,7 @@ async def test_https_falls_back_and_says_so_and_without_either_port_there_is_non
         assert f"port {wanted}" in entrance.views[0].note
 
 
-async def test_a_port_that_somebody_chose_is_had_or_the_node_does_not_start() -> None:
+async def test_unavailable_explicit_port_prevents_startup() -> None:
     chosen = free_port()
     with taken(chosen), pytest.raises(AddressInUseError, match=f"port {chosen}"):
         await open_ingress(NodeConfig(http_host="127.0.0.1", http_port=0, https_port=chosen))

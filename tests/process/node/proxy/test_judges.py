@@ -66,7 +66,7 @@ async def site() -> AsyncIterator[World]:
 
 
 @needs("hey")
-async def test_the_client_of_go_gets_every_answer() -> None:
+async def test_go_client_gets_every_response() -> None:
     async with site() as world:
         said = await output_of(
             "hey", "-n", "400", "-c", "20", "-m", "POST", "-d", "hi", f"http://127.0.0.1:{world.port}"
@@ -75,7 +75,7 @@ async def test_the_client_of_go_gets_every_answer() -> None:
 
 
 @needs("h2load")
-async def test_the_client_of_nghttp2_gets_every_answer() -> None:
+async def test_nghttp2_client_gets_every_response() -> None:
     async with site() as world:
         said = await output_of("h2load", "-n400", "-c4", "-m20", f"https://127.0.0.1:{world.tls_port}/")
     assert "protocol: h2" in said
@@ -85,7 +85,7 @@ async def test_the_client_of_nghttp2_gets_every_answer() -> None:
 @by_night
 @needs("chromium")
 @pytest.mark.flaky(reruns=3)  # it gives up when another test adds an interface
-async def test_a_browser_uploads_and_downloads_in_http_2(tmp_path: Path) -> None:
+async def test_browser_uploads_and_downloads_in_http_2(tmp_path: Path) -> None:
     async with site() as world:
         said = await output_of(
             *("chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"),
@@ -123,7 +123,7 @@ async def test_h2spec(tmp_path: Path) -> None:
 
 @by_night
 @needs("wstest")
-async def test_autobahn_judges_its_own_server_through_the_proxy_as_it_does_without(tmp_path: Path) -> None:
+async def test_autobahn_results_are_the_same_with_and_without_the_proxy(tmp_path: Path) -> None:
     """Of the cases on compression only the first of each kind: the others repeat them with longer messages."""
     port = free_port()
     async with proxy_world(time_max_s=TIME_MAX_S) as world:
@@ -171,7 +171,7 @@ def vectors_of_h11() -> set[bytes]:
 
 
 @pytest.mark.skipif("ORCA_H11_SOURCE" not in os.environ, reason="ORCA_H11_SOURCE is not set")
-async def test_the_vectors_of_h11_pass_as_they_are_meant_or_not_at_all() -> None:
+async def test_h11_vectors_pass_unchanged_or_are_rejected() -> None:
     recorder = Recorder()
     async with proxy_world() as world:
         await world.serve_by(recorder.serve)

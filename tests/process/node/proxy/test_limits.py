@@ -20,7 +20,7 @@ GET = b"GET / HTTP/1.1\r\nHost: a.org\r\n\r\n"
 CLOSING_GET = b"GET / HTTP/1.1\r\nHost: a.org\r\nConnection: close\r\n\r\n"
 
 
-async def test_504_when_the_workload_does_not_answer() -> None:
+async def test_504_when_the_workload_does_not_respond() -> None:
     async def mute(peer: Peer) -> None:
         await peer.rest()
 
@@ -52,7 +52,7 @@ async def test_slow_heads_get_408_and_silent_connections_are_closed() -> None:
         assert await silent.rest() == b""
 
 
-async def test_a_body_that_stalls_is_given_up() -> None:
+async def test_stalled_body_times_out() -> None:
     async with proxy_world(ProxyLimits(stall_timeout_s=0.1)) as world:
         await world.serve_by()
         client = await world.client()
@@ -61,7 +61,7 @@ async def test_a_body_that_stalls_is_given_up() -> None:
         assert world.proxy.stats().in_flight == 0
 
 
-async def test_at_the_cap_an_idle_connection_gives_way() -> None:
+async def test_idle_connection_is_evicted_at_the_cap() -> None:
     async with proxy_world(ProxyLimits(connections_max=2, linger_timeout_s=0.1)) as world:
         await world.serve_by()
         idle = [await world.client(), await world.client()]
@@ -75,7 +75,7 @@ async def test_at_the_cap_an_idle_connection_gives_way() -> None:
         assert world.proxy.stats().connections <= 2
 
 
-async def test_a_request_in_progress_finishes_when_its_target_leaves_the_table() -> None:
+async def test_request_in_progress_finishes_when_its_target_leaves_the_table() -> None:
     gate = trio.Event()
 
     async def waiting(peer: Peer) -> None:
@@ -104,7 +104,7 @@ async def test_a_request_in_progress_finishes_when_its_target_leaves_the_table()
         assert cut_off == [0]
 
 
-async def test_a_drain_cuts_off_what_does_not_end_in_time() -> None:
+async def test_drain_cuts_off_what_does_not_end_in_time() -> None:
     async def endless(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\n\r\npart")
@@ -123,7 +123,7 @@ async def test_a_drain_cuts_off_what_does_not_end_in_time() -> None:
         assert await world.proxy.drain(upstream.name, 5.0) == 0
 
 
-async def test_a_cancelled_drain_does_not_shorten_the_next_one() -> None:
+async def test_cancelled_drain_does_not_shorten_the_next_one() -> None:
     async def endless(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\n\r\npart")
@@ -168,7 +168,7 @@ async def test_no_request_is_lost_while_targets_are_swapped_under_load() -> None
         assert len(statuses) > 50
 
 
-async def test_listeners_fall_back_to_the_second_port_and_say_so() -> None:
+async def test_listeners_fall_back_to_the_second_port_and_report_it() -> None:
     taken, port = await open_listeners("127.0.0.1", 0)
     listeners, got = await open_listeners("127.0.0.1", port, 0)
     assert got not in (0, port)
@@ -178,7 +178,7 @@ async def test_listeners_fall_back_to_the_second_port_and_say_so() -> None:
         listener.socket.close()
 
 
-async def test_a_proxy_that_stops_breaks_answers_off_instead_of_ending_them() -> None:
+async def test_stopping_proxy_aborts_responses_instead_of_ending_them_cleanly() -> None:
     """An HTTP/1.0 answer ends with its connection: a clean end would pass for a whole file."""
 
     async def endless(peer: Peer) -> None:
@@ -236,7 +236,7 @@ async def test_connections_that_have_ended_do_not_count_however_fast_they_come()
             assert (await world.ask(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")).endswith(b"ok")
 
 
-async def test_the_first_client_after_a_quiet_time_is_not_taken_for_one_that_was_idle_so_long() -> None:
+async def test_first_client_after_an_idle_period_is_not_timed_out() -> None:
     async with proxy_world() as world:
         await world.serve_by()
         client = await world.client()

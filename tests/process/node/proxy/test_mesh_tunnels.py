@@ -102,7 +102,7 @@ async def test_bytes_pass_both_ways_and_each_direction_ends_by_itself(cluster: T
         assert instance.served == 1
 
 
-async def test_datagrams_reach_a_copy_elsewhere_one_by_one(cluster: TrustedCluster) -> None:
+async def test_datagrams_reach_a_replica_elsewhere_one_by_one(cluster: TrustedCluster) -> None:
     async with two_nodes(cluster) as (remote, instance), trio.open_nursery() as nursery:
         copy, (client, near) = trio.socket.socket(type=socket.SOCK_DGRAM), datagram_pair()
         with copy, client, near, trio.fail_after(20):
@@ -129,7 +129,7 @@ async def test_datagrams_reach_a_copy_elsewhere_one_by_one(cluster: TrustedClust
         (target(node=None), "not available"),
     ],
 )
-async def test_what_cannot_be_reached_is_an_error_before_a_byte_was_sent(
+async def test_unreachable_target_fails_before_any_byte_is_sent(
     cluster: TrustedCluster, wanted: Target, words: str
 ) -> None:
     async with two_nodes(cluster) as (remote, instance):
@@ -138,7 +138,7 @@ async def test_what_cannot_be_reached_is_an_error_before_a_byte_was_sent(
         assert instance.served == 0
 
 
-async def test_an_answer_that_is_cut_off_on_the_other_node_does_not_look_whole(cluster: TrustedCluster) -> None:
+async def test_response_truncated_on_the_remote_node_does_not_look_complete(cluster: TrustedCluster) -> None:
     async with two_nodes(cluster) as (remote, instance):
         instance.breaks = True
         stream = await remote.dial(target())
@@ -148,7 +148,7 @@ async def test_an_answer_that_is_cut_off_on_the_other_node_does_not_look_whole(c
                 await read_all(stream)
 
 
-async def test_a_proxy_that_goes_away_is_noticed_by_the_instance(cluster: TrustedCluster) -> None:
+async def test_proxy_that_goes_away_is_noticed_by_the_instance(cluster: TrustedCluster) -> None:
     async with two_nodes(cluster) as (remote, instance):
         for _ in range(3):
             stream = await remote.dial(target())

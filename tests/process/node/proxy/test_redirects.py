@@ -14,7 +14,7 @@ def authority() -> TestAuthority:
     return TestAuthority()
 
 
-async def test_requests_in_the_clear_are_sent_to_https_where_a_service_wants_it(authority: TestAuthority) -> None:
+async def test_http_is_redirected_to_https_when_configured(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         show(world, authority, "a.example", "*.b.example")
         upstream = await world.upstream()
@@ -33,7 +33,7 @@ async def test_requests_in_the_clear_are_sent_to_https_where_a_service_wants_it(
             assert (await secure.answer()).startswith(b"HTTP/1.1 200 ")
 
 
-async def test_a_name_without_a_certificate_and_a_service_that_does_not_want_it_are_served_in_the_clear(
+async def test_no_redirect_without_a_certificate_or_opt_in(
     authority: TestAuthority,
 ) -> None:
     async with proxy_world() as world:
@@ -46,7 +46,7 @@ async def test_a_name_without_a_certificate_and_a_service_that_does_not_want_it_
         assert (await world.ask(CLOSING_GET)).startswith(b"HTTP/1.1 200 ")
 
 
-async def test_behind_a_trusted_proxy_that_ends_tls_nothing_is_sent_around_in_circles(authority: TestAuthority) -> None:
+async def test_no_redirect_loop_behind_a_trusted_tls_terminating_proxy(authority: TestAuthority) -> None:
     async with proxy_world(trusted_networks=("127.0.0.1",)) as world:
         show(world, authority, "a.example")
         upstream = await world.upstream()
@@ -56,7 +56,7 @@ async def test_behind_a_trusted_proxy_that_ends_tls_nothing_is_sent_around_in_ci
         assert (await world.ask(said.replace(b": https", b": http"))).startswith(b"HTTP/1.1 308 ")
 
 
-async def test_requests_that_are_sent_to_https_take_no_revisions_turn(authority: TestAuthority) -> None:
+async def test_redirects_do_not_consume_a_revisions_traffic_share(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         show(world, authority, "a.example")
         one, two = await world.upstream(name="alloc-1"), await world.upstream(name="alloc-2")

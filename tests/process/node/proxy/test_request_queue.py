@@ -9,7 +9,7 @@ from tests.process.node.proxy.test_server import CLOSING_GET, GET, refused_targe
 from tests.support.node.proxy.proxy_world import OK, Peer, proxy_world, until
 
 
-async def test_a_request_waits_for_the_first_copy_that_becomes_ready() -> None:
+async def test_request_waits_for_the_first_replica_that_becomes_ready() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(queue_timeout_s=20.0)
@@ -23,7 +23,7 @@ async def test_a_request_waits_for_the_first_copy_that_becomes_ready() -> None:
         assert (stats.waiting, stats.waited, stats.responses[2]) == (0, 1, 1)
 
 
-async def test_the_body_of_a_waiting_request_arrives_whole() -> None:
+async def test_body_of_a_waiting_request_arrives_whole() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(queue_timeout_s=20.0)
@@ -36,7 +36,7 @@ async def test_the_body_of_a_waiting_request_arrives_whole() -> None:
         assert upstream.received.endswith(b"\r\n\r\nabcdef")
 
 
-async def test_nobody_waits_longer_than_the_service_allows() -> None:
+async def test_queue_wait_is_limited_by_the_service_timeout() -> None:
     async with proxy_world() as world:
         world.route(queue_timeout_s=0.05)
         answer = await world.ask(CLOSING_GET)
@@ -46,7 +46,7 @@ async def test_nobody_waits_longer_than_the_service_allows() -> None:
         assert [(one.failed, sum(one.answers)) for one in world.proxy.services().values()] == [(1, 0)]
 
 
-async def test_more_than_may_wait_are_refused_at_once() -> None:
+async def test_requests_over_the_queue_limit_are_rejected_immediately() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(queue_timeout_s=20.0, queue_max=1)
@@ -59,7 +59,7 @@ async def test_more_than_may_wait_are_refused_at_once() -> None:
         assert (await first.rest()).endswith(b"ok")
 
 
-async def test_a_route_that_is_removed_meanwhile_ends_the_wait() -> None:
+async def test_route_that_is_removed_meanwhile_ends_the_wait() -> None:
     async with proxy_world() as world:
         world.route(queue_timeout_s=20.0)
         client = await world.client()
@@ -69,7 +69,7 @@ async def test_a_route_that_is_removed_meanwhile_ends_the_wait() -> None:
         assert (await client.rest()).startswith(b"HTTP/1.1 404 ")
 
 
-async def test_a_client_that_leaves_gives_its_place_free() -> None:
+async def test_disconnected_client_frees_its_queue_slot() -> None:
     async with proxy_world() as world:
         world.route(queue_timeout_s=20.0)
         client = await world.client()
@@ -79,7 +79,7 @@ async def test_a_client_that_leaves_gives_its_place_free() -> None:
         await until(lambda: world.proxy.stats().waiting == 0)
 
 
-async def test_a_request_whose_only_copy_has_just_died_waits_for_the_next_one() -> None:
+async def test_request_whose_only_replica_has_just_died_waits_for_the_next_one() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(refused_target(), queue_timeout_s=20.0)
@@ -92,14 +92,14 @@ async def test_a_request_whose_only_copy_has_just_died_waits_for_the_next_one() 
         assert (await client.rest()).endswith(b"ok")
 
 
-async def test_copies_that_go_on_refusing_give_502_long_before_the_queue_is_over() -> None:
+async def test_refused_connections_return_502_well_before_the_queue_timeout() -> None:
     async with proxy_world() as world:
         world.route(refused_target(), queue_timeout_s=20.0)
         with trio.fail_after(5):
             assert (await world.ask(CLOSING_GET)).startswith(b"HTTP/1.1 502 ")
 
 
-async def test_a_copy_has_only_so_many_requests_at_once_and_the_next_ones_wait_in_a_row() -> None:
+async def test_requests_over_the_replica_concurrency_limit_are_queued() -> None:
     answered: list[bytes] = []
     most = under_way = 0
     may_answer = trio.Event()
@@ -139,7 +139,7 @@ async def test_a_copy_has_only_so_many_requests_at_once_and_the_next_ones_wait_i
         assert statuses == [b"200", b"200", b"503"]
 
 
-async def test_a_service_that_only_fails_gets_its_rest_and_people_hear_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failing_service_opens_the_breaker_and_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     status, heard = 500, list[bool]()
 
     async def work(peer: Peer) -> None:

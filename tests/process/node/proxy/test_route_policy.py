@@ -39,7 +39,7 @@ async def world_with(world: World, rules: RouteRules, routes: Sequence[RouteSpec
     world.route(upstream.target, rules=rules, routes=routes)
 
 
-async def test_a_client_that_asks_too_often_is_told_when_to_come_back() -> None:
+async def test_rate_limited_client_gets_retry_after() -> None:
     async with proxy_world() as world:
         await world_with(world, RouteRules(rate=RateSpec(requests=2, per_s=100.0)))
         assert [await status_of(world) for _ in range(3)] == [200, 200, 429]
@@ -47,7 +47,7 @@ async def test_a_client_that_asks_too_often_is_told_when_to_come_back() -> None:
         assert b"\r\nRetry-After: 50\r\n" in answer
 
 
-async def test_a_limit_is_that_of_the_client_behind_a_trusted_proxy() -> None:
+async def test_rate_limit_applies_to_the_client_behind_a_trusted_proxy() -> None:
     async with proxy_world(trusted_networks=["127.0.0.1/32"]) as world:
         await world_with(world, RouteRules(rate=RateSpec(requests=1, per_s=100.0), deny=("198.51.100.0/24",)))
         for client, status in ((b"192.0.2.1", 200), (b"192.0.2.1", 429), (b"192.0.2.2", 200), (b"198.51.100.7", 403)):
@@ -55,7 +55,7 @@ async def test_a_limit_is_that_of_the_client_behind_a_trusted_proxy() -> None:
             assert await status_of(world, b"", b"X-Forwarded-For: 203.0.113.1, " + client) == status
 
 
-async def test_addresses_are_let_in_or_kept_out() -> None:
+async def test_addresses_are_allowed_or_denied() -> None:
     async with proxy_world() as world:
         for rules, status in (
             (RouteRules(allow=("127.0.0.0/8",)), 200),
@@ -66,7 +66,7 @@ async def test_addresses_are_let_in_or_kept_out() -> None:
             assert await status_of(world) == status
 
 
-async def test_a_body_that_is_too_long_is_refused_whether_it_says_so_or_not() -> None:
+async def test_oversized_body_is_rejected_whether_declared_or_not() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(upstream.target, rules=RouteRules(body_bytes_max=Bytes(4)))
@@ -78,7 +78,7 @@ async def test_a_body_that_is_too_long_is_refused_whether_it_says_so_or_not() ->
         assert upstream.received.count(b"POST") == 1
 
 
-async def test_one_client_has_only_so_many_requests_under_way() -> None:
+async def test_concurrent_requests_per_client_are_limited() -> None:
     async def never(peer: Peer) -> None:
         await peer.head()
         await peer.rest()
@@ -96,7 +96,7 @@ async def test_one_client_has_only_so_many_requests_under_way() -> None:
             pass  # until the proxy has seen that the first one left
 
 
-async def test_names_and_passwords_are_asked_for_and_compared_with_a_secret() -> None:
+async def test_basic_auth_is_checked_against_a_secret() -> None:
     assert matches(b"secret", ADA.partition(b":")[2].decode())
     secrets = {"users": ADA + b"\neve:plain\n"}
 
@@ -123,7 +123,7 @@ async def test_names_and_passwords_are_asked_for_and_compared_with_a_secret() ->
         assert await status_of(world, b"", proof(b"ada:secret")) == 503, "what cannot be checked is no proof"
 
 
-async def test_a_service_that_is_asked_lets_requests_pass_or_answers_them() -> None:
+async def test_forward_auth_service_allows_or_answers_requests() -> None:
     seen: list[bytes] = []
 
     async def judge(peer: Peer) -> None:
@@ -158,7 +158,7 @@ async def test_a_service_that_is_asked_lets_requests_pass_or_answers_them() -> N
         assert await status_of(world) == 503
 
 
-async def test_who_is_asked_in_https_has_to_show_a_certificate_that_the_computer_trusts(
+async def test_https_forward_auth_requires_a_trusted_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     authority = TestAuthority()
@@ -188,7 +188,7 @@ async def test_who_is_asked_in_https_has_to_show_a_certificate_that_the_computer
         assert len(seen) == 1
 
 
-async def test_a_cookie_leads_back_to_the_same_copy_and_to_another_when_that_is_gone() -> None:
+async def test_sticky_cookie_keeps_the_replica_and_fails_over_when_it_is_gone() -> None:
     async with proxy_world() as world:
         copies = [await world.upstream(simple, f"alloc-{number}") for number in range(8)]
         rules = RouteRules(sticky="orca")
@@ -228,7 +228,7 @@ async def test_headers_are_set_removed_and_added_where_they_are_missing() -> Non
         assert b"Strict-Transport-Security" not in answer, "in the clear it means nothing"
 
 
-async def test_a_route_has_an_answer_time_of_its_own() -> None:
+async def test_route_has_its_own_response_timeout() -> None:
     async def never(peer: Peer) -> None:
         await peer.head()
         await peer.rest()
@@ -247,7 +247,9 @@ async def test_a_route_has_an_answer_time_of_its_own() -> None:
         (RedirectSpec(to="https://e.com/new", keeps_path=False, is_permanent=False), b"a", b"https://e.com/new", 307),
     ],
 )
-async def test_a_route_that_moved_says_whither(route: RedirectSpec, path: bytes, location: bytes, status: int) -> None:
+async def test_redirect_route_returns_its_location(
+    route: RedirectSpec, path: bytes, location: bytes, status: int
+) -> None:
     async with proxy_world() as world:
         world.route(routes=[RouteSpec(redirect=route)])
         answer = await world.ask(asks(path))
@@ -275,7 +277,7 @@ async def test_methods_and_headers_choose_between_routes_of_one_path() -> None:
         assert await status_of(world, b"other") == 404
 
 
-async def test_a_path_is_replaced() -> None:
+async def test_path_is_replaced() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(upstream.target, routes=[RouteSpec(path="/old", strip_path=True, new_path="/new/place")])
@@ -285,7 +287,7 @@ async def test_a_path_is_replaced() -> None:
         assert asked == [b"/new/place", b"/new/place?x=1", b"/new/place/a?x=1"]
 
 
-async def test_text_is_compressed_for_who_reads_it_and_nothing_waits_for_the_next_piece() -> None:
+async def test_text_is_compressed_on_request_and_flushed_per_chunk() -> None:
     text = b"all work and no play " * 100
 
     async def serve(peer: Peer) -> None:
@@ -324,7 +326,7 @@ async def test_text_is_compressed_for_who_reads_it_and_nothing_waits_for_the_nex
         assert reader.decompress(joined(await client.rest())) == b"last"
 
 
-async def test_maintenance_is_said_on_a_page_which_may_be_the_services_own() -> None:
+async def test_maintenance_page_is_served_and_can_be_customized() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         for message, pages, accept, expected in (
@@ -343,7 +345,7 @@ async def test_maintenance_is_said_on_a_page_which_may_be_the_services_own() -> 
         assert (await world.ask(asks())).endswith(b"<h1>busy</h1>")
 
 
-async def test_a_copy_that_fails_in_a_row_is_left_alone_for_a_while() -> None:
+async def test_replica_with_consecutive_failures_is_ejected_for_a_while() -> None:
     async def fail(peer: Peer) -> None:
         while await peer.head():
             await peer.send(b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n")
@@ -370,7 +372,7 @@ def joined(chunks: bytes) -> bytes:
     return whole
 
 
-async def test_no_spelling_of_a_path_leads_past_the_rules_of_its_route() -> None:
+async def test_no_path_encoding_bypasses_route_rules() -> None:
     shut = RouteRules(deny=("127.0.0.0/8",))
     routes = (RouteSpec(), RouteSpec(path="/admin", rules=shut), RouteSpec(path="/caf%C3%A9", rules=shut))
     async with proxy_world() as world:
@@ -386,7 +388,7 @@ async def test_no_spelling_of_a_path_leads_past_the_rules_of_its_route() -> None
             assert await status_of(world) == 200
 
 
-async def test_a_path_that_has_one_route_however_it_is_read_arrives_as_it_was_written() -> None:
+async def test_unambiguous_path_is_forwarded_unchanged() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(upstream.target, routes=(RouteSpec(path="/api"),))
@@ -395,7 +397,7 @@ async def test_a_path_that_has_one_route_however_it_is_read_arrives_as_it_was_wr
             assert b"GET /%b HTTP/1.1" % path in upstream.received
 
 
-async def test_a_client_cannot_say_who_it_is_in_another_spelling() -> None:
+async def test_client_cannot_spoof_identity_headers_with_another_spelling() -> None:
     async with proxy_world() as world:
         judge, upstream = await world.upstream(name="judge"), await world.upstream()
         ask = AskSpec(url=f"http://127.0.0.1:{judge.port}/", headers=("x-user",))
@@ -405,7 +407,7 @@ async def test_a_client_cannot_say_who_it_is_in_another_spelling() -> None:
         assert b"/open" not in judge.received
 
 
-async def test_announced_trailers_of_a_request_pass_unless_its_head_could_not_say_them() -> None:
+async def test_announced_request_trailers_pass_unless_forbidden_in_the_head() -> None:
     async def take(peer: Peer) -> None:
         await peer.head()
         await peer.until(b"\r\n\r\n")

@@ -55,7 +55,7 @@ async def test_pipelined_requests_are_answered_in_their_order() -> None:
             assert (await client.answer()).endswith(b"\r\n\r\n/%d" % number)
 
 
-async def test_hop_by_hop_fields_stay_behind_and_forwarded_ones_are_replaced() -> None:
+async def test_hop_by_hop_headers_are_stripped_and_forwarded_ones_are_replaced() -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by()
         await world.ask(
@@ -76,7 +76,7 @@ async def test_hop_by_hop_fields_stay_behind_and_forwarded_ones_are_replaced() -
         assert b"\r\nX-Kept: yes\r\n" in head
 
 
-async def test_a_trusted_load_balancer_in_front_is_believed() -> None:
+async def test_headers_from_a_trusted_load_balancer_are_accepted() -> None:
     async with proxy_world(trusted_networks=("127.0.0.0/8",)) as world:
         upstream = await world.serve_by()
         await world.ask(CLOSING_GET[:-2] + b"X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-Proto: https\r\n\r\n")
@@ -84,7 +84,7 @@ async def test_a_trusted_load_balancer_in_front_is_believed() -> None:
         assert b"\r\nX-Forwarded-Proto: https\r\n" in upstream.received
 
 
-async def test_a_strange_request_id_is_replaced_and_answers_carry_one() -> None:
+async def test_invalid_request_id_is_replaced_and_responses_carry_one() -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by()
         answer = await world.ask(CLOSING_GET[:-2] + b"X-Request-Id: <script>\r\n\r\n")
@@ -94,7 +94,7 @@ async def test_a_strange_request_id_is_replaced_and_answers_carry_one() -> None:
         assert b"X-Request-Id: " + made in answer
 
 
-async def test_response_hop_by_hop_fields_stay_behind() -> None:
+async def test_response_hop_by_hop_headers_are_stripped() -> None:
     async with proxy_world() as world:
         await world.serve_by(
             saying(
@@ -127,7 +127,7 @@ async def test_strip_path_reaches_the_workload_without_the_prefix() -> None:
         (b"HTTP/1.1 304 Not Modified\r\nContent-Length: 500\r\n\r\n", b"Content-Length: 500\r\n"),
     ],
 )
-async def test_answers_without_a_body_leave_the_connection_usable(answer: bytes, expected: bytes) -> None:
+async def test_bodyless_responses_leave_the_connection_usable(answer: bytes, expected: bytes) -> None:
     async def handler(peer: Peer) -> None:
         while await peer.head():
             await peer.send(answer)
@@ -164,7 +164,7 @@ async def test_head_keeps_the_length_and_carries_no_body() -> None:
         b"HTTP/1.0 200 OK\r\n\r\nhello world",
     ],
 )
-async def test_a_body_of_unknown_length_becomes_chunked_or_ends_with_a_1_0_connection(answer: bytes) -> None:
+async def test_body_of_unknown_length_becomes_chunked_or_ends_with_a_1_0_connection(answer: bytes) -> None:
     async with proxy_world() as world:
         await world.serve_by(saying(answer))
         new = await world.ask(CLOSING_GET)
@@ -184,7 +184,7 @@ async def test_a_body_of_unknown_length_becomes_chunked_or_ends_with_a_1_0_conne
     ],
 )
 @pytest.mark.parametrize("version", [b"1.0", b"1.1"])
-async def test_an_answer_that_breaks_off_is_never_ended_cleanly(answer: bytes, version: bytes) -> None:
+async def test_truncated_response_is_never_ended_cleanly(answer: bytes, version: bytes) -> None:
     async with proxy_world() as world:
         await world.serve_by(saying(answer))
         client = await world.client()
@@ -213,7 +213,7 @@ async def test_an_answer_that_breaks_off_is_never_ended_cleanly(answer: bytes, v
         b"",
     ],
 )
-async def test_a_workload_that_answers_no_http_gives_502(answer: bytes) -> None:
+async def test_non_http_response_gives_502(answer: bytes) -> None:
     async with proxy_world() as world:
         await world.serve_by(saying(answer))
         client = await world.client()
@@ -222,7 +222,7 @@ async def test_a_workload_that_answers_no_http_gives_502(answer: bytes) -> None:
         assert page.endswith(b"502 Bad Gateway\r\n")
 
 
-async def test_no_route_and_nobody_ready_have_their_own_pages_and_keep_the_connection() -> None:
+async def test_no_route_and_no_ready_replica_have_own_pages_and_keep_the_connection() -> None:
     async with proxy_world() as world:
         world.route(routes=[RouteSpec(domain="a.org")])
         client = await world.client()
@@ -241,7 +241,7 @@ async def test_no_route_and_nobody_ready_have_their_own_pages_and_keep_the_conne
         assert b"127.0.0.1" not in client.received
 
 
-async def test_a_refused_connect_goes_to_the_next_target_even_for_a_post() -> None:
+async def test_refused_connect_goes_to_the_next_target_even_for_a_post() -> None:
     async with proxy_world() as world:
         upstream = await world.upstream()
         world.route(refused_target("alloc-b"), refused_target("alloc-c"), upstream.target)
@@ -253,7 +253,7 @@ async def test_a_refused_connect_goes_to_the_next_target_even_for_a_post() -> No
         assert upstream.received.count(b"hello") == 10
 
 
-async def test_502_when_every_target_refuses() -> None:
+async def test_502_when_every_target_rejects() -> None:
     async with proxy_world() as world:
         world.route(refused_target("alloc-b"), refused_target("alloc-c"))
         answer = await world.ask(CLOSING_GET)
@@ -272,7 +272,7 @@ def dying_second_time(first: bytes = OK) -> Handler:
     return handler
 
 
-async def test_a_kept_connection_that_dies_silently_is_tried_again_for_a_get_only() -> None:
+async def test_dead_pooled_connection_is_retried_only_for_a_get() -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by(dying_second_time())
         client = await world.client()
@@ -285,7 +285,7 @@ async def test_a_kept_connection_that_dies_silently_is_tried_again_for_a_get_onl
         assert upstream.received.count(b"POST") == 1
 
 
-async def test_a_kept_connection_that_was_closed_meanwhile_is_not_used() -> None:
+async def test_closed_pooled_connection_is_not_reused() -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by(saying(OK))
         client = await world.client()
@@ -297,7 +297,7 @@ async def test_a_kept_connection_that_was_closed_meanwhile_is_not_used() -> None
         assert len(upstream.connections) == 2
 
 
-async def test_a_body_on_a_get_is_not_followed_by_another_request() -> None:
+async def test_body_on_a_get_is_not_followed_by_another_request() -> None:
     """A workload that ignores it would take it for the next request."""
     async with proxy_world() as world:
         upstream = await world.serve_by()
@@ -333,7 +333,7 @@ async def test_expect_continue_is_the_workloads_decision() -> None:
         assert b"Connection: close\r\n" in refusal
 
 
-async def test_a_workload_that_does_not_know_expect_gets_the_body_after_a_moment() -> None:
+async def test_workload_that_does_not_know_expect_gets_the_body_after_a_moment() -> None:
     async with proxy_world(ProxyLimits(continue_timeout_s=0.05)) as world:
         upstream = await world.serve_by()
         client = await world.client()
@@ -352,7 +352,7 @@ async def test_early_hints_are_passed_on_but_not_to_1_0() -> None:
         assert b"103" not in await world.ask(b"GET / HTTP/1.0\r\nHost: a\r\n\r\n")
 
 
-async def test_an_early_answer_reaches_a_client_that_is_still_sending() -> None:
+async def test_early_response_reaches_a_client_that_is_still_sending() -> None:
     async def handler(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 413 Too Large\r\nContent-Length: 4\r\nConnection: close\r\n\r\nstop")
@@ -364,7 +364,7 @@ async def test_an_early_answer_reaches_a_client_that_is_still_sending() -> None:
         assert (await client.answer()).endswith(b"stop")
 
 
-async def test_a_request_and_its_answer_may_stream_at_the_same_time() -> None:
+async def test_request_and_its_response_may_stream_at_the_same_time() -> None:
     async def echo(peer: Peer) -> None:
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
@@ -386,7 +386,7 @@ async def test_a_request_and_its_answer_may_stream_at_the_same_time() -> None:
         assert await client.until(b"0\r\n\r\n") == b"0\r\n\r\n"
 
 
-async def test_a_client_that_ends_its_half_still_gets_the_answer() -> None:
+async def test_half_closed_client_still_gets_the_response() -> None:
     async def slow(peer: Peer) -> None:
         await peer.head()
         await trio.sleep(0.05)
@@ -400,7 +400,7 @@ async def test_a_client_that_ends_its_half_still_gets_the_answer() -> None:
         assert (await client.rest()).endswith(b"ok")
 
 
-async def test_a_client_that_leaves_inside_its_body_ends_the_upload_unfinished() -> None:
+async def test_client_disconnect_mid_body_aborts_the_upload() -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by()
         client = await world.client()
@@ -411,7 +411,7 @@ async def test_a_client_that_leaves_inside_its_body_ends_the_upload_unfinished()
         assert not upstream.received.endswith(b"0\r\n\r\n")
 
 
-async def test_all_requests_that_waited_for_a_dead_computer_go_elsewhere() -> None:
+async def test_requests_waiting_on_a_dead_host_fail_over() -> None:
     is_known_dead = trio.Event()
 
     async def dial(_target: Target) -> trio.SocketStream:

@@ -13,7 +13,7 @@ async def end(world: World, kept: list[socket.socket], patience_s: float = 20.0)
     await world.proxy.shut_down(patience_s, lambda one: kept.append(one.dup()))
 
 
-async def test_who_is_here_gets_a_last_answer_and_who_comes_later_waits_at_the_socket() -> None:
+async def test_connected_clients_get_a_last_response_and_new_ones_wait_in_the_backlog() -> None:
     may_answer = trio.Event()
 
     async def late(peer: Peer) -> None:
@@ -50,7 +50,7 @@ async def test_who_is_here_gets_a_last_answer_and_who_comes_later_waits_at_the_s
             one.close()
 
 
-async def test_a_client_that_never_ends_holds_the_end_up_for_its_time_only() -> None:
+async def test_lingering_client_delays_shutdown_only_until_the_timeout() -> None:
     async def never(peer: Peer) -> None:
         await peer.head()
         await trio.sleep_forever()
@@ -68,7 +68,7 @@ async def test_a_client_that_never_ends_holds_the_end_up_for_its_time_only() -> 
             one.close()
 
 
-async def test_who_was_accepted_last_and_has_not_spoken_yet_is_answered() -> None:
+async def test_last_accepted_client_is_served_even_if_it_has_sent_nothing_yet() -> None:
     async with proxy_world() as world:
         await world.serve_by()
         client = await world.client()

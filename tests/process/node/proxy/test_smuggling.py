@@ -130,7 +130,7 @@ REFUSED: dict[str, tuple[bytes, int]] = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-async def test_a_head_that_is_not_strictly_http_is_refused_and_never_forwarded(name: str) -> None:
+async def test_head_that_is_not_strictly_http_is_rejected_and_never_forwarded(name: str) -> None:
     request, status = REFUSED[name]
     async with proxy_world() as world:
         upstream = await world.serve_by()
@@ -178,7 +178,7 @@ async def record_one(peer: Peer) -> None:
 
 
 @pytest.mark.parametrize("name", BAD_CHUNKS)
-async def test_a_malformed_chunk_is_refused_and_the_workload_never_sees_an_end(name: str) -> None:
+async def test_malformed_chunk_is_rejected_and_the_workload_never_sees_an_end(name: str) -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by(record_one)
         answer = await world.ask(CHUNKED_POST + BAD_CHUNKS[name] + SMUGGLED)
@@ -235,7 +235,7 @@ async def record_and_answer(peer: Peer) -> None:
 
 
 @pytest.mark.parametrize("name", ACCEPTED)
-async def test_a_proper_request_arrives_as_exactly_one_with_its_head_written_anew(name: str) -> None:
+async def test_valid_request_arrives_exactly_once_with_a_rewritten_head(name: str) -> None:
     request, line, body = ACCEPTED[name]
     async with proxy_world() as world:
         upstream = await world.serve_by(record_and_answer)
@@ -249,7 +249,7 @@ async def test_a_proper_request_arrives_as_exactly_one_with_its_head_written_ane
         assert head.count(b"\r\n") == head.count(b"\n")
 
 
-async def test_no_odd_byte_at_any_joint_gives_a_request_a_second_meaning() -> None:
+async def test_no_injected_byte_makes_a_request_ambiguous() -> None:
     recorder = Recorder()
     async with proxy_world(time_max_s=200.0) as world:
         await world.serve_by(recorder.serve)
@@ -259,7 +259,7 @@ async def test_no_odd_byte_at_any_joint_gives_a_request_a_second_meaning() -> No
 
 
 @pytest.mark.parametrize("name", ["CL and TE", "folding", "two Hosts", "a length with a sign", "bare CR in a field"])
-async def test_the_recorder_notices_what_reaches_it_without_a_proxy(name: str) -> None:
+async def test_recorder_notices_what_reaches_it_without_a_proxy(name: str) -> None:
     recorder = Recorder()
     async with proxy_world() as world:
         upstream = await world.upstream(recorder.serve)
@@ -295,14 +295,14 @@ def test_every_split_of_a_chunked_body_gives_the_same_bytes() -> None:
         assert buffer == b"next"
 
 
-def test_a_chunked_body_that_just_stops_is_an_error() -> None:
+def test_chunked_body_that_just_stops_is_an_error() -> None:
     reader = ChunkedReader()
     reader.take(bytearray(b"5\r\nhel"))
     with pytest.raises(BadBodyError):
         reader.on_end_of_stream()
 
 
-def test_a_long_run_of_spaces_is_judged_in_no_time() -> None:
+def test_long_run_of_spaces_is_parsed_quickly() -> None:
     """Field expressions must not go back over white space again and again."""
     with pytest.raises(BadHeadError):
         parse_request_head(b"GET / HTTP/1.1\r\nHost: a\r\nX: a" + b" \t" * 15000 + b"\x01\r\n\r\n")
@@ -365,7 +365,7 @@ MUTATED = st.lists(st.sampled_from(PIECES), max_size=8).flatmap(
 
 @settings(max_examples=1500, deadline=None)
 @given(raw=MUTATED)
-def test_whatever_the_strict_reading_takes_h11_takes_too(raw: bytes) -> None:
+def test_h11_accepts_everything_the_strict_parser_accepts(raw: bytes) -> None:
     """The strict reading may refuse more than h11, never less."""
     end = raw.find(b"\r\n\r\n") + 4
     try:
@@ -380,7 +380,7 @@ def test_whatever_the_strict_reading_takes_h11_takes_too(raw: bytes) -> None:
     assert len(event.headers) == len(head.fields)
 
 
-async def test_a_flood_of_broken_requests_harms_no_other_connection() -> None:
+async def test_flood_of_broken_requests_harms_no_other_connection() -> None:
     rng = random.Random(11)
     async with proxy_world() as world:
         await world.serve_by()

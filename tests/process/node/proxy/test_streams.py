@@ -61,7 +61,7 @@ async def test_any_protocol_passes_with_early_bytes_and_half_closes() -> None:
         assert b"Connection: Upgrade\r\nUpgrade: foo/2\r\n" in upstream.received
 
 
-async def test_an_upgrade_that_the_workload_ignores_is_an_ordinary_request() -> None:
+async def test_upgrade_that_the_workload_ignores_is_an_ordinary_request() -> None:
     async with proxy_world() as world:
         await world.serve_by()
         client = await world.client()
@@ -83,7 +83,7 @@ async def test_http_2_is_not_smuggled_past_the_rules_by_an_upgrade() -> None:
         assert b"settings" not in upstream.received.lower()
 
 
-async def test_a_tunnel_ends_when_nothing_moves() -> None:
+async def test_idle_tunnel_times_out() -> None:
     async def switch(peer: Peer) -> None:
         await peer.head()
         await peer.send(SWITCH % b"foo")
@@ -147,7 +147,7 @@ async def test_long_bodies_pass_both_ways_in_little_memory(is_chunked: bool) -> 
         assert memory_peak_bytes() - before < 16 * 1024 * 1024
 
 
-async def test_a_client_that_does_not_read_holds_the_workload_back() -> None:
+async def test_slow_client_backpressures_the_workload() -> None:
     sent = 0
 
     async def flood(peer: Peer) -> None:

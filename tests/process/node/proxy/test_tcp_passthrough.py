@@ -53,7 +53,7 @@ async def echo(peer: Peer) -> None:
         await peer.send(taken)
 
 
-async def test_bytes_of_a_relayed_port_pass_both_ways_and_each_end_ends_for_itself() -> None:
+async def test_tcp_port_relays_both_ways_and_supports_half_close() -> None:
     async with proxy_world() as world:
         copy, port = await world.upstream(echo), free_port()
         relay(world, port, copy.target)
@@ -64,7 +64,7 @@ async def test_bytes_of_a_relayed_port_pass_both_ways_and_each_end_ends_for_itse
         assert await client.rest() == b""
 
 
-async def test_a_port_is_closed_when_nobody_asks_for_it_and_a_taken_one_is_told_of() -> None:
+async def test_unused_port_is_closed_and_a_port_in_use_is_reported() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         async with proxy_world() as world:
             copy, port = await world.upstream(echo), free_port()
@@ -77,7 +77,7 @@ async def test_a_port_is_closed_when_nobody_asks_for_it_and_a_taken_one_is_told_
                 await trio.open_tcp_stream("127.0.0.1", port)
 
 
-async def test_a_connection_waits_for_a_copy_and_passes_by_those_that_refuse() -> None:
+async def test_connection_waits_for_a_replica_and_skips_those_that_refuse() -> None:
     async with proxy_world() as world:
         copy, port = await world.upstream(echo), free_port()
         dead = Target(allocation=AllocationId("dead"), port=80, host="127.0.0.1", host_port=free_port())
@@ -88,7 +88,7 @@ async def test_a_connection_waits_for_a_copy_and_passes_by_those_that_refuse() -
         assert await client.exactly(5) == b"early"
 
 
-async def test_a_drain_counts_relayed_connections_and_cuts_them_off_at_its_end() -> None:
+async def test_drain_counts_relayed_connections_and_cuts_them_off_at_its_end() -> None:
     async with proxy_world() as world:
         copy, port = await world.upstream(echo), free_port()
         relay(world, port, copy.target)
@@ -103,7 +103,7 @@ async def test_a_drain_counts_relayed_connections_and_cuts_them_off_at_its_end()
 
 
 @pytest.mark.parametrize("version", [1, 2])
-async def test_a_copy_is_told_who_comes_where_its_service_asks_for_it(version: int) -> None:
+async def test_replica_gets_a_proxy_protocol_header_when_configured(version: int) -> None:
     async with proxy_world() as world:
         copy, port = await world.upstream(echo), free_port()
         relay(world, port, copy.target, proxy_protocol=version)
@@ -115,7 +115,7 @@ async def test_a_copy_is_told_who_comes_where_its_service_asks_for_it(version: i
         assert (preface.client, copy.received[preface.length :]) == ("127.0.0.1", b"hello")
 
 
-async def test_tls_is_ended_by_the_copy_for_its_own_domains_and_by_the_proxy_for_others() -> None:
+async def test_tls_passes_through_for_passthrough_domains_and_terminates_for_others() -> None:
     theirs, ours = TestAuthority("the copy's"), TestAuthority("the proxy's")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
@@ -154,7 +154,7 @@ async def test_tls_is_ended_by_the_copy_for_its_own_domains_and_by_the_proxy_for
         assert b"X-Forwarded-Proto: https" in plain.received
 
 
-async def test_a_trusted_balancer_says_who_comes_in_the_clear_and_in_tls() -> None:
+async def test_trusted_balancer_supplies_the_client_address_for_plain_and_tls() -> None:
     authority = TestAuthority()
     preface = make_proxy_header(2, ("203.0.113.9", 4711), ("192.0.2.1", 443))
     async with proxy_world(trusted_networks=("127.0.0.1/32",), hears_prefaces=True) as world:
@@ -171,7 +171,7 @@ async def test_a_trusted_balancer_says_who_comes_in_the_clear_and_in_tls() -> No
         await trio.aclose_forcefully(tls)
 
 
-async def test_a_balancer_that_does_not_say_who_comes_is_refused_and_others_need_not() -> None:
+async def test_proxy_header_is_required_only_from_trusted_balancers() -> None:
     async with proxy_world(ProxyLimits(header_timeout_s=0.2), ("127.0.0.1/32",), hears_prefaces=True) as world:
         copy = await world.serve_by()
         for said in (GET, b""):

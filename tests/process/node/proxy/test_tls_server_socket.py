@@ -27,7 +27,7 @@ def authority() -> TestAuthority:
     return TestAuthority()
 
 
-async def test_a_request_through_tls_is_answered_and_its_copy_is_told(authority: TestAuthority) -> None:
+async def test_tls_request_is_served_and_the_replica_sees_the_scheme(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         show(world, authority, "a.example")
         upstream = await world.serve_by()
@@ -42,7 +42,7 @@ async def test_a_request_through_tls_is_answered_and_its_copy_is_told(authority:
         assert world.proxy.stats().handshakes == 1
 
 
-async def test_alpn_agrees_on_http_2_and_on_http_1_1_with_who_speaks_no_other(authority: TestAuthority) -> None:
+async def test_alpn_negotiates_http2_and_falls_back_to_http_1_1(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         show(world, authority, "a.example")
         for spoken, agreed in ((["h2", "http/1.1"], "h2"), (["http/1.1"], "http/1.1"), (["spdy/3"], None)):
@@ -65,7 +65,7 @@ async def test_each_name_gets_its_own_certificate_and_a_wildcard_covers_one_labe
 
 
 @pytest.mark.parametrize("name", ["x.d.b.example", "b.example", "nobody.example", None])
-async def test_a_name_without_a_certificate_is_refused_by_an_alert(authority: TestAuthority, name: str | None) -> None:
+async def test_name_without_a_certificate_is_rejected_by_an_alert(authority: TestAuthority, name: str | None) -> None:
     async with proxy_world(ProxyLimits(linger_timeout_s=0.1)) as world:
         show(world, authority, "a.example", "*.b.example")
         context = authority.client_context()
@@ -78,7 +78,7 @@ async def test_a_name_without_a_certificate_is_refused_by_an_alert(authority: Te
         await until(lambda: world.proxy.stats().handshakes_failed == 1)
 
 
-async def test_a_client_that_names_nobody_gets_the_certificate_that_is_meant_for_it(authority: TestAuthority) -> None:
+async def test_client_without_sni_gets_the_default_certificate(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         show(world, authority, "127.0.0.1", "a.example", anonymous=True)
         assert (await connect(world, authority.client_context(), "127.0.0.1")).names() == ["127.0.0.1"]
@@ -95,7 +95,7 @@ async def test_thousands_of_names_are_served_from_one_table() -> None:
             assert (await connect(world, authority.client_context(), name)).names() == [name]
 
 
-async def test_a_chain_that_cannot_be_shown_fails_its_own_name_alone(authority: TestAuthority) -> None:
+async def test_unusable_chain_fails_only_its_own_name(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         good, bad = Chain(names=("a.example",), pem=authority.chain("a.example")), Chain(names=("b.example",), pem=b"?")
         world.proxy.set_certificates(build_certificate_table([bad, good]))
@@ -104,7 +104,7 @@ async def test_a_chain_that_cannot_be_shown_fails_its_own_name_alone(authority: 
         await connect(world, authority.client_context(), "a.example")
 
 
-async def test_what_is_older_than_tls_1_2_is_refused(authority: TestAuthority) -> None:
+async def test_versions_before_tls_1_2_are_rejected(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         show(world, authority, "a.example")
         context = authority.client_context()
@@ -118,7 +118,7 @@ async def test_what_is_older_than_tls_1_2_is_refused(authority: TestAuthority) -
 
 
 @pytest.mark.parametrize("ciphers", ["ECDHE+AESGCM", "ECDHE+CHACHA20"])
-async def test_tls_1_2_is_spoken_with_forward_secrecy_also_with_rsa(authority: TestAuthority, ciphers: str) -> None:
+async def test_tls_1_2_has_forward_secrecy_with_rsa_too(authority: TestAuthority, ciphers: str) -> None:
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     async with proxy_world() as world:
         chain = Chain(names=("a.example",), pem=authority.chain("a.example", key=key))
@@ -133,7 +133,7 @@ async def test_tls_1_2_is_spoken_with_forward_secrecy_also_with_rsa(authority: T
 
 
 @pytest.mark.parametrize("ciphers", ["AES128-SHA", "AES256-GCM-SHA384", "ECDHE-RSA-AES128-SHA"])
-async def test_ciphers_without_forward_secrecy_or_authentication_are_refused(
+async def test_ciphers_without_forward_secrecy_or_authentication_are_rejected(
     authority: TestAuthority, ciphers: str
 ) -> None:
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
@@ -171,7 +171,7 @@ async def test_long_bodies_come_through_whole_in_both_directions(
         assert hashlib.sha256(answer.partition(b"\r\n\r\n")[2]).digest() == hashlib.sha256(MEGABYTES).digest()
 
 
-async def test_a_long_answer_in_the_lane_waits_for_a_slow_client_and_comes_whole(authority: TestAuthority) -> None:
+async def test_long_fast_path_response_reaches_a_slow_client_intact(authority: TestAuthority) -> None:
     async def serve(peer: Peer) -> None:
         while await peer.head():
             await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(MEGABYTES))
@@ -192,7 +192,7 @@ async def test_a_long_answer_in_the_lane_waits_for_a_slow_client_and_comes_whole
             assert hashlib.sha256(body).digest() == hashlib.sha256(MEGABYTES).digest()
 
 
-async def test_requests_that_come_in_one_piece_are_all_answered(authority: TestAuthority) -> None:
+async def test_pipelined_requests_are_all_answered(authority: TestAuthority) -> None:
     async with proxy_world() as world:
         show(world, authority, "a.example")
         await world.serve_by()
@@ -204,7 +204,7 @@ async def test_requests_that_come_in_one_piece_are_all_answered(authority: TestA
         assert answers.count(b"HTTP/1.1 200 ") == many
 
 
-async def test_a_connection_that_switches_protocol_carries_both_directions_and_one_may_end_first(
+async def test_upgraded_connection_is_bidirectional_and_supports_half_close(
     authority: TestAuthority,
 ) -> None:
     heard: list[bytes] = []
@@ -234,7 +234,7 @@ async def test_a_connection_that_switches_protocol_carries_both_directions_and_o
         assert heard == [b"still here" * 10_000]
 
 
-async def test_an_answer_that_ends_with_its_connection_ends_in_tls_and_one_that_is_cut_does_not(
+async def test_close_notify_is_sent_for_complete_but_not_truncated_responses(
     authority: TestAuthority,
 ) -> None:
     """RFC 8446 §6.1: without the alert half a file could pass for a whole one."""
@@ -262,7 +262,7 @@ async def test_an_answer_that_ends_with_its_connection_ends_in_tls_and_one_that_
             await client.rest()
 
 
-async def test_a_client_that_stalls_in_its_handshake_is_given_up_and_holds_nobody_up(authority: TestAuthority) -> None:
+async def test_stalled_handshake_times_out_and_blocks_no_others(authority: TestAuthority) -> None:
     async with proxy_world(ProxyLimits(handshake_timeout_s=0.2)) as world:
         show(world, authority, "a.example")
         await world.serve_by()
@@ -277,7 +277,7 @@ async def test_a_client_that_stalls_in_its_handshake_is_given_up_and_holds_nobod
         await stalled.aclose()
 
 
-async def test_between_the_steps_of_many_handshakes_everybody_else_has_a_turn(
+async def test_many_handshakes_do_not_starve_other_tasks(
     authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turns, stepped_at = 0, []
@@ -308,7 +308,7 @@ async def test_between_the_steps_of_many_handshakes_everybody_else_has_a_turn(
     assert max(Counter(stepped_at).values()) <= 2
 
 
-async def test_of_too_many_handshakes_the_oldest_gives_way(authority: TestAuthority) -> None:
+async def test_oldest_handshake_is_evicted_at_the_limit(authority: TestAuthority) -> None:
     async with proxy_world(ProxyLimits(handshakes_max=3)) as world:
         show(world, authority, "a.example")
         stalled = [await trio.open_tcp_stream("127.0.0.1", world.tls_port) for _ in range(3)]
@@ -319,7 +319,7 @@ async def test_of_too_many_handshakes_the_oldest_gives_way(authority: TestAuthor
             await one.aclose()
 
 
-async def test_garbage_is_a_counted_drop_and_plain_http_is_told_where_it_is(authority: TestAuthority) -> None:
+async def test_garbage_is_dropped_and_counted_and_plain_http_gets_a_hint(authority: TestAuthority) -> None:
     async with proxy_world(ProxyLimits(linger_timeout_s=0.1)) as world:
         show(world, authority, "a.example")
         peer = Peer(await trio.open_tcp_stream("127.0.0.1", world.tls_port))
@@ -336,7 +336,7 @@ async def test_garbage_is_a_counted_drop_and_plain_http_is_told_where_it_is(auth
         await until(lambda: world.proxy.stats().handshakes_failed == 2)
 
 
-async def test_a_name_that_is_no_text_is_refused_and_fills_no_log(authority: TestAuthority) -> None:
+async def test_binary_sni_is_rejected_without_flooding_the_log(authority: TestAuthority) -> None:
     """What a client sends must not make the node write: pytest fails on what OpenSSL's callback would leave behind."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     asking = authority.client_context().wrap_bio(incoming, outgoing, server_hostname="a.example")
@@ -353,7 +353,7 @@ async def test_a_name_that_is_no_text_is_refused_and_fills_no_log(authority: Tes
         await until(lambda: world.proxy.stats().handshakes_failed == 1)
 
 
-async def test_certificates_are_swapped_under_connections_that_go_on(authority: TestAuthority) -> None:
+async def test_certificate_swap_keeps_open_connections(authority: TestAuthority) -> None:
     other = TestAuthority("another CA")
     async with proxy_world() as world:
         show(world, authority, "a.example", "b.example")
@@ -369,7 +369,7 @@ async def test_certificates_are_swapped_under_connections_that_go_on(authority: 
             await connect(world, authority.client_context(), "b.example")
 
 
-async def test_a_client_that_asks_for_another_name_than_it_named_is_routed_by_its_request(
+async def test_host_header_decides_routing_when_it_differs_from_sni(
     authority: TestAuthority,
 ) -> None:
     """As every server does that is not told otherwise: a connection may be shared by names of one certificate."""
@@ -385,7 +385,7 @@ async def test_a_client_that_asks_for_another_name_than_it_named_is_routed_by_it
 @pytest.mark.parametrize(
     ("version", "order", "begins"), [("-tls1_2", b"R\n", b""), ("-tls1_3", b"K\n", b"HTTP/1.1 200 OK")]
 )
-async def test_renegotiation_is_refused_and_new_keys_are_taken(
+async def test_renegotiation_is_rejected_and_key_updates_are_accepted(
     authority: TestAuthority, version: str, order: bytes, begins: bytes
 ) -> None:
     """A line `R` has `openssl s_client` ask for a renegotiation, a line `K` for new keys on both sides."""

@@ -79,7 +79,7 @@ async def ask(client: socket.socket, words: bytes) -> bytes:
                 await trio.sleep(0.01)
 
 
-async def test_each_client_stays_with_its_copy_and_is_answered_by_the_address_that_it_asked() -> None:
+async def test_udp_client_sticks_to_its_replica_and_replies_use_the_original_address() -> None:
     async with proxy_world() as world:
         copies, port = await start(world, "a", "b"), free_port()
         relay(world, port, *(one.target for one in copies))
@@ -91,7 +91,7 @@ async def test_each_client_stays_with_its_copy_and_is_answered_by_the_address_th
         assert world.proxy.stats().datagrams >= 4
 
 
-async def test_a_copy_that_does_not_listen_is_passed_by() -> None:
+async def test_replica_that_is_not_listening_is_skipped() -> None:
     async with proxy_world() as world:
         [copy], port = await start(world, "a"), free_port()
         gone = Target(allocation=AllocationId("gone"), port=53, host="127.0.0.1", host_port=1, protocol=Protocol.UDP)
@@ -101,7 +101,7 @@ async def test_a_copy_that_does_not_listen_is_passed_by() -> None:
                 assert await ask(client, b"x") == b"a:x"
 
 
-async def test_a_copy_that_stops_may_answer_and_hears_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stopping_replica_may_reply_but_receives_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(udp_passthrough, "RESPONSE_WAIT_S", 0.5)
     async with proxy_world() as world:
         (old, new), port = await start(world, "old", "new"), free_port()
@@ -120,7 +120,7 @@ async def test_a_copy_that_stops_may_answer_and_hears_no_more(monkeypatch: pytes
             assert await world.proxy.drain(AllocationId("old"), 20.0) == 0
 
 
-async def test_of_too_many_sessions_the_one_that_is_silent_for_longest_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_longest_idle_session_is_evicted_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(udp_passthrough, "SESSIONS_MAX", 2)
     async with proxy_world() as world:
         [copy], port = await start(world, "a"), free_port()
@@ -132,7 +132,7 @@ async def test_of_too_many_sessions_the_one_that_is_silent_for_longest_ends(monk
             await until(lambda: world.proxy.stats().in_flight == 2)
 
 
-async def test_a_stream_keeps_datagrams_apart() -> None:
+async def test_stream_preserves_datagram_boundaries() -> None:
     near, far = trio.testing.memory_stream_pair()
     (client, here), (there, copy) = datagram_pair(), datagram_pair()
     with client, here, there, copy:

@@ -78,7 +78,7 @@ def asks(path: str, body: bytes = b"") -> bytes:
     return b"%b /%b HTTP/1.1\r\nHost: a\r\n%b\r\n%b" % (b"POST" if body else b"GET", path.encode(), line, body)
 
 
-async def test_short_answers_come_by_a_call_and_others_by_a_connection_that_is_made_for_them() -> None:
+async def test_short_responses_use_a_direct_call_and_others_a_connection() -> None:
     async with inside_world(Limits()) as (world, speaker, _):
         world.route(NOWHERE, rules=RouteRules(response_headers={"X-Ours": "yes"}))
         client = await world.client()
@@ -106,7 +106,7 @@ async def test_short_answers_come_by_a_call_and_others_by_a_connection_that_is_m
         assert (await client.head()).startswith(b"HTTP/1.1 500 ")
 
 
-async def test_who_leaves_or_is_cut_off_frees_the_run() -> None:
+async def test_disconnected_or_drained_client_frees_the_run() -> None:
     async with inside_world(Limits(runs_max=1)) as (world, speaker, listener):
         world.route(NOWHERE)
         client = await world.client()
@@ -125,7 +125,7 @@ async def test_who_leaves_or_is_cut_off_frees_the_run() -> None:
         assert all(call.reason is not None for call in speaker.calls)
 
 
-async def test_who_has_waited_for_long_enough_is_told_so_and_may_ask_again() -> None:
+async def test_timed_out_client_gets_an_error_and_may_retry() -> None:
     async with inside_world(Limits()) as (world, speaker, _):
         world.route(NOWHERE, rules=RouteRules(timeout_s=1.5))
         client = await world.client()

@@ -206,7 +206,7 @@ async def test_frames_pass_as_they_are(pieces: Sequence[bytes], expected: bytes 
             assert back == expected
 
 
-async def test_what_is_compressed_passes_when_both_ends_have_agreed_on_it() -> None:
+async def test_compressed_frames_pass_when_negotiated() -> None:
     async with proxy_world() as world:
         await world.serve_by(echo)
         for size in (10, 100_000):
@@ -225,7 +225,7 @@ async def test_what_is_compressed_passes_when_both_ends_have_agreed_on_it() -> N
             assert said == "*" * size
 
 
-async def test_sub_protocols_are_chosen_by_the_copy() -> None:
+async def test_sub_protocols_are_chosen_by_the_replica() -> None:
     async with proxy_world() as world:
         await world.serve_by(echo)
         for lines, chosen in (
@@ -240,7 +240,7 @@ async def test_sub_protocols_are_chosen_by_the_copy() -> None:
             assert found == ([] if chosen is None else [chosen])
 
 
-async def test_a_copy_may_refuse_and_be_asked_for_something_else_on_the_same_connection() -> None:
+async def test_connection_is_reusable_after_a_rejected_upgrade() -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by(echo)
         client = await world.client()

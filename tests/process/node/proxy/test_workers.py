@@ -78,7 +78,7 @@ async def crewed_world(path: Path, tracer: Tracer | None = None, **settings: Any
     assert not workers()
 
 
-async def test_workers_serve_and_die_and_let_go_of_copies_as_one(tmp_path: Path) -> None:
+async def test_workers_serve_restart_and_drain_as_one_proxy(tmp_path: Path) -> None:
     may_answer = trio.Event()
 
     async def late(peer: Peer) -> None:
@@ -127,7 +127,7 @@ async def test_workers_serve_and_die_and_let_go_of_copies_as_one(tmp_path: Path)
             assert (await client.rest()).endswith(b"ok")
 
 
-async def test_a_worker_with_more_clients_lets_the_other_accept_first(
+async def test_worker_with_more_clients_lets_the_other_accept_first(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
     """Both run in this process on a stopped clock, so the head start does not depend on the kernel's scheduler."""
@@ -155,7 +155,7 @@ async def test_a_worker_with_more_clients_lets_the_other_accept_first(
             nursery.cancel_scope.cancel()
 
 
-async def test_what_holds_for_all_is_counted_in_one_place_in_tls_too_and_who_hangs_is_ended(
+async def test_shared_limits_are_counted_centrally_and_a_hung_worker_is_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     authority = TestAuthority()
@@ -193,7 +193,7 @@ async def test_what_holds_for_all_is_counted_in_one_place_in_tls_too_and_who_han
         await until(lambda: not workers())
 
 
-async def test_who_is_served_by_the_node_itself_parts_as_all_others_do(
+async def test_clients_served_by_the_node_shut_down_like_worker_clients(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pool, "GRACE_S", 20.0)  # a worker that is killed cannot close its clients cleanly
@@ -241,7 +241,7 @@ async def test_who_is_served_by_the_node_itself_parts_as_all_others_do(
             one.close()
 
 
-async def test_a_worker_does_without_files_and_has_what_only_the_node_can_get(tmp_path: Path) -> None:
+async def test_worker_serves_the_custom_404_page_and_reports_spans_and_access_logs(tmp_path: Path) -> None:
     page = tmp_path / "404.html"
     page.write_text("nobody lives here")
     tracer = Tracer(TrioClock(), random.Random(3), 1.0)

@@ -88,7 +88,7 @@ async def played(socket: Path, engine: PlayedEngine) -> AsyncIterator[None]:
     await trio.Path(socket).unlink()
 
 
-async def test_absent_engine_is_said_at_once_and_calls_fail(directory: Path) -> None:
+async def test_absent_engine_is_reported_immediately_and_calls_fail(directory: Path) -> None:
     runtime = make_runtime(directory / "none.sock")
     began = trio.current_time()
     async with running(runtime) as recorder:
@@ -100,7 +100,7 @@ async def test_absent_engine_is_said_at_once_and_calls_fail(directory: Path) -> 
             await runtime.list_instances()
 
 
-async def test_engine_that_never_answers_is_found_out_in_time(directory: Path) -> None:
+async def test_unresponsive_engine_is_detected_in_time(directory: Path) -> None:
     engine = PlayedEngine()
     engine.is_hung = True
     async with played(directory / "d.sock", engine):
@@ -110,7 +110,7 @@ async def test_engine_that_never_answers_is_found_out_in_time(directory: Path) -
             assert not recorder.of(RuntimeStateChanged)[0].state.is_available
 
 
-async def test_engine_that_hangs_later_is_found_out_and_frees_all_callers(directory: Path) -> None:
+async def test_engine_that_hangs_later_is_detected_and_frees_all_callers(directory: Path) -> None:
     engine = PlayedEngine()
     subject = DockerSubject()
     async with played(directory / "d.sock", engine):
@@ -142,7 +142,7 @@ async def test_engine_that_hangs_later_is_found_out_and_frees_all_callers(direct
             assert await runtime.list_instances() == ()
 
 
-async def test_loop_goes_on_while_the_engine_hangs(directory: Path, autojump_clock: trio.testing.MockClock) -> None:
+async def test_event_loop_runs_while_the_engine_hangs(directory: Path, autojump_clock: trio.testing.MockClock) -> None:
     engine = PlayedEngine()
     async with played(directory / "d.sock", engine), running(make_runtime(directory / "d.sock")) as recorder:
         engine.is_hung = True
@@ -154,20 +154,20 @@ async def test_loop_goes_on_while_the_engine_hangs(directory: Path, autojump_clo
 
 
 @pytest.mark.parametrize("answer", [b"<html>no engine</html>", b"[]", b'{"ApiVersion": "many"}', b"\xff\xfe", b"null"])
-async def test_something_else_behind_the_socket_is_said_and_does_no_harm(directory: Path, answer: bytes) -> None:
+async def test_non_docker_socket_is_reported_and_harmless(directory: Path, answer: bytes) -> None:
     engine = PlayedEngine({b"/version": answer})
     async with played(directory / "d.sock", engine), running(make_runtime(directory / "d.sock")) as recorder:
         assert not recorder.of(RuntimeStateChanged)[0].state.is_available
 
 
-async def test_listing_of_another_shape_is_no_engine(directory: Path) -> None:
+async def test_unexpected_listing_format_is_not_treated_as_an_engine(directory: Path) -> None:
     engine = PlayedEngine({b"/containers/json": b'{"x": 1}'})
     async with played(directory / "d.sock", engine), running(make_runtime(directory / "d.sock")) as recorder:
         assert "not a Docker engine" in recorder.of(RuntimeStateChanged)[0].state.reason
 
 
 @pytest.mark.parametrize("url", ["ssh://root@host", "npipe:////./pipe/docker_engine", "nonsense"])
-def test_addresses_that_cannot_work_are_refused(url: str) -> None:
+def test_addresses_that_cannot_work_are_rejected(url: str) -> None:
     with pytest.raises(InvalidConfigError, match="unix://"):
         DockerRuntime(ClusterId("c-1"), NodeId("n-1"), RealClock(), base_url=url)
 
@@ -271,7 +271,7 @@ async def _wait_until(recorder: Recorder, is_available: bool) -> None:
 
 @pytest.mark.docker
 @needs_own_engine
-async def test_engine_restart_is_survived_and_the_list_then_tells_the_truth(directory: Path) -> None:
+async def test_listing_is_accurate_after_an_engine_restart(directory: Path) -> None:
     with own_engine(directory) as engine:
         url = f"unix://{engine.socket}"
         ensure_image(host=url)

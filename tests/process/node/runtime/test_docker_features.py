@@ -117,7 +117,7 @@ def _inspect(workload: Workload) -> list[dict[str, Any]]:
     return found
 
 
-async def test_copies_of_a_project_find_each_other_by_service_name_and_alias(subject: DockerSubject) -> None:
+async def test_replicas_of_a_project_find_each_other_by_service_name_and_alias(subject: DockerSubject) -> None:
     web = subject.workload(ports=(PortSpec(port=8080),), aliases=("front",), networks=("default", "back"))
     client = subject.shell(
         "for name in web front; do until wget -q -O - http://$name:8080/; do sleep 0.1; done; done; echo end",
@@ -131,7 +131,7 @@ async def test_copies_of_a_project_find_each_other_by_service_name_and_alias(sub
         assert await _output(runtime, client) == [str(web.service)] * 2
 
 
-async def test_last_copy_takes_the_unused_networks_with_it(subject: DockerSubject) -> None:
+async def test_removing_the_last_replica_removes_unused_networks(subject: DockerSubject) -> None:
     first, second = subject.serving(), subject.serving()
     runtime = subject.make()
 
@@ -157,7 +157,7 @@ async def test_last_copy_takes_the_unused_networks_with_it(subject: DockerSubjec
         assert (await runtime.status(first.allocation)).state is InstanceState.RUNNING
 
 
-async def test_network_name_of_somebody_else_is_left_alone(subject: DockerSubject) -> None:
+async def test_foreign_network_with_the_same_name_is_left_alone(subject: DockerSubject) -> None:
     name = f"orca-{subject.project}-default"
     docker("network", "create", name)
     workload = subject.serving()
@@ -194,7 +194,7 @@ async def test_volume_of_another_cluster_or_project_is_left_alone(subject: Docke
         docker("volume", "rm", name)
 
 
-async def test_volume_that_a_person_made_is_used(subject: DockerSubject) -> None:
+async def test_user_created_volume_is_used(subject: DockerSubject) -> None:
     name = f"orca-{subject.project}-kept"
     docker("volume", "create", name)
     workload = subject.shell("sleep 60", mounts=(MountSpec(kind=MountKind.VOLUME, source="kept", target="/data"),))
@@ -209,7 +209,7 @@ async def test_volume_that_a_person_made_is_used(subject: DockerSubject) -> None
         docker("volume", "rm", name)
 
 
-async def test_network_is_not_left_by_a_creation_that_failed(subject: DockerSubject) -> None:
+async def test_failed_creation_leaves_no_network(subject: DockerSubject) -> None:
     workload = subject.workload(source={"image": "orca-nothing-of-that-name:1"})
     runtime = subject.make()
     async with running(runtime):
@@ -219,7 +219,7 @@ async def test_network_is_not_left_by_a_creation_that_failed(subject: DockerSubj
         assert found.split() == []
 
 
-async def test_copies_removed_at_once_take_their_network_with_them(subject: DockerSubject) -> None:
+async def test_replicas_removed_at_once_take_their_network_with_them(subject: DockerSubject) -> None:
     workloads = [subject.serving() for _ in range(6)]
     runtime = subject.make()
     async with running(runtime):
@@ -233,7 +233,7 @@ async def test_copies_removed_at_once_take_their_network_with_them(subject: Dock
                 await trio.sleep(0.05)
 
 
-async def test_death_by_memory_limit_is_told_as_such(subject: DockerSubject) -> None:
+async def test_oom_kill_is_reported_as_such(subject: DockerSubject) -> None:
     workload = subject.shell(
         "tail /dev/zero", resources=Resources(memory_bytes=Bytes(16 * 2**20)), ports=(PortSpec(port=80),)
     )
@@ -247,7 +247,7 @@ async def test_death_by_memory_limit_is_told_as_such(subject: DockerSubject) -> 
     assert (status.is_oom_killed, status.detail, status.exit_code) == (True, "out of memory", exited.exit_code)
 
 
-async def test_host_port_is_published_and_a_taken_one_is_named(subject: DockerSubject) -> None:
+async def test_host_port_is_published_and_one_in_use_is_reported(subject: DockerSubject) -> None:
     port = free_port()
     listener = (await trio.open_tcp_listeners(port, host="127.0.0.1"))[0]
     workload = subject.workload(ports=(PortSpec(port=8080, host_port=port, host_ip="127.0.0.1"),))
@@ -268,7 +268,7 @@ async def test_host_port_is_published_and_a_taken_one_is_named(subject: DockerSu
             await runtime.start(other.allocation)
 
 
-async def test_command_that_is_not_in_the_image_fails_with_the_words_of_the_engine(subject: DockerSubject) -> None:
+async def test_missing_command_fails_with_the_engines_message(subject: DockerSubject) -> None:
     workload = subject.workload(source={"command": ("no-such-program",), "init": False})
     runtime = subject.make()
     async with running(runtime) as recorder:
@@ -407,7 +407,7 @@ async def test_reader_of_a_flood_of_output_may_be_slow(subject: DockerSubject) -
         assert [line.text for line in last] == ["0123456789012345", "end"]
 
 
-async def test_deploying_many_costs_one_create_one_start_and_one_look_each(subject: DockerSubject) -> None:
+async def test_each_container_costs_one_create_one_start_and_one_inspect(subject: DockerSubject) -> None:
     workloads = [subject.serving() for _ in range(6)]
     runtime = subject.make(limits=DockerLimits(starts_max=3))
 

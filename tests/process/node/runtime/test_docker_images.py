@@ -29,7 +29,7 @@ def subject() -> Iterator[DockerSubject]:
         yield made
 
 
-async def test_image_that_is_nowhere_is_named_in_the_error(subject: DockerSubject) -> None:
+async def test_missing_image_is_named_in_the_error(subject: DockerSubject) -> None:
     runtime = subject.make()
     never = subject.workload(source={"image": "orca-test-nothing", "pull": PullPolicy.NEVER})
     async with running(runtime):
@@ -43,7 +43,7 @@ async def test_image_that_is_nowhere_is_named_in_the_error(subject: DockerSubjec
             await runtime.create(never)
 
 
-async def test_build_gives_the_lines_of_its_steps_and_makes_the_image(subject: DockerSubject, tmp_path: Path) -> None:
+async def test_build_streams_step_output_and_creates_the_image(subject: DockerSubject, tmp_path: Path) -> None:
     tag = f"orca-test-{subject.project}:built"
     dockerfile = 'FROM scratch\nARG WORD=none\nCOPY root /\nENV WORD=$WORD\nRUN ["/bin/busybox", "echo", "building"]\n'
     context = busybox_tar(dockerfile=dockerfile)
@@ -64,7 +64,7 @@ async def test_build_gives_the_lines_of_its_steps_and_makes_the_image(subject: D
         docker("rmi", "-f", tag)
 
 
-async def test_build_that_fails_says_which_step_and_why(subject: DockerSubject) -> None:
+async def test_failed_build_reports_the_step_and_reason(subject: DockerSubject) -> None:
     runtime = subject.make()
     tag = f"orca-test-{subject.project}:broken"
     context = busybox_tar(dockerfile=f'FROM scratch\nLABEL t={tag}\nCOPY root /\nRUN ["/bin/busybox", "false"]\n')

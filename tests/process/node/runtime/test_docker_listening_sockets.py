@@ -18,7 +18,7 @@ def test_listening_sockets_are_found_and_connections_are_not(monkeypatch):
         assert Listener(host="127.0.0.1", port=client.getsockname()[1]) not in found
 
 
-def test_a_process_that_is_not_in_the_container_is_not_read():
+def test_process_that_is_not_in_the_container_is_not_read():
     assert read_listeners(os.getpid(), "f" * 64) is None
     assert read_listeners(2**30, "") is None
 

@@ -26,7 +26,7 @@ def subject() -> Iterator[DockerSubject]:
         yield made
 
 
-async def test_an_image_that_is_not_here_and_never_pulled_comes_from_elsewhere(
+async def test_missing_never_pull_image_is_loaded_from_another_node(
     subject: DockerSubject,
 ) -> None:
     tag = f"orca-test-{subject.project}:moved"

@@ -59,7 +59,7 @@ async def test_duplicates_from_before_are_removed(subject: DockerSubject) -> Non
     assert len(networks(subject)) == 1
 
 
-async def test_a_container_stuck_on_an_ambiguous_name_joins_the_network_in_use(subject: DockerSubject) -> None:
+async def test_container_stuck_on_an_ambiguous_name_joins_the_network_in_use(subject: DockerSubject) -> None:
     runtime, stuck = subject.make(), subject.workload(aliases=("front",))
     async with running(runtime):
         await launch(runtime, subject.serving())

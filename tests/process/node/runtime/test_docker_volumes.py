@@ -49,7 +49,7 @@ async def packed(tar: bytes, end: int | None = None) -> AsyncIterator[bytes]:
         yield content[start : start + 1000]
 
 
-async def test_files_come_back_with_owners_modes_and_links_and_nothing_else_stays(subject: DockerSubject) -> None:
+async def test_volume_restore_keeps_owners_modes_and_links_and_removes_other_files(subject: DockerSubject) -> None:
     listing = "stat -c '%n %a %u:%g %Y' . a a/file; readlink link; cat a/file; ls -A"
     fill(
         subject,

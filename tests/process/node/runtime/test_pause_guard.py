@@ -29,7 +29,7 @@ def guard(limit_s, *containers):
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
-def test_it_resumes_when_its_input_closes_as_it_does_when_the_daemon_is_killed(container):
+def test_guard_resumes_the_container_when_its_input_closes(container):
     with guard(600, container) as process:
         assert process.stdout.readline() == "paused\n"
         process.send_signal(signal.SIGTERM)
@@ -37,12 +37,12 @@ def test_it_resumes_when_its_input_closes_as_it_does_when_the_daemon_is_killed(c
     assert (process.returncode, is_paused(container)) == (0, False)
 
 
-def test_it_resumes_at_the_limit_and_reports_that(container):
+def test_guard_resumes_at_the_time_limit_and_reports_it(container):
     with guard(0.1, container) as process:
         assert (process.wait(60), is_paused(container)) == (pause_guard.EXPIRED, False)
 
 
-def test_it_reports_a_container_that_something_else_resumed(container):
+def test_guard_reports_a_container_resumed_by_something_else(container):
     with guard(600, container) as process:
         process.stdout.readline()
         docker("unpause", container)
@@ -50,12 +50,12 @@ def test_it_reports_a_container_that_something_else_resumed(container):
     assert process.returncode == 1
 
 
-def test_a_failed_pause_resumes_the_others(container):
+def test_failed_pause_resumes_the_others(container):
     with guard(600, container, "no-such-container") as process:
         assert (process.wait(60), process.stdout.read(), is_paused(container)) == (1, "", False)
 
 
-def test_a_killed_guard_is_made_up_for_but_a_pause_by_a_user_stays(container):
+def test_pause_of_a_killed_guard_is_undone_but_a_user_pause_stays(container):
     with guard(600, container) as process:
         process.stdout.readline()
         process.kill()

@@ -66,7 +66,7 @@ def test_every_step_can_be_repeated(path):
 
 @pytest.mark.parametrize("renames", [0, 1, 2])
 @pytest.mark.parametrize("then", ["install", "uninstall"])
-def test_an_interrupted_install_can_be_finished_or_undone(path, monkeypatch, renames, then):
+def test_interrupted_install_can_be_finished_or_undone(path, monkeypatch, renames, then):
     directory, copy = staged(path)
     rename, calls = Path.rename, []
 
@@ -98,13 +98,13 @@ def test_data_that_appeared_in_the_volume_is_neither_replaced_nor_uninstalled(pa
     assert contents(path)[0] == {"one": "theirs"}
 
 
-def test_a_deleted_copy_is_not_installed_as_an_empty_volume(path):
+def test_deleted_copy_is_not_installed_as_an_empty_volume(path):
     directory, _ = staged(path)
     with pytest.raises(FileNotFoundError):
         directory.install("move", "b")
 
 
-def test_a_link_in_place_of_the_copies_is_not_followed(tmp_path):
+def test_symlink_in_place_of_the_copies_directory_is_not_followed(tmp_path):
     (tmp_path / "other/move").mkdir(parents=True)
     (tmp_path / ".data.orca-copies").symlink_to(tmp_path / "other")
     with pytest.raises(PermissionError):

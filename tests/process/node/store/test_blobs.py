@@ -28,7 +28,7 @@ def files_below(path: Path) -> list[Path]:
 
 @pytest.mark.parametrize("size", [0, 1, 1_500_000, 3 * 2**20])
 @pytest.mark.parametrize("is_stream", [False, True])
-async def test_blob_comes_back_whole_and_private(tmp_path: Path, size: int, is_stream: bool) -> None:
+async def test_blob_round_trips_and_is_private(tmp_path: Path, size: int, is_stream: bool) -> None:
     content = os.urandom(size)
     store = BlobStore(tmp_path / "blobs")
     digest = digest_of(content)
@@ -43,7 +43,7 @@ async def test_blob_comes_back_whole_and_private(tmp_path: Path, size: int, is_s
     assert again.has(digest)
 
 
-async def test_content_of_another_digest_is_refused_and_not_kept(tmp_path: Path) -> None:
+async def test_content_of_another_digest_is_rejected_and_not_kept(tmp_path: Path) -> None:
     store = BlobStore(tmp_path / "blobs")
     with pytest.raises(InvalidRequestError, match=digest_of(b"other")):
         await store.put(b"other", digest_of(b"content"))
@@ -51,7 +51,7 @@ async def test_content_of_another_digest_is_refused_and_not_kept(tmp_path: Path)
     assert files_below(tmp_path) == []
 
 
-async def test_content_that_is_too_large_is_refused_before_its_end(tmp_path: Path) -> None:
+async def test_content_that_is_too_large_is_rejected_before_its_end(tmp_path: Path) -> None:
     store = BlobStore(tmp_path / "blobs", bytes_max=1000)
     taken = 0
 
@@ -74,7 +74,7 @@ async def test_content_that_is_too_large_is_refused_before_its_end(tmp_path: Pat
 
 
 @pytest.mark.parametrize("wrong", ["", "sha256:", "sha256:" + "A" * 64, "sha256:../../etc/passwd", "md5:" + "0" * 64])
-async def test_what_is_no_digest_is_refused(tmp_path: Path, wrong: str) -> None:
+async def test_invalid_digest_is_rejected(tmp_path: Path, wrong: str) -> None:
     store = BlobStore(tmp_path / "blobs")
     with pytest.raises(InvalidRequestError, match="invalid digest"):
         await store.put(b"x", BlobDigest(wrong))

@@ -66,7 +66,7 @@ async def test_ten_thousand_events_are_kept_in_order_without_a_gap(roomy: Enviro
     assert log.dropped == 0
 
 
-async def test_numbers_go_on_after_a_restart(directory: DataDirectory) -> None:
+async def test_sequence_numbers_continue_after_a_restart(directory: DataDirectory) -> None:
     for start in range(3):
         with Environment.open(directory) as environment:
             log = EventLog(environment, NODE, RetainedEvents)
@@ -169,7 +169,7 @@ async def test_reader_that_waits_is_woken_by_an_event_on_disk(environment: Envir
     assert seen == list(range(50))
 
 
-async def test_events_wait_while_the_store_is_full_and_the_loss_is_told(
+async def test_events_are_buffered_while_the_store_is_full_and_loss_is_reported(
     environment: Environment, autojump_clock: trio.testing.MockClock
 ) -> None:
     """The node lives on: `append` never fails, `run` goes on, the newest events are kept."""
@@ -209,7 +209,7 @@ async def test_cancelling_during_a_write_neither_loses_nor_doubles_events(direct
         assert numbers(read_all(log)) == [0, 1]
 
 
-async def test_first_event_after_a_loss_says_how_many_went(roomy: Environment, autojump_clock: object) -> None:
+async def test_first_event_after_a_loss_reports_the_dropped_count(roomy: Environment, autojump_clock: object) -> None:
     log = EventLog(roomy, NODE, RetainedEvents)
     for number in range(BUFFER_MAX + 3):
         append(log, number)
@@ -268,7 +268,7 @@ def _putting(key: bytes, value: bytes) -> Callable[[WriteView], None]:
     return lambda view: view.put(Database.LOCAL, key, value)
 
 
-async def test_what_an_alert_rests_on_outlives_the_ring_and_restarts(roomy: Environment) -> None:
+async def test_alert_evidence_outlives_the_ring_and_restarts(roomy: Environment) -> None:
     async def live(kind: EventKind, others: int) -> list[EventKind]:
         log = EventLog(roomy, NODE, RetainedEvents, keep=600)
         async with trio.open_nursery() as nursery:
@@ -285,7 +285,7 @@ async def test_what_an_alert_rests_on_outlives_the_ring_and_restarts(roomy: Envi
     assert await live(EventKind.FIGURE_SETTLED, 1_200) == [EventKind.FIGURE_EXCEEDED, EventKind.FIGURE_SETTLED]
 
 
-async def test_that_the_disk_is_full_stands_although_it_cannot_be_written(
+async def test_disk_full_event_is_retained_although_it_cannot_be_written(
     roomy: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def refuse(_: object) -> None:

@@ -55,7 +55,7 @@ def test_log_of_an_earlier_release_is_moved_to_the_file_once(environment: Enviro
         assert store.load().last_index == 5
 
 
-def test_a_move_that_was_cut_short_begins_again(environment: Environment) -> None:
+def test_interrupted_migration_restarts(environment: Environment) -> None:
     """The file was there, and LMDB did not say so yet."""
     put_old_log(environment, entries_from(3, 3))
     (environment.data_path.parent / FILE_NAME).write_bytes(b"of a life that ended here")
@@ -72,7 +72,7 @@ def test_a_move_that_was_cut_short_begins_again(environment: Environment) -> Non
         (Database.SNAPSHOT, (1).to_bytes(4, "big")),
     ],
 )
-def test_every_flipped_bit_of_a_record_is_found(environment: Environment, database: Database, key: bytes) -> None:
+def test_every_flipped_bit_of_a_record_is_detected(environment: Environment, database: Database, key: bytes) -> None:
     put_old_log(environment, entries_from(3, 3))
     record = environment.read(lambda view: view.get(database, key))
     assert record is not None
@@ -105,7 +105,7 @@ def test_records_of_the_first_release_are_read(environment: Environment) -> None
 
 
 @pytest.mark.parametrize(("database", "key"), [(Database.RAFT, b"hard_state"), (Database.LOG, (3).to_bytes(8, "big"))])
-def test_record_of_a_newer_release_is_refused_with_the_way_out(
+def test_record_of_a_newer_release_is_rejected_with_a_remedy(
     environment: Environment, database: Database, key: bytes
 ) -> None:
     put_old_log(environment, entries_from(3, 3))
@@ -118,14 +118,14 @@ def test_record_of_a_newer_release_is_refused_with_the_way_out(
     "body",
     [b"\0\0", b"\x01\x01", b"\x01\x09" + bytes(8), b"\x01\x02" + bytes(8) + b"no group", b""],
 )
-def test_sealed_nonsense_is_refused_with_the_way_out(environment: Environment, body: bytes) -> None:
+def test_garbage_with_a_valid_checksum_is_rejected_with_a_remedy(environment: Environment, body: bytes) -> None:
     key = (1).to_bytes(8, "big")
     environment.write_blocking(putting(Database.LOG, key, add_checksum(body, salt=key)))
     with pytest.raises(StoreCorruptError, match=r"restore the data directory from a backup"):
         FileLogStore.open(environment)
 
 
-def test_record_in_the_place_of_another_is_found(environment: Environment) -> None:
+def test_misplaced_record_is_detected(environment: Environment) -> None:
     put_old_log(environment, entries_from(3, 3, 3))
     second = environment.read(lambda view: view.get(Database.LOG, (4).to_bytes(8, "big")))
     assert second is not None
@@ -135,14 +135,14 @@ def test_record_in_the_place_of_another_is_found(environment: Environment) -> No
 
 
 @pytest.mark.parametrize("missing", [3, 4])
-def test_log_with_a_missing_entry_is_refused(environment: Environment, missing: int) -> None:
+def test_log_with_a_missing_entry_is_rejected(environment: Environment, missing: int) -> None:
     put_old_log(environment, entries_from(3, 3, 3, 3))
     environment.write_blocking(lambda view: view.delete(Database.LOG, missing.to_bytes(8, "big")))
     with pytest.raises(StoreCorruptError):
         FileLogStore.open(environment)
 
 
-def test_snapshot_with_a_missing_piece_is_refused(environment: Environment) -> None:
+def test_snapshot_with_a_missing_chunk_is_rejected(environment: Environment) -> None:
     put_old_log(environment, entries_from(3, 3))
     environment.write_blocking(lambda view: view.delete(Database.SNAPSHOT, (1).to_bytes(4, "big")))
     with pytest.raises(StoreCorruptError, match="262144 bytes instead of 300000"):

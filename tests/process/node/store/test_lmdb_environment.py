@@ -101,7 +101,7 @@ async def test_failing_write_does_not_harm_its_neighbours(environment: Environme
     assert environment.read(lambda view: view.count(Database.LOCAL)) == 40
 
 
-async def test_full_store_refuses_growth_and_allows_removal(environment: Environment) -> None:
+async def test_full_store_rejects_growth_and_allows_removal(environment: Environment) -> None:
     written = 0
 
     async def write_on() -> None:
@@ -122,7 +122,7 @@ async def test_full_store_refuses_growth_and_allows_removal(environment: Environ
     await environment.write(putting(b"again"))
 
 
-async def test_one_write_larger_than_the_map_is_refused_and_the_store_lives_on(environment: Environment) -> None:
+async def test_write_larger_than_the_map_is_rejected_and_the_store_stays_usable(environment: Environment) -> None:
     with pytest.raises(StoreFullError):
         await environment.write(putting(b"large", b"x" * 2**21))
     await environment.write(putting(b"small"))
@@ -130,7 +130,7 @@ async def test_one_write_larger_than_the_map_is_refused_and_the_store_lives_on(e
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
-def test_full_disk_refuses_writes_and_the_store_goes_on_when_there_is_room(tmp_path: Path) -> None:
+def test_full_disk_rejects_writes_and_the_store_recovers_with_space(tmp_path: Path) -> None:
     mount = tmp_path / "disk"
     mount.mkdir()
     mounted = subprocess.run(
@@ -161,7 +161,7 @@ def files_of(environment: Environment) -> list[int]:
     return [int(one.name) for one in own.iterdir() if one.is_symlink() and one.readlink() == environment.data_path]
 
 
-async def test_disk_that_fails_costs_what_is_written_meanwhile_and_nothing_else(
+async def test_disk_failure_loses_only_writes_during_the_failure(
     environment: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await environment.write(putting(b"before"))
@@ -206,7 +206,7 @@ def test_hung_disk_is_reported_after_the_time_limit(environment: Environment) ->
     environment.write_blocking(putting(b"after"))
 
 
-def test_queue_that_is_full_refuses_more(environment: Environment) -> None:
+def test_queue_that_is_full_rejects_more(environment: Environment) -> None:
     release = threading.Event()
     started = threading.Event()
 
@@ -281,7 +281,7 @@ def test_files_are_private_and_made_private_again(directory: DataDirectory) -> N
     assert modes == {"data": 0o700, "store": 0o700, "data.mdb": 0o600, "lock.mdb": 0o600}
 
 
-def test_second_process_is_refused_with_the_pid_and_the_directory(directory: DataDirectory) -> None:
+def test_second_process_is_rejected_with_the_pid_and_the_directory(directory: DataDirectory) -> None:
     program = (
         "import sys; from pathlib import Path; from node.store.data_directory import DataDirectory\n"
         "try: DataDirectory.open(Path(sys.argv[1]))\n"
@@ -295,7 +295,7 @@ def test_second_process_is_refused_with_the_pid_and_the_directory(directory: Dat
     assert str(directory.path) in done.stdout
 
 
-def test_lock_left_by_a_killed_process_locks_nobody_out(tmp_path: Path) -> None:
+def test_stale_lock_of_a_killed_process_is_ignored(tmp_path: Path) -> None:
     program = (
         "import sys, time; from pathlib import Path\n"
         "from node.store.data_directory import DataDirectory; from node.store.lmdb_environment import Environment\n"
@@ -322,7 +322,7 @@ def test_lock_left_by_a_killed_process_locks_nobody_out(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"hello" * 5000, b"\0" * 65536, os.urandom(4096)])
-def test_file_that_is_no_store_is_refused_and_left_alone(directory: DataDirectory, content: bytes) -> None:
+def test_non_store_file_is_rejected_and_left_alone(directory: DataDirectory, content: bytes) -> None:
     directory.store_path.mkdir()
     data_path = directory.store_path / "data.mdb"
     data_path.write_bytes(content)
@@ -338,7 +338,7 @@ def test_store_directory_without_its_file_is_not_a_new_store(directory: DataDire
     assert list(directory.store_path.iterdir()) == []
 
 
-def test_every_truncation_is_refused(directory: DataDirectory, tmp_path: Path) -> None:
+def test_every_truncation_is_rejected(directory: DataDirectory, tmp_path: Path) -> None:
     data_path = fill_store(directory)
     whole = data_path.read_bytes()
     pages = len(whole) // 4096
@@ -350,7 +350,7 @@ def test_every_truncation_is_refused(directory: DataDirectory, tmp_path: Path) -
     Environment.open(directory).close()
 
 
-def test_damaged_pages_are_refused_or_harmless(directory: DataDirectory) -> None:
+def test_corrupt_pages_are_rejected_or_harmless(directory: DataDirectory) -> None:
     """A page that is in use and was overwritten is found; one that is free does not matter."""
     data_path = fill_store(directory)
     whole = data_path.read_bytes()
@@ -369,7 +369,7 @@ def test_damaged_pages_are_refused_or_harmless(directory: DataDirectory) -> None
     assert refused > 50
 
 
-def test_lmdb_file_of_another_program_is_refused(directory: DataDirectory, tmp_path: Path) -> None:
+def test_lmdb_file_of_another_program_is_rejected(directory: DataDirectory, tmp_path: Path) -> None:
     import lmdb
 
     with lmdb.open(str(tmp_path / "other"), max_dbs=4) as other:
@@ -388,7 +388,7 @@ def test_lmdb_file_of_another_program_is_refused(directory: DataDirectory, tmp_p
         (b"{}", "unreadable schema"),
     ],
 )
-def test_unknown_schema_is_refused(directory: DataDirectory, record: bytes, message: str) -> None:
+def test_unknown_schema_is_rejected(directory: DataDirectory, record: bytes, message: str) -> None:
     with Environment.open(directory) as environment:
         environment.write_blocking(lambda view: view.put(Database.META, b"schema", record))
     for _ in range(2):
@@ -396,7 +396,7 @@ def test_unknown_schema_is_refused(directory: DataDirectory, record: bytes, mess
             Environment.open(directory)
 
 
-def test_store_made_halfway_is_made_again(directory: DataDirectory) -> None:
+def test_half_created_store_is_recreated(directory: DataDirectory) -> None:
     half = directory.path / "store.new"
     half.mkdir()
     (half / "data.mdb").write_bytes(struct.pack("<Q", 0) * 100)
@@ -404,14 +404,14 @@ def test_store_made_halfway_is_made_again(directory: DataDirectory) -> None:
     assert not half.exists()
 
 
-def test_damaged_lock_file_of_lmdb_does_no_harm(directory: DataDirectory) -> None:
+def test_corrupt_lock_file_of_lmdb_does_no_harm(directory: DataDirectory) -> None:
     Environment.open(directory).close()
     (directory.store_path / "lock.mdb").write_bytes(os.urandom(8192))
     with Environment.open(directory) as environment:
         environment.write_blocking(putting(b"x"))
 
 
-def test_data_directory_that_cannot_be_used_is_refused(tmp_path: Path) -> None:
+def test_data_directory_that_cannot_be_used_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("")
     with pytest.raises(InvalidConfigError, match="is a file"):
@@ -426,6 +426,6 @@ def test_data_directory_that_cannot_be_used_is_refused(tmp_path: Path) -> None:
     assert stat.S_IMODE(shared.stat().st_mode) == 0o1777
 
 
-def test_map_that_is_too_small_is_refused(directory: DataDirectory) -> None:
+def test_map_that_is_too_small_is_rejected(directory: DataDirectory) -> None:
     with pytest.raises(InvalidConfigError, match="at least 512 KiB"):
         Environment.open(directory, map_bytes_max=4096)

@@ -69,7 +69,7 @@ def test_store_in_a_file_keeps_the_contract(check: Callable[[OpenStore], None], 
     check(make_place())
 
 
-def test_full_store_refuses_entries_with_nothing_written_and_still_compacts(store: FileLogStore) -> None:
+def test_full_store_rejects_entries_with_nothing_written_and_still_compacts(store: FileLogStore) -> None:
     last = 0
     refusal = ""
     while not refusal:
@@ -100,7 +100,7 @@ def used(path: Path) -> int:
     return len(path.read_bytes().rstrip(b"\0"))
 
 
-def test_every_flipped_bit_is_found(environment: Environment, path: Path) -> None:
+def test_every_flipped_bit_is_detected(environment: Environment, path: Path) -> None:
     with FileLogStore.open(environment) as store:
         fill(store)
     good = path.read_bytes()
@@ -116,7 +116,7 @@ def test_every_flipped_bit_is_found(environment: Environment, path: Path) -> Non
     FileLogStore.open(environment).close()
 
 
-def test_a_file_that_was_cut_is_refused(environment: Environment, path: Path) -> None:
+def test_truncated_file_is_rejected(environment: Environment, path: Path) -> None:
     with FileLogStore.open(environment) as store:
         fill(store)
     good = path.read_bytes()
@@ -126,9 +126,7 @@ def test_a_file_that_was_cut_is_refused(environment: Environment, path: Path) ->
             FileLogStore.open(environment)
 
 
-def test_last_write_that_a_power_cut_tore_is_dropped_and_its_place_is_used_again(
-    environment: Environment, path: Path
-) -> None:
+def test_torn_last_write_is_dropped_and_its_space_is_reused(environment: Environment, path: Path) -> None:
     """Any sectors of it may have come to the disk, in any order; it was never answered."""
     rng = random.Random(6)
     with FileLogStore.open(environment) as store:
@@ -159,7 +157,7 @@ def test_last_write_that_a_power_cut_tore_is_dropped_and_its_place_is_used_again
     assert cuts > 50
 
 
-def test_a_log_that_is_missing_or_of_another_node_is_refused(
+def test_log_that_is_missing_or_of_another_node_is_rejected(
     environment: Environment, path: Path, tmp_path: Path
 ) -> None:
     with FileLogStore.open(environment) as store:
@@ -184,7 +182,7 @@ def test_a_log_that_is_missing_or_of_another_node_is_refused(
         FileLogStore.open(environment)
 
 
-def test_what_a_crash_left_of_a_new_file_is_removed(environment: Environment, path: Path) -> None:
+def test_partial_file_left_by_a_crash_is_removed(environment: Environment, path: Path) -> None:
     """The rename is the moment at which a new file counts."""
     with FileLogStore.open(environment) as store:
         fill(store)
@@ -254,7 +252,7 @@ def test_after_an_error_of_the_disk_nothing_more_is_written(environment: Environ
         assert store.load().hard_state.term == 3
 
 
-def test_a_disk_that_works_again_is_read_anew_and_takes_writes(environment: Environment, path: Path) -> None:
+def test_recovered_disk_is_reread_and_accepts_writes(environment: Environment, path: Path) -> None:
     with FileLogStore.open(environment) as store:
         fill(store)
         kept = store.load()
@@ -270,7 +268,7 @@ def test_a_disk_that_works_again_is_read_anew_and_takes_writes(environment: Envi
         assert store.load() == msgspec.structs.replace(kept, hard_state=HardState(term=Term(9)))
 
 
-def test_writes_without_entries_do_not_make_the_file_grow_for_ever(store: FileLogStore, path: Path) -> None:
+def test_writes_without_entries_do_not_make_the_file_grow_forever(store: FileLogStore, path: Path) -> None:
     fill(store)
     kept = store.load()
     store._quiet_bytes = QUIET_BYTES_MAX - 1_000
@@ -319,7 +317,7 @@ def test_nothing_acknowledged_is_lost_when_the_process_is_killed_at_any_moment(t
             assert store.load().last_index >= acknowledged
 
 
-def test_machine_goes_on_after_a_restart_with_all_that_was_written(make_place: MakePlace) -> None:
+def test_machine_resumes_after_a_restart_with_all_written_state(make_place: MakePlace) -> None:
     open_store = make_place()
     for start in range(1, 4):
         store = open_store()

@@ -32,7 +32,7 @@ async def node(control: FakeControl) -> AsyncGenerator[str, None]:
         yield f"{host}:{port}"
 
 
-async def test_a_token_for_the_api_is_shown_once_works_and_is_revoked(node: str, control: FakeControl) -> None:
+async def test_token_for_the_api_is_shown_once_works_and_is_revoked(node: str, control: FakeControl) -> None:
     made = await orca(
         node, "token", "create", "--api", "ci", "--role", "deployer", "--project", "shop", "--ttl", "30d", "--json"
     )
@@ -64,7 +64,7 @@ async def test_a_token_for_the_api_is_shown_once_works_and_is_revoked(node: str,
         ("--api", "ci", "--ttl", "soon"),
     ],
 )
-async def test_what_belongs_to_another_kind_of_token_is_refused(
+async def test_options_of_another_token_kind_are_rejected(
     node: str, control: FakeControl, args: tuple[str, ...]
 ) -> None:
     done = await orca(node, "token", "create", *args)
@@ -72,7 +72,7 @@ async def test_what_belongs_to_another_kind_of_token_is_refused(
     assert not control.access.state.api_tokens
 
 
-async def test_the_audit_is_a_table_and_what_it_is_asked_for_goes_to_the_node(node: str, control: FakeControl) -> None:
+async def test_audit_prints_a_table_and_passes_filters_to_the_node(node: str, control: FakeControl) -> None:
     shown = (await orca(node, "audit", "--actor", "ci", "--subject", "web", "-n", "5")).stdout.decode()
     assert "exec x3" in shown
     assert "forbidden: no" in shown
@@ -81,13 +81,13 @@ async def test_the_audit_is_a_table_and_what_it_is_asked_for_goes_to_the_node(no
     assert msgspec.json.decode(as_json.stdout, type=AuditReply).records[0].origin == "tcp:10.0.0.9:1"
 
 
-async def test_events_are_of_all_nodes_or_of_the_one_that_is_asked(node: str) -> None:
+async def test_events_cover_all_nodes_or_the_selected_one(node: str) -> None:
     for options in ((), ("--here",)):
         done = await orca(node, "events", "--json", *options)
         assert done.returncode == 0, done.stderr
 
 
-def test_a_token_is_found_by_its_name_its_id_and_itself() -> None:
+def test_token_is_found_by_its_name_its_id_and_itself() -> None:
     def view(name: str, number: str) -> ApiTokenView:
         return ApiTokenView(
             id=TokenId(number), name=name, role=ApiRole.VIEWER, created_at_ms=WallMs(0), created_by="ann"
@@ -102,7 +102,7 @@ def test_a_token_is_found_by_its_name_its_id_and_itself() -> None:
         find_api_token("nope", tokens)
 
 
-def test_a_token_file_that_is_not_there_is_named(
+def test_missing_token_file_is_reported(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(os, "environ", {**os.environ, "ORCA_TOKEN_FILE": str(tmp_path / "none")})

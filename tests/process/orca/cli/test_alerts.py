@@ -34,7 +34,7 @@ async def told(node: str, *args: str, code: int = 0) -> str:
     return (done.stdout + done.stderr).decode()
 
 
-async def test_an_alert_is_listed_shown_explained_seen_to_and_resolved(node: str) -> None:
+async def test_alert_is_listed_shown_explained_acknowledged_and_resolved(node: str) -> None:
     assert "firing" in await told(node)
     assert await told(node, "ls") == await told(node)
     shown = await told(node, "show", "web")
@@ -52,7 +52,7 @@ async def test_an_alert_is_listed_shown_explained_seen_to_and_resolved(node: str
     assert "resolved" in await told(node, "ls", "--all")
 
 
-async def test_a_silence_is_made_listed_and_ended(node: str, control: FakeControl) -> None:
+async def test_silence_is_made_listed_and_ended(node: str, control: FakeControl) -> None:
     await told(node, "silence", "--rule", "crash-loop", "--for", "2h", "--reason", "moving house")
     assert "silenced" in await told(node)
     listed = await told(node, "silences")
@@ -69,7 +69,7 @@ async def test_a_silence_is_made_listed_and_ended(node: str, control: FakeContro
     [("silence", "web"), ("silence", "web", "--for", "2h"), ("silence", "--rule", "x", "--for", "2h", "-m", "x"),
      ("ack",), ("ls", "web"), ("show", "a", "b"), ("ls", "--for", "2h"), ("silence", "--for", "2h", "-m", "x")],
 )  # fmt: skip
-async def test_what_makes_no_sense_is_refused(node: str, control: FakeControl, args: tuple[str, ...]) -> None:
+async def test_invalid_arguments_are_rejected(node: str, control: FakeControl, args: tuple[str, ...]) -> None:
     assert "error" in await told(node, *args, code=2)
     assert control.alerts.silences() == ()
     assert control.alerts.marks == {}
@@ -81,12 +81,12 @@ async def test_what_makes_no_sense_is_refused(node: str, control: FakeControl, a
      ("notify", "add", "ops", "json://x", "--severity", "bad"), ("notify", "add", "ops", "nonsense"),
      ("notify", "add", "ops", "@/nowhere"), ("notify", "add", "a b", "json://x"), ("ls", "--severity", "error")],
 )  # fmt: skip
-async def test_a_channel_that_makes_no_sense_is_refused(node: str, control: FakeControl, args: tuple[str, ...]) -> None:
+async def test_invalid_channel_is_rejected(node: str, control: FakeControl, args: tuple[str, ...]) -> None:
     assert "error" in await told(node, *args, code=2)
     assert control.channels.list().channels == ()
 
 
-async def test_who_is_told_of_nothing_hears_how_that_changes(node: str) -> None:
+async def test_missing_notification_channel_prints_a_setup_hint(node: str) -> None:
     assert "orca alerts notify add" in await told(node, "notify")
     assert "channel 'ops' not found" in await told(node, "notify", "test", "ops", code=3)
     await told(node, "notify", "rm", "ops", code=3)

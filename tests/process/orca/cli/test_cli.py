@@ -120,7 +120,7 @@ def rolling(*, fails: bool) -> list[tuple[ServiceView, ...]]:
     return [(service("web", old, copy("web", 0, 2), revision=2),), (last,)]
 
 
-async def test_a_deploy_ends_when_the_rollout_is_complete(story: Story, node: str, tmp_path: Path) -> None:
+async def test_deploy_ends_when_the_rollout_is_complete(story: Story, node: str, tmp_path: Path) -> None:
     story.scenes = rolling(fails=False)
     done = await orca(node, "deploy", service_file(tmp_path), "--note", "because")
     assert done.returncode == 0, done.stderr
@@ -130,7 +130,7 @@ async def test_a_deploy_ends_when_the_rollout_is_complete(story: Story, node: st
     assert (verb, getattr(request, "note", "")) == ("deploy", "because")
 
 
-async def test_a_deploy_that_fails_says_which_copy_why_and_its_lines(story: Story, node: str, tmp_path: Path) -> None:
+async def test_failed_deploy_shows_the_replica_reason_and_logs(story: Story, node: str, tmp_path: Path) -> None:
     story.scenes = rolling(fails=True)
     done = await orca(node, "deploy", service_file(tmp_path))
     assert done.returncode == 1
@@ -140,7 +140,7 @@ async def test_a_deploy_that_fails_says_which_copy_why_and_its_lines(story: Stor
     assert b"revision 1 keeps serving" in done.stderr
 
 
-async def test_a_failed_deploy_in_json_is_one_document_and_one_error(story: Story, node: str, tmp_path: Path) -> None:
+async def test_failed_deploy_in_json_is_one_document_and_one_error(story: Story, node: str, tmp_path: Path) -> None:
     story.scenes = rolling(fails=True)
     done = await orca(node, "--json", "deploy", service_file(tmp_path))
     assert done.returncode == 1
@@ -150,14 +150,14 @@ async def test_a_failed_deploy_in_json_is_one_document_and_one_error(story: Stor
     assert msgspec.json.decode(done.stderr)["error"]["code"] == "deploy_failed"
 
 
-async def test_patience_ends_before_the_rollout_does(story: Story, node: str, tmp_path: Path) -> None:
+async def test_wait_times_out_before_the_rollout_ends(story: Story, node: str, tmp_path: Path) -> None:
     story.scenes = rolling(fails=False)[:1]
     done = await orca(node, "deploy", service_file(tmp_path), "--timeout", "300ms")
     assert done.returncode == 1
     assert b"is not healthy after 300ms" in done.stderr
 
 
-async def test_ctrl_c_leaves_the_rollout_alone_and_says_so(story: Story, node: str, tmp_path: Path) -> None:
+async def test_ctrl_c_leaves_the_rollout_alone_and_reports_it(story: Story, node: str, tmp_path: Path) -> None:
     story.scenes = rolling(fails=False)[:1]
     command = [sys.executable, "-m", "orca", "deploy", service_file(tmp_path), "--node", node]
     process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd=ROOT)
@@ -178,7 +178,7 @@ async def test_ctrl_c_leaves_the_rollout_alone_and_says_so(story: Story, node: s
     assert [call[0] for call in story.calls] == ["deploy"]
 
 
-async def test_ctrl_c_does_not_wait_for_whoever_writes_the_file(node: str, tmp_path: Path) -> None:
+async def test_ctrl_c_does_not_wait_for_the_file_writer(node: str, tmp_path: Path) -> None:
     fifo = tmp_path / "service.toml"
     os.mkfifo(fifo)
     for given in ("-", str(fifo)):
@@ -198,7 +198,7 @@ async def test_ctrl_c_does_not_wait_for_whoever_writes_the_file(node: str, tmp_p
         await process.stderr.aclose()
 
 
-async def test_ctrl_c_before_the_verb_begins_is_not_forgotten_in_a_destructor() -> None:
+async def test_ctrl_c_before_the_command_starts_is_not_lost_in_a_destructor() -> None:
     command = [sys.executable, "-c", IN_DESTRUCTORS]
     process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd=ROOT)
     assert process.stdout is not None
@@ -212,7 +212,9 @@ async def test_ctrl_c_before_the_verb_begins_is_not_forgotten_in_a_destructor() 
     await process.stderr.aclose()
 
 
-async def test_what_a_script_starts_in_the_background_ignores_ctrl_c(story: Story, node: str, tmp_path: Path) -> None:
+async def test_command_started_in_the_background_by_a_script_ignores_ctrl_c(
+    story: Story, node: str, tmp_path: Path
+) -> None:
     story.scenes = rolling(fails=False)[:1]
     script = f"trap '' INT; exec {sys.executable} -m orca deploy {service_file(tmp_path)} --node {node}"
     process = await trio.lowlevel.open_process(["bash", "-c", script], stderr=subprocess.PIPE, cwd=ROOT)
@@ -229,7 +231,7 @@ async def test_what_a_script_starts_in_the_background_ignores_ctrl_c(story: Stor
     await process.stderr.aclose()
 
 
-async def test_a_wrong_file_lists_all_problems_and_reaches_no_node(node: str, story: Story, tmp_path: Path) -> None:
+async def test_wrong_file_lists_all_problems_and_reaches_no_node(node: str, story: Story, tmp_path: Path) -> None:
     path = tmp_path / "service.toml"
     path.write_text('[[service]]\nname = "web"\nimag = "x"\nreplicas = "many"\n')
     done = await orca(node, "deploy", str(path))
@@ -245,7 +247,7 @@ async def test_standard_input_is_a_file_too(story: Story, node: str) -> None:
     assert done.stdout == b"web created (revision 2)\n"
 
 
-async def test_a_plan_changes_nothing_and_tells_by_its_exit_code(story: Story, node: str, tmp_path: Path) -> None:
+async def test_plan_changes_nothing_and_signals_changes_by_exit_code(story: Story, node: str, tmp_path: Path) -> None:
     path = service_file(tmp_path)
     done = await orca(node, "plan", path)
     assert done.returncode == 0
@@ -254,14 +256,14 @@ async def test_a_plan_changes_nothing_and_tells_by_its_exit_code(story: Story, n
     assert story.calls == []
 
 
-async def test_a_refusal_of_the_node_has_its_exit_code(story: Story, node: str, tmp_path: Path) -> None:
+async def test_node_error_has_its_exit_code(story: Story, node: str, tmp_path: Path) -> None:
     story.reject = [ConflictError("route example.com/ is taken by shop/api")]
     done = await orca(node, "deploy", service_file(tmp_path))
     assert done.returncode == 4
     assert done.stderr.endswith(b"error: route example.com/ is taken by shop/api\n")
 
 
-async def test_looking_works_in_tables_and_in_json(node: str) -> None:
+async def test_read_commands_print_tables_and_json(node: str) -> None:
     assert b"web   docker" in (await orca(node, "status")).stdout
     assert str(COPY).encode() in (await orca(node, "ps", "web")).stdout
     assert b"web.1" in (await orca(node, "stats")).stdout
@@ -272,13 +274,13 @@ async def test_looking_works_in_tables_and_in_json(node: str) -> None:
         assert isinstance(msgspec.json.decode(done.stdout), dict)
 
 
-async def test_an_unknown_service_is_answered_with_similar_names(node: str) -> None:
+async def test_unknown_service_suggests_similar_names(node: str) -> None:
     done = await orca(node, "logs", "wbe")
     assert done.returncode == 3
     assert done.stderr == b"error: no such service or replica 'wbe'\nhint: did you mean web?\n"
 
 
-async def test_logs_carry_the_copy_and_json_one_record_a_line(node: str) -> None:
+async def test_logs_carry_the_replica_and_json_one_record_a_line(node: str) -> None:
     done = await orca(node, "logs", "web.1")
     assert done.stdout.splitlines() == [b"web.1 | line 0", b"web.1 | line 1", b"web.1 | line 2"]
     done = await orca(node, "logs", "web", "--json", "--tail", "2")
@@ -305,7 +307,7 @@ async def test_exec_passes_input_output_and_exit_code(story: Story, node: str) -
     assert done.returncode == 7
 
 
-async def test_removal_asks_nobody_without_yes(story: Story, node: str) -> None:
+async def test_removal_without_yes_fails_instead_of_prompting(story: Story, node: str) -> None:
     done = await orca(node, "rm", "web")
     assert done.returncode == 2
     assert b"--yes" in done.stderr
@@ -332,7 +334,7 @@ async def test_usage_errors_exit_with_2_and_say_where_help_is(node: str) -> None
     assert msgspec.json.decode(done.stderr)["error"]["code"] == "usage"
 
 
-async def test_no_node_is_exit_code_5_but_version_still_answers() -> None:
+async def test_unreachable_node_is_exit_code_5_but_version_still_works() -> None:
     done = await orca("127.0.0.1:1", "ps")
     assert done.returncode == 5
     assert b"orca up" in done.stderr
@@ -341,13 +343,13 @@ async def test_no_node_is_exit_code_5_but_version_still_answers() -> None:
     assert done.stdout.startswith(b"orca ")
 
 
-async def test_a_reader_that_leaves_is_no_error(node: str) -> None:
+async def test_closed_output_pipe_is_not_an_error(node: str) -> None:
     command = f"{sys.executable} -m orca ps --node {node} | true"
     done = await trio.run_process(["bash", "-c", command], capture_stderr=True, check=False, cwd=ROOT)
     assert done.stderr == b""
 
 
-async def test_a_terminal_is_raw_inside_and_as_before_outside(story: Story, node: str) -> None:
+async def test_terminal_is_raw_during_exec_and_restored_afterwards(story: Story, node: str) -> None:
     master, slave = os.openpty()
     termios.tcsetwinsize(slave, (33, 77))
     before = termios.tcgetattr(slave)
@@ -381,7 +383,7 @@ async def test_a_terminal_is_raw_inside_and_as_before_outside(story: Story, node
         os.close(slave)
 
 
-async def test_a_shell_completes_verbs_and_live_names(story: Story, node: str) -> None:
+async def test_shell_completes_subcommands_and_live_names(story: Story, node: str) -> None:
     async def complete(*words: str) -> list[bytes]:
         environ = {
             **os.environ,
@@ -400,7 +402,7 @@ async def test_a_shell_completes_verbs_and_live_names(story: Story, node: str) -
     assert b"--follow" in await complete("logs", "--f")
 
 
-def test_verbs_that_only_look_stand_among_those_that_look_and_take_no_word_that_changes() -> None:
+def test_read_only_commands_are_grouped_as_such_and_accept_no_write_action() -> None:
     from orca.cli.subcommands import READ_ONLY_COMMANDS, SUBCOMMANDS, is_read_only
 
     assert {one.name for one in SUBCOMMANDS if one.group == "Look"} > READ_ONLY_COMMANDS

@@ -27,7 +27,7 @@ from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize(("architecture", "machine"), [("x86_64", 62), ("AMD64", 62), ("aarch64", 183), ("arm64", 183)])
-def test_the_program_is_an_elf_file_of_its_processor(architecture: str, machine: int) -> None:
+def test_program_is_an_elf_file_of_its_processor(architecture: str, machine: int) -> None:
     program = make_server(architecture, 8080, "hello")
     assert program[:6] == b"\x7fELF\x02\x01"
     assert struct.unpack_from("<HH", program, 16) == (2, machine)
@@ -35,13 +35,13 @@ def test_the_program_is_an_elf_file_of_its_processor(architecture: str, machine:
     assert len(program) < 1024
 
 
-def test_a_processor_without_a_program_is_refused() -> None:
+def test_unsupported_architecture_is_rejected() -> None:
     with pytest.raises(InvalidRequestError, match="riscv64"):
         make_server("riscv64", 8080, "hello")
 
 
 @pytest.mark.parametrize(("architecture", "machine"), [("x86_64", 62), ("aarch64", 183)])
-def test_the_program_that_takes_memory_is_an_elf_file_too(architecture: str, machine: int) -> None:
+def test_memory_hog_program_is_an_elf_file_too(architecture: str, machine: int) -> None:
     program = make_hog(architecture)
     assert struct.unpack_from("<HH", program, 16) == (2, machine)
     assert struct.unpack_from("<Q", program, 64 + 56 + 40)[0] == 2**30
@@ -50,7 +50,7 @@ def test_the_program_that_takes_memory_is_an_elf_file_too(architecture: str, mac
 
 
 @pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="no program for this processor")
-async def test_the_program_answers_every_request_and_ends_on_sigterm(tmp_path: Path) -> None:
+async def test_program_answers_every_request_and_ends_on_sigterm(tmp_path: Path) -> None:
     port = free_port()
     path = tmp_path / "server"
     path.write_bytes(make_server(platform.machine(), port, "héllo"))
@@ -82,11 +82,11 @@ async def is_listening(port: int) -> bool:
     return True
 
 
-def test_why_docker_is_not_there_is_taken_from_the_node() -> None:
+def test_docker_unavailability_reason_comes_from_the_node() -> None:
     assert docker_unavailable_reason(status()) == "no engine answers"
 
 
-async def test_the_final_status_waits_for_a_restarted_node_to_catch_up(autojump_clock, monkeypatch, tmp_path) -> None:
+async def test_final_status_waits_for_a_restarted_node_to_catch_up(autojump_clock, monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     replies = [status(service("hello", copy("hello", ready=is_ready))) for is_ready in (False, False, True)]
 
@@ -104,7 +104,7 @@ def run_demo(*args: str, **environ: str) -> "subprocess.CompletedProcess[str]":
     )
 
 
-def test_the_demonstration_succeeds_without_docker_and_leaves_nothing() -> None:
+def test_demonstration_succeeds_without_docker_and_leaves_nothing() -> None:
     home = tempfile.mkdtemp()
     try:
         done = run_demo(TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
@@ -117,7 +117,7 @@ def test_the_demonstration_succeeds_without_docker_and_leaves_nothing() -> None:
 
 
 @pytest.mark.docker
-def test_the_demonstration_deploys_kills_and_heals_a_container() -> None:
+def test_demonstration_deploys_kills_and_heals_a_container() -> None:
     done = run_demo()
     assert done.returncode == 0, done.stdout + done.stderr
     assert "Hello from a container that Orca runs!" in done.stdout
@@ -128,7 +128,7 @@ def test_the_demonstration_deploys_kills_and_heals_a_container() -> None:
     assert subprocess.run(command, capture_output=True, text=True, check=True, timeout=30).stdout == ""
 
 
-def test_https_is_shown_and_verified_against_the_clusters_own_ca_and_nothing_is_left() -> None:
+def test_demo_verifies_https_against_the_cluster_ca_and_cleans_up() -> None:
     home = tempfile.mkdtemp()
     try:
         done = run_demo("--tls", "--json", TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
@@ -143,7 +143,7 @@ def test_https_is_shown_and_verified_against_the_clusters_own_ca_and_nothing_is_
         shutil.rmtree(home)
 
 
-def test_what_crashes_without_docker_is_told_with_its_evidence() -> None:
+def test_crash_without_docker_is_reported_with_evidence() -> None:
     home = tempfile.mkdtemp()
     try:
         done = run_demo("--break", TMPDIR=home, DOCKER_HOST=f"unix://{home}/no.sock")
@@ -159,7 +159,7 @@ def test_what_crashes_without_docker_is_told_with_its_evidence() -> None:
 
 @pytest.mark.docker
 @pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="no program for this processor")
-def test_a_container_that_takes_too_much_memory_is_told_with_its_evidence() -> None:
+def test_container_over_its_memory_limit_is_reported_with_evidence() -> None:
     done = run_demo("--break", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
     alert, spoken = json.loads(done.stdout)["alerts"]
@@ -194,7 +194,7 @@ def test_without_a_network_the_model_writes_a_correct_summary(tmp_path):
     assert re.search(expected, summary), done.stdout
 
 
-def test_a_cluster_loses_its_leader_under_load_moves_its_copies_and_takes_it_back() -> None:
+def test_demo_cluster_loses_its_leader_under_load_reschedules_and_readmits_it() -> None:
     home = tempfile.mkdtemp()
     try:
         done = run_demo("--nodes", "3", "--json", TMPDIR=home)
@@ -209,7 +209,7 @@ def test_a_cluster_loses_its_leader_under_load_moves_its_copies_and_takes_it_bac
         shutil.rmtree(home)
 
 
-def test_a_port_that_is_taken_ends_the_demonstration_with_the_nodes_own_words() -> None:
+def test_port_in_use_ends_the_demo_with_the_nodes_error() -> None:
     import socket
 
     home = tempfile.mkdtemp()
@@ -226,13 +226,13 @@ def test_a_port_that_is_taken_ends_the_demonstration_with_the_nodes_own_words() 
         shutil.rmtree(home)
 
 
-def test_a_port_that_is_not_bound_yet_is_not_chosen_twice() -> None:
+def test_port_that_is_not_bound_yet_is_not_chosen_twice() -> None:
     port = free_port()
     with pytest.raises(AddressInUseError):
         free_port(ports=range(port, port + 1))
 
 
-def test_a_joining_node_that_cannot_start_is_shown_with_its_reason_and_log() -> None:
+def test_joining_node_that_cannot_start_is_shown_with_its_reason_and_log() -> None:
     script = """
 import runpy
 from orca.cli.demo_node import DemoNode

@@ -8,7 +8,7 @@ from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.raw import serving
 
 
-async def test_the_output_is_a_service_file_and_the_plan_stands_beside_it() -> None:
+async def test_output_is_a_service_file_and_the_plan_is_printed_separately() -> None:
     control = FakeControl()
     async with serving(control) as addresses:
         host, port = addresses.tcp[0]

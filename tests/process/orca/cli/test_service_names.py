@@ -80,7 +80,7 @@ def test_every_command_that_takes_a_service_is_covered():
 
 
 @pytest.mark.parametrize("line", LINES)
-async def test_an_ambiguous_short_name_lists_the_candidates_and_a_unique_one_resolves(cluster, line, monkeypatch):
+async def test_ambiguous_short_name_lists_the_candidates_and_a_unique_one_resolves(cluster, line, monkeypatch):
     cluster.views = (healthy("blog/web"), healthy("shop/web"))
     with pytest.raises(AmbiguousNameError, match="blog/web, shop/web"):
         await invoke(*line.split())
@@ -105,7 +105,7 @@ def test_unambiguous_short_names_complete():
 
 
 @pytest.mark.parametrize("line", ["status", "status web", "ls", "ps"])
-async def test_a_degraded_service_is_not_shown_as_healthy_and_its_alert_appears_once(cluster, line, capfd):
+async def test_degraded_service_is_not_shown_as_healthy_and_its_alert_appears_once(cluster, line, capfd):
     alert = {"degraded": True, "alert": "crash-loop:shop/db", "diagnosis": "db is out of disk."}
     cluster.views = (healthy("shop/api", **alert), healthy("shop/web", **alert))
     await invoke(*line.split())

@@ -28,7 +28,7 @@ def test_parsing_starts_no_event_loop(args: tuple[str, ...]) -> None:
 
 
 @pytest.mark.parametrize("verb", ["status", "ps", "stats", "version"])
-def test_looking_starts_no_event_loop_and_loads_nothing_heavy(verb: str) -> None:
+def test_read_commands_start_no_event_loop_and_load_nothing_heavy(verb: str) -> None:
     found = imported_by(verb, "--node", "127.0.0.1:1")
     assert "h11" in found
     assert not found & {"trio", "rich", "trio_websocket", "node", "yaml", "docker", "wasmtime"}

@@ -60,7 +60,7 @@ def test_every_node_option_reaches_the_unit():
     assert {name: str(value) for name, value in parsed.items()} == {name: str(value) for name, value in values.items()}
 
 
-def test_the_unit_names_secrets_files_and_copies_only_the_nodes_settings(orca, monkeypatch, tmp_path):
+def test_unit_names_secrets_files_and_copies_only_the_nodes_settings(orca, monkeypatch, tmp_path):
     Path("key").write_text("hunter2")
     for name in ("ORCA_JOIN_TOKEN", "ORCA_TOKEN", "ORCA_RECOVERY_KEY", "HTTPS_PROXY"):
         monkeypatch.setenv(name, "hunter2")

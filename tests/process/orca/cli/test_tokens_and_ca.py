@@ -29,7 +29,7 @@ async def node(control: FakeControl) -> AsyncGenerator[str, None]:
         yield f"{host}:{port}"
 
 
-async def test_a_token_is_made_listed_and_revoked(node: str, control: FakeControl) -> None:
+async def test_token_is_made_listed_and_revoked(node: str, control: FakeControl) -> None:
     made = await orca(node, "token", "create", "--uses", "2", "--role", "worker", "--ttl", "30m", "--note", "rack 7")
     assert made.returncode == 0, made.stderr
     assert made.stdout.decode().splitlines()[0] == MADE
@@ -53,13 +53,13 @@ async def test_a_token_is_made_listed_and_revoked(node: str, control: FakeContro
     [("token",), ("token", "make"), ("token", "ls", "--uses", "2"), ("token", "create", "--ttl", "soon"),
      ("nodes", "--force"), ("nodes", "rm"), ("nodes", "remove", "n2"), ("ca", "burn")],
 )  # fmt: skip
-async def test_what_makes_no_sense_is_refused_before_anything_is_asked(node: str, args: tuple[str, ...]) -> None:
+async def test_invalid_arguments_are_rejected_before_any_request(node: str, args: tuple[str, ...]) -> None:
     done = await orca(node, *args)
     assert done.returncode == 2, done.stdout
     assert done.stderr.startswith(b"error: ")
 
 
-async def test_a_node_is_removed_by_name(node: str) -> None:
+async def test_node_is_removed_by_name(node: str) -> None:
     refused = await orca(node, "nodes", "rm", "n2")
     assert refused.returncode == 4
     assert b"drain it first" in refused.stderr
@@ -71,7 +71,7 @@ async def test_a_node_is_removed_by_name(node: str) -> None:
     assert (await orca(node, "nodes", "rm", "n9", "--force")).returncode == 3
 
 
-async def test_a_node_leaves_when_it_may(node: str, control: FakeControl) -> None:
+async def test_node_leaves_when_it_may(node: str, control: FakeControl) -> None:
     refused = await orca(node, "leave")
     assert refused.returncode == 4
     assert b"only node" in refused.stderr
@@ -79,7 +79,7 @@ async def test_a_node_leaves_when_it_may(node: str, control: FakeControl) -> Non
     assert control.trust.has_left
 
 
-async def test_the_authority_is_shown_and_changed(node: str) -> None:
+async def test_ca_is_shown_and_changed(node: str) -> None:
     shown = await orca(node, "ca")
     assert b"signing" in shown.stdout
     assert (await orca(node, "ca", "show", "--ingress")).stdout == b"-----BEGIN CERTIFICATE-----\nof the ingress\n"
@@ -104,7 +104,7 @@ def join(directory: Path, *args: str, token: str = "") -> "subprocess.CompletedP
     )
 
 
-def test_a_join_without_a_token_says_where_one_comes_from(tmp_path: Path) -> None:
+def test_join_without_a_token_explains_how_to_get_one(tmp_path: Path) -> None:
     done = join(tmp_path, "127.0.0.1:1")
     assert done.returncode == 2
     assert "ORCA_JOIN_TOKEN" in done.stderr
@@ -112,7 +112,7 @@ def test_a_join_without_a_token_says_where_one_comes_from(tmp_path: Path) -> Non
     assert not (tmp_path / "data").exists(), "nothing was made"
 
 
-def test_a_join_with_two_tokens_or_a_wrong_one_or_no_file_is_refused(tmp_path: Path) -> None:
+def test_join_with_two_tokens_or_a_wrong_one_or_no_file_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "token"
     file.write_text("orca-secret-looking-thing\n")
     for args, words in (

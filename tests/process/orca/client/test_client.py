@@ -112,7 +112,7 @@ async def test_ten_thousand_events_are_read_by_pages_and_then_followed(
         assert (await anext(events)).sequence == 10_001
 
 
-async def test_a_watch_follows_changes(client: NodeClient, control: FakeControl) -> None:
+async def test_watch_follows_changes(client: NodeClient, control: FakeControl) -> None:
     await client.deploy(DeployRequest(specs=(spec("web"),)))
     async with client.watch_services((WEB,)) as replies:
         assert (await anext(replies)).services[0].replicas == 1
@@ -136,7 +136,7 @@ async def test_logs_are_records_and_their_failure_is_raised(client: NodeClient, 
     assert control.open_logs == 0
 
 
-async def test_contents_are_put_and_found_by_their_hash(client: NodeClient) -> None:
+async def test_blobs_are_uploaded_and_found_by_hash(client: NodeClient) -> None:
     content = bytes(range(256)) * 10_000
     digest = BlobDigest(f"sha256:{hashlib.sha256(content).hexdigest()}")
     assert not await client.has_blob(digest)
@@ -159,7 +159,7 @@ class Pieces(AsyncIterator[bytes]):
         return b"x" * 100_000
 
 
-async def test_a_build_sends_its_tar_and_gives_the_lines(client: NodeClient, control: FakeControl) -> None:
+async def test_build_sends_its_tar_and_gives_the_lines(client: NodeClient, control: FakeControl) -> None:
     async with client.build(Pieces(30), ImageBuild(tag="web:1", args={"A": "b=c d"})) as lines:
         got = [line async for line in lines]
     assert got[0] == "building web:1"
@@ -191,7 +191,7 @@ async def test_exec_carries_input_output_size_and_exit_code(client: NodeClient, 
     assert getattr(control.calls[-1][2], "env") == {"A": "b=c"}  # noqa: B009
 
 
-async def test_exec_tells_why_there_is_no_session(client: NodeClient) -> None:
+async def test_exec_reports_why_no_session_opened(client: NodeClient) -> None:
     with pytest.raises(NotFoundError, match="no copy"):
         async with client.exec(AllocationId("bbbbbbbbbbbb"), ("sh",)):
             pass
@@ -203,7 +203,7 @@ async def test_exec_tells_why_there_is_no_session(client: NodeClient) -> None:
             pass
 
 
-async def test_a_client_that_leaves_ends_the_command(client: NodeClient, control: FakeControl) -> None:
+async def test_client_that_leaves_ends_the_command(client: NodeClient, control: FakeControl) -> None:
     with contextlib.suppress(ZeroDivisionError):
         async with client.exec(COPY, ("wait",), stdin=True) as channel:
             await channel.receive()
@@ -215,7 +215,7 @@ async def test_a_client_that_leaves_ends_the_command(client: NodeClient, control
     assert control.open_execs == 0
 
 
-async def test_a_call_is_repeated_while_nobody_leads_and_a_conflict_is_not(
+async def test_call_is_retried_without_a_leader_but_not_on_conflict(
     client: NodeClient, control: FakeControl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("orca.client.retrying_caller.ELECTION_RETRY_S", 30.0)
@@ -237,7 +237,7 @@ async def test_a_call_is_repeated_while_nobody_leads_and_a_conflict_is_not(
         await client.scale(WEB, 1)
 
 
-async def test_retries_without_a_leader_are_paced_and_end(
+async def test_retries_without_a_leader_back_off_and_end(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rejections = [NotLeaderError("for ever") for _ in range(100)]
@@ -271,7 +271,7 @@ async def answering(*answers: bytes) -> AsyncGenerator[tuple[NodeAddress, list[b
         nursery.cancel_scope.cancel()
 
 
-async def test_a_write_lost_twice_is_reported_as_unknown_and_a_read_as_unreachable() -> None:
+async def test_write_lost_twice_is_reported_as_unknown_and_a_read_as_unreachable() -> None:
     async with answering() as (address, heard), open_client(address) as client:
         with pytest.raises(ProposalLostError, match="may or may not"):
             await client.scale(WEB, 3)
@@ -290,13 +290,13 @@ async def test_a_write_lost_twice_is_reported_as_unknown_and_a_read_as_unreachab
         b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 6\r\n\r\n<html>",
     ],
 )
-async def test_a_server_that_is_no_orca_node_is_a_protocol_error(answer: bytes) -> None:
+async def test_non_orca_server_is_a_protocol_error(answer: bytes) -> None:
     async with answering(answer) as (address, _), open_client(address) as client:
         with pytest.raises(PeerProtocolError):
             await client.status()
 
 
-async def test_no_node_is_told_with_the_address_and_the_way_out(tmp_path: Path) -> None:
+async def test_unreachable_node_is_reported_with_address_and_remedy(tmp_path: Path) -> None:
     for address in (NodeAddress(host="127.0.0.1", port=1), NodeAddress(socket_path=str(tmp_path / "api.sock"))):
         async with open_client(address) as client:
             with pytest.raises(NodeUnreachableError, match=str(address)) as caught:
@@ -310,7 +310,7 @@ async def test_no_node_is_told_with_the_address_and_the_way_out(tmp_path: Path) 
                     pass
 
 
-async def test_a_node_that_says_nothing_is_given_up(autojump_clock: trio.testing.MockClock) -> None:
+async def test_unresponsive_node_times_out(autojump_clock: trio.testing.MockClock) -> None:
     listener = (await trio.open_tcp_listeners(0, host="127.0.0.1"))[0]
     async with listener:
         port = listener.socket.getsockname()[1]
@@ -320,7 +320,7 @@ async def test_a_node_that_says_nothing_is_given_up(autojump_clock: trio.testing
             assert trio.current_time() < 12
 
 
-async def test_a_foreign_name_is_refused_by_the_node(control: FakeControl) -> None:
+async def test_foreign_name_is_rejected_by_the_node(control: FakeControl) -> None:
     async with serving(control) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client:

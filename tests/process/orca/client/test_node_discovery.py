@@ -21,7 +21,7 @@ from orca.errors import InvalidRequestError
         ("unix:///run/api.sock", "unix:/run/api.sock"),
     ],
 )
-def test_an_address_is_read_in_each_of_its_forms(text: str, shown: str) -> None:
+def test_address_is_read_in_each_of_its_forms(text: str, shown: str) -> None:
     assert str(parse_address(text)) == shown
 
 
@@ -29,13 +29,13 @@ def test_an_address_is_read_in_each_of_its_forms(text: str, shown: str) -> None:
     "text",
     ["", "ftp://n", "n:port", "n:99999", "http://", "unix:api.sock", "a b", "http://n/v1", "http://u@n", "[::1"],
 )
-def test_a_wrong_address_is_refused_with_the_right_forms(text: str) -> None:
+def test_wrong_address_is_rejected_with_the_right_forms(text: str) -> None:
     with pytest.raises(InvalidRequestError) as caught:
         parse_address(text)
     assert "unix:/path" in caught.value.hint
 
 
-def test_the_argument_wins_over_the_environment_and_that_over_the_socket(tmp_path: Path) -> None:
+def test_argument_wins_over_the_environment_and_that_over_the_socket(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as bound:
         bound.bind(str(tmp_path / "api.sock"))
     environ = {"ORCA_DATA_DIR": str(tmp_path)}

@@ -29,7 +29,7 @@ def finished(coroutine: Any) -> Any:
 
 
 @pytest.mark.parametrize("way", ["tcp", "unix", "unix with a long path"])
-async def test_every_read_gives_what_the_whole_client_gives(way: str, tmp_path: Path) -> None:
+async def test_every_read_matches_the_async_client(way: str, tmp_path: Path) -> None:
     folder = tmp_path / ("x" * 120 if "long" in way else "x")
     folder.mkdir()
     path = str(folder / "api.sock")
@@ -90,7 +90,7 @@ def ask(address: NodeAddress, **settings: Any) -> Callable[[], Any]:
     return lambda: finished(plain_reads(address, **settings).ping())
 
 
-def test_nobody_there_is_said_with_the_way_out() -> None:
+def test_unreachable_node_is_reported_with_a_remedy() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         host, port = server.getsockname()
     with pytest.raises(NodeUnreachableError, match="connection refused") as caught:
@@ -98,7 +98,7 @@ def test_nobody_there_is_said_with_the_way_out() -> None:
     assert "orca up" in caught.value.hint
 
 
-def test_a_connection_that_breaks_is_tried_once_more() -> None:
+def test_connection_that_breaks_is_tried_once_more() -> None:
     with answering(b"", b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok") as (address, asked):
         ask(address)()
     assert len(asked) == 2
@@ -109,7 +109,7 @@ def test_a_connection_that_breaks_is_tried_once_more() -> None:
         ask(address)()
 
 
-def test_silence_ends_at_the_deadline() -> None:
+def test_unresponsive_node_times_out_at_the_deadline() -> None:
     with (
         answering(b"HTTP/1.1 200 OK\r\n", b"", hangs=True) as (address, _),
         pytest.raises(NodeUnreachableError, match=r"no response within 0\.3 s"),
@@ -118,12 +118,12 @@ def test_silence_ends_at_the_deadline() -> None:
 
 
 @pytest.mark.parametrize("noise", [b"220 mail ready\r\n\r\n", b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nok"])
-def test_an_answer_that_is_no_http_is_refused(noise: bytes) -> None:
+def test_non_http_response_is_rejected(noise: bytes) -> None:
     with answering(noise) as (address, _), pytest.raises(PeerProtocolError, match="not valid HTTP"):
         ask(address)()
 
 
-def test_an_error_that_is_not_ours_is_told_apart() -> None:
+def test_foreign_error_response_is_distinguished() -> None:
     teapot = b"HTTP/1.1 418 Teapot\r\ncontent-length: 0\r\n\r\n"
     with answering(teapot) as (address, _), pytest.raises(OrcaError, match="status 418"):
         ask(address)()

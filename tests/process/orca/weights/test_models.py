@@ -29,9 +29,7 @@ LETTERS = "cdefghijklmnopqrstuvwxyz"
 
 
 @pytest.mark.model
-async def test_a_model_that_was_rewritten_says_what_the_formulas_say(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_converted_model_matches_the_reference_formulas(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, tiny = random.Random(1), TinyModel()
     convert(tiny.write(tmp_path / "published"), tmp_path / "tiny.gguf", "tiny")
     monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
@@ -58,7 +56,7 @@ async def test_a_model_that_was_rewritten_says_what_the_formulas_say(
         ("tokenizer.json", "{", "", "invalid tokenizer"),
     ],
 )
-def test_what_would_be_rewritten_wrongly_is_refused(tmp_path: Path, file: str, old: str, new: str, reason: str) -> None:
+def test_unsupported_conversion_is_rejected(tmp_path: Path, file: str, old: str, new: str, reason: str) -> None:
     place = TinyModel().write(tmp_path) / file
     assert old in place.read_text()
     place.write_text(place.read_text().replace(old, new, 1))
@@ -79,7 +77,7 @@ def test_of_several_files_the_one_with_8_bits_is_taken_or_the_one_that_was_named
         choose_files(source, ["README.md", "config.json"])
 
 
-def test_nodes_use_what_was_got_last(tmp_path: Path) -> None:
+def test_nodes_use_the_most_recently_fetched_model(tmp_path: Path) -> None:
     assert list_models(tmp_path / "none") == ()
     for number, name in enumerate(("b.gguf", "a.gguf", "c.part")):
         (tmp_path / name).touch()
@@ -107,7 +105,7 @@ def model(folder: Path, hub: str, *words: str) -> "subprocess.CompletedProcess[s
 
 
 @pytest.mark.model
-def test_models_are_got_from_the_hub_and_are_there_without_it(tmp_path: Path, hub: str) -> None:
+def test_models_are_fetched_from_the_hub_and_work_offline(tmp_path: Path, hub: str) -> None:
     for name in ("ready", "tiny"):
         done = model(tmp_path, hub, "get", f"makers/{name}", "--json")
         assert done.returncode == 0, done.stderr
@@ -121,7 +119,7 @@ def test_models_are_got_from_the_hub_and_are_there_without_it(tmp_path: Path, hu
 
 
 @pytest.mark.model
-def test_a_model_that_cannot_be_got_is_told_in_one_line(tmp_path: Path, hub: str) -> None:
+def test_failed_model_download_is_reported_in_one_line(tmp_path: Path, hub: str) -> None:
     for words, code, reason in (
         (("makers/none",), 3, "no public repository makers/none"),
         (("makers/tiny@old",), 3, "no public repository makers/tiny at old"),
@@ -139,14 +137,14 @@ def test_a_model_that_cannot_be_got_is_told_in_one_line(tmp_path: Path, hub: str
     assert "no model installed" in model(tmp_path, hub).stdout
 
 
-def test_the_default_model_is_the_best_that_fits():
+def test_default_model_is_the_best_that_fits():
     assert [default_source(one << 20) for one in (2048, 1024)] == [DEFAULT, SMALL]
     with pytest.raises(InvalidRequestError, match=r"360M-Instruct needs 904.* allows its model 512 MiB"):
         default_source(512 << 20)
 
 
 @pytest.mark.model
-def test_a_model_that_the_node_would_reject_does_not_become_active(tmp_path, hub):
+def test_model_that_the_node_would_reject_does_not_become_active(tmp_path, hub):
     assert model(tmp_path, hub, "get", "makers/ready").returncode == 0
     (tmp_path / "cluster.toml").write_text("[ai]\nmemory_bytes_max = 536880000\n")
     done = model(tmp_path, hub, "get", "makers/tiny", "--config", str(tmp_path / "cluster.toml"))

@@ -37,7 +37,7 @@ def crashing(control: FakeControl, service: ServiceId, copy: AllocationId) -> No
         )
 
 
-async def test_what_is_wrong_is_told_with_what_to_do_and_what_is_over_only_when_asked_for() -> None:
+async def test_alerts_include_remedies_and_resolved_ones_only_on_request() -> None:
     control = FakeControl()
     crashing(control, WEB, COPY)
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
@@ -58,7 +58,7 @@ async def over(control: FakeControl, client: NodeClient) -> None:
     assert alert.state is AlertState.RESOLVED
 
 
-async def test_a_token_of_one_project_sees_no_alert_of_another() -> None:
+async def test_token_of_one_project_sees_no_alert_of_another() -> None:
     control = FakeControl()
     crashing(control, WEB, COPY)
     crashing(control, PAY, AllocationId("bbbbbbbbbbbb"))
@@ -73,7 +73,7 @@ async def test_a_token_of_one_project_sees_no_alert_of_another() -> None:
 LOOP = "crash-loop:default/web"
 
 
-async def test_what_people_say_about_an_alert_is_in_the_answer() -> None:
+async def test_response_includes_acknowledgements_and_silences() -> None:
     control = FakeControl()
     control.admitted.at_ms = control.observation().at_ms
     crashing(control, WEB, COPY)
@@ -98,7 +98,7 @@ async def test_what_people_say_about_an_alert_is_in_the_answer() -> None:
             assert {one.rule for one in (await client.alert_rules()).rules} == set(AlertRule)
 
 
-async def test_who_was_told_is_in_the_answer_for_who_sees_all_projects() -> None:
+async def test_notified_channels_are_shown_only_to_cluster_wide_tokens() -> None:
     control = FakeControl()
     crashing(control, WEB, COPY)
     state = NotificationState(is_firing=True, severity=Severity.ERROR, since_ms=WallMs(1))
@@ -125,7 +125,7 @@ async def test_who_was_told_is_in_the_answer_for_who_sees_all_projects() -> None
         (SilenceRequest(reason="x", ttl_s=60), InvalidRequestError),
     ],
 )
-async def test_a_silence_that_makes_no_sense_is_refused(request_: SilenceRequest, error: type[Exception]) -> None:
+async def test_invalid_silence_is_rejected(request_: SilenceRequest, error: type[Exception]) -> None:
     control = FakeControl()
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
@@ -135,7 +135,7 @@ async def test_a_silence_that_makes_no_sense_is_refused(request_: SilenceRequest
             assert (await client.silences()).silences == ()
 
 
-async def test_a_token_of_one_project_says_nothing_about_the_alerts_and_silences_of_others() -> None:
+async def test_project_token_cannot_change_alerts_or_silences_of_other_projects() -> None:
     control = FakeControl()
     token = control.access.add("ci", ApiRole.DEPLOYER, "bank").text
     by = {"authorization": f"Bearer {token}"}
@@ -156,7 +156,7 @@ async def test_a_token_of_one_project_says_nothing_about_the_alerts_and_silences
         assert b'"silences":[]' in (await ask(addresses.tcp[0], "GET", "/v1/silences", None, **by)).body
 
 
-async def test_rules_of_peoples_own_are_put_listed_and_removed_from_a_file(tmp_path: Path) -> None:
+async def test_custom_rules_are_set_from_a_file_listed_and_removed(tmp_path: Path) -> None:
     control = FakeControl()
     path = tmp_path / "rules.toml"
     path.write_text('[[alert]]\nname = "busy"\nmetric = "cpu_milli"\nabove = 0.9\nfor = "5m"\n')
@@ -183,7 +183,7 @@ def deploy_much(control: FakeControl) -> None:
     control.recorded += [event(first + one, PAY, EventKind.ALLOCATION_PLACED) for one in range(HISTORY_MAX + 1)]
 
 
-async def test_an_alert_outlives_other_events_and_stays_hidden_from_other_projects() -> None:
+async def test_alert_outlives_other_events_and_stays_hidden_from_other_projects() -> None:
     control = FakeControl()
     crashing(control, WEB, COPY)
     deploy_much(control)
@@ -198,7 +198,7 @@ async def test_an_alert_outlives_other_events_and_stays_hidden_from_other_projec
             await over(control, client)
 
 
-async def test_the_feed_keeps_what_alerts_rest_on_from_before_it_began_and_since(nursery: trio.Nursery) -> None:
+async def test_feed_keeps_alert_evidence_from_before_and_after_its_start(nursery: trio.Nursery) -> None:
     control = FakeControl()
     crashing(control, WEB, COPY)
     deploy_much(control)
@@ -213,7 +213,7 @@ async def test_the_feed_keeps_what_alerts_rest_on_from_before_it_began_and_since
     assert [one.service for one in feed.events if one.kind is EventKind.ALLOCATION_RESTARTING] == [WEB] * 3 + [PAY] * 3
 
 
-async def test_the_feed_asks_for_what_no_stream_brings(
+async def test_feed_polls_for_events_that_no_stream_delivers(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     control = FakeControl()

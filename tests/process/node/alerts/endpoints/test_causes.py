@@ -13,7 +13,7 @@ from tests.support.node.api.fake_node import COPY, WEB, FakeControl, spec
 from tests.support.node.api.raw import ask, serving
 
 
-async def test_what_the_copies_printed_orders_the_causes_and_a_line_can_do_no_more_than_that() -> None:
+async def test_replica_logs_only_reorder_the_causes() -> None:
     control = FakeControl()
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
     crashing(control, WEB, COPY)

@@ -22,7 +22,7 @@ async def crashing_node() -> FakeControl:
     return control
 
 
-async def test_a_question_is_answered_from_what_the_node_knows() -> None:
+async def test_question_is_answered_from_node_state() -> None:
     control = await crashing_node()
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
@@ -37,7 +37,7 @@ async def test_a_question_is_answered_from_what_the_node_knows() -> None:
         assert (done.returncode, done.stdout[:9]) == (3, b"no answer")
 
 
-async def test_who_is_limited_to_a_project_gets_answers_of_no_other() -> None:
+async def test_project_token_gets_no_answers_about_other_projects() -> None:
     control = await crashing_node()
     token = control.access.add("ci", ApiRole.VIEWER, "bank").text
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:

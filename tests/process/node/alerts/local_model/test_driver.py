@@ -53,7 +53,7 @@ async def until(holds: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
-async def test_a_question_starts_the_process_and_quiet_ends_it(config: AiSection) -> None:
+async def test_model_process_starts_on_demand_and_exits_when_idle(config: AiSection) -> None:
     async with running(msgspec.structs.replace(config, idle_s=0.05)) as llama:
         assert llama.process_id is None
         assert (await llama.complete(request(), PATIENCE_S)).text == "x"
@@ -61,7 +61,7 @@ async def test_a_question_starts_the_process_and_quiet_ends_it(config: AiSection
         assert (await llama.complete(request(), PATIENCE_S)).text == "x"
 
 
-async def test_many_questions_at_once_are_answered_in_turn_and_more_are_refused(config: AiSection) -> None:
+async def test_concurrent_questions_are_queued_and_excess_is_rejected(config: AiSection) -> None:
     refused: list[str] = []
     answered: list[int] = []
 
@@ -85,7 +85,7 @@ async def test_many_questions_at_once_are_answered_in_turn_and_more_are_refused(
     ("order", "reason"),
     [("die", "SIGKILL"), ("babble", "invalid response"), ("hang", "timed out|within")],
 )
-async def test_a_process_that_fails_says_why_and_is_started_again_after_a_while(
+async def test_failed_process_reports_why_and_restarts_after_a_delay(
     config: AiSection, order: str, reason: str
 ) -> None:
     clock = SetClock()
@@ -101,7 +101,7 @@ async def test_a_process_that_fails_says_why_and_is_started_again_after_a_while(
             assert (await llama.complete(request(), PATIENCE_S)).text == "x"
 
 
-async def test_a_process_killed_between_questions_costs_one_answer(config: AiSection) -> None:
+async def test_process_killed_between_questions_loses_one_answer(config: AiSection) -> None:
     async with running(config) as llama:
         await llama.complete(request(), PATIENCE_S)
         assert llama.process_id is not None
@@ -111,7 +111,7 @@ async def test_a_process_killed_between_questions_costs_one_answer(config: AiSec
         assert dict(llama.counts) == {("answered",): 1, ("unanswered",): 1}
 
 
-async def test_what_is_missing_is_named_and_starts_nothing(config: AiSection, tmp_path: Path) -> None:
+async def test_missing_prerequisite_is_reported_and_starts_nothing(config: AiSection, tmp_path: Path) -> None:
     (tmp_path / "bad.gguf").write_text("bad")
     for changed, reason in (
         ({"enabled": False}, "disabled"),
@@ -123,7 +123,7 @@ async def test_what_is_missing_is_named_and_starts_nothing(config: AiSection, tm
                 await llama.complete(request(), PATIENCE_S)
 
 
-async def test_a_caller_that_gives_up_leaves_the_process_running(config):
+async def test_caller_that_gives_up_leaves_the_process_running(config):
     async with running(config) as llama:
         await llama.complete(request(), PATIENCE_S)
         process = llama.process_id
@@ -132,7 +132,7 @@ async def test_a_caller_that_gives_up_leaves_the_process_running(config):
         assert llama.process_id == process
 
 
-def test_the_newest_model_that_fits_the_memory_limit_is_used(tmp_path, monkeypatch):
+def test_newest_model_that_fits_the_memory_limit_is_used(tmp_path, monkeypatch):
     monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
     for age, name, size in ((2, "small-0123abcd", 100 << 20), (1, "large-0123abcd", 1000 << 20)):
         with (tmp_path / f"{name}.gguf").open("wb") as file:

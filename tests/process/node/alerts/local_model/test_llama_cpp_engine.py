@@ -43,7 +43,7 @@ async def test_any_prompt_gets_a_response_from_the_grammar_even_with_special_cha
             assert (await model.complete(request, PATIENCE_S)).text == text
 
 
-async def test_an_unfinished_response_is_empty_and_an_oversized_prompt_is_rejected(tiny):
+async def test_unfinished_response_is_empty_and_an_oversized_prompt_is_rejected(tiny):
     async with running(tiny) as model:
         unfinished = Completion(prefix="", prompt="x", grammar="root ::= [a-z]{50}", tokens_max=5)
         assert (await model.complete(unfinished, PATIENCE_S)).text == ""
@@ -52,7 +52,7 @@ async def test_an_unfinished_response_is_empty_and_an_oversized_prompt_is_reject
         assert (await model.complete(FREE_TEXT, PATIENCE_S)).text
 
 
-async def test_a_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache_is_replaced(tiny, tmp_path):
+async def test_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache_is_replaced(tiny, tmp_path):
     async def twice():
         async with running(tiny, tmp_path / "cache") as model:
             return [await model.complete(FREE_TEXT, PATIENCE_S) for _ in range(2)]
@@ -67,7 +67,7 @@ async def test_a_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cac
     assert restarted.tokens == second.tokens
 
 
-async def test_an_invalid_or_oversized_model_is_reported_in_one_line(tmp_path):
+async def test_invalid_or_oversized_model_is_reported_in_one_line(tmp_path):
     (tmp_path / "cut.gguf").write_bytes(b"GGUF" + bytes(1000))
     with (tmp_path / "big.gguf").open("wb") as file:
         file.truncate(2 << 30)

@@ -13,7 +13,7 @@ from tests.process.node.alerts.notifications.receiver import receiving
 MESSAGE = Message(title="[orca c] error: x", body="one\ntwo\n> ein Ä", kind="failure", identity="x/1/firing/error")
 
 
-async def test_a_message_comes_as_it_was_written_with_its_identity() -> None:
+async def test_message_arrives_unchanged_with_its_id() -> None:
     with receiving() as receiver:
         await send_message(receiver.address, MESSAGE)
         (came,) = receiver.came
@@ -21,7 +21,7 @@ async def test_a_message_comes_as_it_was_written_with_its_identity() -> None:
     assert came["notice"] == MESSAGE.identity
 
 
-async def test_what_is_not_taken_says_why_and_never_the_address() -> None:
+async def test_failed_delivery_reports_why_without_the_url() -> None:
     with receiving() as receiver:
         receiver.status = 500
         with pytest.raises(NotDeliveredError) as refused:
@@ -33,13 +33,13 @@ async def test_what_is_not_taken_says_why_and_never_the_address() -> None:
     assert "t0ps3cret" not in str(wrong.value)
 
 
-def test_the_node_itself_never_loads_what_sends() -> None:
+def test_node_never_imports_the_sending_library() -> None:
     code = "import sys, node.agent.agent; print([one for one in sys.modules if one.partition('.')[0] == 'apprise'])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True)
     assert done.stdout.strip() == b"[]"
 
 
-def test_a_usual_address_is_sent_to_without_loading_all_plugins_and_means_the_same() -> None:
+def test_common_url_is_sent_the_same_without_loading_all_plugins() -> None:
     code = """
 import sys, apprise
 from node.alerts.notifications.sender_process import SendRequest, send, common_target

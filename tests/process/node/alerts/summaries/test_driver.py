@@ -34,9 +34,7 @@ def writer(endpoint: Endpoint, *, timeout_s: float = 30.0, key_file: str = "") -
     return Summarizer(AiSection(prose=prose), lambda _: ("hunter2",))
 
 
-async def test_what_the_evidence_supports_is_shown_with_the_name_of_the_model(
-    endpoint: Endpoint, tmp_path: Path
-) -> None:
+async def test_supported_summary_is_shown_with_the_model_name(endpoint: Endpoint, tmp_path: Path) -> None:
     (tmp_path / "key").write_text("s3same\n")
     endpoint.says = f"{GOOD} The disk is full."
     model = writer(endpoint, key_file=str(tmp_path / "key"))
@@ -63,9 +61,7 @@ async def test_what_the_evidence_supports_is_shown_with_the_name_of_the_model(
         (HANG, "within 0.3s"),
     ],
 )
-async def test_nothing_false_is_let_through_and_it_says_why_there_is_no_text(
-    endpoint: Endpoint, says: str | bytes, why: str
-) -> None:
+async def test_false_summary_is_withheld_with_a_reason(endpoint: Endpoint, says: str | bytes, why: str) -> None:
     endpoint.says = says
     wrote = await writer(endpoint, timeout_s=0.3 if says == HANG else 30.0).write(alert())
     assert wrote is not None
@@ -73,7 +69,7 @@ async def test_nothing_false_is_let_through_and_it_says_why_there_is_no_text(
     assert why in wrote.note
 
 
-async def test_an_endpoint_that_refuses_or_is_away_is_named(endpoint: Endpoint) -> None:
+async def test_rejecting_or_unreachable_endpoint_is_reported(endpoint: Endpoint) -> None:
     endpoint.status = 401
     refused = await writer(endpoint).write(alert())
     prose = SummarySection(url="http://127.0.0.1:1/v1", model="m")
@@ -91,7 +87,7 @@ async def test_without_a_url_or_with_ai_off_nothing_is_sent(endpoint: Endpoint) 
     assert endpoint.asked == []
 
 
-async def test_a_node_that_does_not_know_the_secrets_sends_no_line_that_a_copy_printed(endpoint: Endpoint) -> None:
+async def test_node_without_the_secrets_sends_no_log_lines(endpoint: Endpoint) -> None:
     def unknown(_: ServiceId | None) -> tuple[str, ...]:
         raise NotAvailableError("no data key here")
 
@@ -149,7 +145,7 @@ async def test_parameters_that_the_model_rejects_are_not_sent_again(
     ],
     ids=range(8),
 )
-async def test_the_error_of_the_endpoint_is_shown_without_the_key(
+async def test_error_of_the_endpoint_is_shown_without_the_key(
     endpoint: Endpoint, tmp_path: Path, status: int, body: bytes, shown: str
 ) -> None:
     (tmp_path / "key").write_bytes(b"\xef\xbb\xbfsk-0123456789abcdef\r\n")

@@ -18,7 +18,7 @@ async def ask(control: FakeControl, what: object) -> object:
             return await what(client)  # type: ignore[operator]
 
 
-async def test_members_come_with_their_states_and_who_says_so() -> None:
+async def test_members_are_listed_with_state_and_observer() -> None:
     async def what(client: NodeClient) -> None:
         reply = await client.nodes()
         assert [member.state for member in reply.members] == [MemberState.ALIVE, MemberState.FAILED]
@@ -28,7 +28,7 @@ async def test_members_come_with_their_states_and_who_says_so() -> None:
     await ask(FakeControl(), what)
 
 
-async def test_the_kill_switch_goes_on_and_off() -> None:
+async def test_kill_switch_goes_on_and_off() -> None:
     control = FakeControl()
 
     async def what(client: NodeClient) -> None:
@@ -39,7 +39,7 @@ async def test_the_kill_switch_goes_on_and_off() -> None:
     await ask(control, what)
 
 
-async def test_a_user_event_goes_out() -> None:
+async def test_user_event_is_broadcast() -> None:
     control = FakeControl()
 
     async def what(client: NodeClient) -> None:
@@ -51,7 +51,7 @@ async def test_a_user_event_goes_out() -> None:
     assert control.membership.sent == [("deploy", "now")]
 
 
-async def test_keys_are_listed_and_rotated_and_a_stop_is_an_answer() -> None:
+async def test_keys_are_listed_and_rotated_and_an_aborted_rotation_is_reported() -> None:
     async def what(client: NodeClient) -> None:
         assert (await client.gossip_keys()).reports[0].keys == {"abc": 2}
         assert (await client.gossip_key()).key == "a2V5"
@@ -64,7 +64,7 @@ async def test_keys_are_listed_and_rotated_and_a_stop_is_an_answer() -> None:
     await ask(FakeControl(), what)
 
 
-async def test_the_group_is_started_anew_only_when_nothing_speaks_against_it() -> None:
+async def test_quorum_recovery_runs_only_without_objections() -> None:
     control = FakeControl()
 
     async def what(client: NodeClient) -> None:
@@ -76,7 +76,7 @@ async def test_the_group_is_started_anew_only_when_nothing_speaks_against_it() -
     assert [call for call in control.calls if call[0] == "recover"] == [("recover", "", False), ("recover", "", True)]
 
 
-async def test_events_of_the_cluster_are_told_apart() -> None:
+async def test_cluster_events_are_distinguished() -> None:
     control = FakeControl()
     await control.publish(event(1), event(2, kind=EventKind.MEMBER_JOINED), event(3))
 

@@ -25,7 +25,7 @@ async def address(control: FakeControl) -> AsyncGenerator[Address, None]:
         yield addresses.tcp[0]
 
 
-async def test_a_secret_is_set_by_base64_and_listed_without_its_value(address: Address, control: FakeControl) -> None:
+async def test_secret_is_set_by_base64_and_listed_without_its_value(address: Address, control: FakeControl) -> None:
     body = msgspec.json.encode(SetSecretsRequest(values={DB: b"hunter2\n"}))
     assert b"aHVudGVyMgo=" in body
     got = await ask(address, "PUT", "/v1/secrets", body)
@@ -39,7 +39,7 @@ async def test_a_secret_is_set_by_base64_and_listed_without_its_value(address: A
     assert not [one for one in (got, again, listed) if b"hunter2" in one.body or b"aHVudGVyMgo" in one.body]
 
 
-async def test_a_secret_is_removed_by_its_id_and_an_unknown_one_is_not_found(
+async def test_secret_is_removed_by_its_id_and_an_unknown_one_is_not_found(
     address: Address, control: FakeControl
 ) -> None:
     control.secrets.values = {DB: b"x", SecretId("/shared"): b"y"}
@@ -60,7 +60,7 @@ async def test_a_secret_is_removed_by_its_id_and_an_unknown_one_is_not_found(
         ("DELETE", "/v1/secrets?id=db", b""),
     ],
 )
-async def test_a_request_that_is_no_secret_is_refused_and_nothing_is_set(
+async def test_invalid_secret_request_is_rejected_and_sets_nothing(
     address: Address, control: FakeControl, method: str, target: str, body: bytes
 ) -> None:
     got = await ask(address, method, target, body)

@@ -107,7 +107,7 @@ def words_of(node: NodeId, reader: NodeId, rng: Rng) -> list[bytes]:
     return [one.payload for one in effects if isinstance(one, SendFacts | SendBulk)]
 
 
-async def test_the_agent_gets_the_tags_of_the_node_and_gets_them_again_when_it_lost_them(tmp_path: Path) -> None:
+async def test_agent_gets_the_node_tags_and_gets_them_again_after_losing_them(tmp_path: Path) -> None:
     async with beside(tmp_path) as made:
         await comes(lambda: made.at.backend.table["m1"].tags.get("id") == made.identity.node)
         tags = made.at.backend.table["m1"].tags
@@ -118,7 +118,7 @@ async def test_the_agent_gets_the_tags_of_the_node_and_gets_them_again_when_it_l
         assert (EventKind.AGENT_FOUND, f"connected to the Serf agent at {made.at.address}") in made.events
 
 
-async def test_facts_and_pulses_go_to_nodes_of_the_cluster_and_to_nobody_else(tmp_path: Path) -> None:
+async def test_facts_and_heartbeats_go_only_to_cluster_nodes(tmp_path: Path) -> None:
     async with beside(tmp_path) as made:
         stranger = make_member("m4", 4, orca="1", id="n-x", cluster="c-other", mesh="6881")
         made.tell(StatusChange.JOINED, stranger)
@@ -130,7 +130,7 @@ async def test_facts_and_pulses_go_to_nodes_of_the_cluster_and_to_nobody_else(tm
         assert {node for node, _ in made.sent} == {B}
 
 
-async def test_what_a_node_says_of_itself_is_believed_and_what_it_says_as_another_is_not(tmp_path: Path) -> None:
+async def test_node_facts_are_accepted_only_from_their_owner(tmp_path: Path) -> None:
     async with beside(tmp_path) as made:
         made.tell(StatusChange.UPDATED, made.node_b())
         await comes(lambda: made.membership.mesh_address(B))
@@ -142,7 +142,7 @@ async def test_what_a_node_says_of_itself_is_believed_and_what_it_says_as_anothe
         assert made.beliefs.nodes[B].name == "bee"
 
 
-async def test_a_node_whose_agent_failed_is_no_more_and_what_it_said_holds_again_when_it_is_back(
+async def test_node_with_a_failed_agent_is_gone_and_its_facts_return_with_it(
     tmp_path: Path,
 ) -> None:
     async with beside(tmp_path) as made:
@@ -160,7 +160,7 @@ async def test_a_node_whose_agent_failed_is_no_more_and_what_it_said_holds_again
         assert (EventKind.MEMBER_FAILED, "bee (10.0.0.2:7946) stopped responding") in made.events
 
 
-async def test_a_node_that_lives_as_another_member_is_not_lost_when_the_old_one_fails(tmp_path: Path) -> None:
+async def test_node_alive_as_another_member_survives_failure_of_the_old_member(tmp_path: Path) -> None:
     """It was moved to another backend, or its agent was renamed."""
     async with beside(tmp_path) as made:
         made.tell(StatusChange.UPDATED, made.node_b())

@@ -99,7 +99,7 @@ def with_own_authority(said: Message) -> Message:
         (with_own_authority, "the token is for CA {ca}"),
     ],
 )
-async def test_who_stands_between_is_found_out_and_hears_nothing(
+async def test_man_in_the_middle_is_detected_and_learns_nothing(
     tmp_path: Path, change: Callable[[Message], Message], words: str
 ) -> None:
     member = Member()
@@ -123,7 +123,7 @@ async def test_who_stands_between_is_found_out_and_hears_nothing(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_flood_of_wrong_tokens_is_limited_and_keeps_nobody_out(
+async def test_wrong_token_flood_is_limited_and_blocks_no_valid_join(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.cluster.pki.join_protocol.SEND_TIMEOUT_S", 60.0)  # every response is counted
@@ -170,7 +170,7 @@ async def show_wrong_token(member: Member, address: MeshAddress, token: JoinToke
     return []
 
 
-async def test_a_join_whose_answer_was_lost_with_a_leader_is_tried_again_as_the_same_node(tmp_path: Path) -> None:
+async def test_join_whose_response_was_lost_is_retried_as_the_same_node(tmp_path: Path) -> None:
     member = Member()
     token = member.make_token()
     member.replica.lose_answer = ProposalLostError("the leader changed; the change may still happen")

@@ -79,7 +79,7 @@ async def sharing(cluster: TrustedCluster, here: FakeImages, there: FakeImages) 
         nursery.cancel_scope.cancel()
 
 
-async def test_an_image_comes_whole_from_a_node_that_has_it(cluster: TrustedCluster) -> None:
+async def test_image_is_fetched_from_a_node_that_has_it(cluster: TrustedCluster) -> None:
     here, there = FakeImages(), FakeImages(IMAGE)
     told: list[PrepareProgress] = []
     async with sharing(cluster, here, there) as end:
@@ -89,7 +89,7 @@ async def test_an_image_comes_whole_from_a_node_that_has_it(cluster: TrustedClus
     assert "copying from" in told[-1].step
 
 
-async def test_why_no_node_gave_it_is_told_and_nothing_is_kept(cluster: TrustedCluster) -> None:
+async def test_failed_image_fetch_reports_why_and_keeps_nothing(cluster: TrustedCluster) -> None:
     here, there = FakeImages(), FakeImages(IMAGE)
     async with sharing(cluster, here, there) as end:
         there.breaks_after = 2**20
@@ -100,14 +100,14 @@ async def test_why_no_node_gave_it_is_told_and_nothing_is_kept(cluster: TrustedC
     assert not here.kept
 
 
-async def test_an_image_for_another_kind_of_computer_is_not_taken(cluster: TrustedCluster) -> None:
+async def test_image_for_another_platform_is_rejected(cluster: TrustedCluster) -> None:
     here, there = FakeImages(platform="linux/arm64"), FakeImages(IMAGE)
     async with sharing(cluster, here, there) as end:
         assert "its image is for linux/amd64, not linux/arm64" in str(await end.borrow(IMAGE, lambda _: None))
     assert not here.kept
 
 
-def test_only_who_is_to_run_a_copy_of_it_gets_an_image() -> None:
+def test_image_is_served_only_to_nodes_assigned_a_replica_of_it() -> None:
     state, own, other = placed()
     authorize_peer(state, own, IMAGE)
     for node, image in ((other, IMAGE), (own, "db:1"), (own, "web")):

@@ -53,7 +53,7 @@ async def worker_of(cluster: TrustedCluster, group: Group, vault: OneKeyVault) -
         nursery.cancel_scope.cancel()
 
 
-async def test_a_worker_is_given_the_values_of_the_copy_that_it_is_to_run(cluster: TrustedCluster) -> None:
+async def test_worker_gets_the_secrets_of_its_assigned_replica(cluster: TrustedCluster) -> None:
     vault = OneKeyVault()
     group = sealed(vault, {DB: b"x", SHARED: b"\x00y"})
     placed(group, node=WORKER)
@@ -61,7 +61,7 @@ async def test_a_worker_is_given_the_values_of_the_copy_that_it_is_to_run(cluste
         assert await values.of(COPY, SPEC) == {"db": b"x", "key": b"\x00y"}
 
 
-async def test_a_worker_that_is_not_to_run_the_copy_is_refused_and_says_why(cluster: TrustedCluster) -> None:
+async def test_worker_without_the_replica_is_denied_with_a_reason(cluster: TrustedCluster) -> None:
     vault = OneKeyVault()
     group = sealed(vault, {DB: b"x", SHARED: b"y"})
     placed(group, node=MEMBER)
@@ -70,7 +70,7 @@ async def test_a_worker_that_is_not_to_run_the_copy_is_refused_and_says_why(clus
             await values.of(COPY, SPEC)
 
 
-async def test_no_request_gets_more_than_the_spec_of_its_copy_uses(cluster: TrustedCluster) -> None:
+async def test_no_request_gets_more_than_the_spec_of_its_replica_uses(cluster: TrustedCluster) -> None:
     vault = OneKeyVault()
     other = SecretId("shop/other")
     group = sealed(vault, {DB: b"x", SHARED: b"y", other: b"z"})
@@ -81,7 +81,7 @@ async def test_no_request_gets_more_than_the_spec_of_its_copy_uses(cluster: Trus
             await asked
 
 
-async def test_a_worker_is_given_public_certificates_and_not_the_account_that_orders_them(
+async def test_worker_gets_public_certificates_but_not_the_acme_account(
     cluster: TrustedCluster,
 ) -> None:
     vault = OneKeyVault()
@@ -103,7 +103,7 @@ async def test_a_worker_is_given_public_certificates_and_not_the_account_that_or
             await values.of_own(account)
 
 
-async def test_a_worker_is_given_what_proves_the_calls_for_webhooks(cluster: TrustedCluster) -> None:
+async def test_worker_gets_webhook_signing_secrets(cluster: TrustedCluster) -> None:
     """Git hosts may call it as any node."""
     vault = OneKeyVault()
     group = sealed(vault, {DB: b"the proof", SHARED: b"y"})

@@ -24,7 +24,7 @@ from tests.support.ports import free_port
 
 
 @pytest.mark.pebble
-async def test_a_certificate_is_had_from_a_strict_ca_and_what_it_missed_is_told(tmp_path: Path) -> None:
+async def test_strict_ca_issues_a_certificate_and_failures_are_reported(tmp_path: Path) -> None:
     http_port = free_port()
     shown: dict[str, str] = {}
 

@@ -34,7 +34,7 @@ from tests.support.ports import free_port
 SHOP = "shop.example"
 
 
-def test_a_certificate_is_called_as_in_the_example_of_the_rfc() -> None:
+def test_certificate_id_matches_the_rfc_example() -> None:
     """RFC 9773 §4.1."""
     signer = bytes.fromhex("69885B6B87464041E1B37B847BA0AE2CDE01C8D4")
     key, nobody, now = ec.generate_private_key(ec.SECP256R1()), x509.Name([]), datetime.now(UTC)
@@ -45,7 +45,7 @@ def test_a_certificate_is_called_as_in_the_example_of_the_rfc() -> None:
     assert certificate_id(leaf) == "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
 
 
-async def test_a_certificate_is_ordered_at_once_when_the_ca_wants_it_and_not_before() -> None:
+async def test_certificate_is_ordered_at_once_when_the_ca_wants_it_and_not_before() -> None:
     member, authority = Member(), TestAuthority()
     certificate, key = authority.certify(SHOP)
     now_ms, port = member.clock.wall(), free_port()

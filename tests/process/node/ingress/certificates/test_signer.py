@@ -56,7 +56,7 @@ async def worker_of(cluster: TrustedCluster, shown: Shown) -> AsyncIterator[Leaf
         nursery.cancel_scope.cancel()
 
 
-async def test_a_worker_gets_certificates_for_domains_of_services_and_for_its_own_names(
+async def test_worker_gets_certificates_for_domains_of_services_and_for_its_own_names(
     cluster: TrustedCluster,
 ) -> None:
     shown = Shown()
@@ -72,7 +72,7 @@ async def test_a_worker_gets_certificates_for_domains_of_services_and_for_its_ow
     assert names.get_values_for_type(x509.DNSName) == ["*.b.example"]
 
 
-async def test_a_worker_gets_nothing_for_other_names_and_the_rest_all_the_same(cluster: TrustedCluster) -> None:
+async def test_worker_is_denied_foreign_names_but_gets_the_rest(cluster: TrustedCluster) -> None:
     shown = Shown()
     shown.serve("web", "a.example", "*.b.example")
     wrong: list[Names] = [
@@ -87,7 +87,7 @@ async def test_a_worker_gets_nothing_for_other_names_and_the_rest_all_the_same(c
     assert [bool(one) for one in certificates] == [False] * len(wrong) + [True]
 
 
-async def test_what_cannot_be_signed_is_said(cluster: TrustedCluster) -> None:
+async def test_signing_failure_is_reported(cluster: TrustedCluster) -> None:
     shown = Shown()
     async with worker_of(cluster, shown) as signer:
         with pytest.raises(NotAvailableError, match="is limited to"):

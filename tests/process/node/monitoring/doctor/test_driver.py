@@ -106,7 +106,7 @@ class _Even:
         return (a + b) / 2
 
 
-async def test_nodes_that_reach_each_other_every_way_are_well(cluster: TrustedCluster) -> None:
+async def test_fully_connected_nodes_are_healthy(cluster: TrustedCluster) -> None:
     async with two_clinics(cluster) as (here, _):
         reply = await here.doctor.examine(OBSERVATION, frozenset({A, B}))
     assert [one.node for one in reply.nodes] == [A, B]
@@ -118,7 +118,7 @@ async def test_nodes_that_reach_each_other_every_way_are_well(cluster: TrustedCl
     assert "all are required" in reply.outlook[1]
 
 
-async def test_a_node_that_does_not_answer_is_told_and_nobody_waits_for_it_for_long(cluster: TrustedCluster) -> None:
+async def test_unresponsive_node_is_reported_after_a_short_timeout(cluster: TrustedCluster) -> None:
     async with two_clinics(cluster) as (here, there):
         dead = ProbeTarget(node=GONE, name="gone", gossip=Address("127.0.0.1", 9), heard_age_ms=61_000)
         for clinic in (here, there):
@@ -133,7 +133,7 @@ async def test_a_node_that_does_not_answer_is_told_and_nobody_waits_for_it_for_l
     assert len(reply.findings) == 1
 
 
-async def test_a_clock_that_is_ahead_is_measured_over_the_mesh(cluster: TrustedCluster) -> None:
+async def test_clock_that_is_ahead_is_measured_over_the_mesh(cluster: TrustedCluster) -> None:
     async with two_clinics(cluster, ahead_ms=90_000) as (here, _):
         reply = await here.doctor.examine(OBSERVATION, frozenset({A, B}))
     (other,) = [one for one in reply.nodes if one.node == B]
@@ -143,7 +143,7 @@ async def test_a_clock_that_is_ahead_is_measured_over_the_mesh(cluster: TrustedC
     assert "1m30s ahead of the other node" in found.message
 
 
-def test_each_disk_is_told_once_and_what_is_not_there_is_left_out(tmp_path: Path) -> None:
+def test_each_disk_is_reported_once_and_missing_paths_are_skipped(tmp_path: Path) -> None:
     (one,) = disks_of(str(tmp_path), str(tmp_path / "below"), str(tmp_path), "")
     assert (one.path, one.total_bytes > one.free_bytes > 0) == (str(tmp_path), True)
     memory = disks_of(str(tmp_path), "/dev/shm")

@@ -27,7 +27,7 @@ def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @PINGS
 @pytest.mark.usefixtures("long_timeout")
-async def test_a_living_member_answers_and_how_long_it_took_is_told(ping: Ping) -> None:
+async def test_live_member_responds_and_its_latency_is_reported(ping: Ping) -> None:
     async with live_member("n-1", keys=[KEY]) as member:
         began = trio.current_time()
         rtt_ms, problem = await ping("n-1", member.address, codec(KEY))
@@ -37,14 +37,14 @@ async def test_a_living_member_answers_and_how_long_it_took_is_told(ping: Ping) 
     assert not problem
 
 
-async def test_who_has_another_key_or_another_name_is_no_answer_by_udp() -> None:
+async def test_wrong_key_or_name_gets_no_udp_response() -> None:
     async with live_member("n-1", keys=[KEY]) as member:
         assert (await ping_udp("n-1", member.address, codec(OTHER)))[0] is None
         assert (await ping_udp("n-2", member.address, codec(KEY)))[0] is None
 
 
 @pytest.mark.usefixtures("long_timeout")
-async def test_another_key_is_guessed_where_the_stream_ends_without_an_answer() -> None:
+async def test_key_mismatch_is_inferred_when_the_stream_ends_without_a_response() -> None:
     async with live_member("n-1", keys=[KEY]) as member:
         assert (await ping_udp("n-1", member.address, codec(KEY)))[0] is not None
         rtt_ms, problem = await ping_tcp("n-1", member.address, codec(OTHER))
@@ -54,7 +54,7 @@ async def test_another_key_is_guessed_where_the_stream_ends_without_an_answer() 
 
 @PINGS
 @pytest.mark.usefixtures("long_timeout")
-async def test_a_port_where_nobody_listens_is_told_in_the_words_of_the_system(ping: Ping) -> None:
+async def test_closed_port_is_reported_with_the_os_error(ping: Ping) -> None:
     rtt_ms, problem = await ping("n-1", Address("127.0.0.1", free_port()), codec(KEY))
     assert rtt_ms is None
     assert "refused" in problem

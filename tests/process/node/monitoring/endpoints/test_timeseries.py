@@ -47,7 +47,7 @@ def read(answer: Answer) -> SeriesReply:
     return msgspec.json.decode(answer.body, type=SeriesReply)
 
 
-async def test_figures_are_of_copies_of_services_or_of_nodes(address: tuple[str, int], control: FakeControl) -> None:
+async def test_metrics_are_scoped_to_replicas_services_or_nodes(address: tuple[str, int], control: FakeControl) -> None:
     by = {"authorization": f"Bearer {control.access.add('ops', ApiRole.VIEWER).text}"}
     copies = read(await ask(address, "GET", "/v1/series?service=default/web", None, **by))
     assert [(one.figure, one.allocation, one.slot, one.node) for one in copies.series] == [
@@ -63,7 +63,7 @@ async def test_figures_are_of_copies_of_services_or_of_nodes(address: tuple[str,
     assert wrong.status == 400
 
 
-async def test_a_token_of_one_project_sees_figures_of_it_and_none_of_nodes(
+async def test_project_token_sees_its_own_metrics_and_no_node_metrics(
     address: tuple[str, int], control: FakeControl
 ) -> None:
     by = {"authorization": f"Bearer {control.access.add('ci', ApiRole.VIEWER, 'bank').text}"}
@@ -73,7 +73,7 @@ async def test_a_token_of_one_project_sees_figures_of_it_and_none_of_nodes(
     assert (await ask(address, "GET", "/v1/series?service=default/web", None, **by)).status == 403
 
 
-async def test_they_are_drawn_on_the_command_line(control: FakeControl) -> None:
+async def test_metrics_are_charted_in_the_cli(control: FakeControl) -> None:
     async with serving(control) as addresses:
         node = "{}:{}".format(*addresses.tcp[0])
         done = await orca(node, "stats", "--since", "1h")
@@ -94,7 +94,7 @@ async def test_they_are_drawn_on_the_command_line(control: FakeControl) -> None:
             assert (await orca(node, "stats", *wrong)).returncode == 2, wrong
 
 
-def test_a_picture_ends_now_and_leaves_gaps() -> None:
+def test_chart_ends_now_and_shows_gaps() -> None:
     points = [SeriesPoint(100 + step, value, value) for step, value in ((0, 1.0), (1, 8.0), (3, 4.0))]
     assert sparkline(points, 1, 104, 6) == " ▂█ ▅ "
     assert sparkline([], 60, 0, 3) == "   "

@@ -130,7 +130,7 @@ def series(figures: MetricsCollector, name: str) -> float | None:
     return None if values is None else [one for one in values if one == one][-1]  # noqa: PLR0124
 
 
-async def test_all_that_is_measured_is_noted_each_second(world: World, environment: Environment) -> None:
+async def test_all_metrics_are_recorded_every_second(world: World, environment: Environment) -> None:
     figures, _ = make(world, environment)
     world.memory["aaa"] = 0.5
     figures._used = {one.allocation: one for one in await world.measure(world.own())}
@@ -145,9 +145,7 @@ async def test_all_that_is_measured_is_noted_each_second(world: World, environme
     assert series(figures, "answers_per_s service default/web") == 7.0
 
 
-async def test_a_rule_of_peoples_own_holds_from_the_next_second_on_and_ends_with_it(
-    world: World, environment: Environment
-) -> None:
+async def test_custom_rule_applies_from_the_next_second_until_removed(world: World, environment: Environment) -> None:
     figures, events = make(world, environment)
     busy = OwnRule(name="busy", metric="node_cpu_share", limit=0.4, clear=0.3, hold_s=0.0, severity=Severity.ERROR)
     world.rules["busy"] = busy
@@ -160,9 +158,7 @@ async def test_a_rule_of_peoples_own_holds_from_the_next_second_on_and_ends_with
     ]
 
 
-async def test_what_goes_too_far_is_an_event_of_its_copy_and_so_is_its_end(
-    world: World, environment: Environment
-) -> None:
+async def test_threshold_breach_and_recovery_are_replica_events(world: World, environment: Environment) -> None:
     figures, events = make(world, environment)
     for share, seconds in ((0.95, 70), (0.5, 70)):
         world.memory["aaa"] = share
@@ -199,7 +195,7 @@ async def until(holds: Callable[[], bool]) -> None:
             await trio.sleep(0.5)
 
 
-async def test_a_minute_is_kept_many_copies_are_asked_by_turns_and_what_is_open_outlives_it(
+async def test_minutes_and_open_alerts_persist_and_replicas_are_polled_in_turns(
     world: World, environment: Environment, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     began = trio.current_time()

@@ -41,7 +41,7 @@ def read(store: SeriesStore, since_s: int, until_s: int, *, by_seconds: bool) ->
     return store.read(since_s, until_s, lambda _: True, by_seconds=by_seconds).get("x copy s 0 a", [])
 
 
-def test_seconds_go_after_ten_minutes_and_means_after_seven_days(environment: Environment) -> None:
+def test_second_samples_expire_after_ten_minutes_and_means_after_seven_days(environment: Environment) -> None:
     store = SeriesStore(environment)
     for number in range(15):
         assert store.write(minute(START_S + number * 60, float(number)))
@@ -57,7 +57,7 @@ def test_seconds_go_after_ten_minutes_and_means_after_seven_days(environment: En
     assert kept[0].at_s == START_S + 60
 
 
-def test_all_of_it_stays_below_its_size(environment: Environment) -> None:
+def test_store_stays_below_its_size_limit(environment: Environment) -> None:
     bytes_max = 2 * 2**20
     store = SeriesStore(environment, bytes_max=bytes_max)
     for number in range(300):
@@ -67,20 +67,20 @@ def test_all_of_it_stays_below_its_size(environment: Environment) -> None:
     assert read(store, 0, START_S + 300 * 60, by_seconds=False)[-1] == Point(START_S + 299 * 60, 299.0, 299.0)
 
 
-def test_a_store_that_is_nearly_full_gets_no_figures(environment: Environment) -> None:
+def test_nearly_full_store_accepts_no_metrics(environment: Environment) -> None:
     environment.limit_bytes = environment.usage().used_bytes
     assert not SeriesStore(environment).write(minute(START_S))
     assert count(environment, Database.SERIES_SECONDS) == 0
 
 
-def test_seconds_of_a_clock_that_was_ahead_do_not_stay(environment: Environment) -> None:
+def test_future_dated_samples_are_dropped(environment: Environment) -> None:
     store = SeriesStore(environment)
     store.write(minute(START_S + 10**9))
     store.write(minute(START_S))
     assert count(environment, Database.SERIES_SECONDS) == 1
 
 
-def test_what_is_open_is_kept(environment: Environment) -> None:
+def test_open_alerts_are_persisted(environment: Environment) -> None:
     store = SeriesStore(environment)
     assert store.load_open() == ()
     cases = (OpenCase(figure="x", subject="node", severity=Severity.ERROR),)
@@ -88,7 +88,7 @@ def test_what_is_open_is_kept(environment: Environment) -> None:
     assert SeriesStore(environment).load_open() == cases
 
 
-async def test_the_minute_that_is_open_is_read_with_those_that_are_kept(environment: Environment) -> None:
+async def test_current_minute_is_read_with_stored_ones(environment: Environment) -> None:
     store, recorder = SeriesStore(environment), Recorder()
     await trio.to_thread.run_sync(store.write, minute(START_S, 1.0))
     for second in range(60, 71):

@@ -43,7 +43,7 @@ async def end_of(subject: WasmSubject, source: str, **options: int) -> InstanceE
     ],
     ids=["trap", "overflow", "eater", "too-big"],
 )
-async def test_command_that_dies_says_of_what(subject: WasmSubject, source: str, word: str, is_oom: bool) -> None:
+async def test_crashed_command_reports_its_cause(subject: WasmSubject, source: str, word: str, is_oom: bool) -> None:
     exited = await end_of(subject, source, memory_bytes=32 * 2**20)
     assert (exited.exit_code, exited.is_oom_killed) == (134, is_oom)
     assert word in exited.detail
@@ -87,7 +87,7 @@ async def test_command_that_prints_100_mb_leaves_a_bounded_log(subject: WasmSubj
     ],
     ids=["text", "empty", "garbage", "truncated", "noise", "unknown-import", "no-start", "bare-component"],
 )
-async def test_file_that_cannot_be_run_is_refused_when_it_is_prepared(
+async def test_file_that_cannot_be_run_is_rejected_when_it_is_prepared(
     subject: WasmSubject, content: bytes, word: str
 ) -> None:
     runtime = subject.make()
@@ -96,7 +96,7 @@ async def test_file_that_cannot_be_run_is_refused_when_it_is_prepared(
             await runtime.prepare(subject.workload(content), ignore_progress)
 
 
-async def test_world_that_the_file_cannot_be_run_as_is_refused(subject: WasmSubject) -> None:
+async def test_world_that_the_file_cannot_be_run_as_is_rejected(subject: WasmSubject) -> None:
     runtime = subject.make()
     async with running(runtime):
         with pytest.raises(ModuleInvalidError, match="command or wagi"):
@@ -114,7 +114,7 @@ async def prepare_anew(subject: WasmSubject, content: str) -> int:
     return compilations(runtime)
 
 
-async def test_machine_code_is_cached_privately_and_a_damaged_file_is_compiled_again(subject: WasmSubject) -> None:
+async def test_machine_code_is_cached_privately_and_a_corrupt_file_is_compiled_again(subject: WasmSubject) -> None:
     assert await prepare_anew(subject, guests.ECHO) == 1
     assert await prepare_anew(subject, guests.ECHO) == 0
     (cached,) = (subject.directory / "cache" / "aot").iterdir()
@@ -128,7 +128,7 @@ async def test_machine_code_is_cached_privately_and_a_damaged_file_is_compiled_a
     assert await prepare_anew(subject, guests.ECHO) == 0
 
 
-async def test_mounts_are_preopened_and_what_cannot_be_mounted_is_refused(subject: WasmSubject) -> None:
+async def test_mounts_are_preopened_and_what_cannot_be_mounted_is_rejected(subject: WasmSubject) -> None:
     files = subject.directory / "files"
     files.mkdir()
     (files / "0").write_text("content")
@@ -223,7 +223,7 @@ SPEAKING_COMPONENT = """(component
   (export "wasi:cli/run@0.2.0" (instance $exported)))"""
 
 
-async def test_what_a_component_prints_is_its_log(subject: WasmSubject) -> None:
+async def test_component_output_is_its_log(subject: WasmSubject) -> None:
     workload = subject.workload(SPEAKING_COMPONENT)
     runtime = subject.make()
     async with running(runtime) as recorder:

@@ -32,7 +32,7 @@ def test_machine_code_of_another_process_fits_the_engine_of_this_one() -> None:
     assert [one.name for one in module.exports] == ["_start"]
 
 
-def test_what_is_wrong_with_a_module_comes_back_in_the_compilers_words() -> None:
+def test_invalid_module_is_reported_with_the_compilers_message() -> None:
     for content in (b"(module (func (export", compiler.WASM_MAGIC + b"\x01\x00\x00\x00\xff"):
         with pytest.raises(CompileError) as here:
             compile_in_process(content)
@@ -41,19 +41,19 @@ def test_what_is_wrong_with_a_module_comes_back_in_the_compilers_words() -> None
         assert str(apart.value) == str(here.value) != ""
 
 
-def test_a_compiler_that_is_killed_costs_one_module(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_killed_compiler_fails_only_one_module(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     ends(monkeypatch, tmp_path, "kill -9 $$")
     with pytest.raises(CompilerCrashError, match=r"signal 9.* memory"):
         compile_in_subprocess(b"")
 
 
-def test_a_compiler_that_breaks_is_quoted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_compiler_crash_output_is_quoted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     ends(monkeypatch, tmp_path, "echo Traceback >&2; echo 'ImportError: no wasmtime' >&2; exit 1")
     with pytest.raises(CompilerCrashError, match="exit code 1: ImportError: no wasmtime"):
         compile_in_subprocess(b"")
 
 
-def test_a_compiler_that_cannot_be_started_is_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_compiler_that_cannot_be_started_is_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(sys, "executable", str(tmp_path / "absent"))
     with pytest.raises(CompilerCrashError, match="not be started"):
         compile_in_subprocess(b"")

@@ -111,7 +111,7 @@ def test_guest_sees_what_the_engine_would_show(body: str) -> None:
 
 
 @pytest.mark.parametrize("written", [65534, 65, 0xFFFFFFFC - 2**32])
-def test_count_that_cannot_be_told_traps_before_anything_is_written(written: int) -> None:
+def test_unwritable_byte_count_traps_before_any_write(written: int) -> None:
     outcome, stdout, _ = run(make_program(HELLO + leave(write(1, written=written))))
     assert (outcome.is_trap, stdout) == (True, b"")
 
@@ -139,7 +139,7 @@ def test_write_of_very_many_vectors_is_a_partial_one() -> None:
     assert (outcome.exit_code, stdout) == (64, b"h" * 1024)
 
 
-def test_long_write_is_handed_on_in_pieces_and_ends_when_the_call_must_stop() -> None:
+def test_long_write_is_chunked_and_ends_when_the_call_must_stop() -> None:
     program = make_program(store(0, 16 * 65536) + leave(write(1)), pages=16)
     call = Call(10.0)
     pieces: list[int] = []
@@ -169,7 +169,7 @@ def test_output_that_cannot_be_taken_is_an_error_of_the_write(capsys: pytest.Cap
     assert "the disk is full" in capsys.readouterr().err
 
 
-def test_module_that_moves_its_streams_about_is_left_to_the_engine() -> None:
+def test_module_that_renumbers_its_streams_is_left_to_the_engine() -> None:
     move = '(import "wasi_snapshot_preview1" "fd_renumber" (func $move (param i32 i32) (result i32)))'
     program = make_program(HELLO + f"(drop (call $move (i32.const 2) (i32.const 1))) (drop {write(1)})", extra=move)
     assert program.plain_pre is None

@@ -73,7 +73,7 @@ async def until_in_flight(listener: Listener, count: int) -> None:
         await trio.sleep(0.01)
 
 
-async def test_request_beyond_those_that_may_wait_is_refused_at_once_and_the_others_are_answered() -> None:
+async def test_request_over_the_queue_limit_is_rejected_and_others_are_served() -> None:
     gate = Gate()
     async with listening(gate, Limits(runs_max=1, waiting_max=2)) as (listener, port):
         kept = []
@@ -95,7 +95,7 @@ async def test_request_beyond_those_that_may_wait_is_refused_at_once_and_the_oth
         assert (await (await ask(port)).finish()).startswith(b"HTTP/1.1 200 ")
 
 
-async def test_request_that_waits_longer_than_a_run_may_take_is_refused() -> None:
+async def test_request_that_waits_longer_than_a_run_may_take_is_rejected() -> None:
     gate = Gate()
     async with listening(gate, Limits(request_timeout_s=0.2, runs_max=0)) as (_, port):
         answer = await (await ask(port)).finish()
@@ -103,12 +103,12 @@ async def test_request_that_waits_longer_than_a_run_may_take_is_refused() -> Non
         assert b"timed out waiting" in answer
 
 
-async def test_run_that_ignores_its_deadline_is_given_up() -> None:
+async def test_run_that_ignores_its_deadline_is_abandoned() -> None:
     async with listening(Gate(), Limits(request_timeout_s=0.2)) as (_, port):
         assert (await (await ask(port)).finish()).startswith(b"HTTP/1.1 504 ")
 
 
-async def test_waiting_client_that_leaves_gives_its_place_to_another() -> None:
+async def test_disconnected_client_frees_its_queue_slot() -> None:
     gate = Gate()
     async with listening(gate, Limits(runs_max=1, waiting_max=1)) as (listener, port):
         first = await ask(port)

@@ -42,7 +42,7 @@ async def test_every_0_2_release_links_with_its_renamed_resources(tmp_path, vers
         ("(core module $m (func $f unreachable) (start $f)) (core instance (instantiate $m))", "cannot instantiate"),
     ],
 )
-async def test_a_component_that_cannot_run_is_refused_with_the_reason(tmp_path, text, named):
+async def test_component_that_cannot_run_is_rejected_with_the_reason(tmp_path, text, named):
     subject = WasmSubject(tmp_path)
     runtime = subject.make()
     async with running(runtime):
@@ -50,7 +50,7 @@ async def test_a_component_that_cannot_run_is_refused_with_the_reason(tmp_path, 
             await launch(runtime, subject.workload(importing(text), ports=PORTS))
 
 
-async def test_a_replica_from_before_the_upgrade_keeps_running_with_an_unused_import(tmp_path):
+async def test_replica_from_before_the_upgrade_keeps_running_with_an_unused_import(tmp_path):
     subject = WasmSubject(tmp_path)
     workload = subject.workload(importing(KEY_VALUE), ports=PORTS)
     (log := tmp_path / "cache" / "logs" / workload.allocation).mkdir(parents=True)
@@ -78,7 +78,7 @@ def test_every_stable_function_of_the_standard_wit_is_implemented():
     assert ours == {one for one in wanted if one[0] not in elsewhere}
 
 
-async def test_the_engine_provides_the_function_that_0_2_12_made_stable(tmp_path):
+async def test_engine_provides_the_function_that_0_2_12_made_stable(tmp_path):
     text = '(import "wasi:cli/exit@0.2.12" (instance (export "exit-with-code" (func (param "status-code" u8)))))'
     subject = WasmSubject(tmp_path)
     async with serving(subject, subject.workload(importing(text), ports=PORTS)) as (_, client):

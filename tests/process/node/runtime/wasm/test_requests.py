@@ -156,7 +156,7 @@ async def test_request_body_arrives_on_stdin_and_a_large_one_comes_back_streamed
         assert answer.headers.get("transfer-encoding") == "chunked"
 
 
-async def test_body_over_the_limit_is_refused_with_413(subject: WasmSubject) -> None:
+async def test_body_over_the_limit_is_rejected_with_413(subject: WasmSubject) -> None:
     async with serving(subject, subject.workload(guests.ECHO, ports=PORTS)) as (_, client):
         assert (await client.get("/", method="POST", body=bytes(10 * 2**20 + 1))).status == 413
 
@@ -177,7 +177,7 @@ async def test_body_over_the_limit_is_refused_with_413(subject: WasmSubject) -> 
     ],
     ids=["trap", "overflow", "eater", "too-big", "loop", "sleeper", "no-head", "nothing", "bad-status", "exit-3"],
 )
-async def test_bad_guest_costs_its_own_request_only(
+async def test_bad_guest_fails_only_its_own_request(
     subject: WasmSubject, source: str, status: int, word: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(http_server, "_GRACE_S", 20.0)  # the guest's own deadline must end it, not the listener
@@ -212,7 +212,7 @@ async def test_100_mb_of_output_stream_through_little_memory(subject: WasmSubjec
         assert len(answer.body) == 100 * 2**20
 
 
-async def test_guest_whose_client_left_is_cut(subject: WasmSubject) -> None:
+async def test_guest_is_stopped_when_its_client_disconnects(subject: WasmSubject) -> None:
     workload = subject.workload(guests.flooding(1000, HEAD), ports=PORTS, timeout_s=60.0)
     async with serving(subject, workload) as (runtime, client):
         await client.stream.send_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
@@ -252,7 +252,7 @@ async def test_stop_lets_a_request_in_flight_end_and_refuses_new_connections(
             await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
 
 
-async def test_stop_cuts_a_request_that_outlasts_its_patience(subject: WasmSubject) -> None:
+async def test_stop_aborts_a_request_that_outlasts_the_timeout(subject: WasmSubject) -> None:
     workload = subject.workload(guests.LOOP, ports=PORTS, timeout_s=60.0)
     async with serving(subject, workload) as (runtime, client), trio.open_nursery() as nursery:
         nursery.start_soon(client.get, "/")
@@ -278,7 +278,7 @@ async def test_many_requests_at_once_are_all_answered(subject: WasmSubject) -> N
         assert statuses == [200] * 120
 
 
-async def test_published_host_port_is_served_and_a_taken_one_is_refused(subject: WasmSubject) -> None:
+async def test_published_host_port_is_served_and_a_taken_one_is_rejected(subject: WasmSubject) -> None:
     with trio.socket.socket() as taken:
         await taken.bind(("127.0.0.1", 0))
         taken.listen(1)
@@ -299,14 +299,14 @@ async def test_published_host_port_is_served_and_a_taken_one_is_refused(subject:
                 assert (await Client(stream).get("/")).status == 200
 
 
-async def test_malformed_request_is_answered_400_and_hurts_nobody(subject: WasmSubject) -> None:
+async def test_malformed_request_gets_400_and_affects_no_other(subject: WasmSubject) -> None:
     async with serving(subject, subject.serving()) as (runtime, client):
         await client.stream.send_all(b"GET / HTTP/1.1\r\nno colon here\r\n\r\n")
         assert (await client.stream.receive_some(100)).startswith(b"HTTP/1.1 400")
         assert (await runtime.list_instances())[0].state is InstanceState.RUNNING
 
 
-async def test_component_answers_and_its_traps_and_loops_cost_one_request(subject: WasmSubject) -> None:
+async def test_component_responds_and_traps_or_loops_fail_one_request(subject: WasmSubject) -> None:
     workload = subject.workload(COMPONENT, ports=PORTS, timeout_s=60.0)
     async with serving(subject, workload) as (runtime, client):
         answer = await client.get("/some/path?q=1")

@@ -47,7 +47,7 @@ async def served() -> AsyncGenerator[Served, None]:
         yield made
 
 
-async def test_a_refused_or_repeated_create_sets_no_secret(served: Served) -> None:
+async def test_rejected_or_repeated_create_sets_no_secret(served: Served) -> None:
     served.state.requests[RequestId("again")] = Outcome(revision=served.state.revision)
     assert (await served.call("shop", "PUT", "shop", domain=HOOK.domain)).status == 409
     assert (await served.call("shop", "PUT", "new", domain=HOOK.domain, credentials="none")).status == 404
@@ -56,7 +56,7 @@ async def test_a_refused_or_repeated_create_sets_no_secret(served: Served) -> No
     assert served.control.secrets.values == {HOOK.secret: b"first"}
 
 
-async def test_a_limited_token_neither_learns_nor_uses_what_other_projects_have(served: Served) -> None:
+async def test_limited_token_neither_learns_nor_uses_what_other_projects_have(served: Served) -> None:
     assert b"available: none" in (await served.call("blog", "DELETE", "nope")).body
     assert (await served.call("blog", "DELETE", "shop")).status == 404
     unknown = await served.call("blog", "PUT", "new", domain="nowhere.test")

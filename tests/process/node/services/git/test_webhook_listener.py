@@ -29,7 +29,7 @@ HOOK = WebhookRecord(
 
 
 @pytest.mark.parametrize("odd", ["\0", "\x1b", "\x7f", "é", " ", "@"])
-def test_an_address_is_printable_ascii(odd: str) -> None:
+def test_address_is_printable_ascii(odd: str) -> None:
     check_source("https://[::1]:3000/~a/b%20c.git?x=1", "main")
     with pytest.raises(InvalidRequestError):
         check_source(f"https://git.example/a{odd}b", "main")
@@ -38,7 +38,7 @@ def test_an_address_is_printable_ascii(odd: str) -> None:
 @pytest.mark.parametrize(
     ("credentials", "said"), [(b"\xff", "shop/git is not valid UTF-8"), (b"token", "Not a directory")]
 )
-async def test_bad_credentials_or_a_failing_disk_cost_one_deploy(
+async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
     tmp_path: Path, nursery: trio.Nursery, credentials: bytes, said: str
 ) -> None:
     world = Admitted()

@@ -50,7 +50,7 @@ async def test_frames_are_as_documented(url: str, control: FakeControl) -> None:
 
 
 @pytest.mark.parametrize("frame", ["{", '{"eof":1}', '{"resize":[0,1]}', '{"resize":[1]}', '{"other":1}'])
-async def test_a_wrong_text_frame_ends_the_session_with_the_reason(url: str, control: FakeControl, frame: str) -> None:
+async def test_wrong_text_frame_ends_the_session_with_the_reason(url: str, control: FakeControl, frame: str) -> None:
     async with session(url, "command=wait") as websocket:
         await websocket.get_message()
         await websocket.send_message(frame)
@@ -60,7 +60,7 @@ async def test_a_wrong_text_frame_ends_the_session_with_the_reason(url: str, con
         assert control.open_execs == 0
 
 
-async def test_a_message_above_the_limit_ends_the_session(url: str, control: FakeControl) -> None:
+async def test_message_above_the_limit_ends_the_session(url: str, control: FakeControl) -> None:
     async with session(url, "command=wait") as websocket:
         await websocket.get_message()
         seen = control.change_count()
@@ -70,7 +70,7 @@ async def test_a_message_above_the_limit_ends_the_session(url: str, control: Fak
     assert control.open_execs == 0
 
 
-async def test_a_connection_that_vanishes_ends_the_command(url: str, control: FakeControl) -> None:
+async def test_connection_that_vanishes_ends_the_command(url: str, control: FakeControl) -> None:
     host, _, rest = url.removeprefix("ws://").partition(":")
     port, _, path = rest.partition("/")
     stream = await trio.open_tcp_stream(host, int(port))

@@ -31,7 +31,7 @@ async def shout(stream: trio.SocketStream) -> None:
     await stream.aclose()
 
 
-async def test_connections_pass_both_ways_and_who_cannot_be_reached_is_told(client: NodeClient) -> None:
+async def test_connections_are_forwarded_both_ways_and_unreachable_targets_are_reported(client: NodeClient) -> None:
     send, receive = trio.open_memory_channel[OrcaError](1)
     async with trio.open_nursery() as nursery:
         copies = await nursery.start(partial(trio.serve_tcp, shout, 0, host="127.0.0.1"))
@@ -53,7 +53,7 @@ async def test_connections_pass_both_ways_and_who_cannot_be_reached_is_told(clie
         nursery.cancel_scope.cancel()
 
 
-def test_ports_are_read_and_what_is_none_is_refused() -> None:
+def test_ports_are_parsed_and_invalid_ones_are_rejected() -> None:
     assert parse_ports("5432") == (5432, 5432)
     assert parse_ports("8080:80") == (8080, 80)
     for text in ("", "web", "80:", ":80", "0", "99999999999", "1:2:3"):

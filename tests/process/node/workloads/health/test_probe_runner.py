@@ -57,14 +57,14 @@ def answering(payload: bytes, seen: list[bytes] | None = None) -> Handler:
         (b"HTTP/1.1 200 OK\r\nX: " + b"x" * 200_000, False, "invalid HTTP response"),
     ],
 )
-async def test_http_is_well_from_200_to_399_only(answer: bytes, ok: bool, detail: str) -> None:
+async def test_http_probe_passes_only_for_200_to_399(answer: bytes, ok: bool, detail: str) -> None:
     async with workload(answering(answer)) as endpoint:
         result = await ask(HttpCheck(path="/healthz"), endpoint)
     assert result.ok is ok, result
     assert detail in result.detail
 
 
-async def test_http_names_the_host_and_path_that_were_asked_for() -> None:
+async def test_http_probe_sends_the_configured_host_and_path() -> None:
     seen: list[bytes] = []
     async with workload(answering(b"HTTP/1.1 200 OK\r\n\r\n", seen)) as endpoint:
         await ask(HttpCheck(path="/ready?deep=1", host="shop.example"), endpoint)
@@ -73,7 +73,7 @@ async def test_http_names_the_host_and_path_that_were_asked_for() -> None:
     assert b"Host: localhost\r\n" in seen[1]
 
 
-async def test_a_workload_that_never_answers_fails_at_the_timeout(autojump_clock: MockClock) -> None:
+async def test_unresponsive_workload_fails_at_the_timeout(autojump_clock: MockClock) -> None:
     async def mute(stream: trio.SocketStream) -> None:
         await trio.sleep_forever()
 
@@ -83,7 +83,7 @@ async def test_a_workload_that_never_answers_fails_at_the_timeout(autojump_clock
     assert result == CheckResult(ok=False, detail="GET :8080/ did not respond within 30 s")
 
 
-async def test_tcp_is_well_when_the_port_accepts() -> None:
+async def test_tcp_probe_passes_when_the_port_accepts() -> None:
     async with workload(answering(b"")) as endpoint:
         assert (await ask(TcpCheck(), endpoint)).ok
         other = Endpoint(port=9090, host="127.0.0.1", host_port=endpoint.host_port)
@@ -93,7 +93,7 @@ async def test_tcp_is_well_when_the_port_accepts() -> None:
     assert "port 8080" in refused.detail
 
 
-async def test_a_path_that_is_no_path_is_an_answer_and_no_exception() -> None:
+async def test_invalid_path_is_a_probe_failure_and_not_an_exception() -> None:
     async with workload(answering(b"")) as endpoint:
         result = await ask(HttpCheck(path="/a b\r\nX: y"), endpoint)
     assert not result.ok

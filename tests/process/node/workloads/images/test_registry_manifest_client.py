@@ -75,6 +75,6 @@ async def test_credentials_are_exchanged_for_a_token(repository, login):
         (f"@{sha256(b'other')}", LOGIN, NotAvailableError),
     ],
 )
-async def test_failures_are_told_apart(repository, version, login, error):
+async def test_failure_kinds_are_distinguished(repository, version, login, error):
     with pytest.raises(error):
         await fetch_pin(parse_reference(repository + version), login, "linux/amd64")

@@ -11,7 +11,7 @@ from tests.unit.orca.specs.compose.test_loading import assert_same_as_compose
 
 
 @pytest.mark.compose
-def test_a_link_restarts_the_service_with_its_target(tmp_path):
+def test_link_restarts_the_service_with_its_target(tmp_path):
     files = {"compose.yaml": "services: {db: {image: x}, app: {image: x, links: [db]}}"}
     (dependency,) = assert_same_as_compose(write_files(tmp_path / "shop", files))["shop/app"].depends_on
     assert dependency.restarts

@@ -137,14 +137,14 @@ def test_hashes_later_definitions_and_references_across_files(tmp_path):
         ("A=word9\nA\n", "word9", True),
     ],
 )
-def test_an_imported_secret_is_stored_as_written_or_with_a_warning(tmp_path, text, stored, warns):
+def test_imported_secret_is_stored_as_written_or_with_a_warning(tmp_path, text, stored, warns):
     values, warnings = read_secrets(str(write_files(tmp_path, {"s.env": text}) / "s.env"))
     assert (values["A"].decode(), bool(warnings)) == (stored, warns)
     assert not any("word9" in one for one in warnings)
 
 
 @pytest.mark.parametrize("text", ["A=1\nB=pass${word9", "A=1\nB='word9", "A=1\nB=${word9:?x}", "A=1\nB='x'word9 y"])
-def test_an_unreadable_secret_is_an_error_with_its_line_but_not_its_value(tmp_path, text):
+def test_unreadable_secret_is_an_error_with_its_line_but_not_its_value(tmp_path, text):
     with pytest.raises(InvalidRequestError, match=r"s\.env:2: ") as caught:
         read_secrets(str(write_files(tmp_path, {"s.env": text}) / "s.env"))
     assert "word9" not in caught.value.message

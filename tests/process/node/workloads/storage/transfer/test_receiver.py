@@ -84,7 +84,7 @@ def assert_same(source, copy):
     assert not done.returncode, done
 
 
-async def test_a_change_that_keeps_the_size_and_modification_time_is_copied(source):
+async def test_change_that_keeps_the_size_and_modification_time_is_copied(source):
     file = source / "page"
     file.write_text("old")
     os.utime(file, (5, 5))
@@ -96,7 +96,7 @@ async def test_a_change_that_keeps_the_size_and_modification_time_is_copied(sour
     assert_same(source, copy)
 
 
-async def test_a_second_write_to_a_mapped_page_is_copied(source, monkeypatch):
+async def test_second_write_to_a_mapped_page_is_copied(source, monkeypatch):
     """Only the first write to a clean page updates the file's times."""
     monkeypatch.setattr(changed_files, "MARGIN_MS", 20)
     (source / "map").write_bytes(bytes(4096))
@@ -123,7 +123,7 @@ async def test_names_that_are_no_longer_linked_get_their_own_contents(source):
     assert_same(source, copy)
 
 
-async def test_a_link_that_becomes_a_directory_is_not_followed_on_the_target(source, tmp_path):
+async def test_link_that_becomes_a_directory_is_not_followed_on_the_target(source, tmp_path):
     outside = tmp_path / "outside/file"
     outside.parent.mkdir()
     outside.write_text("untouched")
@@ -141,7 +141,7 @@ async def test_a_link_that_becomes_a_directory_is_not_followed_on_the_target(sou
     assert (outside.read_text(), outside.stat().st_mtime_ns) == ("untouched", before)
 
 
-async def test_comparing_contents_repairs_a_copy_that_was_damaged_on_the_target(source, monkeypatch):
+async def test_content_comparison_repairs_a_corrupt_copy_on_the_target(source, monkeypatch):
     monkeypatch.setattr(changed_files, "MARGIN_MS", -60_000)  # as if the file were old
     (source / "page").write_text("good")
     async with receiving(source) as (receiver, copy):
@@ -159,7 +159,7 @@ async def test_only_the_recorded_target_is_served(source):
 
 
 @pytest.mark.parametrize("is_sparse", [True, False])
-async def test_a_file_of_zeros_takes_as_much_space_as_on_the_source(source, is_sparse):
+async def test_file_of_zeros_takes_as_much_space_as_on_the_source(source, is_sparse):
     with (source / "zeros").open("wb") as file:
         file.truncate(2**20) if is_sparse else file.write(bytes(2**20))
     async with receiving(source) as (receiver, copy):
@@ -169,7 +169,7 @@ async def test_a_file_of_zeros_takes_as_much_space_as_on_the_source(source, is_s
     assert ((copy / "zeros").stat().st_blocks * 512 < 2**20) is is_sparse
 
 
-async def test_a_stream_that_breaks_while_its_handler_is_cancelled_raises_no_exception_group(source):
+async def test_stream_that_breaks_while_its_handler_is_cancelled_raises_no_exception_group(source):
     """The mesh does both at once when a peer is killed, and handles only plain errors."""
 
     async def receive():
