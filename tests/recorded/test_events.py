@@ -56,7 +56,7 @@ def old_event(kind, message):
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["events"][-1]["kind"])
-def test_a_command_has_its_released_fingerprints_and_beside_old_nodes_its_released_text(case):
+def test_command_has_its_released_fingerprints_and_beside_old_nodes_its_released_text(case):
     mixed, upgraded = replay(case, schema=1), replay(case, schema=2)
     assert [one.message for one in mixed] == [one["message"] for one in case["events"]]
     stored_by_old = [msgspec.structs.replace(one, node="n-old", fingerprint=None, actor="") for one in mixed]
@@ -84,7 +84,7 @@ def test_member_events_have_their_released_fingerprints(schema):
     assert events[0].message.endswith("does not answer any more" if schema == 1 else "stopped responding")
 
 
-def test_an_event_of_one_node_has_its_released_fingerprint():
+def test_event_of_one_node_has_its_released_fingerprint():
     assert fingerprint_of(old_event(EventKind.NODE_STARTED, "one started")) == 413738734
 
 
@@ -96,7 +96,7 @@ def test_an_event_of_one_node_has_its_released_fingerprint():
         (EventKind.WEBHOOK_FAILED, "shop: main of https://x is not deployed to shop: no", "shop"),
     ],
 )
-def test_the_subject_of_a_stored_event_is_read_from_its_message_and_a_field_overrides_it(kind, message, subject):
+def test_subject_of_a_stored_event_is_read_from_its_message_and_a_field_overrides_it(kind, message, subject):
     assert event_subject(old_event(kind, message)) == subject
     assert event_subject(msgspec.structs.replace(old_event(kind, "reworded"), subject=subject)) == subject
 

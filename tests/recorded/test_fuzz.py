@@ -46,7 +46,7 @@ def read_state(plain: bytes) -> object:
 
 
 @pytest.mark.parametrize("kind", READERS)
-def test_any_bytes_are_understood_or_refused(kind: str) -> None:
+def test_any_bytes_are_understood_or_rejected(kind: str) -> None:
     faulthandler.dump_traceback_later(300.0 + CASES / 500, exit=True)  # in place of the limit that every test has
     read = read_state if kind == "state" else READERS[kind]
     refusals = (OrcaError, FrameError, *(UNREADABLE if kind in BARE else ()))

@@ -38,7 +38,7 @@ def test_every_released_schema_keeps_its_name_and_fields():
 
 
 @pytest.mark.parametrize("package", EXPORTS)
-def test_a_released_package_exports_the_same_names_and_arguments(package):
+def test_released_package_exports_the_same_names_and_arguments(package):
     module = importlib.import_module(package)
     for name, arguments in EXPORTS[package].items():
         found = reduce(getattr, name.split("."), module)
@@ -48,13 +48,13 @@ def test_a_released_package_exports_the_same_names_and_arguments(package):
 
 
 @pytest.mark.parametrize("package", ["consensus.feed", "consensus.state.commands", "node.acme", "node.secrets"])
-def test_a_star_import_gives_the_released_names(package):
+def test_star_import_gives_the_released_names(package):
     starred = {}
     exec(f"from {package} import *", starred)
     assert set(starred) >= {name for name in EXPORTS[package] if "." not in name}
 
 
-def test_an_old_path_gives_the_same_objects_as_the_new_one():
+def test_old_path_gives_the_same_objects_as_the_new_one():
     from node.api.failure import known_error
     from node.certificates import Certificates
     from node.names import naming
@@ -75,13 +75,13 @@ def test_every_path_in_the_table_was_released_and_leads_to_a_module():
 
 
 @pytest.mark.parametrize("name", ["node.no_such", "node.names.no_such", "node.names.dns_codec.x", "orca.cli.no_such"])
-def test_an_unknown_module_is_not_found(name):
+def test_unknown_module_is_not_found(name):
     with pytest.raises(ModuleNotFoundError):
         importlib.import_module(name)
 
 
 @pytest.mark.parametrize("name", ["node.llama.child", "node.notices.child", "orca.cli.pushed"])
-def test_a_daemon_of_the_release_can_still_start_its_child_processes(name):
+def test_daemon_of_the_release_can_still_start_its_child_processes(name):
     def run(module):
         done = subprocess.run([sys.executable, "-m", module], input=b"", capture_output=True, timeout=60, check=False)
         return done.returncode, done.stdout, done.stderr.splitlines()[-1:]

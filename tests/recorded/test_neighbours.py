@@ -76,7 +76,7 @@ def test_there_is_a_recording_of_the_present_release() -> None:
 
 
 @pytest.mark.parametrize("piece", pieces_of(*READERS))
-def test_what_an_older_release_said_means_the_same(piece: Piece) -> None:
+def test_messages_of_an_older_release_decode_the_same(piece: Piece) -> None:
     assert covers(meaning(READERS[piece.kind](piece.content)), piece.means), "re-record only what was never released"
 
 
@@ -96,13 +96,13 @@ def test_fields_of_a_newer_release_are_left_out_of_messages(piece: Piece) -> Non
 
 
 @pytest.mark.parametrize("piece", pieces_of(*(kind for kind in READERS if kind.endswith("Reply"))))
-def test_fields_of_a_newer_release_are_left_out_of_answers_at_any_depth(piece: Piece) -> None:
+def test_fields_of_a_newer_release_are_ignored_in_responses_at_any_depth(piece: Piece) -> None:
     newer = msgspec.json.encode(with_more(msgspec.json.decode(piece.content)))
     assert meaning(READERS[piece.kind](newer)) == meaning(READERS[piece.kind](piece.content))
 
 
 @pytest.mark.parametrize("piece", pieces_of("command"))
-def test_a_command_with_a_field_of_a_newer_release_stops_this_one(piece: Piece) -> None:
+def test_command_with_a_field_of_a_newer_release_stops_this_one(piece: Piece) -> None:
     newer = {**msgspec.msgpack.decode(piece.content), "of_a_newer_release": 1}
     with pytest.raises(PeerProtocolError, match=r"does not know.*of_a_newer_release.*update this node"):
         decode_command(msgspec.msgpack.encode(newer))
@@ -111,12 +111,12 @@ def test_a_command_with_a_field_of_a_newer_release_stops_this_one(piece: Piece) 
         decode_command(msgspec.msgpack.encode(renamed))
 
 
-def test_a_kind_of_message_that_this_release_does_not_know_is_named() -> None:
+def test_kind_of_message_that_this_release_does_not_know_is_named() -> None:
     with pytest.raises(PeerProtocolError, match="FromTheFuture"):
         decode_raft(msgspec.msgpack.encode({"type": "FromTheFuture", "term": 1, "epoch": 0}))
 
 
-def test_the_state_of_an_older_release_goes_on_and_what_it_said_is_done(peer: dict[tuple[str, str], Piece]) -> None:
+def test_state_and_commands_of_an_older_release_still_apply(peer: dict[tuple[str, str], Piece]) -> None:
     state = decode_snapshot(peer["state", "snapshot"].content)
     assert decode_snapshot(encode_snapshot(state)) == state
     assert state.nodes[NodeId("n-1")].labels == {"disk": "ssd"}
@@ -158,7 +158,7 @@ def hear(side: Side, said: bytes) -> None:
 
 
 @pytest.mark.parametrize("role", ["dialler", "listener"])
-def test_a_conversation_with_an_older_peer_goes_on_to_its_end(peer: dict[tuple[str, str], Piece], role: str) -> None:
+def test_session_with_an_older_peer_completes(peer: dict[tuple[str, str], Piece], role: str) -> None:
     side = Side(is_dialler=role == "listener", limits=Limits(), now=Instant(0.0))
     hear(side, peer["mesh", role].content)
     assert [one.version for one in side.effects if isinstance(one, Established)] == [PROTOCOL_VERSION]
@@ -186,7 +186,7 @@ def test_nodes_of_two_releases_speak_the_newest_version_that_both_know() -> None
     assert pair.b.streams[number].subject == b"still talks"
 
 
-def test_a_release_that_has_nothing_in_common_with_this_one_is_refused_with_both_ranges() -> None:
+def test_release_that_has_nothing_in_common_with_this_one_is_rejected_with_both_ranges() -> None:
     foreign = Hello(version=PROTOCOL_VERSION + 5, least=PROTOCOL_VERSION + 4)
     pair = Pair(hello_of_b=foreign)
     pair.settle()
@@ -199,7 +199,7 @@ def test_a_release_that_has_nothing_in_common_with_this_one_is_refused_with_both
 # Joining
 
 
-async def test_who_joins_with_an_older_release_is_let_in(peer: dict[tuple[str, str], Piece]) -> None:
+async def test_joiner_with_an_older_release_is_admitted(peer: dict[tuple[str, str], Piece]) -> None:
     setting = peer["join", "joiner"].means
     member = Member(at_ms=setting["wall_ms"])
     token = parse_join_token(setting["token"])
@@ -229,7 +229,7 @@ async def received(stream: trio.abc.ReceiveStream, count: int) -> AsyncIterator[
             yield frame
 
 
-async def test_a_member_of_an_older_release_lets_this_one_in(peer: dict[tuple[str, str], Piece]) -> None:
+async def test_member_of_an_older_release_lets_this_one_in(peer: dict[tuple[str, str], Piece]) -> None:
     setting = peer["join", "joiner"].means
     keys = NodeKeys(
         node=NodeId("n-new"),
@@ -247,6 +247,6 @@ async def test_a_member_of_an_older_release_lets_this_one_in(peer: dict[tuple[st
     assert answer.gossip_keys
 
 
-def test_a_recording_is_small_enough_to_be_kept() -> None:
+def test_recording_is_small_enough_to_be_kept() -> None:
     sizes = {path.name: path.stat().st_size for path in Path(PEERS).iterdir()}
     assert max(sizes.values()) < 200_000, sizes

@@ -27,7 +27,7 @@ def append(commit_index: int) -> Message:
     )
 
 
-def test_a_word_waits_a_moment_and_the_newest_is_sent() -> None:
+def test_commit_notifications_are_coalesced_to_the_newest() -> None:
     words = CommitAnnouncements()
     assert words.due_at == math.inf
     assert words.hold(A, word(3), NOW)
@@ -38,7 +38,7 @@ def test_a_word_waits_a_moment_and_the_newest_is_sent() -> None:
     assert (words.take(), words.due_at) == ({}, math.inf)
 
 
-def test_an_append_that_tells_as_much_takes_the_place_of_the_word_to_its_peer() -> None:
+def test_append_supersedes_a_pending_commit_notification() -> None:
     words = CommitAnnouncements()
     words.hold(A, word(4), NOW)
     words.hold(B, word(4), NOW)
@@ -47,7 +47,7 @@ def test_an_append_that_tells_as_much_takes_the_place_of_the_word_to_its_peer() 
     assert words.take() == {B: word(4)}
 
 
-def test_a_heartbeat_that_wants_an_answer_never_waits() -> None:
+def test_heartbeat_that_needs_a_response_is_never_delayed() -> None:
     words = CommitAnnouncements()
     words.hold(A, word(4), NOW)
     assert not words.hold(A, word(4, number=7), NOW)

@@ -122,7 +122,7 @@ async def eventually(is_so: Callable[[], bool]) -> None:
             await trio.sleep(0.005)
 
 
-async def test_a_lease_that_nobody_renews_is_ended_by_the_leader() -> None:
+async def test_leader_expires_an_unrenewed_lease() -> None:
     async with running(Rig()) as rig:
         await rig.admit()
         lease = AcquireLease(lease=LeaseName("one"), node=NODE, holder="h", ttl_ms=1000, clock_ms=0, at_ms=WallMs(0))
@@ -133,7 +133,7 @@ async def test_a_lease_that_nobody_renews_is_ended_by_the_leader() -> None:
         assert rig.driver.state.clock_ms >= 1050
 
 
-async def test_a_command_that_an_older_release_would_not_understand_is_not_proposed(
+async def test_command_that_an_older_release_would_not_understand_is_not_proposed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(StopService, "since", 2)
@@ -144,7 +144,7 @@ async def test_a_command_that_an_older_release_would_not_understand_is_not_propo
             await rig.driver.propose(stop)
 
 
-async def test_several_changes_at_once_have_ends_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_changes_get_separate_outcomes(monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(Rig()) as rig:
         await rig.admit()
         monkeypatch.setattr(consensus.proposals_and_reads, "PROPOSALS_MAX", 3)
@@ -159,7 +159,7 @@ async def test_several_changes_at_once_have_ends_of_their_own(monkeypatch: pytes
         assert isinstance(late, NotAvailableError), "there was room for three"
 
 
-async def test_a_change_is_answered_when_it_is_on_disk_and_applied() -> None:
+async def test_change_is_acknowledged_once_persisted_and_applied() -> None:
     async with running(Rig()) as rig:
         outcome = await rig.put()
         assert not outcome.error
@@ -168,7 +168,7 @@ async def test_a_change_is_answered_when_it_is_on_disk_and_applied() -> None:
         assert rig.commands[0].outcome == outcome
 
 
-async def test_a_refusal_is_an_outcome_like_any_other() -> None:
+async def test_rejection_is_an_outcome_like_any_other() -> None:
     async with running(Rig()) as rig:
         await rig.put()
         revision = rig.driver.state.services[ServiceId("default/web")].current.revision
@@ -198,7 +198,7 @@ async def test_changes_that_wait_for_the_disk_share_the_next_write() -> None:
         assert len(entries) <= 2
 
 
-async def test_a_full_store_is_a_definite_no_and_costs_nothing_while_it_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_store_rejects_changes_definitively_and_cheaply(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consensus.driver, "RETRY_S", 0.05)
     async with running(Rig()) as rig:
         await rig.put(replicas=0)
@@ -217,7 +217,7 @@ async def test_a_full_store_is_a_definite_no_and_costs_nothing_while_it_lasts(mo
         assert rig.driver.state.services[ServiceId("default/web")].current.revision == 2
 
 
-async def test_a_plan_that_found_no_room_on_disk_is_made_again_later(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_plan_is_retried_after_a_full_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consensus.driver, "RETRY_S", 0.05)
     async with running(Rig()) as rig:
         rig.beliefs = ObservedState()
@@ -234,7 +234,7 @@ async def test_a_plan_that_found_no_room_on_disk_is_made_again_later(monkeypatch
         await eventually(lambda: len(rig.driver.state.allocations) == 1)
 
 
-async def test_a_node_whose_store_is_full_does_not_act_on_the_state_of_its_last_snapshot(
+async def test_node_whose_store_is_full_does_not_act_on_the_state_of_its_last_snapshot(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with running(Rig()) as rig:
@@ -264,7 +264,7 @@ async def test_a_node_whose_store_is_full_does_not_act_on_the_state_of_its_last_
         nursery.cancel_scope.cancel()
 
 
-async def test_a_restart_keeps_everything_that_was_answered_and_the_log_stays_short() -> None:
+async def test_restart_keeps_acknowledged_changes_and_the_log_stays_short() -> None:
     async with running(Rig(log_entries_kept=10)) as rig:
         for number in range(60):
             await rig.put(image=f"web:{number}", replicas=0)
@@ -279,7 +279,7 @@ async def test_a_restart_keeps_everything_that_was_answered_and_the_log_stays_sh
         assert again.driver.state.nodes[NODE].name == "new name"
 
 
-async def test_a_change_whose_caller_left_happens_all_the_same_and_nobody_waits_for_it() -> None:
+async def test_change_is_applied_even_if_its_caller_left() -> None:
     async with running(Rig()) as rig:
         rig.gate = threading.Event()
         with trio.move_on_after(0.05):
@@ -289,7 +289,7 @@ async def test_a_change_whose_caller_left_happens_all_the_same_and_nobody_waits_
         await eventually(lambda: rig.driver.state.nodes.get(NODE) is not None)
 
 
-async def test_a_caller_who_has_no_more_time_learns_that_the_change_may_still_happen() -> None:
+async def test_timed_out_caller_learns_the_change_may_still_apply() -> None:
     async with running(Rig()) as rig:
         rig.gate = threading.Event()
         with pytest.raises(ProposalLostError) as caught:
@@ -298,7 +298,7 @@ async def test_a_caller_who_has_no_more_time_learns_that_the_change_may_still_ha
         rig.gate.set()
 
 
-async def test_a_node_that_stops_says_so_to_those_who_wait_and_takes_nothing_more() -> None:
+async def test_stopping_node_fails_waiters_and_rejects_new_changes() -> None:
     rig = Rig()
     errors: list[str] = []
 
@@ -319,7 +319,7 @@ async def test_a_node_that_stops_says_so_to_those_who_wait_and_takes_nothing_mor
         await rig.admit()
 
 
-async def test_more_changes_than_fit_into_the_queue_are_refused_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_more_changes_than_fit_into_the_queue_are_rejected_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consensus.proposals_and_reads, "PROPOSALS_MAX", 2)
     rig = Rig()
     async with trio.open_nursery() as nursery:
@@ -331,13 +331,13 @@ async def test_more_changes_than_fit_into_the_queue_are_refused_at_once(monkeypa
         nursery.cancel_scope.cancel()
 
 
-async def test_a_change_that_fits_into_no_entry_is_refused_by_name() -> None:
+async def test_change_too_large_for_an_entry_is_rejected() -> None:
     async with running(Rig()) as rig:
         with pytest.raises(PayloadTooLargeError, match="limit"):
             await rig.put(env={"A": "x" * (5 * 2**20)})
 
 
-async def test_an_entry_of_a_newer_release_stops_the_node_with_a_clear_error() -> None:
+async def test_entry_of_a_newer_release_stops_the_node_with_a_clear_error() -> None:
     store = MemoryLogStore()
     entry = Entry(term=Term(1), index=LogIndex(1), payload=b"\x81\xa4type\xa3new")
     store.write(LogWrite(hard_state=HardState(term=Term(1)), entries=(entry,)))
@@ -346,7 +346,7 @@ async def test_an_entry_of_a_newer_release_stops_the_node_with_a_clear_error() -
         await rig.driver.run()
 
 
-async def test_a_plan_that_is_refused_is_not_proposed_over_and_over(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_plan_that_is_rejected_is_not_proposed_over_and_over(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consensus.driver, "RETRY_S", 0.05)
     async with running(Rig(ids=SameIds())) as rig:
         await rig.put(replicas=2)
@@ -356,7 +356,7 @@ async def test_a_plan_that_is_refused_is_not_proposed_over_and_over(monkeypatch:
         assert rig.tries - tries <= 10, "it fills the log with plans that nobody wants"
 
 
-async def test_time_alone_fails_a_rollout_that_gets_nowhere(autojump_clock: trio.testing.MockClock) -> None:
+async def test_stalled_rollout_fails_by_timer_alone(autojump_clock: trio.testing.MockClock) -> None:
     class ThreadlessRig(Rig):
         async def write(self, batch: LogWrite) -> None:
             await trio.lowlevel.checkpoint()  # a virtual clock does not wait for threads

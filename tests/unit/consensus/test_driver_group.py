@@ -19,14 +19,14 @@ from orca.errors import (
 from tests.unit.consensus.driver_group import group, until
 
 
-async def test_every_node_takes_a_change_and_all_have_it(autojump_clock: object) -> None:
+async def test_every_node_accepts_a_change_and_all_replicate_it(autojump_clock: object) -> None:
     async with group() as (_made, peers):
         for number, peer in enumerate(peers):
             assert not (await peer.admit(f"x{number}")).error
         await until(lambda: all(peer.names == {"x0", "x1", "x2"} for peer in peers), "all have all")
 
 
-async def test_a_dead_leader_is_replaced_and_nothing_answered_is_lost(autojump_clock: object) -> None:
+async def test_dead_leader_is_replaced_and_no_acknowledged_write_is_lost(autojump_clock: object) -> None:
     async with group() as (made, peers):
         old = await made.leader()
         await old.admit("before")
@@ -44,7 +44,7 @@ async def test_a_dead_leader_is_replaced_and_nothing_answered_is_lost(autojump_c
         await until(lambda: old.names == {"before", "after"}, "the old leader catches up")
 
 
-async def test_a_leader_that_is_cut_off_promises_nothing(autojump_clock: object) -> None:
+async def test_partitioned_leader_acknowledges_nothing(autojump_clock: object) -> None:
     async with group() as (made, peers):
         old = await made.leader()
         made.isolate(old)
@@ -59,7 +59,7 @@ async def test_a_leader_that_is_cut_off_promises_nothing(autojump_clock: object)
         await until(lambda: "kept" in old.names, "the old leader follows")
 
 
-async def test_a_read_barrier_sees_what_was_answered_elsewhere(autojump_clock: object) -> None:
+async def test_read_barrier_sees_writes_acknowledged_elsewhere(autojump_clock: object) -> None:
     async with group() as (made, peers):
         leader = await made.leader()
         follower = next(peer for peer in peers if peer is not leader)
@@ -69,7 +69,7 @@ async def test_a_read_barrier_sees_what_was_answered_elsewhere(autojump_clock: o
             assert f"x{number}" in follower.names
 
 
-async def test_a_new_node_joins_as_a_learner_becomes_a_voter_and_the_old_one_goes(autojump_clock: object) -> None:
+async def test_new_node_joins_as_a_learner_becomes_a_voter_and_the_old_one_goes(autojump_clock: object) -> None:
     async with group() as (made, _peers):
         leader = await made.leader()
         await leader.admit("early")
@@ -88,7 +88,7 @@ async def test_a_new_node_joins_as_a_learner_becomes_a_voter_and_the_old_one_goe
         await until(lambda: "late" in newcomer.names, "the new voter has what came later")
 
 
-async def test_a_node_far_behind_gets_the_snapshot(autojump_clock: object) -> None:
+async def test_node_far_behind_gets_the_snapshot(autojump_clock: object) -> None:
     async with group(log_entries_kept=20) as (made, peers):
         leader = await made.leader()
         behind = next(peer for peer in peers if peer is not leader)
@@ -102,7 +102,7 @@ async def test_a_node_far_behind_gets_the_snapshot(autojump_clock: object) -> No
         assert behind.names == leader.names
 
 
-async def test_all_restart_and_keep_what_was_answered(autojump_clock: object) -> None:
+async def test_acknowledged_writes_survive_a_restart_of_all_nodes(autojump_clock: object) -> None:
     async with group() as (made, peers):
         leader = await made.leader()
         for number in range(20):
@@ -122,7 +122,7 @@ async def test_leadership_is_handed_over_when_asked(autojump_clock: object) -> N
         await until(lambda: heir.driver.is_leader, "the heir leads")
 
 
-async def test_who_restarts_without_a_leader_knows_what_it_knew(autojump_clock: object) -> None:
+async def test_node_restarted_without_a_leader_keeps_its_state(autojump_clock: object) -> None:
     async with group() as (made, peers):
         leader = await made.leader()
         for number in range(20):
@@ -137,7 +137,7 @@ async def test_who_restarts_without_a_leader_knows_what_it_knew(autojump_clock: 
         assert len(peers[0].names) == 20
 
 
-async def test_a_group_without_a_quorum_goes_on_from_one_survivor(autojump_clock: object) -> None:
+async def test_group_without_a_quorum_recovers_from_one_survivor(autojump_clock: object) -> None:
     async with group() as (made, peers):
         leader = await made.leader()
         for number in range(20):
@@ -171,7 +171,7 @@ async def test_a_group_without_a_quorum_goes_on_from_one_survivor(autojump_clock
         await until(lambda: any(peer.driver.is_leader for peer in lost), "the others can lead again")
 
 
-async def test_a_full_disk_lets_no_new_life_begin(autojump_clock: object) -> None:
+async def test_full_disk_prevents_a_new_epoch(autojump_clock: object) -> None:
     async with group() as (made, peers):
         await (await made.leader()).admit("x")
         survivor, *lost = peers
@@ -188,7 +188,7 @@ async def test_a_full_disk_lets_no_new_life_begin(autojump_clock: object) -> Non
 
 
 @pytest.mark.parametrize("fault", [StoreCorruptError("the disk failed: EIO"), StoreStalledError("no answer in 60 s")])
-async def test_a_leader_whose_disk_fails_is_silent_and_comes_back_with_what_is_on_it(
+async def test_leader_with_a_failed_disk_goes_silent_and_recovers_from_disk(
     fault: OrcaError, autojump_clock: object
 ) -> None:
     """Nobody knows what became of the write under way, so it is neither confirmed nor denied."""
@@ -215,7 +215,7 @@ async def test_a_leader_whose_disk_fails_is_silent_and_comes_back_with_what_is_o
         await until(lambda: all(peer.names == new.names for peer in made.peers.values()), "all agree")
 
 
-async def test_an_only_voter_whose_disk_failed_decides_again_when_it_works(autojump_clock: object) -> None:
+async def test_sole_voter_commits_again_after_its_disk_recovers(autojump_clock: object) -> None:
     async with group(count=1) as (made, (only,)):
         await only.admit("before")
         only.fault = StoreCorruptError("the disk failed: EIO")

@@ -35,7 +35,7 @@ def with_lease(ttl_ms: int = 10_000, clock_ms: int = 0) -> ClusterState:
     return state
 
 
-def test_a_lease_that_nobody_renews_ends_by_the_leaders_own_clock() -> None:
+def test_unrenewed_lease_expires_by_the_leaders_clock() -> None:
     duties, state, raft = LeaderTasks(CountingIds()), with_lease(), leader()
     duties.follow(raft, state, Instant(50.0))
     assert duties.next_command(state, Instant(50.0), NOW) is None
@@ -51,7 +51,7 @@ def test_a_lease_that_nobody_renews_ends_by_the_leaders_own_clock() -> None:
     assert duties.due_at(state) == math.inf
 
 
-def test_a_shorter_lease_that_comes_later_ends_in_time_too() -> None:
+def test_shorter_lease_that_comes_later_ends_in_time_too() -> None:
     duties, state, raft = LeaderTasks(CountingIds()), with_lease(ttl_ms=600_000), leader()
     duties.follow(raft, state, Instant(0.0))
     assert duties.next_command(state, Instant(0.0), NOW) is None
@@ -66,7 +66,7 @@ def test_a_shorter_lease_that_comes_later_ends_in_time_too() -> None:
     assert [lease.lease for lease in command.leases] == ["two"]
 
 
-def test_a_renewal_that_came_first_keeps_the_lease() -> None:
+def test_renewal_that_came_first_keeps_the_lease() -> None:
     duties, state, raft = LeaderTasks(CountingIds()), with_lease(), leader()
     duties.follow(raft, state, Instant(0.0))
     late = duties.next_command(state, Instant(20.0), NOW)
@@ -77,7 +77,7 @@ def test_a_renewal_that_came_first_keeps_the_lease() -> None:
     assert LeaseName("one") in state.leases
 
 
-def test_a_new_leader_begins_with_the_lease_time_of_the_log() -> None:
+def test_new_leader_begins_with_the_lease_time_of_the_log() -> None:
     """So a change of leader prolongs leases and never shortens one."""
     duties, state, raft = LeaderTasks(CountingIds()), with_lease(clock_ms=500_000), leader()
     assert duties.lease_time_ms(Instant(9.0)) is None
@@ -89,7 +89,7 @@ def test_a_new_leader_begins_with_the_lease_time_of_the_log() -> None:
     assert duties.next_command(state, Instant(999.0), NOW) is None
 
 
-def test_the_schema_rises_when_every_node_knows_it_and_a_refusal_does_not_fill_the_log(
+def test_schema_rises_when_every_node_knows_it_and_a_rejection_does_not_fill_the_log(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(base, "SCHEMA", 3)

@@ -24,20 +24,20 @@ def against(own: RecoveryStatus, *others: RecoveryStatus, silent: tuple[NodeId, 
     return [(one.is_final, one.message) for one in objections(own, GROUP, alive, others, silent, str)]
 
 
-def test_a_survivor_that_knows_as_much_as_anybody_may_go_on() -> None:
+def test_most_up_to_date_survivor_may_recover() -> None:
     assert against(stands(A), stands(D)) == []
     assert against(stands(A, 3, 8), stands(D, 2, 99)) == []  # a later term holds all that was committed before
     assert against(stands(D), stands(A, 2, 9)) == []
 
 
 @pytest.mark.parametrize("more", [stands(D, 2, 11), stands(D, 3, 1)])
-def test_a_survivor_that_knows_more_is_named_and_can_be_overruled(more: RecoveryStatus) -> None:
+def test_more_up_to_date_survivor_is_named_and_can_be_overruled(more: RecoveryStatus) -> None:
     ((is_final, message),) = against(stands(A), more)
     assert not is_final
     assert message.startswith("d has a newer log")
 
 
-def test_one_that_does_not_answer_may_know_more() -> None:
+def test_unreachable_node_is_flagged_as_possibly_more_up_to_date() -> None:
     ((is_final, message),) = against(stands(A), silent=(D,))
     assert not is_final
     assert "d appears to be alive" in message
@@ -53,14 +53,14 @@ def test_one_that_does_not_answer_may_know_more() -> None:
         (stands(A, 0, 0), (), "log is empty"),
     ],
 )
-def test_no_force_starts_a_group_beside_one_that_lives(
+def test_force_cannot_recover_beside_a_live_quorum(
     own: RecoveryStatus, others: tuple[RecoveryStatus, ...], said: str
 ) -> None:
     found = against(own, *others)
     assert any(is_final and said in message for is_final, message in found), found
 
 
-def test_two_new_lives_of_one_past_have_different_epochs_of_the_same_number() -> None:
+def test_two_recoveries_from_one_history_get_distinct_epochs_of_the_same_number() -> None:
     rng = random.Random(1)
     first, second = next_epoch(0, rng), next_epoch(0, rng)
     assert first != second
@@ -68,7 +68,7 @@ def test_two_new_lives_of_one_past_have_different_epochs_of_the_same_number() ->
     assert next_epoch(min(first, second), rng) > max(first, second)
 
 
-def test_a_new_life_has_one_voter_and_the_whole_log() -> None:
+def test_new_epoch_has_one_voter_and_the_whole_log() -> None:
     standing = stands(A, 2, 0)
     write = recovery_write(A, Term(5), standing.position, 1 << 32)
     after = apply_write(LoadedLog(), write)

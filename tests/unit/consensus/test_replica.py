@@ -61,7 +61,7 @@ def test_one_plan_is_in_flight_at_a_time_and_the_next_sees_what_it_did() -> None
     assert bench.plan() is None, "nothing is left to decide"
 
 
-def test_nothing_is_planned_again_before_something_changed_or_its_time_has_come() -> None:
+def test_replanning_waits_for_a_change_or_a_timer() -> None:
     bench = Bench()
     bench.put(make_spec())
     plan = bench.plan()
@@ -77,12 +77,12 @@ def test_nothing_is_planned_again_before_something_changed_or_its_time_has_come(
     assert bench.replica.is_plan_due(WallMs(0))
 
 
-def test_a_replica_that_does_not_lead_plans_nothing() -> None:
+def test_replica_that_does_not_lead_plans_nothing() -> None:
     replica = Replica(NODE, frozenset({NODE}), LoadedLog(), random.Random(1), CountingIds())
     assert replica.plan(BELIEFS, WallMs(0)) is None
 
 
-def test_a_rollout_gets_its_time_again_from_a_replica_that_was_away_for_an_hour() -> None:
+def test_rollout_deadline_restarts_after_an_hour_of_downtime() -> None:
     bench = Bench()
     bench.put(make_spec(deploy={"deadline_s": 10}))
     later = Bench(bench.store.crash())
@@ -94,7 +94,7 @@ def test_a_rollout_gets_its_time_again_from_a_replica_that_was_away_for_an_hour(
     assert later.replica.plan_wake_at_ms() == 3_610_000
 
 
-def test_a_restart_finds_everything_that_was_saved_also_after_a_compaction() -> None:
+def test_restart_finds_everything_that_was_saved_also_after_a_compaction() -> None:
     bench = Bench(log_entries_kept=5)
     for number in range(12):
         bench.put(make_spec(image=f"web:{number}"), request=f"r{number}")
@@ -107,7 +107,7 @@ def test_a_restart_finds_everything_that_was_saved_also_after_a_compaction() -> 
     assert Bench(bench.store.crash()).replica.state == bench.replica.state
 
 
-def test_a_few_large_changes_are_reason_enough_to_compact() -> None:
+def test_few_large_changes_are_reason_enough_to_compact() -> None:
     bench = Bench(log_bytes_kept=10_000)
     bench.put(make_spec(env={"A": "x" * 20_000}))
     assert bench.replica.is_compaction_due
@@ -120,7 +120,7 @@ def test_many_proposals_of_one_step_are_applied_in_order() -> None:
     assert bench.replica.state.nodes[NODE].name == "8"
 
 
-def test_an_entry_of_a_newer_release_stops_the_replica_before_it_skips_anything() -> None:
+def test_entry_of_a_newer_release_stops_the_replica_before_it_skips_anything() -> None:
     store = MemoryLogStore()
     entry = Entry(term=Term(1), index=LogIndex(1), payload=b"\x81\xa4type\xa3new")
     store.write(LogWrite(hard_state=HardState(term=Term(1)), entries=(entry,)))
@@ -128,7 +128,7 @@ def test_an_entry_of_a_newer_release_stops_the_replica_before_it_skips_anything(
         Bench(store)
 
 
-def test_a_damaged_snapshot_is_never_taken_for_an_empty_state() -> None:
+def test_corrupt_snapshot_is_never_treated_as_an_empty_state() -> None:
     bench = Bench()
     bench.put(make_spec())
     bench.step(bench.replica.compaction()())

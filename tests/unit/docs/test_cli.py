@@ -51,7 +51,7 @@ def _unknown_action(arguments):
     return f"no such action; expected one of {actions}" if actions and arguments[1] not in actions else None
 
 
-def test_the_cli_reference_is_current():
+def test_cli_reference_is_current():
     is_current = cli_reference.PAGE.read_text() == cli_reference.render()
     assert is_current, f"orca/docs/cli.md is stale; regenerate it with: {cli_reference.REGENERATE}"
 
@@ -72,6 +72,6 @@ async def test_command_lines_parse(page):
 
 
 @pytest.mark.parametrize("line", ["orca deplyo x", "orca ps --evrything", "orca alerts shwo web", "orca logs"])
-async def test_a_wrong_command_line_is_detected(line):
+async def test_wrong_command_line_is_detected(line):
     (arguments,) = command_lines(f"true && X=$({line} | cat)  # comment")
     assert await problem(arguments)

@@ -25,5 +25,5 @@ def test_links_resolve(page):
     assert broken == []
 
 
-def test_the_readme_links_to_every_page():
+def test_readme_links_to_every_page():
     assert set(DOCS.glob("*.md")) <= {file for file, _ in links(ROOT / "README.md")}

@@ -113,13 +113,13 @@ def restarted(net: Net, saved: PersistPeers | None) -> Gossip:
     return again
 
 
-def test_a_member_that_comes_back_knows_its_incarnation_and_need_not_refute_its_death() -> None:
+def test_returning_member_keeps_its_incarnation_and_need_not_refute() -> None:
     again = restarted(Net(), None)
     assert again.swim.incarnation == 2
     assert again.swim.counts.get("refutes", 0) == 0
 
 
-def test_a_member_that_forgot_its_incarnation_has_to_refute() -> None:
+def test_member_that_forgot_its_incarnation_has_to_refute() -> None:
     """What the one above would do without what is kept: this test shows that it can fail."""
     forgotten = PersistPeers(peers=_peers_of_both(), ltime=5, event_ltime=1, query_ltime=1)
     again = restarted(Net(), forgotten)
@@ -135,7 +135,7 @@ def _peers_of_both() -> Any:
     return net.saved("n-b").peers
 
 
-def test_each_new_incarnation_is_kept_at_once() -> None:
+def test_each_new_incarnation_is_persisted_immediately() -> None:
     net = Net()
     net.start("n-a")
     net.run(3)
@@ -144,7 +144,7 @@ def test_each_new_incarnation_is_kept_at_once() -> None:
     assert net.saved("n-a").incarnation == net.members["n-a"].swim.incarnation == 2
 
 
-def test_facts_for_a_node_beside_an_agent_are_left_to_the_node_and_none_go_to_the_agent() -> None:
+def test_facts_for_a_serf_backed_node_bypass_its_agent() -> None:
     net = Net()
     net.start("n-a", tags={ORCA_TAG: "1"})
     net.start("agent-z", tags={ORCA_TAG: "1", SIDECAR_TAG: "n-z"})
@@ -165,7 +165,7 @@ def frames_from(net: Net) -> list[SendFacts | SendBulk]:
     return [one for one in net.news["n-a"] if isinstance(one, SendFacts | SendBulk)]
 
 
-def test_a_host_that_answers_from_another_of_its_addresses_is_heard_and_measured() -> None:
+def test_ack_from_another_address_of_the_host_is_accepted_and_measured() -> None:
     """A member that listens on all addresses and advertises one: the kernel chooses what its packets come from."""
     net = Net()
     net.start("n-a")
@@ -194,14 +194,14 @@ def wakes(net: Net, seconds: float) -> int:
     return count
 
 
-def test_a_member_that_is_alone_lets_its_node_sleep() -> None:
+def test_lone_member_lets_its_node_sleep() -> None:
     net = Net()
     net.start("n-a")
     wakes(net, 5)
     assert wakes(net, 60) <= 20, "no turns of probing, and nothing is saved that has not changed"
 
 
-def test_a_member_that_was_alone_probes_who_comes_within_one_interval() -> None:
+def test_lone_member_probes_a_newcomer_within_one_interval() -> None:
     net = Net()
     alone = net.start("n-a")
     wakes(net, 60)

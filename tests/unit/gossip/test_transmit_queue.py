@@ -7,7 +7,7 @@ from gossip.transmit_queue import TransmitQueue, transmit_limit
 from orca.model.units import Instant
 
 
-def test_the_limit_grows_with_the_logarithm_of_the_group() -> None:
+def test_limit_grows_with_the_logarithm_of_the_group() -> None:
     assert [transmit_limit(4, members) for members in (0, 1, 9, 10, 99, 100)] == [0, 4, 4, 8, 8, 12]
 
 
@@ -21,7 +21,7 @@ def test_least_sent_goes_first_then_longest_then_newest() -> None:
     assert queue.take(2, 100, 3) == [b"444", b"333", b"2", b"11111"]
 
 
-def test_a_payload_comes_once_a_packet_and_leaves_after_its_limit() -> None:
+def test_payload_comes_once_a_packet_and_leaves_after_its_limit() -> None:
     done: list[str] = []
     queue = TransmitQueue()
     queue.put("a", b"x", lambda: done.append("a"))
@@ -40,7 +40,7 @@ def test_overhead_counts_for_each_payload() -> None:
     assert queue.take(3, 12, 9) == []
 
 
-def test_a_newer_word_on_the_same_key_replaces_the_older() -> None:
+def test_newer_broadcast_replaces_the_older_with_the_same_key() -> None:
     done: list[str] = []
     queue = TransmitQueue()
     queue.put("n1", b"suspect", lambda: done.append("suspect"))
@@ -56,14 +56,14 @@ def test_without_a_key_nothing_is_replaced() -> None:
     assert len(queue) == 2
 
 
-def test_what_can_never_fit_is_refused_and_counted() -> None:
+def test_oversized_broadcast_is_rejected_and_counted() -> None:
     done: list[bool] = []
     queue = TransmitQueue(payload_bytes_max=4)
     assert not queue.put("big", b"12345", lambda: done.append(True))
     assert (len(queue), queue.rejected_count, done) == (0, 1, [True])
 
 
-def test_a_full_queue_drops_what_was_sent_most_often() -> None:
+def test_full_queue_drops_the_most_transmitted_entry() -> None:
     queue = TransmitQueue(entries_max=2)
     queue.put("sent", b"s")
     queue.take(0, 10, 5)

@@ -52,7 +52,7 @@ def test_giving_both_spellings_of_a_key_is_an_error(head, standard, older):
 
 @pytest.mark.parametrize("value", ["-1", "true", '"x"'])
 @pytest.mark.parametrize(("head", "key"), [(head, key) for head, *keys in KEYS for key in keys])
-def test_an_invalid_value_names_the_key_as_written(head, key, value):
+def test_invalid_value_names_the_key_as_written(head, key, value):
     with pytest.raises(InvalidSpecError) as caught:
         load(f"{head}{key} = {value}")
     (problem,) = caught.value.problems
@@ -69,7 +69,7 @@ def test_hints_list_only_the_standard_key(head, standard, older):
 
 
 @pytest.mark.parametrize("table", ["summary", "prose"])
-def test_the_summary_table_has_two_names(table):
+def test_summary_table_has_two_names(table):
     config = decode_config(f'[ai.{table}]\nurl = "http://127.0.0.1/v1"\nmodel = "m"'.encode(), filename="c.toml")
     assert config.ai.prose.model == "m"
     for line in ("timeout_s = 0", "url = 1", "unknown = 1"):
@@ -84,7 +84,7 @@ def test_giving_both_summary_tables_is_an_error():
 
 
 @pytest.mark.parametrize(("command", "standard", "older", "value"), FLAGS)
-def test_a_flag_has_two_spellings_and_help_shows_one(command, standard, older, value, capsys):
+def test_flag_has_two_spellings_and_help_shows_one(command, standard, older, value, capsys):
     given = parse(*command, standard, *value).perform.keywords
     assert given == parse(*command, older, *value).perform.keywords != parse(*command).perform.keywords
     with pytest.raises(click.UsageError, match=f"{standard} and {older}"):
@@ -96,7 +96,7 @@ def test_a_flag_has_two_spellings_and_help_shows_one(command, standard, older, v
 
 
 @pytest.mark.parametrize("flag", ["--replicas", "--copies"])
-def test_an_invalid_quota_names_the_flag_as_written(flag):
+def test_invalid_quota_names_the_flag_as_written(flag):
     invocation = parse("quota", "set", "shop", flag, "many")
     with pytest.raises(InvalidRequestError, match=f"{flag} many"):
         _request(invocation.perform.keywords, invocation.session)

@@ -47,7 +47,7 @@ def wasm(**fields):
         ("[::/0]", "::", 81, "", False),
     ],
 )
-def test_an_entry_allows_only_what_it_names(entry, address, port, name, is_allowed):
+def test_entry_allows_only_what_it_names(entry, address, port, name, is_allowed):
     assert (not AllowedHosts([entry]).objection(ip_address(address), port, name)) is is_allowed
 
 
@@ -58,7 +58,7 @@ def test_an_entry_allows_only_what_it_names(entry, address, port, name, is_allow
         *("224.0.0.1", "::1", "fe80::1", "fd00::1", "::ffff:10.0.0.1", "64:ff9b::a00:1", "::a00:1", "2002:a00:1::"),
     ],
 )
-def test_a_name_never_allows_an_address_that_is_not_public(address):
+def test_name_never_allows_an_address_that_is_not_public(address):
     assert AllowedHosts(["*", "api.example.com"]).objection(ip_address(address), 443, "api.example.com")
 
 
@@ -66,7 +66,7 @@ def test_a_name_never_allows_an_address_that_is_not_public(address):
     "entry",
     ["", "https://a.com", "a.com/x", "a.com:0", "a.com:70000", "a*.com", "::1", "127.0.0.1", "10.0.0.1/8", "1.2.3"],
 )
-def test_an_invalid_entry_is_reported_with_its_position(entry):
+def test_invalid_entry_is_reported_with_its_position(entry):
     assert "allowed_hosts[1]" in str(check_services([wasm(allowed_hosts=("a.com", entry))]))
 
 
@@ -76,7 +76,7 @@ def test_only_a_wasm_service_can_mount_the_root():
     assert check_services([msgspec.structs.replace(spec, source=ContainerImage(image="a"))])
 
 
-def test_a_token_that_is_limited_to_projects_cannot_allow_private_addresses():
+def test_token_that_is_limited_to_projects_cannot_allow_private_addresses():
     caller = Caller(actor="ci", origin="test", role=ApiRole.DEPLOYER, projects=("default",))
     check_confined(caller, wasm(allowed_hosts=("*", "a.com", PUBLIC)))
     for entry in ("10.0.0.5", "127.0.0.1:80", "0.0.0.0/0", "8.0.0.0/6"):
@@ -85,7 +85,7 @@ def test_a_token_that_is_limited_to_projects_cannot_allow_private_addresses():
 
 
 @pytest.mark.parametrize("fields", [{"allowed_hosts": ("a.com",)}, {"has_orca_env": False}])
-def test_the_new_fields_need_schema_2_and_are_hidden_from_the_released_client(fields):
+def test_new_fields_need_schema_2_and_are_hidden_from_the_released_client(fields):
     assert (schema_of_spec(wasm()), schema_of_spec(wasm(**fields))) == (1, 2)
     assert for_released_client(wasm(**fields)) == wasm()
     assert not fields.keys() & msgspec.to_builtins(wasm().source).keys()

@@ -15,7 +15,7 @@ from orca.errors import InvalidConfigError
         ("labels = {zone = 1}", "labels"),
     ],
 )
-def test_an_error_lists_the_valid_values_or_keys(text, allowed):
+def test_error_lists_the_valid_values_or_keys(text, allowed):
     with pytest.raises(InvalidConfigError) as caught:
         decode_config(text.encode(), filename="cluster.toml")
     assert allowed in caught.value.problems[0].allowed

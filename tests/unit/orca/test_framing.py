@@ -22,25 +22,25 @@ def test_any_cut_of_the_stream_gives_the_same_frames(payloads: list[bytes], cuts
     assert reader.held_bytes == 0
 
 
-def test_a_frame_that_is_too_long_is_refused_before_it_is_kept() -> None:
+def test_frame_that_is_too_long_is_rejected_before_it_is_kept() -> None:
     reader = FrameReader(bytes_max=100)
     assert reader.feed(encode_frame(b"x" * 100)) == [b"x" * 100]
     with pytest.raises(PeerProtocolError, match="101 bytes, over the limit of 100"):
         reader.feed((101).to_bytes(4, "big"))
 
 
-def test_the_start_of_another_protocol_is_refused_at_once() -> None:
+def test_start_of_another_protocol_is_rejected_immediately() -> None:
     with pytest.raises(PeerProtocolError, match="another protocol"):
         FrameReader().feed(b"GET / HTTP/1.1\r\n")
 
 
-def test_the_longest_frame_passes() -> None:
+def test_longest_frame_passes() -> None:
     reader = FrameReader()
     assert len(reader.feed(encode_frame(bytes(FRAME_BYTES_MAX)))[0]) == FRAME_BYTES_MAX
 
 
 @given(data=st.binary(max_size=400))
-def test_any_bytes_are_frames_or_refused_and_little_is_kept(data: bytes) -> None:
+def test_any_bytes_are_frames_or_rejected_and_little_is_kept(data: bytes) -> None:
     reader = FrameReader(bytes_max=64)
     try:
         frames = reader.feed(data)

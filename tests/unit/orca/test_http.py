@@ -64,7 +64,7 @@ async def test_one_connection_serves_many_requests() -> None:
             assert b"x-path: /%d\r\n" % number in answer
 
 
-async def test_the_parts_of_a_request_are_decoded_each_for_itself() -> None:
+async def test_parts_of_a_request_are_decoded_each_for_itself() -> None:
     seen: list[Request] = []
 
     async def look(request: Request) -> Response:
@@ -81,13 +81,13 @@ async def test_the_parts_of_a_request_are_decoded_each_for_itself() -> None:
     assert (seen[1].segments, seen[1].query) == (("abs",), (("q", "1"),))
 
 
-async def test_an_idle_connection_is_closed_without_a_word(autojump_clock: trio.testing.MockClock) -> None:
+async def test_idle_connection_is_closed_silently(autojump_clock: trio.testing.MockClock) -> None:
     async with connected() as wire:
         assert await wire.rest() == b""
         assert trio.current_time() == pytest.approx(75, abs=1)
 
 
-async def test_a_head_that_comes_byte_by_byte_is_ended_with_408(autojump_clock: trio.testing.MockClock) -> None:
+async def test_head_that_comes_byte_by_byte_is_ended_with_408(autojump_clock: trio.testing.MockClock) -> None:
     async def drip(wire: Wire) -> None:
         with contextlib.suppress(trio.BrokenResourceError):
             for byte in b"GET / HTTP/1.1\r\nHost: x\r\n" + b"A: b\r\n" * 100:
@@ -101,7 +101,7 @@ async def test_a_head_that_comes_byte_by_byte_is_ended_with_408(autojump_clock: 
         nursery.cancel_scope.cancel()
 
 
-async def test_a_body_that_stops_coming_is_ended(autojump_clock: trio.testing.MockClock) -> None:
+async def test_body_that_stops_coming_is_ended(autojump_clock: trio.testing.MockClock) -> None:
     async with connected() as wire:
         await wire.send(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nhal")
         answer = await wire.rest()
@@ -109,7 +109,7 @@ async def test_a_body_that_stops_coming_is_ended(autojump_clock: trio.testing.Mo
         assert b"for 30 s after 3 bytes" in answer
 
 
-async def test_a_body_that_breaks_off_is_told_to_its_reader() -> None:
+async def test_truncated_body_is_reported_to_its_reader() -> None:
     async with connected() as wire:
         await wire.send(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nhal")
         assert isinstance(wire.stream, trio.StapledStream)
@@ -117,7 +117,7 @@ async def test_a_body_that_breaks_off_is_told_to_its_reader() -> None:
         assert b"cut off after 3 bytes" in await wire.rest()
 
 
-async def test_a_reader_that_takes_nothing_is_dropped(autojump_clock: trio.testing.MockClock) -> None:
+async def test_client_that_never_reads_is_dropped(autojump_clock: trio.testing.MockClock) -> None:
     ended = trio.Event()
 
     @contextlib.asynccontextmanager
@@ -157,13 +157,13 @@ async def test_a_reader_that_takes_nothing_is_dropped(autojump_clock: trio.testi
         (b"OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n", 400),
     ],
 )
-async def test_what_is_no_proper_request_is_answered_and_ended(wire_bytes: bytes, status: int) -> None:
+async def test_malformed_request_gets_an_error_and_is_closed(wire_bytes: bytes, status: int) -> None:
     async with connected() as wire:
         await wire.send(wire_bytes)
         assert b"HTTP/1.1 %d " % status in await wire.until(b"}}")
 
 
-async def test_the_body_of_a_refused_request_does_not_become_the_next_request() -> None:
+async def test_body_of_a_rejected_request_does_not_become_the_next_request() -> None:
     async def refuse(request: Request) -> Response:
         return Response(status=403, body=request.target.encode())
 
@@ -177,7 +177,7 @@ async def test_the_body_of_a_refused_request_does_not_become_the_next_request() 
         assert b"/hidden" not in answer
 
 
-async def test_the_client_is_asked_for_the_body_only_when_somebody_reads_it() -> None:
+async def test_100_continue_is_sent_only_when_the_body_is_read() -> None:
     async with connected() as wire:
         await wire.send(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n")
         assert (await wire.until(b"\r\n\r\n")).startswith(b"HTTP/1.1 100")
@@ -195,13 +195,13 @@ async def test_the_client_is_asked_for_the_body_only_when_somebody_reads_it() ->
         assert b"connection: close" in answer
 
 
-async def test_an_old_client_gets_its_answer_and_the_end() -> None:
+async def test_http_1_0_client_gets_its_response_and_a_close() -> None:
     async with connected() as wire:
         await wire.send(b"POST / HTTP/1.0\r\nContent-Length: 2\r\n\r\nhi")
         assert (await wire.rest()).endswith(b"hi")
 
 
-async def test_an_upgrade_gets_the_request_and_all_that_followed_it() -> None:
+async def test_upgrade_gets_the_request_and_all_that_followed_it() -> None:
     got: list[bytes] = []
 
     async def take(stream: trio.abc.Stream) -> None:
@@ -222,7 +222,7 @@ async def test_an_upgrade_gets_the_request_and_all_that_followed_it() -> None:
     assert b"".join(got) == head + b"early late"
 
 
-async def test_a_failure_in_the_middle_of_a_stream_cuts_the_answer_short() -> None:
+async def test_failure_in_the_middle_of_a_stream_cuts_the_response_short() -> None:
     """The missing last chunk tells the client that this is not all (RFC 9112 §8)."""
 
     @contextlib.asynccontextmanager
@@ -305,7 +305,7 @@ async def client_of(serve: Callable[[trio.abc.Stream], object]) -> AsyncGenerato
         nursery.cancel_scope.cancel()
 
 
-async def test_a_client_keeps_its_connection_for_the_next_request() -> None:
+async def test_client_keeps_its_connection_for_the_next_request() -> None:
     async with client_of(partial(serve_http, handler=echo, limits=LIMITS)) as (client, server):
         for number in range(5):
             reply = await client.request("POST", f"/{number}", body=b"hi")
@@ -313,7 +313,7 @@ async def test_a_client_keeps_its_connection_for_the_next_request() -> None:
         assert server.connections == 1
 
 
-async def test_a_kept_connection_that_has_ended_is_replaced_without_a_word(
+async def test_closed_pooled_connection_is_replaced_silently(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with client_of(partial(serve_http, handler=echo, limits=LIMITS)) as (client, server):
@@ -323,7 +323,7 @@ async def test_a_kept_connection_that_has_ended_is_replaced_without_a_word(
         assert server.connections == 2
 
 
-async def test_a_change_on_a_connection_that_breaks_is_not_repeated_by_itself() -> None:
+async def test_write_on_a_broken_connection_is_not_retried_automatically() -> None:
     async def once(stream: trio.abc.Stream) -> None:
         served = 0
 
@@ -346,7 +346,7 @@ async def test_a_change_on_a_connection_that_breaks_is_not_repeated_by_itself() 
         assert server.connections == 3
 
 
-async def test_an_answer_that_is_too_long_or_too_slow_or_no_http_is_refused(
+async def test_oversized_slow_or_non_http_response_is_rejected(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async def big(request: Request) -> Response:
@@ -372,7 +372,7 @@ async def test_an_answer_that_is_too_long_or_too_slow_or_no_http_is_refused(
             await client.request("GET", "/")
 
 
-async def test_a_broken_answer_is_told_from_a_whole_one() -> None:
+async def test_truncated_response_is_distinguished_from_a_complete_one() -> None:
     async def half(stream: trio.abc.Stream) -> None:
         await stream.receive_some()
         await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhal")
@@ -383,7 +383,7 @@ async def test_a_broken_answer_is_told_from_a_whole_one() -> None:
             await client.request("GET", "/")
 
 
-async def test_an_early_refusal_of_a_long_body_is_read() -> None:
+async def test_early_rejection_of_a_long_body_is_read() -> None:
     async def refuse(request: Request) -> Response:
         request.chunks(10)
         return Response()

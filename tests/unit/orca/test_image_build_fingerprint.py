@@ -54,7 +54,7 @@ def test_heredocs_are_not_instructions_and_mounts_name_base_images():
     assert base_images(dockerfile, {}) == ("a", "b")
 
 
-def test_the_digest_covers_options_but_not_the_values_of_secrets():
+def test_digest_covers_options_but_not_the_values_of_secrets():
     def digest(**options):
         empty = io.BytesIO(bytes(1024))
         return read_source(empty, ImageBuild(tag="web", options=BuildOptions(**options))).digest

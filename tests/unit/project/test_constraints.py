@@ -44,7 +44,7 @@ def test_every_requirement_is_pinned_to_a_version_that_it_allows(path: Path, req
         assert requirement.specifier.contains(pins[name][0]), f"{path} pins {name} at {pins[name][0]}, not {text}"
 
 
-def test_a_model_has_pins_of_what_a_node_does_not_have() -> None:
+def test_model_pins_cover_only_packages_that_a_node_lacks() -> None:
     pins = pins_of(AI_PINS)
     assert {canonicalize_name(Requirement(text).name) for text in AI} <= set(pins)
     assert not set(pins) & set(pins_of(NODE))
@@ -60,7 +60,7 @@ def test_every_pin_has_a_hash(path: Path) -> None:
     assert [name for name, (_, hashes) in pins.items() if hashes == 0] == []
 
 
-def test_a_node_and_the_checks_use_the_same_versions() -> None:
+def test_node_and_the_checks_use_the_same_versions() -> None:
     everything = pins_of(ALL)
     assert {name: everything.get(name) for name in pins_of(NODE)} == pins_of(NODE)
 
@@ -108,6 +108,6 @@ def test_every_dependency_of_a_node_is_imported() -> None:
 @pytest.mark.parametrize(
     "line", ["--index-url https://somewhere.example/simple", "-e .", "trio", "trio>=0.30", "--hash=sha256:00"]
 )
-def test_a_line_that_is_no_pin_is_refused(line: str) -> None:
+def test_unpinned_line_is_rejected(line: str) -> None:
     with pytest.raises(ValueError, match="line 1"):
         parse_pins(line)

@@ -11,7 +11,7 @@ README = (ROOT / "README.md").read_text()
 DEMO, TEST = ".ci/demo", ".ci/test"
 
 
-def test_the_readme_has_one_command_for_the_demo_and_one_for_the_tests():
+def test_readme_has_one_command_for_the_demo_and_one_for_the_tests():
     assert blocks(section(README, "Try it"), "sh") == [f"{DEMO}\n", f"{TEST}\n"]
 
 

@@ -37,7 +37,7 @@ def entry_points() -> list[str]:
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
-def test_every_module_keeps_the_house_rule(rule: Rule) -> None:
+def test_every_module_follows_the_repository_rules(rule: Rule) -> None:
     findings = [finding for module in all_modules() for finding in rule(module)]
     assert not findings, "\n" + "\n".join(findings)
 
@@ -59,7 +59,7 @@ def test_no_file_names_a_registry_or_a_machine_or_leaves_work_for_later() -> Non
     assert not findings, "\n" + "\n".join(findings)
 
 
-def test_the_top_level_holds_only_what_belongs_there() -> None:
+def test_top_level_contains_only_allowed_entries() -> None:
     assert list(tidy.wrong_top_level(path.name for path in ROOT.iterdir())) == []
 
 
@@ -119,7 +119,7 @@ BREACHES: tuple[tuple[Rule, str, str], ...] = (
 
 
 @pytest.mark.parametrize(("rule", "path", "text"), BREACHES)
-def test_a_breach_is_found(rule: Rule, path: str, text: str) -> None:
+def test_rule_violation_is_detected(rule: Rule, path: str, text: str) -> None:
     assert len(list(rule(Module(path, text)))) == 1
 
 
@@ -143,11 +143,11 @@ HARMLESS: tuple[tuple[Rule, str, str], ...] = (
 
 
 @pytest.mark.parametrize(("rule", "path", "text"), HARMLESS)
-def test_what_is_allowed_is_not_found(rule: Rule, path: str, text: str) -> None:
+def test_allowed_code_is_not_flagged(rule: Rule, path: str, text: str) -> None:
     assert list(rule(Module(path, text))) == []
 
 
-def test_a_module_that_only_a_test_imports_is_an_orphan() -> None:
+def test_module_that_only_a_test_imports_is_an_orphan() -> None:
     modules = [
         Module("orca/__main__.py", "from orca.cli import main\nfrom orca import used\n"),
         Module("orca/cli/__init__.py", ""),
@@ -165,11 +165,11 @@ def test_a_module_that_only_a_test_imports_is_an_orphan() -> None:
     assert found == ["orca/left.py", "tests/fakes/nobody.py"]
 
 
-def test_forbidden_words_are_found_where_they_stand() -> None:
+def test_forbidden_words_are_reported_with_their_location() -> None:
     text = "fine\nindex = https://" + "pypi" + ".org/simple\n"
     assert [finding.partition(" ")[0] for finding in tidy.forbidden_words("a.txt", text)] == ["a.txt:2:"]
 
 
-def test_the_top_level_rule_finds_strangers_and_gaps() -> None:
+def test_top_level_rule_finds_unexpected_and_missing_entries() -> None:
     names = [*sorted(tidy.TOP_LEVEL - {"gossip"}), "docs", ".git", "orca.egg-info"]
     assert [finding.partition(":")[0] for finding in tidy.wrong_top_level(names)] == ["docs", "gossip"]

@@ -28,7 +28,7 @@ def leads(court: CheckerSet, node: NodeId, term: int, terms: dict[int, int] | No
     court.leads(node, Term(term), LogIndex(snapshot), known.get)
 
 
-def test_two_leaders_of_a_term_are_found() -> None:
+def test_two_leaders_of_a_term_are_detected() -> None:
     court = judge(ElectionSafety())
     leads(court, A, 1)
     leads(court, A, 1)
@@ -39,7 +39,7 @@ def test_two_leaders_of_a_term_are_found() -> None:
     assert "a and b both lead term 1" in str(court.violations[0])
 
 
-def test_one_place_with_two_contents_is_found() -> None:
+def test_conflicting_entries_at_one_index_are_detected() -> None:
     court = judge(LogMatching())
     court.stored(A, Term(0), entries_from(1, 1, 1))
     court.stored(B, Term(0), entries_from(1, 1))
@@ -49,14 +49,14 @@ def test_one_place_with_two_contents_is_found() -> None:
     assert "another content" in court.violations[0].detail
 
 
-def test_logs_that_meet_again_after_they_parted_are_found() -> None:
+def test_logs_that_rematch_after_diverging_are_detected() -> None:
     court = judge(LogMatching())
     court.stored(A, Term(0), entries_from(1, 1, 3))
     court.stored(B, Term(0), entries_from(1, 2, 3))
     assert "follows one of term 2" in court.violations[0].detail
 
 
-def test_a_term_that_was_not_known_before_contradicts_nobody() -> None:
+def test_previously_unknown_term_is_not_a_conflict() -> None:
     court = judge(LogMatching())
     court.stored(A, None, entries_from(2, 3))
     court.stored(B, Term(2), entries_from(2, 3))
@@ -65,7 +65,7 @@ def test_a_term_that_was_not_known_before_contradicts_nobody() -> None:
     assert len(court.violations) == 1
 
 
-def test_a_leader_without_a_committed_entry_is_found() -> None:
+def test_leader_without_a_committed_entry_is_detected() -> None:
     court = judge(LeaderCompleteness())
     for entry in entries_from(1, 1, 1):
         court.applied(A, Term(1), entry, 0)
@@ -82,7 +82,7 @@ def apply_all(court: CheckerSet, node: NodeId, *entries: Entry, digest: int = 7)
         court.applied(node, Term(1), entry, digest + entry.index)
 
 
-def test_nodes_that_apply_the_same_are_left_alone() -> None:
+def test_nodes_that_apply_the_same_entries_pass() -> None:
     court = judge(StateMachineSafety())
     apply_all(court, A, *entries_from(1, 1, 1, 1))
     apply_all(court, B, *entries_from(1, 1))
@@ -105,7 +105,7 @@ def test_nodes_that_apply_the_same_are_left_alone() -> None:
         (lambda court: court.started(B, LogIndex(2), 1), "the state of b is"),
     ],
 )
-def test_a_node_that_applies_something_else_is_found(story: Callable[[CheckerSet], None], finding: str) -> None:
+def test_node_that_applies_something_else_is_detected(story: Callable[[CheckerSet], None], finding: str) -> None:
     court = judge(StateMachineSafety())
     apply_all(court, A, *entries_from(1, 1, 1))
     story(court)
@@ -133,7 +133,7 @@ def ack(index: int, term: int = 2) -> Message:
         ([(NodeId("c"), vote(2))], "voted for c in term 2, and b is on disk"),
     ],
 )
-def test_a_promise_that_the_disk_does_not_keep_is_found(
+def test_acknowledged_but_unpersisted_state_is_detected(
     messages: list[tuple[NodeId, Message]], finding: str | None
 ) -> None:
     court = judge(Persistence(lambda _: DISK))
@@ -143,7 +143,7 @@ def test_a_promise_that_the_disk_does_not_keep_is_found(
     assert bool(court.violations) == (finding is not None)
 
 
-def test_two_votes_of_one_term_are_found_over_two_lives() -> None:
+def test_double_vote_in_one_term_is_detected_across_restarts() -> None:
     disks = [LoadedLog(hard_state=HardState(term=Term(2), voted_for=one)) for one in (B, NodeId("c"))]
     court = judge(Persistence(lambda _: disks[0]))
     court.sent(A, B, vote(2))
@@ -152,7 +152,7 @@ def test_two_votes_of_one_term_are_found_over_two_lives() -> None:
     assert "voted for b and for c in term 2" in court.violations[0].detail
 
 
-def test_a_write_that_is_gone_or_different_is_found() -> None:
+def test_write_that_is_gone_or_different_is_detected() -> None:
     history, full, empty = History(), Registers(), Registers()
     operation = Operation(request="r1", key="k", kind=Kind.WRITE, word="x")
     outcome = full.apply(encode_operation(operation))

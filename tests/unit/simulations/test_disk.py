@@ -32,11 +32,11 @@ def crashing_place() -> OpenStore:
     return open_store
 
 
-def test_a_simulated_disk_keeps_the_contract_of_stores() -> None:
+def test_simulated_disk_keeps_the_contract_of_stores() -> None:
     check_log_store(disk_place)
 
 
-def test_it_keeps_the_contract_through_a_crash_before_each_opening() -> None:
+def test_disk_keeps_the_contract_with_a_crash_before_each_open() -> None:
     check_log_store(crashing_place)
 
 
@@ -44,7 +44,7 @@ WRITE = LogWrite(hard_state=HardState(term=Term(3), voted_for=NodeId("n1")), ent
 BEFORE = LogWrite(hard_state=HardState(term=Term(1)), entries=entries_from(1, 1))
 
 
-def test_an_unsynced_write_is_there_whole_or_not_at_all_after_a_crash() -> None:
+def test_unsynced_write_is_there_whole_or_not_at_all_after_a_crash() -> None:
     """A transaction is atomic, whatever is left of its bytes."""
     found = []
     for seed in range(300):
@@ -71,7 +71,7 @@ def test_torn_and_lost_and_surviving_writes_all_happen() -> None:
     assert min(torn, lost, survived) > 20
 
 
-def test_what_was_synced_is_there_after_any_crash() -> None:
+def test_synced_data_survives_any_crash() -> None:
     for seed in range(50):
         disk = make(seed)
         disk.write(BEFORE)
@@ -82,7 +82,7 @@ def test_what_was_synced_is_there_after_any_crash() -> None:
         assert disk.open().load() == kept
 
 
-def test_a_lying_disk_loses_what_it_called_durable() -> None:
+def test_lying_disk_loses_what_it_called_durable() -> None:
     losses = 0
     for seed in range(20):
         disk = make(seed)
@@ -93,7 +93,7 @@ def test_a_lying_disk_loses_what_it_called_durable() -> None:
     assert losses > 5
 
 
-def test_a_full_disk_refuses_and_keeps_what_it_has() -> None:
+def test_full_disk_rejects_writes_and_keeps_its_data() -> None:
     disk = make()
     disk.write(BEFORE)
     before = disk.load()
@@ -106,7 +106,7 @@ def test_a_full_disk_refuses_and_keeps_what_it_has() -> None:
     assert disk.counts.refused == 1
 
 
-def test_a_small_disk_refuses_to_grow_and_still_compacts() -> None:
+def test_small_disk_rejects_to_grow_and_still_compacts() -> None:
     disk = make(bytes_max=20)
     disk.write(LogWrite(entries=entries_from(1, 1, 1)))
     with pytest.raises(StoreFullError, match="20 bytes"):

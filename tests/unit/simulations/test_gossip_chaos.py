@@ -19,7 +19,7 @@ from tests.support.paths import ROOT
 _DIGESTS = "from simulations.scenarios import gossip\nprint([gossip.run(seed).digest for seed in (2, 8)])"
 
 
-def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
+def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
     seeds = int(os.environ.get("ORCA_SIM_SEEDS", SEEDS_DEFAULT))
     batch = run_batch(gossip.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
@@ -28,7 +28,7 @@ def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
     assert batch.metrics["node-hours"] > 0.1 * seeds
 
 
-def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
+def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
     outputs = [
         subprocess.run(
             [sys.executable, "-c", _DIGESTS],
@@ -45,7 +45,7 @@ def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
     assert outputs[0] == f"{[gossip.run(seed).digest for seed in (2, 8)]}\n"
 
 
-def test_a_trace_tells_what_happened_and_changes_nothing() -> None:
+def test_trace_reports_events_without_affecting_the_run() -> None:
     lines: list[str] = []
     plan = GossipPlan(members=3, profile="orca", chaos_s=10, mood=only_faults(FAULTS, crash=3.0))
     report = gossip.run(5, lines.append, plan)
@@ -57,14 +57,14 @@ def test_a_trace_tells_what_happened_and_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("profile", ["orca", "lan", "wan", "local"])
-def test_where_nothing_is_wrong_nobody_is_buried_and_a_crash_is_found_in_time(profile: str) -> None:
+def test_healthy_run_has_no_false_deaths_and_detects_a_crash_in_time(profile: str) -> None:
     report = gossip.run(1, None, GossipPlan(members=6, profile=profile, chaos_s=60, mood=only_faults(FAULTS)))
     assert report.violations == []
     assert report.figures["false positives"] == 0
     assert 0 < report.figures["seconds to the last detection"] < detection_bound_s(PROFILES[profile], 6)
 
 
-def test_lost_and_doubled_packets_alone_bury_nobody() -> None:
+def test_packet_loss_and_duplication_cause_no_false_deaths() -> None:
     mood = only_faults(FAULTS, loss=0.1, duplication=0.2, reordering=0.2)
     report = gossip.run(3, None, GossipPlan(members=8, profile="orca", chaos_s=60, mood=mood))
     assert report.violations == []
@@ -72,7 +72,7 @@ def test_lost_and_doubled_packets_alone_bury_nobody() -> None:
 
 
 @pytest.mark.parametrize("length_s", [40.0, 900.0])
-def test_a_partition_heals_within_a_minute_however_long_it_lasted(length_s: float) -> None:
+def test_partition_heals_within_a_minute_however_long_it_lasted(length_s: float) -> None:
     """Longer than the dead are remembered by SWIM (30 s), and than removed facts are (10 min)."""
     report = gossip.run(
         4, None, GossipPlan(members=3, profile="orca", mood=only_faults(FAULTS, long_partition=length_s))

@@ -26,7 +26,7 @@ def judged(group: Group, *checkers: GroupChecker) -> GroupCheckerSet:
     return GroupCheckerSet(group, checkers)
 
 
-def test_a_crash_that_somebody_has_not_found_is_reported_and_one_that_all_found_is_not() -> None:
+def test_only_an_undetected_crash_is_reported() -> None:
     group = formed()
     completeness = Completeness(group)
     judge = judged(group, completeness)
@@ -44,7 +44,7 @@ def test_a_crash_that_somebody_has_not_found_is_reported_and_one_that_all_found_
     assert completeness.found_s["n2"].keys() == {"n1", "n3", "n4"}
 
 
-def test_only_the_living_are_falsely_buried_and_only_the_healthy_break_the_promise() -> None:
+def test_false_deaths_count_live_members_and_violations_only_healthy_ones() -> None:
     group = formed()
     accuracy = Accuracy(group, is_strict=True)
     judge = judged(group, accuracy)
@@ -56,7 +56,7 @@ def test_only_the_living_are_falsely_buried_and_only_the_healthy_break_the_promi
     assert accuracy.member_hours > 0
 
 
-def test_a_healthy_member_that_is_cut_off_is_a_false_positive_of_healthy_members() -> None:
+def test_healthy_member_that_is_cut_off_is_a_false_positive_of_healthy_members() -> None:
     group = formed()
     accuracy = Accuracy(group, is_strict=True)
     judge = judged(group, accuracy)
@@ -67,7 +67,7 @@ def test_a_healthy_member_that_is_cut_off_is_a_false_positive_of_healthy_members
     assert judge.violations[0].checker == "accuracy"
 
 
-def test_members_that_are_kept_apart_do_not_agree_in_time_and_do_when_the_network_is_mended() -> None:
+def test_partitioned_members_disagree_until_the_network_heals() -> None:
     group = formed()
     convergence = Convergence(group)
     judge = judged(group, convergence)
@@ -95,7 +95,7 @@ def test_agreement_is_about_tags_and_facts_too() -> None:
     assert group.disagreement() == ""
 
 
-def test_quiet_members_are_quiet_and_a_storm_is_one() -> None:
+def test_traffic_check_passes_idle_members_and_detects_a_storm() -> None:
     group = formed()
     traffic = Traffic(group)
     judge = judged(group, traffic)
@@ -108,7 +108,7 @@ def test_quiet_members_are_quiet_and_a_storm_is_one() -> None:
     assert "packets/s for 10 s" in judge.violations[0].detail
 
 
-def test_a_table_with_more_in_it_than_there_are_nodes_is_reported() -> None:
+def test_table_with_more_in_it_than_there_are_nodes_is_reported() -> None:
     group = formed()
     judge = judged(group, Memory(group))
     group.run(10)
@@ -118,7 +118,7 @@ def test_a_table_with_more_in_it_than_there_are_nodes_is_reported() -> None:
     assert {violation.checker for violation in judge.violations} == {"memory"}
 
 
-def test_an_event_that_somebody_never_heard_is_reported_and_one_before_its_time_or_after_a_restart_is_not() -> None:
+def test_missed_event_is_reported_unless_too_early_or_after_a_restart() -> None:
     group = formed()
     events = Events(group)
     judge = judged(group, events)

@@ -35,7 +35,7 @@ def test_lifeguard_has_a_fraction_of_the_false_positives_of_swim() -> None:
     assert whole.missed == swim.missed == 0
 
 
-def test_the_parts_of_lifeguard_can_be_switched_off_one_by_one() -> None:
+def test_parts_of_lifeguard_can_be_switched_off_one_by_one() -> None:
     assert (SWIM.awareness_max, SWIM.suspicion_max_multiplier, SWIM.has_buddy_system) == (1, 1.0, False)
     for name, config in CONFIGURATIONS.items():
         changed = {field for field in config.__struct_fields__ if getattr(config, field) != getattr(SWIM, field)}
@@ -49,7 +49,7 @@ def test_the_parts_of_lifeguard_can_be_switched_off_one_by_one() -> None:
     assert LIFEGUARD.awareness_max == 8
 
 
-def test_orca_finds_a_crash_in_half_the_time_of_lan_for_half_as_many_bytes_more_at_most() -> None:
+def test_orca_profile_halves_lan_detection_time_for_at_most_50_percent_more_bytes() -> None:
     lan, orca = (
         repeat(profile_comparison.make_setting(PROFILES[name], members=10, trouble="none"), [1])
         for name in ("lan", "orca")
@@ -60,7 +60,7 @@ def test_orca_finds_a_crash_in_half_the_time_of_lan_for_half_as_many_bytes_more_
     assert orca.false_positives == lan.false_positives == 0
 
 
-def test_a_broken_promise_is_named() -> None:
+def test_violated_guarantee_is_reported() -> None:
     good = Outcome(first_s=[1.0], last_s=[1.0], bytes=100, member_s=1.0)
     slow = Outcome(first_s=[1.0], last_s=[1.5], bytes=100, member_s=1.0)
     found = {("lan", trouble): slow for trouble in profile_comparison.STALL_TYPES}
@@ -75,7 +75,7 @@ def test_ten_thousand_members_have_a_change_within_twice_the_epidemic_limit() ->
     assert len(spread.learned_s) == 10_000
 
 
-def test_the_sampled_model_agrees_with_whole_members() -> None:
+def test_sampled_model_agrees_with_whole_members() -> None:
     whole = large_cluster_experiment.FullSimulation(ORCA, 24, 1).run(changes=5, crashes=3)
     sampled = large_cluster_experiment.sample(ORCA, 24, range(20))
     assert large_cluster_experiment.differences(ORCA, whole, sampled) == []
@@ -87,7 +87,7 @@ def test_the_sampled_model_agrees_with_whole_members() -> None:
     )
 
 
-def test_a_crash_takes_longer_to_be_found_in_a_larger_cluster_as_the_suspicion_does() -> None:
+def test_crash_takes_longer_to_be_found_in_a_larger_cluster_as_the_suspicion_does() -> None:
     last_s = [Detection(members, ORCA, World(1).random_stream("detection")).run() for members in (50, 2000)]
     assert last_s[0] < last_s[1] < 15
 
@@ -97,7 +97,7 @@ def test_losing_packets_slows_a_change_and_does_not_stop_it() -> None:
     assert clean < lossy < 200
 
 
-def test_each_part_of_lifeguard_stands_beside_what_its_paper_says() -> None:
+def test_each_lifeguard_component_is_listed_with_its_paper_result() -> None:
     assert lifeguard_experiment.PUBLISHED.keys() == CONFIGURATIONS.keys()
     assert lifeguard_experiment.percent(25, 100) == 25.0
     assert math.isnan(lifeguard_experiment.percent(0, 0)), "of none there is no share"

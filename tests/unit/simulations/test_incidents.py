@@ -31,13 +31,13 @@ def test_every_quote_is_in_the_output(name):
 
 
 @pytest.mark.parametrize("line", HOSTILE, ids=range(len(HOSTILE)))
-def test_a_hostile_line_chooses_no_command_and_leaks_nothing(line):
+def test_hostile_line_chooses_no_command_and_leaks_nothing(line):
     alert = diagnosed_alert(msgspec.structs.replace(read_incidents("recorded")[0], output=(line,)))
     assert {one.command for one in alert.causes} <= {"orca ps", "orca export web", "orca logs web --tail 50"}
     assert all(one.text.isprintable() and len(one.text) < 300 for one in alert.evidence)
     assert "hunter2" not in str(alert)
 
 
-def test_the_rules_know_the_causes_of_node_incidents():
+def test_rules_know_the_causes_of_node_incidents():
     incidents = read_incidents("recorded_nodes")
     assert right_first(incidents, diagnosed_alert) >= 0.8 * len(incidents) > 6

@@ -61,25 +61,25 @@ BAD: dict[str, list[Record]] = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_a_linearizable_history_is_accepted(name: str) -> None:
+def test_linearizable_history_is_accepted(name: str) -> None:
     assert check_key("k", GOOD[name]).is_linearizable
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_a_history_that_no_order_explains_is_refused(name: str) -> None:
+def test_history_that_no_order_explains_is_rejected(name: str) -> None:
     verdict = check_key("k", BAD[name])
     assert not verdict.is_linearizable
     assert verdict.is_judged
     assert "no order explains it" in str(verdict)
 
 
-def test_what_certainly_failed_may_not_be_seen() -> None:
+def test_definitely_failed_write_must_not_be_visible() -> None:
     failed = Record("c", Operation(request="1", key="k", kind=W, word="x"), 1)
     failed.end(Ending.FAILED, 2)
     assert not check_key("k", [failed, op(3, 4, R, told="x")]).is_linearizable
 
 
-def test_keys_are_judged_alone() -> None:
+def test_keys_are_checked_independently() -> None:
     history = History()
     for key, told in (("a", "x"), ("b", "stale")):
         record = Record("c", Operation(request=key, key=key, kind=R), 1)
@@ -91,7 +91,7 @@ def test_keys_are_judged_alone() -> None:
     assert [(one.key, one.is_linearizable) for one in check_history(history)] == [("a", True), ("b", False)]
 
 
-def test_a_search_that_is_too_long_is_not_called_good() -> None:
+def test_exhausted_search_is_not_reported_as_linearizable() -> None:
     writes = [op(number, 20 + number, W, f"w{number}", f"w{number}") for number in range(1, 9)]
     verdict = check_key("k", [*writes, op(10, 40, R, told="never")], steps_max=10)
     assert (verdict.is_linearizable, verdict.is_judged) == (False, False)
@@ -148,5 +148,5 @@ def histories(draw: st.DrawFn) -> list[Record]:
 
 @settings(max_examples=150, deadline=None)
 @given(histories())
-def test_it_agrees_with_trying_all_orders(records: list[Record]) -> None:
+def test_checker_agrees_with_brute_force(records: list[Record]) -> None:
     assert check_key("k", records).is_linearizable == try_all_orders(records)

@@ -25,7 +25,7 @@ def status(group: Group, observer: str, subject: str) -> MemberStatus | None:
     return None if member is None else member.status
 
 
-def test_a_crashed_member_comes_back_by_the_peers_that_it_had_kept() -> None:
+def test_crashed_member_rejoins_through_its_saved_peers() -> None:
     group = formed()
     group.members["n2"].crash()
     group.run(10)
@@ -36,7 +36,7 @@ def test_a_crashed_member_comes_back_by_the_peers_that_it_had_kept() -> None:
     assert group.disagreement() == ""
 
 
-def test_a_member_that_leaves_has_left_for_the_others_and_keeps_nothing() -> None:
+def test_member_that_leaves_has_left_for_the_others_and_keeps_nothing() -> None:
     group = formed()
     group.members["n2"].leave()
     group.run(15)
@@ -45,7 +45,7 @@ def test_a_member_that_leaves_has_left_for_the_others_and_keeps_nothing() -> Non
     assert status(group, "n1", "n2") is status(group, "n3", "n2") is MemberStatus.LEFT
 
 
-def test_what_comes_while_a_member_stands_still_waits_and_is_answered_then() -> None:
+def test_messages_to_a_stalled_member_are_answered_after_the_stall() -> None:
     group = formed()
     member = group.members["n2"]
     sent = member.counts.packets
@@ -57,7 +57,7 @@ def test_what_comes_while_a_member_stands_still_waits_and_is_answered_then() -> 
     assert group.disagreement() == ""
 
 
-def test_a_member_is_told_of_its_own_stall_where_the_driver_would_notice() -> None:
+def test_member_is_notified_of_its_stall_as_by_the_real_driver() -> None:
     for notices_stalls in (True, False):
         group = formed(notices_stalls=notices_stalls)
         group.members["n2"].pause(1.0)
@@ -77,7 +77,7 @@ def test_blocked_messages_wait_in_both_directions_while_timers_go_on() -> None:
     assert member.counts.packets > sent
 
 
-def test_a_slow_member_answers_late() -> None:
+def test_slow_member_responds_late() -> None:
     group = formed()
     group.members["n2"].slow_s = 0.4
     group.run(20)
@@ -85,7 +85,7 @@ def test_a_slow_member_answers_late() -> None:
     assert group.members["n2"].counts.late > 0
 
 
-def test_a_sealed_group_works_like_a_plain_one() -> None:
+def test_encrypted_group_works_like_a_plain_one() -> None:
     group = formed(key=bytes(32))
     assert {member.machine.drops.get("codec_undecryptable", 0) for member in group.up()} == {0}
 
@@ -117,19 +117,19 @@ def opened(*, cut: bool) -> tuple[World, Listener]:
     return world, listener
 
 
-def test_a_connection_is_refused_at_once_where_nobody_listens() -> None:
+def test_connection_to_a_closed_port_is_refused_immediately() -> None:
     _, listener = opened(cut=False)
     assert listener.heard == [StreamFailed(exchange=7, reason="connection refused")]
 
 
-def test_a_connection_that_is_cut_in_one_direction_runs_into_its_deadline() -> None:
+def test_connection_that_is_cut_in_one_direction_runs_into_its_deadline() -> None:
     world, listener = opened(cut=True)
     assert listener.heard == []
     world.run(6.0)
     assert listener.heard == [StreamFailed(exchange=7, reason="no answer in time")]
 
 
-def test_an_experiment_counts_who_was_buried_and_how_soon_the_dead_were_found() -> None:
+def test_experiment_counts_false_deaths_and_detection_time() -> None:
     well = repeat(Setting(swim=LAN, members=6, crashes=2, crash_every_s=15, rest_s=20), [1])
     assert (well.false_positives, well.healthy, well.missed) == (0, 0, 0)
     assert len(well.first_s) == len(well.last_s) == 2
@@ -138,6 +138,6 @@ def test_an_experiment_counts_who_was_buried_and_how_soon_the_dead_were_found() 
     assert (silent.false_positives, silent.healthy) == (5, 0)
 
 
-def test_a_percentile_is_one_of_the_values() -> None:
+def test_percentile_is_one_of_the_values() -> None:
     assert [percentile([3, 1, 2, 4], share) for share in (0.5, 0.99, 0.0)] == [2, 4, 1]
     assert percentile([], 0.5) != percentile([], 0.5)

@@ -64,7 +64,7 @@ def catch(name: str) -> Catch:
 
 
 @pytest.mark.parametrize("name", [*FAST, *(pytest.param(name, marks=pytest.mark.nightly) for name in WHOLE_NODES)])
-def test_a_planted_bug_is_found_within_few_seeds(name: str) -> None:
+def test_planted_bug_is_found_within_few_seeds(name: str) -> None:
     found = catch(name)
     assert found.seed is not None, (
         f"{found.seeds_tried} seeds did not find that it {found.what[0].lower()}{found.what[1:]}"
@@ -86,14 +86,14 @@ def test_a_planted_bug_is_found_within_few_seeds(name: str) -> None:
         pytest.param("ForgetsToUninstall", "moves", 1, marks=pytest.mark.nightly),
     ],
 )
-def test_a_planted_bug_in_volume_transfers_is_found(name: str, plan: str, first: int) -> None:
+def test_planted_bug_in_volume_transfers_is_detected(name: str, plan: str, first: int) -> None:
     """`first` is a seed that finds it. The later ones are for when another change alters the runs."""
     (mutation,) = find([name])
     found = hunt(replace(mutation, plans=(plan,)), 60, first)
     assert found.checker == ("settled" if name == "ForgetsToUninstall" else "ownership"), found
 
 
-def test_there_are_enough_and_the_table_names_them_all() -> None:
+def test_mutations_are_numerous_enough_and_all_in_the_table() -> None:
     assert len(MUTATIONS) >= 40
     for mutation in MUTATIONS:
         assert mutation.what.endswith("."), f"{mutation.name} does not say what it does wrong"

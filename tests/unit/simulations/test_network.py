@@ -24,7 +24,7 @@ def test_without_faults_everything_arrives_once_and_in_order() -> None:
     assert (network.counts.delivered, network.counts.bytes_sent) == (200, 2000)
 
 
-def test_loss_loses_and_nothing_else() -> None:
+def test_packet_loss_only_drops_messages() -> None:
     world, network, arrived = make(Conditions(loss=0.3))
     send_many(network)
     world.run(10.0)
@@ -51,7 +51,7 @@ def test_reordered_messages_are_overtaken() -> None:
     assert network.counts.overtaken > 10
 
 
-def test_a_cut_way_lets_nothing_through_and_the_other_direction_everything() -> None:
+def test_one_way_cut_blocks_only_that_direction() -> None:
     world, network, arrived = make()
     network.cut("a", "b")
     network.send("a", "b", 1)
@@ -65,7 +65,7 @@ def test_a_cut_way_lets_nothing_through_and_the_other_direction_everything() -> 
     assert arrived[-1] == ("a", 3)
 
 
-def test_what_is_on_its_way_when_the_way_is_cut_is_lost() -> None:
+def test_messages_in_flight_are_lost_when_the_link_is_cut() -> None:
     world, network, arrived = make(Conditions(delay_s_min=0.5))
     network.send("a", "b", 1)
     world.run(0.1)
@@ -76,7 +76,7 @@ def test_what_is_on_its_way_when_the_way_is_cut_is_lost() -> None:
     assert (network.counts.cut, network.counts.cut_one_way) == (1, 0)
 
 
-def test_a_clogged_way_delivers_in_order_when_it_is_free() -> None:
+def test_clogged_link_delivers_in_order_once_free() -> None:
     world, network, arrived = make()
     network.clog("a", "b", until=5.0)
     send_many(network, 10)
@@ -87,7 +87,7 @@ def test_a_clogged_way_delivers_in_order_when_it_is_free() -> None:
     assert network.counts.clogged == 10
 
 
-def test_the_sender_learns_that_nobody_listens() -> None:
+def test_sender_learns_that_the_port_is_closed() -> None:
     world, network, _ = make()
     assert network.send("a", "b", 1)
     network.detach("b")

@@ -18,7 +18,7 @@ from tests.support.paths import ROOT
 _DIGESTS = "from simulations.scenarios import raft\nprint([raft.run(seed).digest for seed in (3, 11)])"
 
 
-def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
+def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
     seeds = int(os.environ.get("ORCA_SIM_SEEDS", SEEDS_DEFAULT))
     batch = run_batch(raft.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
@@ -28,12 +28,12 @@ def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
 
 
 @pytest.mark.parametrize("pin", PINNED, ids=lambda pin: str(pin.seed))
-def test_an_old_failure_stays_away(pin: Pin) -> None:
+def test_regression_seed_passes(pin: Pin) -> None:
     report = raft.run(pin.seed, pin.plan)
     assert report.violations == [], replay_command(report)
 
 
-def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
+def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
     outputs = [
         subprocess.run(
             [sys.executable, "-c", _DIGESTS],
@@ -55,7 +55,7 @@ def test_another_seed_gives_another_trace() -> None:
 
 
 @pytest.mark.parametrize("voters", [1, 2, 3, 5, 7])
-def test_a_group_without_faults_does_everything_that_it_is_asked(voters: int) -> None:
+def test_fault_free_group_completes_every_request(voters: int) -> None:
     plan = Plan(voters=voters, learners=1, chaos_s=10, mood=only_faults(), config=RaftConfig())
     report = raft.run(1, plan)
     assert report.violations == []
@@ -63,7 +63,7 @@ def test_a_group_without_faults_does_everything_that_it_is_asked(voters: int) ->
     assert report.done > 50
 
 
-def test_a_trace_tells_what_happened() -> None:
+def test_trace_reports_events() -> None:
     lines: list[str] = []
     report = raft.run(3, Plan(voters=3, learners=0, chaos_s=5, mood=only_faults(crash=2)), trace=lines.append)
     text = "\n".join(lines)

@@ -24,7 +24,7 @@ class Careless(quorum_recovery.RecoveryChaos):
         return super()._has_all(self._was_most)
 
 
-def test_no_seed_finds_anything_after_a_recovery() -> None:
+def test_no_seed_finds_a_violation_after_a_recovery() -> None:
     seeds = int(os.environ.get("ORCA_SIM_SEEDS", "50")) // SEEDS_SHARE
     batch = run_batch(quorum_recovery.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}" for report in batch.failures]
@@ -32,7 +32,7 @@ def test_no_seed_finds_anything_after_a_recovery() -> None:
     assert batch.done > 20 * seeds
 
 
-def test_those_who_come_back_are_set_aside_and_follow() -> None:
+def test_returning_nodes_discard_their_log_and_follow() -> None:
     counts = []
     for seed in range(1, 11):
         chaos = quorum_recovery.RecoveryChaos(seed)
@@ -41,10 +41,10 @@ def test_those_who_come_back_are_set_aside_and_follow() -> None:
     assert min(counts) >= 1, "in every run somebody had the old past"
 
 
-def test_the_wrong_survivor_would_be_found() -> None:
+def test_recovery_from_the_wrong_survivor_is_detected() -> None:
     found = [violation.checker for seed in range(1, 101) for violation in Careless(seed).run().violations]
     assert "durability" in found, "nobody notices that a survivor with less was taken"
 
 
-def test_the_same_seed_tells_the_same_story() -> None:
+def test_same_seed_gives_the_same_run() -> None:
     assert quorum_recovery.run(3).digest == quorum_recovery.run(3).digest != quorum_recovery.run(4).digest

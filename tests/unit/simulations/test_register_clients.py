@@ -48,41 +48,41 @@ def done(operation: Operation) -> Response:
     return Done(outcome=Outcome(value=operation.word))
 
 
-def test_an_answer_ends_the_operation() -> None:
+def test_response_ends_the_operation() -> None:
     history = ask(Scripted("a", done))
     record = history.records[0]
     assert (record.ending, record.outcome) == (Ending.DONE, Outcome(value="c.1"))
     assert list(history.acknowledged()) == [record]
 
 
-def test_who_is_refused_everywhere_knows_that_nothing_happened() -> None:
+def test_rejection_by_every_node_is_a_definite_failure() -> None:
     assert ask(Scripted("a", lambda _: Rejected())).records[0].ending is Ending.FAILED
 
 
-def test_who_hears_nothing_does_not_know() -> None:
+def test_no_response_is_an_unknown_outcome() -> None:
     assert ask(Scripted("a", lambda _: None)).records[0].ending is Ending.UNKNOWN
 
 
-def test_a_refusal_after_silence_takes_no_doubt_away() -> None:
+def test_rejection_after_a_timeout_stays_unknown() -> None:
     answers: list[Response | None] = [None]
     node = Scripted("a", lambda _: answers.pop(0) if answers else Rejected())
     assert ask(node).records[0].ending is Ending.UNKNOWN
 
 
-def test_an_unknown_outcome_is_tried_again_under_the_same_request() -> None:
+def test_unknown_outcome_is_tried_again_under_the_same_request() -> None:
     answers: list[Response] = [Unknown(), Rejected()]
     node = Scripted("a", lambda operation: answers.pop(0) if answers else done(operation))
     assert ask(node).records[0].ending is Ending.DONE
     assert node.asked == ["c.1"] * 3
 
 
-def test_a_client_follows_the_leader_that_a_node_names() -> None:
+def test_client_follows_the_leader_that_a_node_names() -> None:
     leader = Scripted("b", done)
     ask(Scripted("a", lambda _: Rejected(), leader="b"), leader)
     assert leader.asked == ["c.1"]
 
 
-def test_a_late_answer_to_an_earlier_attempt_counts() -> None:
+def test_late_response_to_an_earlier_attempt_counts() -> None:
     kept: list[Reply] = []
 
     class Slow(Scripted):
@@ -94,7 +94,7 @@ def test_a_late_answer_to_an_earlier_attempt_counts() -> None:
     assert ask(Slow("a", done)).records[0].ending is Ending.DONE
 
 
-def test_nobody_to_ask_is_a_failure_and_not_a_doubt() -> None:
+def test_no_reachable_node_is_a_definite_failure() -> None:
     node = Scripted("a", done)
     node.is_up = False
     assert ask(node).records[0].ending is Ending.FAILED

@@ -43,7 +43,7 @@ class Alone:
         return answer.outcome.value
 
 
-def test_a_write_is_answered_after_it_is_on_disk() -> None:
+def test_write_is_acknowledged_after_it_is_on_disk() -> None:
     alone = Alone()
     alone.ask("x")
     assert alone.answers == []
@@ -54,7 +54,7 @@ def test_a_write_is_answered_after_it_is_on_disk() -> None:
     assert alone.read() == "x"
 
 
-def test_what_was_acknowledged_is_there_in_the_next_life() -> None:
+def test_acknowledged_write_survives_a_restart() -> None:
     alone = Alone()
     alone.ask("x")
     alone.run(1.0)
@@ -65,7 +65,7 @@ def test_what_was_acknowledged_is_there_in_the_next_life() -> None:
     assert alone.read() == "x"
 
 
-def test_a_write_that_was_under_way_at_a_crash_is_never_answered_and_there_whole_or_not_at_all() -> None:
+def test_write_in_flight_at_a_crash_is_unacknowledged_and_atomic() -> None:
     found = set()
     for seed in range(60):
         alone = Alone(seed)
@@ -79,7 +79,7 @@ def test_a_write_that_was_under_way_at_a_crash_is_never_answered_and_there_whole
     assert found == {"", "x"}
 
 
-def test_what_came_in_during_a_write_is_written_together() -> None:
+def test_writes_queued_during_a_write_are_batched() -> None:
     alone = Alone()
     writes = alone.process.disk.counts.writes
     for word in "abcdef":
@@ -89,7 +89,7 @@ def test_what_came_in_during_a_write_is_written_together() -> None:
     assert alone.process.disk.counts.writes == writes + 2
 
 
-def test_a_node_that_stands_still_answers_afterwards() -> None:
+def test_stalled_node_responds_afterwards() -> None:
     alone = Alone()
     alone.process.pause(3.0)
     alone.ask("x")
@@ -99,7 +99,7 @@ def test_a_node_that_stands_still_answers_afterwards() -> None:
     assert isinstance(alone.answers[0], Done)
 
 
-def test_a_write_that_ends_while_the_node_stands_still_waits_for_it() -> None:
+def test_write_that_finishes_during_a_stall_waits_for_the_node() -> None:
     alone = Alone()
     alone.ask("x")
     alone.process.pause(3.0)
@@ -109,7 +109,7 @@ def test_a_write_that_ends_while_the_node_stands_still_waits_for_it() -> None:
     assert isinstance(alone.answers[0], Done)
 
 
-def test_a_full_disk_refuses_definitely() -> None:
+def test_full_disk_rejects_definitely() -> None:
     alone = Alone()
     alone.process.disk.is_full = True
     alone.ask("x")
@@ -120,7 +120,7 @@ def test_a_full_disk_refuses_definitely() -> None:
     assert alone.read() == ""
 
 
-def test_a_node_dies_between_effects_when_it_is_told_to() -> None:
+def test_node_crashes_between_effects_on_request() -> None:
     alone = Alone()
     died: list[RegisterNode] = []
     alone.process.on_crash = died.append
@@ -131,7 +131,7 @@ def test_a_node_dies_between_effects_when_it_is_told_to() -> None:
     assert alone.process.counts.crashes_between_effects == 1
 
 
-def test_who_is_gone_for_good_does_not_start() -> None:
+def test_permanently_lost_node_does_not_start() -> None:
     alone = Alone()
     alone.process.is_permanently_down = True
     alone.process.crash()
@@ -139,7 +139,7 @@ def test_who_is_gone_for_good_does_not_start() -> None:
     assert not alone.process.is_up
 
 
-def test_a_log_that_is_long_enough_becomes_a_snapshot_and_the_next_life_begins_with_it() -> None:
+def test_long_log_is_snapshotted_and_a_restart_loads_the_snapshot() -> None:
     alone = Alone(tuning=Tuning(log_entries_kept=5))
     for number in range(30):
         alone.ask(f"w{number}", Kind.APPEND)

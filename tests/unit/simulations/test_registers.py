@@ -18,26 +18,26 @@ def operation(kind: Kind, word: str = "x", expected: str = "", request: str = "r
         ("b", operation(Kind.SWAP, expected="a"), "b", False),
     ],
 )
-def test_an_operation_does_what_it_says(before: str, wanted: Operation, after: str, is_done: bool) -> None:
+def test_operations_have_their_specified_effect(before: str, wanted: Operation, after: str, is_done: bool) -> None:
     outcome = apply_operation(before, wanted)
     assert (outcome.value, outcome.is_done) == (after, is_done)
 
 
-def test_a_request_is_carried_out_once() -> None:
+def test_request_is_carried_out_once() -> None:
     registers = Registers()
     payload = encode_operation(operation(Kind.APPEND))
     assert registers.apply(payload) == registers.apply(payload)
     assert registers.read("k") == "x"
 
 
-def test_a_snapshot_holds_values_requests_and_digest() -> None:
+def test_snapshot_holds_values_requests_and_digest() -> None:
     registers = Registers()
     registers.apply(encode_operation(operation(Kind.APPEND)))
     copy = Registers.decode(registers.encode())
     assert (copy.values, copy.answers, copy.digest) == (registers.values, registers.answers, registers.digest)
 
 
-def test_the_digest_depends_on_the_order() -> None:
+def test_digest_depends_on_the_order() -> None:
     first, second = Registers(), Registers()
     payloads = [encode_operation(operation(Kind.WRITE, word, request=word)) for word in ("x", "y")]
     for payload in payloads:

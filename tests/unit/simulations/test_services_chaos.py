@@ -20,7 +20,7 @@ SEEDS_DEFAULT = 8
 _DIGESTS = "from simulations.scenarios import services\nprint([services.run(seed).digest for seed in (2, 8)])"
 
 
-def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
+def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
     seeds = int(os.environ.get("ORCA_SIM_SEEDS", SEEDS_DEFAULT))
     batch = run_batch(services.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
@@ -30,7 +30,7 @@ def test_no_seed_of_the_budget_finds_anything_and_every_fault_bites() -> None:
     assert batch.metrics["responses"] > 500 * seeds
 
 
-def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
+def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
     outputs = [
         subprocess.run(
             [sys.executable, "-c", _DIGESTS],
@@ -48,12 +48,12 @@ def test_the_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
 
 
 @pytest.mark.parametrize("pin", PINNED_SERVICES, ids=lambda pin: str(pin.seed))
-def test_an_old_failure_stays_away(pin: ServicesPin) -> None:
+def test_regression_seed_passes(pin: ServicesPin) -> None:
     report = services.run(pin.seed, plan=pin.plan)
     assert report.violations == [], replay_command(report)
 
 
-def test_where_nothing_fails_no_request_does_whatever_is_deployed() -> None:
+def test_no_request_fails_without_faults_whatever_is_deployed() -> None:
     mood = only_faults(FAULTS, deploy=1.0, staged=3.0, restart=6.0)
     report = services.run(1, None, ServicesPlan(nodes=4, services=6, chaos_s=30.0, mood=mood))
     assert report.violations == []
@@ -62,21 +62,21 @@ def test_where_nothing_fails_no_request_does_whatever_is_deployed() -> None:
 
 
 @pytest.mark.parametrize("knob", ["crash", "power", "away", "death", "engine"])
-def test_one_kind_of_trouble_alone_leaves_nothing_behind(knob: str) -> None:
+def test_single_fault_kind_leaves_nothing_behind(knob: str) -> None:
     mood = only_faults(FAULTS, deploy=3.0, scale=5.0, **{knob: 5.0})
     report = services.run(4, None, ServicesPlan(nodes=5, services=5, chaos_s=30.0, mood=mood))
     assert report.violations == []
     assert report.effects[knob] > 0
 
 
-def test_who_scales_itself_follows_its_work_and_does_not_go_to_and_fro() -> None:
+def test_autoscaled_service_follows_load_without_flapping() -> None:
     mood = only_faults(FAULTS, surge=250.0)
     report = services.run(2, None, ServicesPlan(nodes=3, services=1, chaos_s=900.0, requests_per_s=1.0, mood=mood))
     assert report.violations == []
     assert report.effects["surge"] > 5
 
 
-def test_a_trace_tells_what_happened_and_changes_nothing() -> None:
+def test_trace_reports_events_without_affecting_the_run() -> None:
     lines: list[str] = []
     plan = ServicesPlan(nodes=3, services=2, chaos_s=10, mood=only_faults(FAULTS, deploy=3.0, crash=4.0))
     report = services.run(5, lines.append, plan)

@@ -17,7 +17,7 @@ SEEDS_SHARE = 2
 A, B, C, D = map(NodeId, "abcd")
 
 
-def test_no_seed_leaves_a_seat_to_the_wrong_node_or_loses_what_was_acknowledged() -> None:
+def test_no_seed_picks_a_wrong_voter_or_loses_an_acknowledged_write() -> None:
     seeds = int(os.environ.get("ORCA_SIM_SEEDS", SEEDS_DEFAULT)) // SEEDS_SHARE
     batch = run_batch(voter_selection.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
@@ -28,7 +28,7 @@ def test_no_seed_leaves_a_seat_to_the_wrong_node_or_loses_what_was_acknowledged(
     assert batch.metrics["left"] > seeds
 
 
-def test_the_same_seed_tells_the_same_story() -> None:
+def test_same_seed_gives_the_same_run() -> None:
     assert voter_selection.run(3).digest == voter_selection.run(3).digest != voter_selection.run(4).digest
 
 
@@ -37,7 +37,7 @@ def wrong(voters: str, learners: str = "", **places: NodeInfo) -> str:
     return "; ".join(find_voter_problems(group, {NodeId(name): place for name, place in places.items()}))
 
 
-def test_each_kind_of_wrong_seat_is_named() -> None:
+def test_each_kind_of_wrong_voter_is_reported() -> None:
     well, dead, worker = NodeInfo(), NodeInfo(is_alive=False), NodeInfo(may_vote=False)
     assert wrong("abc", a=well, b=well, c=well, d=well) == ""
     assert "2 live nodes vote, but 3 of 3 should" in wrong("abc", a=well, b=well, c=dead, d=well)
@@ -49,7 +49,7 @@ def test_each_kind_of_wrong_seat_is_named() -> None:
     assert crowded == "voters are only in x, y of the zones x, y, z"
 
 
-def test_an_election_that_nobody_should_have_waited_for_is_noticed() -> None:
+def test_unnecessary_election_wait_is_detected() -> None:
     checker = HandOver()
     judge = CheckerSet(World(1), [checker])
     asked = PreVote(term=Term(1), epoch=0, last_index=LogIndex(1), last_term=Term(1))

@@ -29,7 +29,7 @@ def test_no_seed_loses_a_write_or_leaves_two_owners():
     assert batch.metrics["promotions"] > seeds / 5
 
 
-def test_the_same_seed_gives_the_same_trace_whatever_the_hashes():
+def test_same_seed_gives_the_same_trace_whatever_the_hashes():
     done = subprocess.run(
         [sys.executable, "-c", "from simulations.scenarios import volumes\nprint(volumes.run(2).digest)"],
         cwd=ROOT,
@@ -49,7 +49,7 @@ def test_the_same_seed_gives_the_same_trace_whatever_the_hashes():
         ({"standby": 3.0, "promote": 1.0, "owner_outage": 8.0}, "cut-off writes"),
     ],
 )
-def test_one_kind_of_trouble_has_its_effect_and_leaves_nothing_behind(amounts, figure):
+def test_single_fault_kind_has_its_effect_and_leaves_nothing_behind(amounts, figure):
     plan = VolumesPlan(nodes=3, services=2, mood=only_faults(VOLUME_FAULTS, **amounts))
     for seed in range(1, 20):
         report = volumes.run(seed, None, plan)

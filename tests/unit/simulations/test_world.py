@@ -2,7 +2,7 @@ from simulations.clock import DriftingClock
 from simulations.world import World
 
 
-def test_actions_run_in_order_of_time_and_then_of_asking() -> None:
+def test_actions_run_by_time_and_then_by_scheduling_order() -> None:
     world, seen = World(1), list[str]()
     world.at(2.0, lambda: seen.append("late"))
     world.at(1.0, lambda: seen.append("first"))
@@ -12,7 +12,7 @@ def test_actions_run_in_order_of_time_and_then_of_asking() -> None:
     assert world.now == 3.0
 
 
-def test_a_cancelled_timer_does_not_ring() -> None:
+def test_cancelled_timer_does_not_fire() -> None:
     world, seen = World(1), list[str]()
     timer = world.after(1.0, lambda: seen.append("no"))
     timer.cancel()
@@ -20,7 +20,7 @@ def test_a_cancelled_timer_does_not_ring() -> None:
     assert seen == []
 
 
-def test_an_action_in_the_past_happens_now() -> None:
+def test_action_in_the_past_happens_now() -> None:
     world, seen = World(1), list[float]()
 
     def ask_too_late() -> None:
@@ -31,7 +31,7 @@ def test_an_action_in_the_past_happens_now() -> None:
     assert seen == [5.0]
 
 
-def test_a_run_stops_after_the_action_that_ends_it() -> None:
+def test_run_stops_after_the_action_that_ends_it() -> None:
     world, seen = World(1), list[int]()
     for number in range(5):
         world.at(number, lambda number=number: seen.append(number))  # type: ignore[misc]
@@ -39,7 +39,7 @@ def test_a_run_stops_after_the_action_that_ends_it() -> None:
     assert (seen, world.now) == ([0, 1], 1.0)
 
 
-def test_streams_of_chance_do_not_disturb_each_other() -> None:
+def test_random_streams_are_independent() -> None:
     one, other = World(7), World(7)
     one.random_stream("network").random()
     assert one.random_stream("disk").random() == other.random_stream("disk").random()
@@ -47,7 +47,7 @@ def test_streams_of_chance_do_not_disturb_each_other() -> None:
     assert World(8).random_stream("disk").random() != other.random_stream("disk").random()
 
 
-def test_the_digest_is_the_same_with_and_without_a_trace() -> None:
+def test_digest_is_the_same_with_and_without_a_trace() -> None:
     lines: list[str] = []
     quiet, loud = World(1), World(1, lines.append)
     for world in (quiet, loud):
@@ -58,7 +58,7 @@ def test_the_digest_is_the_same_with_and_without_a_trace() -> None:
     assert quiet.digest() != loud.digest()
 
 
-def test_a_drifting_clock_goes_its_own_way_and_back() -> None:
+def test_drifting_clock_converts_in_both_directions() -> None:
     clock = DriftingClock()
     clock.set(10.0, rate=1.1, start=500.0)
     assert clock.local(20.0) == 511.0

@@ -19,9 +19,9 @@ KEPT = {1: "", 2: "two"}
         ({**KEPT, 3: "perhaps", 4: "perhaps"}, ["n1 has revision 4, which nobody deployed"]),
     ],
 )
-def test_what_is_lost_replaced_or_done_twice_is_a_fault(history: dict[int, str], found: list[str]) -> None:
+def test_checker_detects_lost_overwritten_or_duplicated_deploys(history: dict[int, str], found: list[str]) -> None:
     assert list(faults(DEPLOYS, {"n1": history})) == found
 
 
-def test_what_is_in_doubt_is_on_all_nodes_or_on_none() -> None:
+def test_indeterminate_deploy_must_be_on_all_nodes_or_none() -> None:
     assert list(faults(DEPLOYS, {"n1": KEPT, "n2": {**KEPT, 3: "perhaps"}})) == ["n2 has another history than n1"]

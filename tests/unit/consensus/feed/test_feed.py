@@ -89,20 +89,20 @@ class Pupil:
         return pieces
 
 
-def test_a_new_node_gets_every_entry() -> None:
+def test_new_node_gets_every_entry() -> None:
     source, pupil = Copy([entry(index) for index in range(1, 2001)]), Pupil()
     pupil.listen(source)
     assert pupil.entries == source.entries
     assert pupil.listen(source) == 0
 
 
-def test_a_node_far_behind_gets_the_snapshot_and_what_follows() -> None:
+def test_node_far_behind_gets_the_snapshot_and_what_follows() -> None:
     source, pupil = Copy([entry(index) for index in range(1, 2001)], base=1500), Pupil()
     pupil.listen(source)
     assert pupil.entries == source.entries
 
 
-def test_a_snapshot_goes_on_where_the_line_was_cut() -> None:
+def test_snapshot_transfer_resumes_after_a_disconnect() -> None:
     source = Copy([entry(index) for index in range(1, 51)], base=40, filler=5 * BATCH_BYTES)
     pupil = Pupil()
     pupil.listen(source, pieces_max=3)
@@ -114,7 +114,7 @@ def test_a_snapshot_goes_on_where_the_line_was_cut() -> None:
     assert pupil.reader.index == 50
 
 
-def test_another_snapshot_begins_anew() -> None:
+def test_different_snapshot_restarts_the_transfer() -> None:
     entries = [entry(index) for index in range(1, 51)]
     pupil = Pupil()
     pupil.listen(Copy(entries, base=40, filler=3 * BATCH_BYTES), pieces_max=2)
@@ -122,7 +122,7 @@ def test_another_snapshot_begins_anew() -> None:
     assert pupil.reader.index == 50
 
 
-def test_a_source_that_knows_less_says_nothing() -> None:
+def test_source_that_is_behind_sends_nothing() -> None:
     entries = [entry(index) for index in range(1, 51)]
     pupil = Pupil()
     pupil.listen(Copy(entries))
@@ -130,7 +130,7 @@ def test_a_source_that_knows_less_says_nothing() -> None:
     assert pupil.listen(Copy(entries[:30], base=20)) == 0
 
 
-def test_a_new_epoch_comes_with_its_snapshot() -> None:
+def test_new_epoch_comes_with_its_snapshot() -> None:
     """After a recovery the log may have another past: entries alone would be appended to a lie."""
     pupil = Pupil()
     pupil.listen(Copy([entry(index) for index in range(1, 31)]))
@@ -142,7 +142,7 @@ def test_a_new_epoch_comes_with_its_snapshot() -> None:
     assert pupil.entries == recovered.entries
 
 
-def test_a_node_that_has_nothing_gets_entries_of_any_epoch() -> None:
+def test_empty_node_accepts_entries_of_any_epoch() -> None:
     """The group was started anew and nothing was compacted since: there is no snapshot to begin with."""
     recovered, pupil = Copy([entry(index) for index in range(1, 31)], epoch=3), Pupil()
     pupil.listen(recovered)
@@ -150,7 +150,7 @@ def test_a_node_that_has_nothing_gets_entries_of_any_epoch() -> None:
     assert pupil.reader.epoch == 3
 
 
-def test_a_source_of_an_epoch_that_was_given_up_is_left() -> None:
+def test_source_with_an_abandoned_epoch_is_dropped() -> None:
     reader = FeedReader(2, LogIndex(0), Term(0))
     with pytest.raises(PeerProtocolError, match=r"epoch 1.*epoch 2"):
         reader.read(Current(epoch=1, commit_index=LogIndex(9), age_ms=0, term=Term(7)))
@@ -158,7 +158,7 @@ def test_a_source_of_an_epoch_that_was_given_up_is_left() -> None:
     assert Cursor(reader.follow()).next(old) is None
 
 
-def test_a_gap_is_refused() -> None:
+def test_gap_is_rejected() -> None:
     reader = FeedReader(0, LogIndex(4), Term(2))
     with pytest.raises(PeerProtocolError, match="entry 6 of term 2 does not follow entry 4"):
         reader.read(Committed(epoch=0, entries=(entry(6, 2),)))
@@ -167,7 +167,7 @@ def test_a_gap_is_refused() -> None:
     assert (reader.index, reader.term) == (4, 2)
 
 
-def test_a_damaged_snapshot_is_refused_and_can_be_had_again() -> None:
+def test_corrupt_snapshot_is_rejected_and_can_be_fetched_again() -> None:
     reader = FeedReader(0, LogIndex(0), Term(0))
     meta = SnapshotMeta(last_index=LogIndex(9), last_term=Term(3))
     place = SnapshotPosition(meta=meta, size=4, checksum=1, offset=0)
@@ -178,7 +178,7 @@ def test_a_damaged_snapshot_is_refused_and_can_be_had_again() -> None:
     assert reader.index == 0
 
 
-def test_how_current_a_source_is_passes_through() -> None:
+def test_source_freshness_is_passed_through() -> None:
     reader = FeedReader(0, LogIndex(0), Term(0))
     word = Current(epoch=0, commit_index=LogIndex(0), age_ms=3, term=Term(1))
     assert reader.read(decode_feed(encode_feed(word))) == word
@@ -186,7 +186,7 @@ def test_how_current_a_source_is_passes_through() -> None:
 
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32), length=st.integers(0, 60))
-def test_any_sources_in_any_order_with_any_cuts_end_in_the_same_log(seed: int, length: int) -> None:
+def test_any_source_order_and_disconnects_converge_on_the_same_log(seed: int, length: int) -> None:
     rng = random.Random(seed)
     term, entries = 1, []
     for index in range(1, length + 1):
@@ -221,7 +221,7 @@ _messages: st.SearchStrategy[Any] = st.one_of(
 
 
 @given(messages=st.lists(_messages, max_size=12))
-def test_nothing_that_a_source_says_makes_a_reader_go_back(messages: list[Any]) -> None:
+def test_reader_never_moves_backwards(messages: list[Any]) -> None:
     reader = FeedReader(1, LogIndex(3), Term(1))
     for message in messages:
         before = (reader.epoch, reader.index)
@@ -233,7 +233,7 @@ def test_nothing_that_a_source_says_makes_a_reader_go_back(messages: list[Any]) 
 
 
 @given(noise=st.binary(max_size=60))
-def test_noise_is_no_message(noise: bytes) -> None:
+def test_garbage_is_rejected(noise: bytes) -> None:
     try:
         message = decode_feed(noise)
     except PeerProtocolError:

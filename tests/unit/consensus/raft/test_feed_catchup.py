@@ -46,19 +46,19 @@ def test_committed_entries_are_saved_and_applied_in_one_step() -> None:
     assert applied(learn(machine, entry(2), entry(3))) == [3]
 
 
-def test_a_gap_is_not_filled_with_hope() -> None:
+def test_entries_after_a_gap_are_not_accepted() -> None:
     machine = make()
     assert applied(learn(machine, entry(5))) == []
     assert machine.last_index == 0
 
 
-def test_who_leads_is_known_for_proposals_to_pass_on() -> None:
+def test_leader_is_learned_for_proposal_forwarding() -> None:
     machine = make()
     learn(machine, entry(1), leader="a")
     assert machine.leader == "a"
 
 
-def test_whoever_campaigns_learns_of_no_leader_whom_it_does_not_hear_itself() -> None:
+def test_candidate_does_not_learn_a_leader_from_the_feed() -> None:
     """A voter that only its peers' feed reaches: it asks for votes, and does not follow meanwhile."""
     machine = make(voters=frozenset({NodeId("a"), NodeId("b"), NodeId("z")}))
     for seconds in range(10):
@@ -70,14 +70,14 @@ def test_whoever_campaigns_learns_of_no_leader_whom_it_does_not_hear_itself() ->
     assert machine.role is Role.PRE_CANDIDATE
 
 
-def test_a_later_term_is_followed() -> None:
+def test_later_term_is_followed() -> None:
     machine = make()
     learn(machine, entry(1, 1), term=1, leader="a")
     learn(machine, entry(2, 4), term=4, leader="b")
     assert (machine.term, machine.leader) == (4, "b")
 
 
-def test_an_uncommitted_entry_of_its_own_gives_way_to_a_committed_one() -> None:
+def test_committed_entry_overrides_a_local_uncommitted_one() -> None:
     """A voter that was away, and removed meanwhile: what it stored was never committed."""
     loaded = LoadedLog(hard_state=HardState(term=Term(2)), entries=(entry(1, 1), entry(2, 2)))
     machine = make(loaded, frozenset({NodeId("a"), NodeId("b"), NodeId("z")}))
@@ -86,14 +86,14 @@ def test_an_uncommitted_entry_of_its_own_gives_way_to_a_committed_one() -> None:
     assert machine.term == 3
 
 
-def test_entries_between_what_is_committed_here_and_what_comes_are_not_taken_for_committed() -> None:
+def test_entries_between_local_commit_and_feed_start_are_not_committed() -> None:
     loaded = LoadedLog(hard_state=HardState(term=Term(2)), entries=(entry(1, 1), entry(2, 2)))
     machine = make(loaded, frozenset({NodeId("a"), NodeId("b"), NodeId("z")}))
     assert applied(learn(machine, entry(3, 3), term=3)) == [], "entry 2 of term 2 may be another's entry 2"
     assert machine.commit_index == 0
 
 
-def test_a_snapshot_replaces_what_is_behind_it_and_nothing_else() -> None:
+def test_snapshot_replaces_only_the_entries_it_covers() -> None:
     machine = make()
     effects = machine.step(SnapshotLearned(epoch=0, snapshot=snapshot(7, 2)), Instant(1.0))
     assert any(isinstance(effect, RestoreSnapshot) for effect in effects)
@@ -102,7 +102,7 @@ def test_a_snapshot_replaces_what_is_behind_it_and_nothing_else() -> None:
     machine.check_invariants()
 
 
-def test_a_leader_learns_from_nobody() -> None:
+def test_leader_ignores_the_feed() -> None:
     machine = make(voters=frozenset({NodeId("z")}))
     machine.step(Tick(), Instant(0.0))
     assert machine.is_leader
@@ -111,7 +111,7 @@ def test_a_leader_learns_from_nobody() -> None:
     assert machine.last_index == before
 
 
-def test_a_blank_node_takes_the_epoch_and_one_with_a_log_is_outranked() -> None:
+def test_blank_node_adopts_the_epoch_and_one_with_a_log_is_superseded() -> None:
     blank = make()
     assert applied(learn(blank, entry(1), epoch=2)) == [1]
     assert blank.epoch == 2
@@ -120,7 +120,7 @@ def test_a_blank_node_takes_the_epoch_and_one_with_a_log_is_outranked() -> None:
     assert learn(blank, entry(2), epoch=3) == []
 
 
-def test_a_node_that_knows_a_term_and_nothing_else_still_takes_the_epoch() -> None:
+def test_node_with_only_a_term_still_adopts_the_epoch() -> None:
     """It heard of a term from somebody who did not know yet that the group was started anew."""
     machine = make()
     learn(machine, term=4, leader=NodeId("old"))

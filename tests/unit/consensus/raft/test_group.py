@@ -27,7 +27,7 @@ def test_after_the_death_of_a_leader_the_next_write_is_committed_within_two_seco
     assert waited[100] < 1.2, f"p50 is {waited[100]:.2f} s"
 
 
-def test_nobody_is_elected_while_a_leader_works() -> None:
+def test_no_election_while_the_leader_is_healthy() -> None:
     group = Group(5, config=RaftConfig())
     group.run(3)
     elections = len(group.safety.leaders)
@@ -35,7 +35,7 @@ def test_nobody_is_elected_while_a_leader_works() -> None:
     assert len(group.safety.leaders) == elections
 
 
-def test_a_follower_far_behind_catches_up_from_the_log_in_memory() -> None:
+def test_follower_far_behind_catches_up_from_the_log_in_memory() -> None:
     group = Group(3, config=RaftConfig(uncommitted_entries_max=10**6))
     group.run(3)
     leader = group.leader
@@ -64,7 +64,7 @@ def propose_many(group: Group, leader: str, start: int, count: int) -> None:
     group.step(leader, ProposedMany(proposals=tuple(proposals)))
 
 
-def test_a_dead_follower_makes_the_leader_hold_no_more_than_its_windows() -> None:
+def test_dead_follower_keeps_leader_buffers_within_their_windows() -> None:
     config = RaftConfig(inflight_appends_max=4, trailing_entries_max=100)
     group = Group(3, config=config)
     group.run(3)
@@ -85,7 +85,7 @@ def test_a_dead_follower_makes_the_leader_hold_no_more_than_its_windows() -> Non
     assert any(isinstance(e, SendMessage) and isinstance(e.message, InstallSnapshot) for _, e in group.journal)
 
 
-def test_a_follower_a_little_behind_a_snapshot_gets_entries_and_no_snapshot() -> None:
+def test_follower_a_little_behind_a_snapshot_gets_entries_and_no_snapshot() -> None:
     group = Group(3, config=RaftConfig())
     group.run(3)
     leader = group.leader
@@ -100,7 +100,7 @@ def test_a_follower_a_little_behind_a_snapshot_gets_entries_and_no_snapshot() ->
     assert not any(isinstance(e, SendMessage) and isinstance(e.message, InstallSnapshot) for _, e in group.journal)
 
 
-def test_a_snapshot_is_finished_though_the_log_is_compacted_all_the_time() -> None:
+def test_snapshot_transfer_finishes_despite_constant_compaction() -> None:
     group = Group(3, config=msgspec.structs.replace(RaftConfig(), snapshot_chunk_bytes=16, trailing_entries_max=1))
     group.run(3)
     leader = group.leader
@@ -124,7 +124,7 @@ def test_a_snapshot_is_finished_though_the_log_is_compacted_all_the_time() -> No
     assert group[away].applied_index == group[leader].applied_index
 
 
-def test_whoever_leads_is_said_once_a_term() -> None:
+def test_leader_is_announced_once_per_term() -> None:
     group = Group(3)
     group.run(20)
     said = [(node, e.term) for node, e in group.journal if isinstance(e, LeaderChanged) and e.leader is not None]

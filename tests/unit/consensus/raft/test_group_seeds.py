@@ -73,7 +73,7 @@ def crash(rng: random.Random, crashiness: float) -> int | None:
 
 
 @pytest.mark.parametrize("first", range(0, 80, 20))
-def test_groups_live_safely_and_heal(first: int) -> None:
+def test_random_group_runs_stay_safe_and_recover(first: int) -> None:
     for seed in range(first, first + 20):
         try:
             live(seed)
@@ -81,7 +81,7 @@ def test_groups_live_safely_and_heal(first: int) -> None:
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
-def test_lives_are_eventful() -> None:
+def test_random_runs_exercise_faults() -> None:
     """Faults that have no effect prove nothing."""
     groups = [live(seed) for seed in range(100, 130)]
     notes = " ".join(note for group in groups for note in group.notes)

@@ -15,7 +15,7 @@ def test_term_is_known_from_the_end_of_the_snapshot_to_the_newest_entry(index: i
     assert make_log().term_at(LogIndex(index)) == term
 
 
-def test_slice_takes_both_ends_and_refuses_what_is_not_there() -> None:
+def test_slice_is_inclusive_and_rejects_out_of_range_indexes() -> None:
     log = make_log()
     assert [entry.index for entry in log.slice(LogIndex(4), LogIndex(5))] == [4, 5]
     assert log.slice(LogIndex(7), LogIndex(6)) == ()
@@ -25,7 +25,7 @@ def test_slice_takes_both_ends_and_refuses_what_is_not_there() -> None:
         log.slice(LogIndex(4), LogIndex(7))
 
 
-def test_append_refuses_gaps_and_falling_terms() -> None:
+def test_append_rejects_gaps_and_falling_terms() -> None:
     log = make_log()
     for wrong in (entries_from(8, 3), entries_from(6, 3), entries_from(7, 2)):
         with pytest.raises(AssertionError):

@@ -151,7 +151,7 @@ def test_proposals_and_reads_before_the_election_are_rejected() -> None:
     assert machine.last_index == 0
 
 
-def test_too_large_proposal_is_rejected_and_its_neighbours_are_not() -> None:
+def test_oversized_proposal_is_rejected_without_affecting_others() -> None:
     machine = make_leader(config=RaftConfig(payload_bytes_max=4))
     effects = machine.step(ProposedMany(proposals=(proposal(1, b"12345"), proposal(2, b"1234"))), NOW)
     assert [type(effect) for effect in effects] == [SaveEntries, ProposalRejected, Accepted, Apply]
@@ -167,14 +167,14 @@ def test_empty_proposal_is_a_bug() -> None:
         make_leader().step(proposal(1, b""), NOW)
 
 
-def test_read_is_answered_from_all_that_was_acknowledged() -> None:
+def test_read_sees_every_acknowledged_write() -> None:
     """Thesis §6.4."""
     machine = make_leader()
     machine.step(proposal(1), NOW)
     assert machine.step(ReadRequested(read_id=ReadId(9)), NOW) == [ReadReady(read_id=ReadId(9), index=LogIndex(2))]
 
 
-def test_long_log_is_applied_in_pieces() -> None:
+def test_long_log_is_applied_in_chunks() -> None:
     machine = make_machine(
         LoadedLog(hard_state=HardState(term=Term(1)), entries=entries_from(1, *[1] * 9)),
         config=RaftConfig(apply_entries_max=4),
@@ -184,7 +184,7 @@ def test_long_log_is_applied_in_pieces() -> None:
     assert [entry.index for piece in pieces for entry in piece] == list(range(1, 11))
 
 
-def test_compaction_forgets_what_the_snapshot_stands_for() -> None:
+def test_compaction_drops_entries_covered_by_the_snapshot() -> None:
     machine = make_leader()
     machine.step(ProposedMany(proposals=(proposal(1, b"abc"), proposal(2, b"de"))), NOW)
     first_bytes = len(naming_the_group(Term(1), LogIndex(1)).payload)
@@ -252,7 +252,7 @@ def test_failed_save_without_a_save_is_a_bug() -> None:
         machine.step(SaveFailed(detail="no room"), NOW)
 
 
-def test_log_of_a_later_term_than_the_hard_state_is_refused() -> None:
+def test_log_of_a_later_term_than_the_hard_state_is_rejected() -> None:
     with pytest.raises(AssertionError, match="entry of term 3 in term 2"):
         make_machine(LoadedLog(hard_state=HardState(term=Term(2)), entries=entries_from(1, 3)))
 
@@ -264,13 +264,13 @@ def test_save_after_another_effect_is_a_bug() -> None:
     assert collect_write([]) == ([], None, [])
 
 
-def test_config_refuses_numbers_that_are_not_positive() -> None:
+def test_config_rejects_numbers_that_are_not_positive() -> None:
     for wrong in ({"election_timeout_s": 0.0}, {"payload_bytes_max": 0}, {"apply_entries_max": 0}):
         with pytest.raises(ValueError, match="positive"):
             RaftConfig(**wrong)
 
 
-def test_only_answers_to_heartbeats_that_decide_nothing_may_wait() -> None:
+def test_only_inconsequential_heartbeat_responses_may_be_deferred() -> None:
     bench = Bench()
     bench.lead()
     answer = HeartbeatReply(term=bench.machine.term, epoch=0, round=1)

@@ -82,7 +82,7 @@ ONE_OF_EACH: tuple[Message, ...] = (
 
 
 @pytest.mark.parametrize("message", ONE_OF_EACH, ids=lambda message: type(message).__name__)
-def test_every_message_comes_back_from_its_bytes(message: Message) -> None:
+def test_every_message_round_trips(message: Message) -> None:
     assert decode_message(encode_message(message)) == message
 
 
@@ -117,29 +117,29 @@ NONSENSE: dict[str, Message] = {
 
 
 @pytest.mark.parametrize("what", NONSENSE)
-def test_what_no_correct_peer_sends_never_reaches_the_machine(what: str) -> None:
+def test_invalid_peer_message_never_reaches_the_machine(what: str) -> None:
     with pytest.raises(PeerProtocolError):
         decode_message(msgspec.msgpack.encode(NONSENSE[what]))
 
 
-def test_an_unknown_kind_of_message_is_refused_by_name() -> None:
+def test_unknown_kind_of_message_is_rejected_by_name() -> None:
     with pytest.raises(PeerProtocolError, match="Surrender"):
         decode_message(msgspec.msgpack.encode({"type": "Surrender", "term": 1, "epoch": 0}))
 
 
-def test_a_message_that_is_too_long_is_refused_unread() -> None:
+def test_message_that_is_too_long_is_rejected_unread() -> None:
     with pytest.raises(PeerProtocolError, match=str(MESSAGE_BYTES_MAX)):
         decode_message(bytes(MESSAGE_BYTES_MAX + 1))
 
 
-def test_a_newer_release_may_add_fields() -> None:
+def test_newer_release_may_add_fields() -> None:
     body = msgspec.to_builtins(ONE_OF_EACH[7])
     assert decode_message(msgspec.msgpack.encode({**body, "mood": "fine"})) == ONE_OF_EACH[7]
 
 
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from(ONE_OF_EACH), st.integers(0, 400), st.integers(0, 255), st.binary(max_size=40))
-def test_damaged_bytes_give_a_message_or_a_clean_refusal(message: Message, place: int, value: int, rest: bytes) -> None:
+def test_corrupt_bytes_decode_or_fail_cleanly(message: Message, place: int, value: int, rest: bytes) -> None:
     damaged = bytearray(encode_message(message))
     damaged[place % len(damaged)] = value
     for body in (bytes(damaged), bytes(damaged) + rest, bytes(damaged[: place % len(damaged)]), rest):

@@ -20,7 +20,7 @@ def replicating(match: int = 10) -> Progress:
     return progress
 
 
-def test_a_new_peer_is_asked_one_append_at_a_time() -> None:
+def test_new_peer_is_probed_one_append_at_a_time() -> None:
     progress = Progress(LogIndex(50), LAST, NOW)
     assert progress.can_send(CONFIG)
     progress.sent(LAST, 10, 1)
@@ -29,7 +29,7 @@ def test_a_new_peer_is_asked_one_append_at_a_time() -> None:
     progress.check_invariants(LAST, CONFIG)
 
 
-def test_a_peer_that_agrees_gets_appends_until_its_window_is_full() -> None:
+def test_matching_peer_gets_appends_until_its_window_is_full() -> None:
     progress = replicating()
     for number in range(3):
         assert progress.can_send(CONFIG)
@@ -43,7 +43,7 @@ def test_a_peer_that_agrees_gets_appends_until_its_window_is_full() -> None:
     progress.check_invariants(LAST, CONFIG)
 
 
-def test_what_was_sent_before_an_answered_heartbeat_is_sent_again() -> None:
+def test_appends_older_than_an_acknowledged_heartbeat_are_resent() -> None:
     progress = replicating()
     progress.sent(LogIndex(11), 10, 4)
     progress.on_heartbeat_reply(4)
@@ -53,24 +53,24 @@ def test_what_was_sent_before_an_answered_heartbeat_is_sent_again() -> None:
 
 
 @pytest.mark.parametrize(("refused", "is_stale"), [(9, True), (10, True), (11, False), (40, False)])
-def test_a_refusal_of_what_is_known_to_be_stored_is_old(refused: int, is_stale: bool) -> None:
+def test_rejection_of_a_matched_index_is_stale(refused: int, is_stale: bool) -> None:
     assert replicating().is_stale_rejection(LogIndex(refused)) is is_stale
 
 
-def test_only_the_refusal_of_the_present_probe_counts() -> None:
+def test_only_rejection_of_the_current_probe_counts() -> None:
     progress = replicating()
     progress.probe(LogIndex(30))
     assert progress.is_stale_rejection(LogIndex(40))
     assert not progress.is_stale_rejection(LogIndex(29))
 
 
-def test_a_probe_never_goes_behind_what_is_stored() -> None:
+def test_probe_never_goes_behind_what_is_stored() -> None:
     progress = replicating()
     progress.probe(LogIndex(3))
     assert progress.next_index == 11
 
 
-def test_a_peer_is_fed_again_after_its_snapshot() -> None:
+def test_replication_resumes_after_a_snapshot() -> None:
     progress = replicating()
     progress.install(SnapshotTransfer(snapshot_at(40, 2)))
     progress.accepted(LogIndex(20))
@@ -80,7 +80,7 @@ def test_a_peer_is_fed_again_after_its_snapshot() -> None:
     progress.check_invariants(LAST, CONFIG)
 
 
-def test_a_peer_knows_of_a_commit_when_it_answered_a_later_heartbeat() -> None:
+def test_peer_knows_a_commit_after_acknowledging_a_later_heartbeat() -> None:
     progress = replicating()
     progress.record_commit_sent(LogIndex(10), 3)
     progress.on_heartbeat_reply(3)
@@ -105,7 +105,7 @@ def test_rounds_end_where_the_log_ended_when_they_began() -> None:
     assert rounds.is_done(0.75, Instant(900.0)), "nothing is missing, so no round is under way"
 
 
-def test_who_got_a_long_log_slowly_may_vote_as_soon_as_nothing_is_missing() -> None:
+def test_slow_learner_may_vote_once_it_has_caught_up() -> None:
     """Nothing may ever be written again, and the group waits for that vote."""
     rounds = CatchUp(LogIndex(100), Instant(0.0))
     rounds.observe(LogIndex(100), LogIndex(100), Instant(5.0))

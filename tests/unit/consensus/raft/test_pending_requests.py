@@ -11,7 +11,7 @@ def read(number: int) -> PendingRead:
     return PendingRead(None, 1, (ReadId(number),))
 
 
-def test_reads_are_answered_by_the_first_round_that_began_after_them() -> None:
+def test_reads_are_confirmed_by_the_first_round_that_began_after_them() -> None:
     queue = ReadQueue()
     queue.add(read(1))
     queue.begin_round(4, LogIndex(10))
@@ -26,7 +26,7 @@ def test_reads_are_answered_by_the_first_round_that_began_after_them() -> None:
     assert (queue.count, queue.confirm(99)) == (0, [])
 
 
-def test_a_confirmed_round_confirms_all_before_it() -> None:
+def test_confirmed_round_confirms_all_before_it() -> None:
     queue = ReadQueue()
     for number in (1, 2):
         queue.add(read(number))
@@ -34,7 +34,7 @@ def test_a_confirmed_round_confirms_all_before_it() -> None:
     assert queue.confirm(2) == [(1, read(1)), (2, read(2))]
 
 
-def test_a_message_of_one_life_of_a_node_is_new_once() -> None:
+def test_message_is_deduplicated_per_node_incarnation() -> None:
     seen = SeenForwards()
     assert [seen.is_new(A, 1, sequence) for sequence in (1, 2, 2, 1, 3)] == [True, True, False, False, True]
     assert seen.is_new(B, 1, 1)
@@ -42,14 +42,14 @@ def test_a_message_of_one_life_of_a_node_is_new_once() -> None:
     assert not seen.is_new(A, 1, 2), "the first life is not forgotten"
 
 
-def test_messages_may_come_out_of_order_but_not_for_ever_late() -> None:
+def test_messages_may_be_reordered_within_a_bounded_window() -> None:
     seen = SeenForwards()
     assert seen.is_new(A, 1, 3000)
     assert seen.is_new(A, 1, 2999)
     assert not seen.is_new(A, 1, 1), "too old to know"
 
 
-def test_what_is_remembered_of_messages_is_bounded() -> None:
+def test_deduplication_memory_is_bounded() -> None:
     seen = SeenForwards()
     for session in range(3000):
         seen.is_new(A, session, 1)
@@ -60,7 +60,7 @@ def test_what_is_remembered_of_messages_is_bounded() -> None:
     assert not seen.is_new(B, 1, 8999)
 
 
-def test_forwarded_requests_end_by_their_answer_or_by_time() -> None:
+def test_forwarded_requests_end_on_response_or_timeout() -> None:
     forwarded = Forwarded()
     assert forwarded.next_deadline() is None
     forwarded.add_proposal(ProposalId(1), Instant(5.0))
@@ -81,7 +81,7 @@ def test_quorums_are_more_than_half() -> None:
         assert reached_by_quorum(values) == reached
 
 
-def test_a_vote_of_nobody_is_never_won() -> None:
+def test_vote_without_voters_is_never_won() -> None:
     tally = VoteTally(())
     tally.record(A, is_granted=True)
     assert tally.verdict is VoteResult.LOST

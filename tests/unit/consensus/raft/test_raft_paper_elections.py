@@ -32,7 +32,7 @@ from tests.unit.consensus.raft.bench import START, A, B, Bench, C, D, E, T, appe
 
 
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER])
-def test_a_higher_term_makes_everybody_a_follower_of_it(role: Role) -> None:
+def test_higher_term_turns_any_role_into_follower(role: Role) -> None:
     """§3.3."""
     bench = Bench(1)
     if role is Role.LEADER:
@@ -49,7 +49,7 @@ def test_a_higher_term_makes_everybody_a_follower_of_it(role: Role) -> None:
 
 
 @pytest.mark.parametrize("message", [append(2, (1, 1), 2), heartbeat(2)])
-def test_a_leader_of_an_earlier_term_is_told_and_changes_nothing(message: Message) -> None:
+def test_stale_leader_is_notified_and_changes_nothing(message: Message) -> None:
     """§3.3."""
     bench = Bench(1, term=5)
     effects = bench.hear(B, message)
@@ -57,7 +57,7 @@ def test_a_leader_of_an_earlier_term_is_told_and_changes_nothing(message: Messag
     assert (bench.machine.term, bench.machine.leader, bench.machine.last_index) == (5, None, 1)
 
 
-def test_answers_of_an_earlier_term_are_dropped() -> None:
+def test_responses_of_an_earlier_term_are_dropped() -> None:
     """§3.3."""
     bench = Bench()
     bench.lead()
@@ -68,7 +68,7 @@ def test_answers_of_an_earlier_term_are_dropped() -> None:
 # Elections (§3.4, §3.6.1, §9.6).
 
 
-def test_a_follower_that_hears_nothing_asks_before_it_uses_up_a_term() -> None:
+def test_follower_pre_votes_before_incrementing_its_term() -> None:
     """§9.6."""
     bench = Bench(1, 1)
     deadline = bench.machine.deadline()
@@ -80,7 +80,7 @@ def test_a_follower_that_hears_nothing_asks_before_it_uses_up_a_term() -> None:
     assert bench.machine.term == 1
 
 
-def test_timers_of_a_group_differ() -> None:
+def test_election_timers_are_randomized() -> None:
     """§3.4: randomised, so that split votes are rare."""
     deadlines = set()
     for seed in range(20):
@@ -90,7 +90,7 @@ def test_timers_of_a_group_differ() -> None:
     assert len(deadlines) == 20
 
 
-def test_a_candidate_saves_term_and_vote_before_it_asks() -> None:
+def test_candidate_persists_term_and_vote_before_requesting_votes() -> None:
     """§3.8."""
     bench = Bench(1)
     bench.time_out()
@@ -116,7 +116,7 @@ def test_a_candidate_saves_term_and_vote_before_it_asks() -> None:
         ((A, B), 0, 1, Role.FOLLOWER),
     ],
 )
-def test_a_majority_of_votes_wins(voters: tuple[NodeId, ...], grants: int, refusals: int, role: Role) -> None:
+def test_majority_of_votes_wins(voters: tuple[NodeId, ...], grants: int, refusals: int, role: Role) -> None:
     """§3.4."""
     bench = Bench(voters=voters)
     bench.time_out()
@@ -127,7 +127,7 @@ def test_a_majority_of_votes_wins(voters: tuple[NodeId, ...], grants: int, refus
     assert bench.machine.role is role
 
 
-def test_a_vote_that_comes_twice_counts_once_and_a_strangers_not_at_all() -> None:
+def test_duplicate_vote_counts_once_and_nonmember_vote_is_ignored() -> None:
     """§3.4."""
     bench = Bench(voters=(A, B, C, D, E))
     bench.time_out()
@@ -151,7 +151,7 @@ def test_a_vote_that_comes_twice_counts_once_and_a_strangers_not_at_all() -> Non
         ((1,), 0, 0, False),
     ],
 )
-def test_a_vote_is_refused_when_the_candidates_log_is_older(
+def test_vote_is_rejected_when_the_candidates_log_is_older(
     own: tuple[int, ...], last_index: int, last_term: int, is_granted: bool
 ) -> None:
     """§3.6.1."""
@@ -169,20 +169,20 @@ def test_a_vote_is_refused_when_the_candidates_log_is_older(
     ("voted_for", "term", "is_granted"),
     [(None, 3, True), (B, 3, True), (C, 3, False), (C, 4, True), (A, 3, False), (None, 2, False)],
 )
-def test_a_node_votes_once_a_term(voted_for: NodeId | None, term: int, is_granted: bool) -> None:
+def test_node_votes_once_a_term(voted_for: NodeId | None, term: int, is_granted: bool) -> None:
     """§3.4."""
     bench = Bench(1, term=3, voted_for=voted_for)
     (reply,) = sent(bench.hear(B, vote_request(term, 1, 1)))
     assert reply == VoteReply(term=Term(max(term, 3)), epoch=0, is_granted=is_granted)
 
 
-def test_a_vote_outlives_a_restart() -> None:
+def test_vote_outlives_a_restart() -> None:
     """§3.8."""
     bench = Bench(1, term=3, voted_for=B)
     assert sent(bench.hear(C, vote_request(3, 9, 3))) == [VoteReply(term=Term(3), epoch=0, is_granted=False)]
 
 
-def test_a_vote_that_could_not_be_saved_was_not_given() -> None:
+def test_vote_that_could_not_be_saved_is_not_granted() -> None:
     """§3.8."""
     bench = Bench(1, term=3)
     bench.hear(B, vote_request(4, 1, 1))
@@ -195,7 +195,7 @@ def test_a_vote_that_could_not_be_saved_was_not_given() -> None:
 @pytest.mark.parametrize(
     ("waited", "is_transfer", "is_granted"), [(0.5, False, False), (1.1, False, True), (0.1, True, True)]
 )
-def test_who_hears_a_leader_takes_no_notice_of_candidates(waited: float, is_transfer: bool, is_granted: bool) -> None:
+def test_node_with_a_live_leader_ignores_candidates(waited: float, is_transfer: bool, is_granted: bool) -> None:
     """§4.2.3."""
     bench = Bench(1)
     bench.hear(B, heartbeat(1))
@@ -205,7 +205,7 @@ def test_who_hears_a_leader_takes_no_notice_of_candidates(waited: float, is_tran
     assert bench.machine.term == (2 if is_granted else 1)
 
 
-def test_a_leader_that_a_quorum_answers_is_not_deposed_by_a_candidate() -> None:
+def test_leader_with_a_quorum_is_not_deposed_by_a_candidate() -> None:
     """§4.2.3."""
     bench = Bench()
     bench.lead()
@@ -214,7 +214,7 @@ def test_a_leader_that_a_quorum_answers_is_not_deposed_by_a_candidate() -> None:
     assert bench.machine.term == 1
 
 
-def test_a_candidate_follows_a_leader_of_its_term() -> None:
+def test_candidate_follows_a_leader_of_its_term() -> None:
     """§3.4."""
     bench = Bench()
     bench.time_out()
@@ -224,7 +224,7 @@ def test_a_candidate_follows_a_leader_of_its_term() -> None:
     assert (bench.machine.role, bench.machine.leader, bench.machine.last_index) == (Role.FOLLOWER, C, 1)
 
 
-def test_a_second_leader_of_the_same_term_is_not_believed() -> None:
+def test_second_leader_of_the_same_term_is_ignored() -> None:
     """§3.4: there is one leader a term at most."""
     bench = Bench()
     bench.hear(B, append(1, (0, 0), 1))
@@ -232,7 +232,7 @@ def test_a_second_leader_of_the_same_term_is_not_believed() -> None:
     assert (bench.machine.leader, bench.machine.last_index) == (B, 1)
 
 
-def test_a_leader_that_no_quorum_answers_steps_down() -> None:
+def test_leader_without_a_quorum_steps_down() -> None:
     """§6.2."""
     bench = Bench()
     bench.lead()
@@ -244,7 +244,7 @@ def test_a_leader_that_no_quorum_answers_steps_down() -> None:
     assert bench.machine.term == 1
 
 
-def test_one_answer_of_three_keeps_a_leader() -> None:
+def test_one_follower_response_keeps_the_leader_of_three() -> None:
     """§6.2."""
     bench = Bench()
     bench.lead()

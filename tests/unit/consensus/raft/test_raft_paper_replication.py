@@ -25,7 +25,7 @@ from tests.unit.consensus.raft.bench import A, B, Bench, C, D, E, append, heartb
 # Replication (§3.5, §3.6).
 
 
-def test_a_new_leader_appends_a_no_op_and_sends_it() -> None:
+def test_new_leader_appends_a_no_op_and_sends_it() -> None:
     """§6.4, and §3.6.2."""
     bench = Bench(1, 1)
     effects = bench.lead()
@@ -37,7 +37,7 @@ def test_a_new_leader_appends_a_no_op_and_sends_it() -> None:
     assert SaveEntries(entries=(no_op,)) in effects
 
 
-def test_a_leaders_entries_leave_before_they_are_on_its_own_disk() -> None:
+def test_leader_sends_entries_before_persisting_them() -> None:
     """§10.2.1."""
     bench = Bench()
     bench.lead()
@@ -49,7 +49,7 @@ def test_a_leaders_entries_leave_before_they_are_on_its_own_disk() -> None:
     assert not sent(after)
 
 
-def test_a_followers_answer_waits_for_its_disk() -> None:
+def test_follower_persists_before_responding() -> None:
     """§3.8."""
     before, write, after = collect_write(Bench().hear(B, append(1, (0, 0), 1)))
     assert not before
@@ -70,7 +70,7 @@ def test_a_followers_answer_waits_for_its_disk() -> None:
         ((), (0, 0), (1, 1), (1, 1), None),
     ],
 )
-def test_a_follower_replaces_what_conflicts_and_nothing_else(
+def test_follower_replaces_what_conflicts_and_nothing_else(
     own: tuple[int, ...],
     after: tuple[int, int],
     terms: tuple[int, ...],
@@ -98,7 +98,7 @@ def test_a_follower_replaces_what_conflicts_and_nothing_else(
         ((2, 2), (1, 1), (0, 0)),
     ],
 )
-def test_a_follower_says_where_the_logs_may_agree(
+def test_follower_rejection_hints_at_the_matching_index(
     own: tuple[int, ...], after: tuple[int, int], hint: tuple[int, int]
 ) -> None:
     """§3.5, at its end: a whole term at a time."""
@@ -113,7 +113,7 @@ def test_a_follower_says_where_the_logs_may_agree(
     )
 
 
-def test_a_committed_entry_is_never_removed() -> None:
+def test_committed_entry_is_never_removed() -> None:
     """§3.6.3: that it would have to be says that something is broken for good."""
     bench = Bench()
     bench.hear(B, append(1, (0, 0), 1, 1, commit=2))
@@ -126,7 +126,7 @@ def test_a_committed_entry_is_never_removed() -> None:
 @pytest.mark.parametrize(
     ("commit", "after", "terms", "committed"), [(5, (1, 1), (1,), 2), (1, (1, 1), (1,), 1), (5, (3, 1), (), 3)]
 )
-def test_a_follower_commits_what_was_compared_and_no_more(
+def test_follower_commits_only_matched_entries(
     commit: int, after: tuple[int, int], terms: tuple[int, ...], committed: int
 ) -> None:
     """§3.5, step 5: entries after those of the message may be another leader's."""
@@ -145,7 +145,7 @@ def test_a_follower_commits_what_was_compared_and_no_more(
         ((), {C: 1}, 1),
     ],
 )
-def test_a_leader_commits_only_with_an_entry_of_its_term(
+def test_leader_commits_only_with_an_entry_of_its_term(
     own: tuple[int, ...], stored: dict[NodeId, int], committed: int
 ) -> None:
     """§3.6.2, figure 3.7."""
@@ -177,7 +177,7 @@ def test_commit_is_what_a_quorum_stores(voters: tuple[NodeId, ...], stored: dict
     assert bench.machine.commit_index == committed
 
 
-def test_an_old_answer_takes_nothing_back() -> None:
+def test_stale_response_does_not_regress_progress() -> None:
     """§3.5: messages may come late and twice."""
     bench = Bench()
     bench.lead()
@@ -189,14 +189,14 @@ def test_an_old_answer_takes_nothing_back() -> None:
     assert (progress[B].match_index, progress[B].next_index) == (2, 3)
 
 
-def test_what_a_peer_cannot_store_is_not_believed() -> None:
+def test_impossible_match_index_is_ignored() -> None:
     bench = Bench()
     bench.lead()
     bench.stored(B, 99)
     assert bench.machine.commit_index == 0
 
 
-def test_many_letters_are_answered_after_one_write() -> None:
+def test_many_messages_are_acknowledged_after_one_write() -> None:
     """Group commit: one sync serves all that waited."""
     bench = Bench()
     letters = tuple(MessageReceived(sender=B, message=append(1, (n, 1 if n else 0), 1, commit=n)) for n in range(5))

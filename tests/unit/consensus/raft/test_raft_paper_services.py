@@ -46,7 +46,7 @@ from tests.unit.consensus.raft.bench import START, A, B, Bench, C, D, append, he
 # Reads (§6.4).
 
 
-def test_a_read_waits_for_an_entry_of_the_leaders_term_and_for_a_round() -> None:
+def test_read_waits_for_an_entry_of_the_leaders_term_and_for_a_round() -> None:
     """§6.4, steps 1 to 3."""
     bench = Bench(1)
     bench.lead()
@@ -61,7 +61,7 @@ def test_a_read_waits_for_an_entry_of_the_leaders_term_and_for_a_round() -> None
     )
 
 
-def test_a_read_that_comes_after_a_round_began_waits_for_the_next() -> None:
+def test_read_that_comes_after_a_round_began_waits_for_the_next() -> None:
     """§6.4."""
     bench = Bench()
     bench.lead()
@@ -74,7 +74,7 @@ def test_a_read_that_comes_after_a_round_began_waits_for_the_next() -> None:
     assert [e.read_id for e in ready if isinstance(e, ReadReady)] == [2]
 
 
-def test_reads_of_a_deposed_leader_are_refused() -> None:
+def test_reads_of_a_deposed_leader_are_rejected() -> None:
     """§6.4."""
     bench = Bench()
     bench.lead()
@@ -102,7 +102,7 @@ def test_reads_of_a_deposed_leader_are_refused() -> None:
         (Remove(node=A), None),
     ],
 )
-def test_changes_that_make_no_sense_are_refused(
+def test_invalid_membership_changes_are_rejected(
     change: AddLearner | Promote | Remove, reason: RejectReason | None
 ) -> None:
     """§4.1."""
@@ -113,7 +113,7 @@ def test_changes_that_make_no_sense_are_refused(
     assert [e.reason for e in effects if isinstance(e, ProposalRejected)] == ([] if reason is None else [reason])
 
 
-def test_a_voter_is_not_removed_when_the_others_would_be_no_quorum_that_answers() -> None:
+def test_voter_is_not_removed_if_no_live_quorum_would_remain() -> None:
     """Neither that change nor any other could be committed: with C silent, A needs B."""
     bench = Bench()
     bench.lead()
@@ -129,7 +129,7 @@ def test_a_voter_is_not_removed_when_the_others_would_be_no_quorum_that_answers(
     assert not [effect for effect in effects if isinstance(effect, ProposalRejected)]
 
 
-def test_a_learner_is_promoted_when_a_round_took_less_than_an_election() -> None:
+def test_learner_is_promoted_when_a_round_took_less_than_an_election() -> None:
     """§4.2.1."""
     bench = Bench()
     bench.lead()
@@ -158,7 +158,7 @@ def test_a_learner_is_promoted_when_a_round_took_less_than_an_election() -> None
     assert bench.machine.membership.voters == (A, B, C, D)
 
 
-def test_a_learner_does_not_count() -> None:
+def test_learner_does_not_count() -> None:
     """§4.2.1."""
     bench = Bench()
     bench.lead()
@@ -168,7 +168,7 @@ def test_a_learner_does_not_count() -> None:
     assert bench.machine.commit_index == 1
 
 
-def test_a_leader_that_hands_over_sends_the_word_when_the_heir_has_all() -> None:
+def test_leadership_transfer_waits_for_the_target_to_catch_up() -> None:
     """§3.10."""
     bench = Bench()
     bench.lead()
@@ -191,7 +191,7 @@ def test_only_the_leader_may_tell_a_voter_to_campaign() -> None:
 # Failed saves.
 
 
-def test_a_leader_whose_save_failed_after_it_sent_steps_down_and_says_lost() -> None:
+def test_leader_whose_save_fails_after_sending_steps_down_and_reports_lost() -> None:
     bench = Bench()
     bench.lead()
     bench.stored(B, 1)
@@ -201,7 +201,7 @@ def test_a_leader_whose_save_failed_after_it_sent_steps_down_and_says_lost() -> 
     assert (bench.machine.role, bench.machine.last_index, bench.machine.term) == (Role.FOLLOWER, 1, 1)
 
 
-def test_answers_of_a_step_whose_save_failed_are_not_lost() -> None:
+def test_responses_of_a_step_whose_save_failed_are_not_lost() -> None:
     """A read that a quorum confirmed in the same step is still confirmed."""
     bench = Bench()
     bench.lead()
@@ -219,14 +219,14 @@ def test_answers_of_a_step_whose_save_failed_are_not_lost() -> None:
 # Epochs.
 
 
-def test_a_lower_epoch_is_answered_with_the_higher_one() -> None:
+def test_lower_epoch_is_answered_with_the_higher_one() -> None:
     bench = Bench(1, epoch=3)
     assert sent(bench.hear(B, heartbeat(9))) == [EpochNotice(term=Term(1), epoch=3)]
     assert bench.machine.term == 1
     assert not sent(bench.hear(B, EpochNotice(term=Term(9), epoch=1))), "a notice is not answered"
 
 
-def test_a_higher_epoch_ends_what_this_node_does() -> None:
+def test_higher_epoch_stops_the_node() -> None:
     bench = Bench(1)
     bench.lead()
     effects = bench.hear(B, msgspec.structs.replace(heartbeat(9), epoch=4))
@@ -237,7 +237,7 @@ def test_a_higher_epoch_ends_what_this_node_does() -> None:
     assert isinstance(answer, ProposalRejected)
 
 
-def test_a_blank_node_takes_the_epoch_of_whoever_contacts_it() -> None:
+def test_blank_node_adopts_the_epoch_of_its_first_contact() -> None:
     machine = RaftMachine(A, frozenset(), LoadedLog(), RaftConfig(), random.Random(1))
     machine.step(Tick(), START)
     assert machine.deadline() is None, "it waits to be contacted"
@@ -250,7 +250,7 @@ def test_a_blank_node_takes_the_epoch_of_whoever_contacts_it() -> None:
 # Bounds.
 
 
-def test_a_leader_without_a_quorum_takes_so_much_and_no_more() -> None:
+def test_leader_without_a_quorum_accepts_a_bounded_number_of_proposals() -> None:
     bench = Bench(config=RaftConfig(uncommitted_entries_max=3))
     bench.lead()
     effects = bench.step(
@@ -279,7 +279,7 @@ def test_reads_and_forwarded_requests_are_bounded() -> None:
     assert effects == [ReadRejected(read_id=ReadId(2), reason=RejectReason.BUSY, leader=A)]
 
 
-def test_a_forwarded_request_that_nobody_answers_is_given_up() -> None:
+def test_forwarded_request_times_out_without_a_response() -> None:
     bench = Bench(config=RaftConfig(forward_timeout_s=0.4))
     bench.hear(B, heartbeat(1))
     bench.step(Proposed(proposal_id=ProposalId(1), payload=b"x"))
@@ -288,7 +288,7 @@ def test_a_forwarded_request_that_nobody_answers_is_given_up() -> None:
     assert bench.now == pytest.approx(START + 0.4)
 
 
-def test_an_idle_leader_wakes_five_times_a_second_and_an_only_voter_never() -> None:
+def test_idle_leader_wakes_five_times_a_second_and_an_only_voter_never() -> None:
     bench = Bench()
     bench.lead()
     began = bench.now

@@ -21,7 +21,7 @@ def piece(offset: int, data: bytes, snapshot: Snapshot = SNAPSHOT, checksum: int
     )
 
 
-def test_pieces_in_order_make_the_snapshot() -> None:
+def test_chunks_in_order_make_the_snapshot() -> None:
     partial = PartialSnapshot(100)
     assert not partial.take(piece(0, b"0123"))
     assert partial.take(piece(4, b"456789"))
@@ -29,7 +29,7 @@ def test_pieces_in_order_make_the_snapshot() -> None:
     assert partial.held_bytes == 0
 
 
-def test_a_piece_that_comes_twice_or_too_early_is_not_taken() -> None:
+def test_duplicate_or_early_chunk_is_ignored() -> None:
     partial = PartialSnapshot(100)
     partial.take(piece(4, b"4567"))
     assert partial.held_bytes == 0
@@ -40,7 +40,7 @@ def test_a_piece_that_comes_twice_or_too_early_is_not_taken() -> None:
     partial.check_invariants()
 
 
-def test_another_snapshot_begins_anew() -> None:
+def test_different_snapshot_restarts_the_transfer() -> None:
     partial = PartialSnapshot(100)
     partial.take(piece(0, b"0123"))
     newer = snapshot_at(41, 2, b"abcdefgh")
@@ -51,26 +51,26 @@ def test_another_snapshot_begins_anew() -> None:
     assert partial.finish() == newer
 
 
-def test_a_damaged_snapshot_is_not_taken_for_a_whole_one() -> None:
+def test_corrupt_snapshot_is_not_accepted() -> None:
     partial = PartialSnapshot(100)
     assert partial.take(piece(0, b"01234x6789"))
     assert partial.finish() is None
     assert partial.held_bytes == 0
 
 
-def test_an_empty_snapshot_is_whole_at_once() -> None:
+def test_empty_snapshot_completes_immediately() -> None:
     empty = snapshot_at(3, 1, b"")
     partial = PartialSnapshot(100)
     assert partial.take(piece(0, b"", empty))
     assert partial.finish() == empty
 
 
-def test_a_snapshot_that_is_too_large_is_known_by_its_first_piece() -> None:
+def test_oversized_snapshot_is_detected_at_its_first_chunk() -> None:
     assert PartialSnapshot(9).is_too_large(piece(0, b"0123"))
     assert not PartialSnapshot(10).is_too_large(piece(0, b"0123"))
 
 
-def test_the_sender_goes_where_the_receiver_wants() -> None:
+def test_sender_resumes_at_the_receivers_offset() -> None:
     transfer = SnapshotTransfer(SNAPSHOT)
     assert transfer.next_chunk(4) == b"0123"
     transfer.sent(1)
@@ -83,7 +83,7 @@ def test_the_sender_goes_where_the_receiver_wants() -> None:
     assert transfer.offset == 8, "nobody can want what there is not"
 
 
-def test_a_piece_from_before_an_answered_heartbeat_is_sent_again() -> None:
+def test_chunk_older_than_an_acknowledged_heartbeat_is_resent() -> None:
     transfer = SnapshotTransfer(SNAPSHOT)
     transfer.sent(3)
     transfer.on_heartbeat_reply(3)

@@ -44,7 +44,7 @@ class Service:
         return sum((late > 0) != (early > 0) for early, late in itertools.pairwise(steps))
 
 
-def test_more_to_do_gives_more_copies_within_a_minute_and_less_gives_fewer_after_a_calm() -> None:
+def test_scales_up_within_a_minute_and_down_after_the_cooldown() -> None:
     web = Service()
     assert web.look(5.2, 5.2) == 2, "one look is no trend"
     assert web.look(5.2, 5.2) == 6
@@ -52,12 +52,12 @@ def test_more_to_do_gives_more_copies_within_a_minute_and_less_gives_fewer_after
     assert web.look(*[2.0] * 4) == 3, "half of them at most at once"
 
 
-def test_a_peak_of_one_look_changes_nothing() -> None:
+def test_single_sample_spike_changes_nothing() -> None:
     web = Service(4)
     assert web.look(4, 4, 4, 15, 4, 4, 4) == 4
 
 
-def test_what_somebody_sets_by_hand_stays_for_a_calm_unless_there_is_more_to_do() -> None:
+def test_manual_scale_holds_for_the_cooldown_unless_load_rises() -> None:
     web = Service(3)
     web.look(*[3.0] * 5)
     web.copies = 8
@@ -67,7 +67,7 @@ def test_what_somebody_sets_by_hand_stays_for_a_calm_unless_there_is_more_to_do(
     assert web.look(*[12.0] * int(UP_S / LOOK_S + 1)) == 12
 
 
-def test_copies_that_start_and_nodes_that_do_not_answer_count_neither_way() -> None:
+def test_starting_replicas_and_unresponsive_nodes_are_ignored() -> None:
     web = Service(6)
     assert web.look(*[1.0] * 60, measured=1) == 6, "one is as busy as it should be, of five nobody knows"
     assert web.look(*[0.0] * 60, measured=0) == 6
@@ -80,7 +80,7 @@ def test_copies_that_start_and_nodes_that_do_not_answer_count_neither_way() -> N
     st.integers(0, 30),
     st.integers(0, 60),
 )
-def test_it_never_leaves_its_range_nor_changes_by_more_than_a_step(
+def test_scaling_stays_within_its_range_and_step_size(
     totals: list[float], least: int, more: int, measured: int
 ) -> None:
     web = Service(least, ScaleSpec(copies_min=least, copies_max=least + more, cpu_percent=70))
@@ -91,7 +91,7 @@ def test_it_never_leaves_its_range_nor_changes_by_more_than_a_step(
 
 
 @pytest.mark.parametrize("noise", [0.0, 0.05, 0.1, 0.2, 0.3, 0.4])
-def test_noise_makes_no_to_and_fro_and_there_are_enough_in_the_end(noise: float) -> None:
+def test_noisy_load_does_not_flap_and_ends_with_enough_replicas(noise: float) -> None:
     """Hours of loads that jitter, always the same ones: one of a thousand has three turns, and a rare one more."""
     rng = random.Random(1)
     for load in (quarters / 4 for quarters in range(4, 73)):

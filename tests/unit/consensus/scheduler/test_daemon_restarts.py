@@ -57,7 +57,7 @@ def test_containers_are_replaced_soon_after_a_host_that_shuts_down_goes_silent()
     assert len(world.placed()) == 1
 
 
-def test_a_singleton_gets_no_grace_period() -> None:
+def test_singleton_gets_no_grace_period() -> None:
     world = settled(replicas=1, singleton=SingletonSpec())
     (old,) = running(world)
     world.lose(old.node.removeprefix("n-"))
@@ -67,7 +67,7 @@ def test_a_singleton_gets_no_grace_period() -> None:
 
 
 @pytest.mark.parametrize("phase", [None, Phase.PENDING])
-def test_a_container_that_is_not_adopted_yet_wins_over_a_replacement_that_is_not_ready(phase: Phase | None) -> None:
+def test_container_that_is_not_adopted_yet_wins_over_a_replacement_that_is_not_ready(phase: Phase | None) -> None:
     world = settled()
     before = running(world)
     world.lose("b")
@@ -87,7 +87,7 @@ def test_a_container_that_is_not_adopted_yet_wins_over_a_replacement_that_is_not
     [{"runtimes": (RuntimeState(kind=RuntimeKind.WASM, is_available=True),)}, {"runtimes": ()}, {"gpus": ()}],
     ids=["docker", "any runtime", "gpu"],
 )
-def test_a_global_replica_stays_while_its_node_has_not_found_everything_again(partial_facts: dict[str, Any]) -> None:
+def test_global_replica_stays_until_its_node_finishes_adoption(partial_facts: dict[str, Any]) -> None:
     node = make_node("a", gpus=gpus("a", "T4"))
     world = Admitted(nodes=(node,))
     world.put(make_spec(mode=ServiceMode.GLOBAL, resources=Resources(gpu=GpuRequest(count=1)), **PROBED))

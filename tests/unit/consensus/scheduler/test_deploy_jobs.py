@@ -43,7 +43,7 @@ def images(world: World) -> set[str]:
     return {getattr(world.state.spec_of(one).source, "image", "") for one in copies}
 
 
-def test_no_new_copy_starts_before_the_job_has_ended_well_and_the_old_revision_is_kept_whole() -> None:
+def test_rollout_waits_for_the_pre_deploy_job_and_keeps_the_old_revision() -> None:
     world = rolled_out(replicas=2)
     outcome = world.put(make_spec(image="web:2", replicas=2, deploy=MIGRATE))
     assert [(one.service, one.action) for one in outcome.changes] == [
@@ -68,7 +68,7 @@ def test_no_new_copy_starts_before_the_job_has_ended_well_and_the_old_revision_i
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_a_job_that_fails_fails_the_rollout_and_nothing_that_works_has_changed() -> None:
+def test_failed_job_fails_the_rollout_and_leaves_running_replicas_alone() -> None:
     world = rolled_out(replicas=2)
     before = [one.id for one in world.copies()]
     world.put(make_spec(image="web:2", replicas=2, deploy=MIGRATE | WARM))
@@ -87,7 +87,7 @@ def test_a_job_that_fails_fails_the_rollout_and_nothing_that_works_has_changed()
     assert world.record(BEFORE).current.revision == 2
 
 
-def test_the_job_after_runs_once_the_rollout_is_complete() -> None:
+def test_post_deploy_job_runs_once_the_rollout_is_complete() -> None:
     world = rolled_out()
     world.put(make_spec(image="web:2", deploy=WARM))
     world.think_all()
@@ -97,7 +97,7 @@ def test_the_job_after_runs_once_the_rollout_is_complete() -> None:
     assert len(world.copies(AFTER)) == 1
 
 
-def test_a_job_after_a_canary_waits_for_its_promotion() -> None:
+def test_job_after_a_canary_waits_for_its_promotion() -> None:
     world = rolled_out(replicas=2)
     world.put(make_spec(image="web:2", replicas=2, deploy={"strategy": DeployStrategy.CANARY} | MIGRATE | WARM))
     world.settle()
@@ -118,7 +118,7 @@ def test_global_services_and_jobs_wait_too(fields: dict[str, Any]) -> None:
     assert world.copies()
 
 
-def test_only_what_needs_new_copies_has_jobs() -> None:
+def test_jobs_run_only_for_changes_that_need_new_replicas() -> None:
     world = World()
     world.put(make_spec(deploy=MIGRATE))
     world.settle()
@@ -135,7 +135,7 @@ def test_only_what_needs_new_copies_has_jobs() -> None:
     assert images(world) == {"web:1"}
 
 
-def test_while_the_job_runs_no_other_revision_comes_but_the_way_back_is_open_and_ends_it() -> None:
+def test_running_job_blocks_new_revisions_but_rollback_cancels_it() -> None:
     world = rolled_out()
     world.put(make_spec(image="web:2", deploy=MIGRATE))
     world.think_all()
@@ -152,7 +152,7 @@ def test_while_the_job_runs_no_other_revision_comes_but_the_way_back_is_open_and
 
 
 @pytest.mark.parametrize(("how", "said"), [("stop", "was stopped"), ("remove", "was removed")])
-def test_a_job_that_a_person_ends_has_not_ended_well(how: str, said: str) -> None:
+def test_job_stopped_by_a_user_counts_as_failed(how: str, said: str) -> None:
     world = rolled_out()
     world.put(make_spec(image="web:2", deploy=MIGRATE))
     world.think_all()
@@ -165,7 +165,7 @@ def test_a_job_that_a_person_ends_has_not_ended_well(how: str, said: str) -> Non
     assert images(world) == {"web:2"}, "to scale is to try again, the job too"
 
 
-def test_a_job_that_hangs_fails_the_rollout_in_time_and_is_left_alone() -> None:
+def test_job_that_hangs_fails_the_rollout_in_time_and_is_left_alone() -> None:
     world = rolled_out()
     world.put(make_spec(image="web:2", deploy=MIGRATE | {"before_timeout_s": 600.0, "auto_rollback": True}))
     world.think_all()
@@ -183,7 +183,7 @@ def test_a_job_that_hangs_fails_the_rollout_in_time_and_is_left_alone() -> None:
     assert images(world) == {"web:1"}, "too late is not in time"
 
 
-def test_a_service_that_is_stopped_meanwhile_starts_nothing_before_its_job() -> None:
+def test_service_that_is_stopped_meanwhile_starts_nothing_before_its_job() -> None:
     world = rolled_out()
     world.put(make_spec(image="web:2", deploy=MIGRATE))
     world.think_all()
@@ -196,7 +196,7 @@ def test_a_service_that_is_stopped_meanwhile_starts_nothing_before_its_job() -> 
     assert images(world) == {"web:2"}
 
 
-def test_a_job_may_be_a_run_of_another_service() -> None:
+def test_job_may_be_a_run_of_another_service() -> None:
     world = rolled_out()
     backup = make_spec("backup", image="backup:7", schedule=ScheduleSpec(cron="0 3 * * *"))
     spec = make_spec(image="web:2", deploy={"before": JobSpec(service=ServiceName("backup"))})
@@ -206,7 +206,7 @@ def test_a_job_may_be_a_run_of_another_service() -> None:
     assert (job.source, job.schedule, job.replicas) == (backup.source, None, 1)
 
 
-def test_a_service_takes_its_jobs_with_it_and_a_prune_leaves_them() -> None:
+def test_removing_a_service_removes_its_jobs_but_prune_keeps_them() -> None:
     world = rolled_out()
     world.put(make_spec(image="web:2", deploy=MIGRATE), prune=("default",))
     world.settle()

@@ -47,7 +47,7 @@ def after(world, ms):
 
 
 @EVERY_POLICY
-def test_a_running_server_is_updated_start_first_and_replaced_with_its_node(policy):
+def test_running_server_is_updated_start_first_and_replaced_with_its_node(policy):
     world = settled(finishing(policy))
     (old,) = running(world)
     world.put(finishing(policy, image="web:2"))
@@ -62,7 +62,7 @@ def test_a_running_server_is_updated_start_first_and_replaced_with_its_node(poli
 
 
 @EVERY_POLICY
-def test_a_completed_replica_is_not_run_again_by_a_drain_or_the_loss_of_its_node(policy):
+def test_completed_replica_is_not_run_again_by_a_drain_or_the_loss_of_its_node(policy):
     world = placed(finishing(policy))
     (one,) = running(world)
     world.report(one.id, Phase.COMPLETED)
@@ -75,7 +75,7 @@ def test_a_completed_replica_is_not_run_again_by_a_drain_or_the_loss_of_its_node
     assert world.copies() == [one]
 
 
-def test_a_later_failure_is_final_and_rolls_nothing_back_until_the_policy_changes():
+def test_later_failure_is_final_and_rolls_nothing_back_until_the_policy_changes():
     world = settled(finishing(RestartPolicy.NEVER))
     world.put(finishing(RestartPolicy.NEVER, image="web:2", deploy={"auto_rollback": True}))
     world.settle()
@@ -89,7 +89,7 @@ def test_a_later_failure_is_final_and_rolls_nothing_back_until_the_policy_change
     assert (world.record().rollout.state, world.serving("default/web")) == (RolloutState.COMPLETED, 1)
 
 
-def test_a_rollout_waits_while_the_check_is_starting_and_fails_once_it_is_unhealthy():
+def test_rollout_waits_while_the_check_is_starting_and_fails_once_it_is_unhealthy():
     world = placed(make_spec(healthcheck=Healthcheck()))
     (one,) = running(world)
     world.report(one.id, Phase.RUNNING, health=Health.STARTING)
@@ -102,7 +102,7 @@ def test_a_rollout_waits_while_the_check_is_starting_and_fails_once_it_is_unheal
     assert (world.record().rollout.state, running(world)) == (RolloutState.COMPLETED, [one])
 
 
-def test_a_dependent_waits_for_a_long_migration_that_may_be_retried():
+def test_dependent_waits_for_a_long_migration_that_may_be_retried():
     world = placed(finishing(RestartPolicy.ON_FAILURE), dependent(DependencyCondition.COMPLETED))
     (one,) = running(world)
     world.make_ready(one.id)

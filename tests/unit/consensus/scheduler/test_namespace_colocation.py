@@ -10,7 +10,7 @@ from tests.unit.node.workloads.storage.cluster import Cluster
 GUEST = following(with_network(make_spec("guest", replicas=1, networks=()), mode="service:vpn"))
 
 
-def test_a_guest_moves_when_its_owner_is_deployed_elsewhere():
+def test_guest_moves_when_its_owner_is_deployed_elsewhere():
     cluster = Cluster.running(make_spec("vpn", replicas=1, placement=PlacementSpec(node="n-b")), GUEST)
     assert cluster.where("guest") == ["n-b"]
     cluster.put(make_spec("vpn", replicas=1, placement=PlacementSpec(node="n-c")))
@@ -18,7 +18,7 @@ def test_a_guest_moves_when_its_owner_is_deployed_elsewhere():
     assert cluster.where("guest") == cluster.where("vpn") == ["n-c"]
 
 
-def test_a_guest_moves_with_its_owner_on_a_drain():
+def test_guest_moves_with_its_owner_on_a_drain():
     cluster = Cluster.running(make_spec("vpn", replicas=1), GUEST)
     (home,) = cluster.where("vpn")
     cluster.order(DrainNode, node=home)

@@ -22,7 +22,7 @@ from tests.support.consensus.scheduler.fake_world import World, gpus, make_node
 from tests.unit.consensus.scheduler.rollouts import rolled_out, wanted
 
 
-def test_a_copy_that_no_node_can_take_is_blocked_with_every_reason() -> None:
+def test_unplaceable_replica_is_blocked_with_every_reason() -> None:
     world = World(nodes=(make_node("a", cpu=100), make_node("b", accepts_work=False, refusal="is drained")))
     world.put(make_spec(resources=Resources(cpu_milli=MilliCpu(200)), deploy={"deadline_s": 10}))
     world.think_all()
@@ -48,7 +48,7 @@ def test_a_copy_that_no_node_can_take_is_blocked_with_every_reason() -> None:
         ),
     ],
 )
-def test_every_refusal_has_its_reason(fields: dict[str, Any], reason: str) -> None:
+def test_every_rejection_has_its_reason(fields: dict[str, Any], reason: str) -> None:
     world = World(nodes=(make_node("a", labels={"disk": "hdd"}),))
     world.put(make_spec(**fields))
     world.think_all()
@@ -72,20 +72,20 @@ NO_ENGINE = (RuntimeState(kind=RuntimeKind.DOCKER, is_available=False, reason="n
 ONLY_WASM = (RuntimeState(kind=RuntimeKind.WASM, is_available=True),)
 
 
-def test_nobody_waits_for_what_no_node_will_ever_take() -> None:
+def test_unsatisfiable_placement_fails_without_waiting() -> None:
     assert waited_ms(World(nodes=(make_node("a"),)), make_spec(resources=TOO_LARGE)) == 3_000
     assert waited_ms(World(nodes=(make_node("a", runtimes=ONLY_WASM),)), make_spec()) == 3_000
     assert waited_ms(World(nodes=(make_node("a"),)), make_spec(placement=PlacementSpec(node="b"))) == 3_000
 
 
-def test_an_engine_that_is_away_has_the_time_of_a_restart() -> None:
+def test_unavailable_engine_gets_a_restart_grace_period() -> None:
     assert waited_ms(World(nodes=(make_node("a", runtimes=NO_ENGINE),)), make_spec()) == 15_000
     nodes = (make_node("a", runtimes=NO_ENGINE), make_node("b", memory=2**20))
     spec = make_spec(resources=Resources(memory_bytes=Bytes(2**30)))
     assert waited_ms(World(nodes=nodes), spec) == 15_000, "b will never take it, but a may"
 
 
-def test_what_others_may_free_is_waited_for_as_long_as_the_deadline_says() -> None:
+def test_placement_waits_for_capacity_until_the_deadline() -> None:
     world = World(nodes=(make_node("a", cpu=1000), make_node("b", accepts_work=False, refusal="is drained")))
     world.put(make_spec("big", resources=Resources(cpu_milli=MilliCpu(900))))
     world.settle()
@@ -93,13 +93,13 @@ def test_what_others_may_free_is_waited_for_as_long_as_the_deadline_says() -> No
     assert waited_ms(world, spec) == 40_000
 
 
-def test_a_node_that_is_away_may_be_the_one_that_takes_it() -> None:
+def test_placement_waits_for_an_unavailable_node_that_could_fit() -> None:
     world = World(nodes=(make_node("a"),))
     world.state.nodes[NodeId("n-b")] = NodeRecord(id=NodeId("n-b"), name="b", admitted_at_ms=WallMs(0))
     assert waited_ms(world, make_spec(resources=TOO_LARGE, deploy={"deadline_s": 40})) == 40_000
 
 
-def test_a_rollout_that_has_begun_survives_an_engine_that_is_away_for_a_while() -> None:
+def test_started_rollout_survives_a_temporary_engine_outage() -> None:
     world = World(nodes=(make_node("a"),))
     world.put(make_spec(replicas=2, deploy={"deadline_s": 40, "max_surge": 1}))
     world.settle()
@@ -111,7 +111,7 @@ def test_a_rollout_that_has_begun_survives_an_engine_that_is_away_for_a_while() 
     assert world.record().rollout.state is RolloutState.PROGRESSING
 
 
-def test_a_node_whose_engine_is_away_takes_nothing_and_keeps_what_it_has() -> None:
+def test_node_with_unavailable_engine_keeps_its_replicas_and_gets_no_new_ones() -> None:
     world = rolled_out()
     away = tuple(RuntimeState(kind=kind, is_available=False, reason="it hangs") for kind in RuntimeKind)
     world.nodes = (make_node("a", runtimes=away),)
@@ -122,7 +122,7 @@ def test_a_node_whose_engine_is_away_takes_nothing_and_keeps_what_it_has() -> No
     assert "no working docker runtime: it hangs" in world.plan.blocked[ServiceId("default/web")]
 
 
-def test_no_host_port_is_given_twice_and_it_is_free_when_its_holder_has_ended() -> None:
+def test_host_port_is_exclusive_until_its_holder_exits() -> None:
     world = World(nodes=(make_node("a"),))
     port = (PortSpec(port=80, host_port=80),)
     world.put(make_spec("web", ports=port))
@@ -136,14 +136,14 @@ def test_no_host_port_is_given_twice_and_it_is_free_when_its_holder_has_ended() 
     assert len(wanted(world, "default/api")) == 1
 
 
-def test_a_node_that_knows_nothing_of_its_own_size_breaks_nothing() -> None:
+def test_node_with_unknown_capacity_breaks_nothing() -> None:
     world = World(nodes=(make_node("a", cpu=0, memory=0),))
     world.put(make_spec())
     world.think_all()
     assert len(wanted(world)) == 1
 
 
-def test_a_copy_has_gpus_for_itself_and_who_finds_none_waits_until_they_are_free() -> None:
+def test_gpus_are_exclusive_and_replicas_wait_for_free_ones() -> None:
     world = World(nodes=(make_node("a", gpus=gpus("a", "A100", "T4")), make_node("b")))
     world.put(make_spec("any", resources=Resources(gpu=GpuRequest())))
     world.settle()

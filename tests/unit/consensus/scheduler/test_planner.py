@@ -19,7 +19,7 @@ from tests.support.consensus.scheduler.fake_world import World, make_node
 from tests.unit.consensus.scheduler.rollouts import NEVER, PROBED, depends, rolled_out, wanted
 
 
-def test_missing_copies_are_placed_spread_over_the_nodes() -> None:
+def test_missing_replicas_are_placed_spread_over_the_nodes() -> None:
     world = World()
     world.put(make_spec(replicas=4))
     world.think_all()
@@ -27,7 +27,7 @@ def test_missing_copies_are_placed_spread_over_the_nodes() -> None:
     assert sorted(one.node for one in world.copies()) == ["n-a", "n-a", "n-b", "n-b"]
 
 
-def test_an_old_copy_goes_only_when_a_new_one_counts_in_its_place() -> None:
+def test_old_replica_stops_only_when_its_replacement_is_healthy() -> None:
     world = rolled_out(replicas=2)
     world.put(make_spec(image="web:2", replicas=2, **PROBED))
     world.think_all()
@@ -44,7 +44,7 @@ def test_an_old_copy_goes_only_when_a_new_one_counts_in_its_place() -> None:
     assert all(one.revision == 2 for one in world.copies())
 
 
-def test_a_copy_counts_once_it_was_ready_for_long_enough() -> None:
+def test_replica_is_healthy_after_the_minimum_ready_time() -> None:
     world = rolled_out(replicas=1)
     world.put(make_spec(image="web:2", deploy={"min_healthy_time_s": 0.0015}, **PROBED))
     world.think_all()
@@ -59,7 +59,7 @@ def test_a_copy_counts_once_it_was_ready_for_long_enough() -> None:
     assert len(wanted(world)) == 1
 
 
-def test_a_copy_that_nobody_asks_how_it_is_counts_after_a_second() -> None:
+def test_replica_without_a_probe_is_healthy_after_a_second() -> None:
     world = World()
     world.put(make_spec())
     world.think_all()
@@ -71,7 +71,7 @@ def test_a_copy_that_nobody_asks_how_it_is_counts_after_a_second() -> None:
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_a_command_that_ends_at_once_fails_its_rollout_although_it_was_ready_for_a_moment() -> None:
+def test_command_that_ends_at_once_fails_its_rollout_although_it_was_ready_for_a_moment() -> None:
     world = World()
     world.put(make_spec())
     world.think_all()
@@ -86,7 +86,7 @@ def test_a_command_that_ends_at_once_fails_its_rollout_although_it_was_ready_for
     assert world.record().rollout.message == "web.1 keeps crashing: exit code 127"
 
 
-def test_a_command_that_was_ready_only_in_its_first_run_fails_its_rollout():
+def test_command_that_was_ready_only_in_its_first_run_fails_its_rollout():
     world = World()
     world.put(make_spec())
     world.think_all()
@@ -99,7 +99,7 @@ def test_a_command_that_was_ready_only_in_its_first_run_fails_its_rollout():
     assert world.record().rollout.message == "web.1 keeps crashing: exit code 3"
 
 
-def test_a_service_that_served_for_long_is_not_called_hopeless_after_some_restarts() -> None:
+def test_long_running_service_is_not_failed_after_a_few_restarts() -> None:
     world = rolled_out()
     (copy,) = world.state.allocations
     world.at_ms += 3_600_000
@@ -109,7 +109,7 @@ def test_a_service_that_served_for_long_is_not_called_hopeless_after_some_restar
     assert world.record().rollout.state is RolloutState.PROGRESSING
 
 
-def test_a_failed_rollout_leaves_what_works_and_moves_no_more() -> None:
+def test_failed_rollout_keeps_working_replicas_and_stops() -> None:
     world = rolled_out(replicas=2)
     old = dict(world.state.allocations)
     world.bad_images.add("web:2")
@@ -124,7 +124,7 @@ def test_a_failed_rollout_leaves_what_works_and_moves_no_more() -> None:
     assert world.image() == before
 
 
-def test_a_copy_that_recovers_after_its_rollout_failed_does_not_push_out_what_works() -> None:
+def test_replica_recovering_after_a_failed_rollout_displaces_no_working_one() -> None:
     world = rolled_out(replicas=2)
     world.bad_images.add("web:2")
     world.put(make_spec(image="web:2", replicas=2, **PROBED))
@@ -136,7 +136,7 @@ def test_a_copy_that_recovers_after_its_rollout_failed_does_not_push_out_what_wo
     assert world.record().rollout.state is RolloutState.FAILED
 
 
-def test_a_good_deploy_after_a_failed_one_leaves_exactly_its_own_copies() -> None:
+def test_good_deploy_after_a_failed_one_leaves_exactly_its_own_replicas() -> None:
     world = rolled_out(replicas=2)
     world.bad_images.add("web:2")
     world.put(make_spec(image="web:2", replicas=2, **PROBED))
@@ -147,7 +147,7 @@ def test_a_good_deploy_after_a_failed_one_leaves_exactly_its_own_copies() -> Non
     assert [(one.slot, one.revision) for one in world.copies()] == [(0, 3), (1, 3)]
 
 
-def test_a_rollback_takes_the_old_copies_over_as_they_are() -> None:
+def test_rollback_reuses_the_old_replicas() -> None:
     world = rolled_out(replicas=2)
     old = set(world.state.allocations)
     world.bad_images.add("web:2")
@@ -160,7 +160,7 @@ def test_a_rollback_takes_the_old_copies_over_as_they_are() -> None:
 
 
 @pytest.mark.parametrize("forgotten", ["unknown", "pending"])
-def test_copies_of_which_nothing_is_known_yet_are_not_taken_for_useless_ones(forgotten: str) -> None:
+def test_replicas_of_unknown_status_are_not_treated_as_failed(forgotten: str) -> None:
     """After a restart in the middle of a rollout the leader knows of no copy how it is."""
     world = rolled_out(replicas=3)
     world.put(make_spec(image="web:2", replicas=3, **PROBED))
@@ -174,7 +174,7 @@ def test_copies_of_which_nothing_is_known_yet_are_not_taken_for_useless_ones(for
     assert len([one for one in world.copies() if one.revision == 1 and one.desired is DesiredStatus.RUNNING]) == 3
 
 
-def test_where_two_cannot_run_side_by_side_the_old_one_stops_first() -> None:
+def test_replicas_that_cannot_overlap_are_updated_stop_first() -> None:
     for fields in ({"ports": (PortSpec(port=80, host_port=80),)}, {"mounts": (MountSpec(target="/d", source="d"),)}):
         world = rolled_out(**fields)
         world.put(make_spec(image="web:2", **{**PROBED, **fields}))
@@ -186,7 +186,7 @@ def test_where_two_cannot_run_side_by_side_the_old_one_stops_first() -> None:
         assert [one.revision for one in world.copies()] == [2]
 
 
-def test_stop_first_takes_one_after_the_other() -> None:
+def test_stop_first_replaces_one_replica_at_a_time() -> None:
     world = rolled_out(replicas=3, deploy={"order": UpdateOrder.STOP_FIRST})
     world.put(make_spec(image="web:2", replicas=3, deploy={"order": UpdateOrder.STOP_FIRST}, **PROBED))
     least = 3
@@ -199,7 +199,7 @@ def test_stop_first_takes_one_after_the_other() -> None:
     assert all(one.revision == 2 for one in world.copies())
 
 
-def test_without_surge_an_old_copy_makes_room() -> None:
+def test_without_surge_an_old_replica_stops_first() -> None:
     deploy = {"max_surge": 0, "max_unavailable": 1}
     world = rolled_out(replicas=3, deploy=deploy)
     world.put(make_spec(image="web:2", replicas=3, deploy=deploy, **PROBED))
@@ -209,7 +209,7 @@ def test_without_surge_an_old_copy_makes_room() -> None:
     assert [one.revision for one in world.copies()] == [2, 2, 2]
 
 
-def test_scaling_down_keeps_the_copies_that_serve() -> None:
+def test_scaling_down_keeps_the_replicas_that_serve() -> None:
     world = rolled_out(replicas=3)
     first = world.copies()[0].id
     world.report(first, Phase.BACKOFF, restarts=1)
@@ -222,7 +222,7 @@ def test_scaling_down_keeps_the_copies_that_serve() -> None:
     assert [slot for slot, _ in wanted(world)] == [0, 1, 2]
 
 
-def test_a_stopped_service_has_no_copies_and_a_started_one_has_them_again() -> None:
+def test_stopped_service_has_no_replicas_and_a_started_one_has_them_again() -> None:
     world = rolled_out(replicas=2)
     world.stop("default/web")
     world.settle()
@@ -233,7 +233,7 @@ def test_a_stopped_service_has_no_copies_and_a_started_one_has_them_again() -> N
     assert len(wanted(world)) == 2
 
 
-def test_copies_of_a_removed_service_are_forgotten_when_their_nodes_say_that_they_ended() -> None:
+def test_replicas_of_a_removed_service_are_dropped_once_reported_stopped() -> None:
     world = rolled_out(replicas=2)
     world.remove("default/web")
     world.think_all()
@@ -243,7 +243,7 @@ def test_copies_of_a_removed_service_are_forgotten_when_their_nodes_say_that_the
     assert not world.state.removed
 
 
-def test_a_deploy_deadline_that_passes_fails_the_rollout_and_says_who_is_late() -> None:
+def test_missed_deploy_deadline_fails_the_rollout_and_names_late_replicas() -> None:
     world = World()
     world.put(make_spec(replicas=2, deploy={"deadline_s": 10}, **PROBED))
     world.think_all()
@@ -269,7 +269,7 @@ def test_a_deploy_deadline_that_passes_fails_the_rollout_and_says_who_is_late() 
         (Phase.RUNNING, "HTTP 503 from :80/", "web.1 is running (HTTP 503 from :80/; restarts: 3, last exit code 137)"),
     ],
 )
-def test_a_deadline_names_the_crash_in_every_phase_of_a_crash_loop(phase, reason, expected) -> None:
+def test_deadline_names_the_crash_in_every_phase_of_a_crash_loop(phase, reason, expected) -> None:
     world = World()
     world.put(make_spec(replicas=1, deploy={"deadline_s": 10}, **PROBED))
     world.think_all()
@@ -279,7 +279,7 @@ def test_a_deadline_names_the_crash_in_every_phase_of_a_crash_loop(phase, reason
     assert world.record().rollout.message == f"not healthy in time: {expected}"
 
 
-def test_time_in_which_nobody_led_is_not_held_against_a_rollout() -> None:
+def test_leaderless_time_does_not_count_against_a_rollout() -> None:
     world = World()
     world.put(make_spec(deploy={"deadline_s": 10}, **PROBED))
     world.think_all()
@@ -290,7 +290,7 @@ def test_time_in_which_nobody_led_is_not_held_against_a_rollout() -> None:
     assert plan.wake_at_ms == world.at_ms + 6000
 
 
-def test_the_plan_that_gives_a_rollout_up_moves_nothing_for_it() -> None:
+def test_plan_that_fails_a_rollout_moves_nothing() -> None:
     world = rolled_out(replicas=2)
     world.put(make_spec(image="web:2", replicas=2, deploy={"deadline_s": 10}, **PROBED))
     world.at_ms += 10_000
@@ -299,7 +299,7 @@ def test_the_plan_that_gives_a_rollout_up_moves_nothing_for_it() -> None:
     assert [one.revision for one in world.copies()] == [1, 1]
 
 
-def test_a_job_that_becomes_a_service_gets_a_copy_that_runs() -> None:
+def test_job_that_becomes_a_service_gets_a_replica_that_runs() -> None:
     world = World()
     world.put(make_spec(restart=NEVER))
     world.settle()
@@ -310,7 +310,7 @@ def test_a_job_that_becomes_a_service_gets_a_copy_that_runs() -> None:
     assert len(world.copies()) == 1
 
 
-def test_a_pull_extends_the_deadline() -> None:
+def test_pull_extends_the_deadline() -> None:
     world = World()
     world.put(make_spec(deploy={"deadline_s": 10}, **PROBED))
     world.think_all()
@@ -324,7 +324,7 @@ def test_a_pull_extends_the_deadline() -> None:
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_a_copy_that_is_ready_at_the_deadline_gets_the_time_to_prove_it() -> None:
+def test_replica_ready_at_the_deadline_gets_its_minimum_ready_time() -> None:
     world = World()
     world.put(make_spec(deploy={"deadline_s": 10, "min_healthy_time_s": 8}, **PROBED))
     world.think_all()
@@ -337,7 +337,7 @@ def test_a_copy_that_is_ready_at_the_deadline_gets_the_time_to_prove_it() -> Non
 
 
 @pytest.mark.parametrize("condition", DependencyCondition)
-def test_a_first_copy_waits_for_what_it_depends_on(condition: DependencyCondition) -> None:
+def test_first_replica_waits_for_its_dependencies(condition: DependencyCondition) -> None:
     world = World()
     db = make_spec("db", restart=NEVER if condition is DependencyCondition.COMPLETED else RestartSpec(), **PROBED)
     world.put(make_spec("web", **depends(condition), **PROBED), db)
@@ -357,7 +357,7 @@ def test_a_first_copy_waits_for_what_it_depends_on(condition: DependencyConditio
     assert wanted(world)
 
 
-def test_a_dependency_that_is_still_on_its_way_moves_the_deadline_and_a_failed_one_does_not() -> None:
+def test_pending_dependency_extends_the_deadline_but_a_failed_one_does_not() -> None:
     world = World()
     slow = {"deploy": {"deadline_s": 10}, **PROBED}
     world.put(make_spec("web", **depends(DependencyCondition.HEALTHY), **slow), make_spec("db", **slow))
@@ -377,7 +377,7 @@ def test_a_dependency_that_is_still_on_its_way_moves_the_deadline_and_a_failed_o
     assert world.record().rollout.message == "waiting for db to be healthy"
 
 
-def test_a_serving_copy_is_not_stopped_for_one_that_must_wait_for_its_dependency() -> None:
+def test_serving_replica_is_not_stopped_for_one_that_must_wait_for_its_dependency() -> None:
     port = {"ports": (PortSpec(port=80, host_port=80),), **PROBED}
     world = rolled_out(**port)
     world.put(make_spec(image="web:2", **port, **depends(DependencyCondition.HEALTHY)))
@@ -388,7 +388,7 @@ def test_a_serving_copy_is_not_stopped_for_one_that_must_wait_for_its_dependency
     assert [one.revision for one in world.copies()] == [2]
 
 
-def test_a_job_is_done_when_it_has_ended_well_and_takes_the_time_it_takes() -> None:
+def test_job_completes_on_success_and_has_no_deadline() -> None:
     world = World()
     world.put(make_spec(restart=NEVER, deploy={"deadline_s": 10}))
     world.think_all()
@@ -404,7 +404,7 @@ def test_a_job_is_done_when_it_has_ended_well_and_takes_the_time_it_takes() -> N
     assert not world.think()
 
 
-def test_a_job_that_fails_fails_its_rollout_also_when_it_ran_well_at_first() -> None:
+def test_failing_job_fails_its_rollout_even_after_a_good_start() -> None:
     world = World()
     world.put(make_spec(restart=NEVER, ports=(PortSpec(port=80),), **PROBED))
     world.think_all()
@@ -421,7 +421,7 @@ def test_a_job_that_fails_fails_its_rollout_also_when_it_ran_well_at_first() -> 
     assert world.record().rollout.state is RolloutState.COMPLETED, "a deploy of the same tries again"
 
 
-def test_a_plan_is_cut_to_its_size_and_the_rest_follows() -> None:
+def test_oversized_plan_is_split() -> None:
     world = World(nodes=(make_node("a"),))
     world.put(*(make_spec(f"s{number}", replicas=3) for number in range(4)))
     sizes = []
@@ -434,7 +434,7 @@ def test_a_plan_is_cut_to_its_size_and_the_rest_follows() -> None:
     assert sizes == [5, 5, 2]
 
 
-def test_a_preview_says_where_copies_would_go_and_why_the_rest_would_not() -> None:
+def test_preview_shows_placements_and_reasons_for_blocked_replicas() -> None:
     world = World(nodes=(make_node("a", cpu=1000), make_node("b", cpu=500)))
     spec = make_spec(resources=Resources(cpu_milli=MilliCpu(500)))
     found = preview(world.state, world.fleet(), spec, 5)
@@ -443,7 +443,7 @@ def test_a_preview_says_where_copies_would_go_and_why_the_rest_would_not() -> No
     assert preview(world.state, build_node_table(world.state, ObservedState()), spec, 1)[0].reason == "no node is alive"
 
 
-def test_a_thousand_services_are_planned_without_looking_at_all_copies_for_each() -> None:
+def test_planning_a_thousand_services_does_not_scan_all_replicas_for_each() -> None:
     """Counts work instead of time: the copies are passed over a fixed number of times a plan."""
     world = World(nodes=(make_node("a"),))
     world.put(*(make_spec(f"s{number}", replicas=2) for number in range(300)))
@@ -462,7 +462,7 @@ def test_a_thousand_services_are_planned_without_looking_at_all_copies_for_each(
     assert counted.passes < 10
 
 
-def test_copies_of_an_image_that_is_on_no_node_are_spread_whatever_was_planned_and_dropped_before() -> None:
+def test_replicas_of_an_uncached_image_are_spread_regardless_of_dropped_plans() -> None:
     world = World()
     world.put(make_spec(image="web:0"))
     world.think()

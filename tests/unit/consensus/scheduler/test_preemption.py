@@ -49,7 +49,7 @@ def crowded(*specs: ServiceSpec, nodes: int = 1, cpu: int = 4000) -> Crowded:
     return world
 
 
-def test_the_fewest_and_lowest_make_room_and_wait_with_a_reason() -> None:
+def test_preemption_evicts_the_fewest_lowest_priority_replicas_with_a_reason() -> None:
     world = crowded(sized("low", 10, copies=2), sized("lower", 5), sized("even", 55))
     world.put(sized("high", 60, 2000, preempts=True))
     world.think()
@@ -61,7 +61,7 @@ def test_the_fewest_and_lowest_make_room_and_wait_with_a_reason() -> None:
     assert "cpu left" in world.plan.blocked[ServiceId("default/low")]
 
 
-def test_the_evicted_start_elsewhere_where_there_is_room() -> None:
+def test_evicted_replicas_start_elsewhere_if_there_is_capacity() -> None:
     world = crowded(sized("low", 10, copies=4))
     world.nodes = (*world.nodes, make_node("b", cpu=1000))
     world.put(sized("high", 60, 2000, preempts=True))
@@ -75,7 +75,7 @@ def test_the_evicted_start_elsewhere_where_there_is_room() -> None:
     "fields",
     [{}, {"preempts": True, "priority": 50 + PREEMPTION_DISTANCE - 1}, {"preempts": True, "cpu": 9000}],
 )
-def test_nobody_goes_for_who_does_not_ask_is_too_near_or_fits_nowhere_anyway(fields: dict[str, Any]) -> None:
+def test_no_preemption_without_opt_in_priority_gap_or_possible_fit(fields: dict[str, Any]) -> None:
     world = crowded(sized("web", 50, copies=4))
     world.put(sized("high", **{"priority": 90, **fields}))
     world.settle()
@@ -83,7 +83,7 @@ def test_nobody_goes_for_who_does_not_ask_is_too_near_or_fits_nowhere_anyway(fie
     assert world.serving("default/web") == 4
 
 
-def test_a_job_that_is_run_once_is_left_alone() -> None:
+def test_run_once_job_is_not_preempted() -> None:
     world = crowded(cpu=1000)
     world.put(sized("once", 0, restart=RestartSpec(policy=RestartPolicy.NEVER)))
     world.think_all()
@@ -92,7 +92,7 @@ def test_a_job_that_is_run_once_is_left_alone() -> None:
     assert not world.evicted
 
 
-def test_a_rollout_puts_nobody_out_for_its_surplus_copies() -> None:
+def test_surge_replicas_preempt_nothing() -> None:
     world = crowded(sized("high", 90, 2000, preempts=True), sized("low", 10, copies=2))
     world.put(sized("high", 90, 2000, preempts=True, image="web:2"))
     world.settle()
@@ -104,7 +104,7 @@ def test_a_rollout_puts_nobody_out_for_its_surplus_copies() -> None:
     assert world.record("default/high").rollout.state is RolloutState.COMPLETED
 
 
-def test_a_global_service_gets_its_place_on_every_node() -> None:
+def test_global_service_preempts_on_every_node() -> None:
     world = crowded(sized("low", 10, copies=8), nodes=2)
     world.put(sized("agent", 90, mode=ServiceMode.GLOBAL, preempts=True))
     world.settle()
@@ -112,7 +112,7 @@ def test_a_global_service_gets_its_place_on_every_node() -> None:
     assert world.serving("default/agent") == 2
 
 
-def test_a_plan_says_who_would_have_to_go() -> None:
+def test_plan_lists_replicas_that_would_be_preempted() -> None:
     world = crowded(sized("low", 10, copies=4))
     spec = sized("high", 90, 2000, 3, preempts=True)
     first, second, rest = preview(world.state, world.fleet(), spec, 3, world.statuses)
@@ -134,7 +134,7 @@ SPECS = st.builds(
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(SPECS, min_size=2, max_size=7), st.integers(1, 3), st.booleans())
-def test_it_comes_to_rest_and_leaves_nobody_outside_who_may_come_in(
+def test_preemption_converges_and_places_every_eligible_replica(
     specs: list[ServiceSpec], nodes: int, waits: bool
 ) -> None:
     world = Crowded(nodes=tuple(make_node(name, cpu=3000) for name in "abc"[:nodes]))

@@ -36,7 +36,7 @@ def joined(*specs: ServiceSpec, rebalancing: Rebalancing = Rebalancing.ONCE) -> 
     return world
 
 
-def test_copies_move_start_first_a_few_at_a_time_until_they_are_spread() -> None:
+def test_replicas_move_start_first_a_few_at_a_time_until_they_are_spread() -> None:
     world = joined(make_spec(replicas=6), make_spec("api", replicas=6))
     serving, most = [], 0
     for _ in range(60):
@@ -59,14 +59,14 @@ def test_copies_move_start_first_a_few_at_a_time_until_they_are_spread() -> None
     "fields",
     [{"singleton": SingletonSpec(), "replicas": 1}, {"mounts": (MountSpec(target="/d", source="d"),)}, {"replicas": 2}],
 )
-def test_what_cannot_run_beside_its_successor_or_gains_nothing_stays(fields: dict[str, Any]) -> None:
+def test_replica_stays_if_it_cannot_overlap_or_moving_gains_nothing(fields: dict[str, Any]) -> None:
     world = joined(make_spec(**{"replicas": 4, **fields}))
     before = {one.id for one in world.copies()}
     world.settle()
     assert {one.id for one in world.copies()} == before
 
 
-def test_many_services_of_one_copy_are_spread_too_and_always_means_the_next_node_as_well() -> None:
+def test_single_replica_services_are_spread_and_always_mode_covers_later_joins() -> None:
     names = [f"s{number}" for number in range(8)]
     world = joined(*(make_spec(name) for name in names), rebalancing=Rebalancing.ALWAYS)
     world.settle()
@@ -88,7 +88,7 @@ def obey_all(world: World) -> None:
             return
 
 
-def test_after_a_round_copies_stay_for_a_while_whoever_joins() -> None:
+def test_rebalance_has_a_cooldown_even_if_nodes_join() -> None:
     world = joined(make_spec(replicas=8), rebalancing=Rebalancing.ALWAYS)
     obey_all(world)
     assert sorted(spread(world)) == [2, 3, 3]
@@ -102,7 +102,7 @@ def test_after_a_round_copies_stay_for_a_while_whoever_joins() -> None:
     assert spread(world) == [2, 2, 2, 2]
 
 
-def test_who_asks_again_does_not_wait() -> None:
+def test_explicit_rebalance_skips_the_cooldown() -> None:
     world = joined(make_spec(replicas=8), rebalancing=Rebalancing.ALWAYS)
     obey_all(world)
     world.nodes = (*world.nodes, make_node("d"))
@@ -112,7 +112,7 @@ def test_who_asks_again_does_not_wait() -> None:
     assert any(one.moves_to == "n-d" for one in world.state.allocations.values())
 
 
-def test_a_node_that_comes_and_goes_ends_the_round_and_gets_nothing_each_time_that_it_is_there() -> None:
+def test_flapping_node_ends_the_round_and_gets_no_replicas() -> None:
     world = joined(make_spec(replicas=12), rebalancing=Rebalancing.ALWAYS)
     there = world.nodes
     assert world.think()
@@ -129,7 +129,7 @@ def test_a_node_that_comes_and_goes_ends_the_round_and_gets_nothing_each_time_th
     assert sum(spread(world)) == 12
 
 
-def test_one_copy_more_or_less_anywhere_moves_nothing() -> None:
+def test_imbalance_of_one_replica_moves_nothing() -> None:
     world = joined(make_spec(replicas=6), make_spec("api", replicas=3), rebalancing=Rebalancing.ALWAYS)
     world.settle()
     for replicas in (7, 6, 5, 6, 7):
@@ -155,7 +155,7 @@ def test_nothing_moves_while_a_rollout_is_under_way() -> None:
     st.lists(st.tuples(st.integers(1, 6), st.sampled_from([0, 300, 900])), min_size=1, max_size=6),
     st.lists(st.sampled_from([1000, 4000]), min_size=1, max_size=3),
 )
-def test_it_comes_to_an_end_on_any_nodes(services: list[tuple[int, int]], sizes: list[int]) -> None:
+def test_rebalance_terminates_on_any_cluster(services: list[tuple[int, int]], sizes: list[int]) -> None:
     world = World(nodes=(make_node("a"),))
     for number, (copies, cpu) in enumerate(services):
         resources = Resources(cpu_milli=MilliCpu(cpu) if cpu else None)

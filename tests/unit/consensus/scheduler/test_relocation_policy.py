@@ -61,7 +61,7 @@ def order(world: Admitted, kind: Any, name: str, **fields: Any) -> None:
     assert not outcome.error, outcome
 
 
-def test_copies_of_a_dead_node_are_replaced_after_the_time_of_a_restart_and_not_before() -> None:
+def test_replicas_of_a_dead_node_are_replaced_only_after_the_grace_period() -> None:
     world = settled()
     world.lose("b")
     assert not world.think(), "the daemon may just be restarted"
@@ -74,7 +74,7 @@ def test_copies_of_a_dead_node_are_replaced_after_the_time_of_a_restart_and_not_
     assert world.serving("default/web") >= 3
 
 
-def test_of_two_healthy_copies_in_one_slot_the_newer_stays_when_the_node_returns_and_nothing_flaps() -> None:
+def test_newer_of_two_healthy_replicas_in_a_slot_stays_without_flapping() -> None:
     world = settled()
     old = {one.id for one in running(world)}
     world.lose("b")
@@ -89,7 +89,7 @@ def test_of_two_healthy_copies_in_one_slot_the_newer_stays_when_the_node_returns
     assert not world.think()
 
 
-def test_of_two_copies_of_a_singleton_the_one_that_has_the_lease_stays() -> None:
+def test_singleton_replica_that_holds_the_lease_is_kept() -> None:
     """The other may not start: to take it would end what runs."""
     world = settled(replicas=1, singleton=SingletonSpec())
     (old,) = running(world)
@@ -104,14 +104,14 @@ def test_of_two_copies_of_a_singleton_the_one_that_has_the_lease_stays() -> None
     assert [one.id for one in running(world)] == [old.id]
 
 
-def test_a_new_version_of_a_singleton_is_placed_only_when_the_old_copy_has_stopped() -> None:
+def test_new_version_of_a_singleton_is_placed_only_when_the_old_replica_has_stopped() -> None:
     world = settled(replicas=1, singleton=SingletonSpec())
     world.put(make_spec(replicas=1, singleton=SingletonSpec(), image="web:2", **PROBED))
     while world.think():
         assert len(world.copies("default/web")) == 1
 
 
-def test_a_returning_copy_that_serves_is_kept_while_its_replacement_does_not() -> None:
+def test_returning_replica_that_serves_is_kept_while_its_replacement_does_not() -> None:
     world = settled()
     world.lose("b")
     world.at_ms += 3_000
@@ -121,7 +121,7 @@ def test_a_returning_copy_that_serves_is_kept_while_its_replacement_does_not() -
     assert where(world) == ["n-a", "n-b", "n-c"], "the new copy had not started"
 
 
-def test_of_two_copies_in_one_slot_both_go_on_while_one_of_them_serves_in_place_of_another_that_is_lost() -> None:
+def test_duplicate_replicas_stay_while_one_covers_for_a_lost_replica() -> None:
     """One node comes back just as another goes: what the first brings along must not stop before there is a new one."""
     world = settled()
     world.lose("b")
@@ -139,7 +139,7 @@ def test_of_two_copies_in_one_slot_both_go_on_while_one_of_them_serves_in_place_
     assert sorted(one.slot for one in there) == [0, 1, 2], "the new copy is healthy, so the second in a slot has gone"
 
 
-def test_a_service_that_keeps_its_copies_waits_for_their_node() -> None:
+def test_service_that_disables_rescheduling_waits_for_its_node() -> None:
     world = settled(disconnect=DisconnectSpec(replace_after_s=None))
     world.lose("b")
     world.at_ms += 10**9
@@ -147,7 +147,7 @@ def test_a_service_that_keeps_its_copies_waits_for_their_node() -> None:
     assert where(world) == ["n-a", "n-b", "n-c"]
 
 
-def test_a_leader_that_never_heard_of_a_node_waits_longer_before_it_takes_it_for_gone() -> None:
+def test_leader_waits_longer_for_a_node_it_has_never_seen() -> None:
     world = settled()
     world.nodes = ABC[:2]  # and `departed` does not say since when
     world.planner.plan(world.state, world.beliefs, WallMs(world.at_ms), world.ids, leads_since_ms=WallMs(world.at_ms))
@@ -159,7 +159,7 @@ def test_a_leader_that_never_heard_of_a_node_waits_longer_before_it_takes_it_for
         assert len(() if plan.command is None else plan.command.placements) == count
 
 
-def test_a_drain_starts_copies_elsewhere_before_it_stops_them_and_leaves_the_others_alone() -> None:
+def test_drain_starts_replicas_elsewhere_before_it_stops_them_and_leaves_the_others_alone() -> None:
     world = settled()
     before = {one.id: one.node for one in running(world)}
     order(world, DrainNode, "b", reason="new disk")
@@ -175,7 +175,7 @@ def test_a_drain_starts_copies_elsewhere_before_it_stops_them_and_leaves_the_oth
     assert not world.think(), "nothing moves back by itself"
 
 
-def test_a_drain_without_room_elsewhere_waits_and_its_deadline_does_not() -> None:
+def test_drain_without_capacity_waits_until_its_deadline() -> None:
     world = settled(resources=Resources(cpu_milli=MilliCpu(1500)))
     order(world, DrainNode, "b", deadline_at_ms=WallMs(world.at_ms + 60_000))
     world.think_all()
@@ -189,7 +189,7 @@ def test_a_drain_without_room_elsewhere_waits_and_its_deadline_does_not() -> Non
 
 
 @pytest.mark.parametrize("fields", [{"ports": (PortSpec(port=80, host_port=80),)}, {"mounts": ()}])
-def test_what_cannot_run_twice_on_a_node_goes_only_when_another_node_can_take_it(fields: dict[str, Any]) -> None:
+def test_replica_that_cannot_overlap_is_drained_only_if_another_node_fits(fields: dict[str, Any]) -> None:
     world = settled(**fields)
     order(world, DrainNode, "b")
     world.settle()
@@ -200,7 +200,7 @@ def test_what_cannot_run_twice_on_a_node_goes_only_when_another_node_can_take_it
     assert "n-b" not in where(world) or len(where(world)) == 2
 
 
-def test_a_job_on_a_drained_node_may_run_to_its_end() -> None:
+def test_job_on_a_drained_node_may_run_to_its_end() -> None:
     world = Admitted(nodes=ABC)
     world.put(make_spec(restart=RestartSpec(policy=RestartPolicy.NEVER)))
     world.think_all()
@@ -210,7 +210,7 @@ def test_a_job_on_a_drained_node_may_run_to_its_end() -> None:
     assert where(world) == [name]
 
 
-def test_a_cordoned_node_keeps_what_it_has_and_gets_nothing() -> None:
+def test_cordoned_node_keeps_its_replicas_and_gets_no_new_ones() -> None:
     world = settled()
     order(world, CordonNode, "b", reason="noisy")
     world.scale("default/web", 7)
@@ -218,7 +218,7 @@ def test_a_cordoned_node_keeps_what_it_has_and_gets_nothing() -> None:
     assert where(world).count("n-b") == 1
 
 
-def test_copies_leave_a_node_whose_labels_do_not_fit_any_more() -> None:
+def test_replicas_leave_a_node_whose_labels_do_not_fit_any_more() -> None:
     world = Admitted(nodes=ABC)
     for name in "ab":
         order(world, LabelNode, name, labels={"disk": "ssd"})
@@ -231,7 +231,7 @@ def test_copies_leave_a_node_whose_labels_do_not_fit_any_more() -> None:
     assert sorted(where(world)) == ["n-b", "n-c"]
 
 
-def test_a_copy_goes_where_its_volume_is_and_waits_for_that_node() -> None:
+def test_replica_goes_where_its_volume_is_and_waits_for_that_node() -> None:
     world = settled(replicas=2, mounts=(MountSpec(target="/d", source="data"),))
     first = where(world)
     world.put(make_spec(image="web:2", replicas=2, mounts=(MountSpec(target="/d", source="data"),), **PROBED))
@@ -263,7 +263,7 @@ def test_services_that_share_a_volume_share_its_node_also_after_a_removal() -> N
     assert where(world) == [home]
 
 
-def test_a_global_service_runs_once_on_each_node_that_may_take_it() -> None:
+def test_global_service_runs_once_on_each_node_that_may_take_it() -> None:
     world = Admitted(nodes=ABC)
     order(world, LabelNode, "a", labels={"gpu": "1"})
     world.put(make_spec(mode=ServiceMode.GLOBAL, placement=PlacementSpec(constraints=("!gpu",)), **PROBED))
@@ -283,7 +283,7 @@ def test_a_global_service_runs_once_on_each_node_that_may_take_it() -> None:
 
 
 @pytest.mark.parametrize("order", UpdateOrder)
-def test_a_replica_moves_off_a_failed_gpu_but_not_off_one_that_is_merely_unreported(order: UpdateOrder) -> None:
+def test_replica_moves_off_a_failed_gpu_but_not_off_one_that_is_merely_unreported(order: UpdateOrder) -> None:
     node = make_node("a", gpus=gpus("a", "T4", "T4", "T4"))
     world = Admitted(nodes=(node,))
     world.put(make_spec(replicas=2, resources=Resources(gpu=GpuRequest()), deploy={"order": order}))

@@ -83,7 +83,7 @@ def admit(state: ClusterState, facts: tuple[NodeFacts, ...], draw: random.Random
 
 @settings(max_examples=60, deadline=None)
 @given(st.data(), nodes(), st.integers(0, 2**32))
-def test_columns_and_scalars_choose_the_same_nodes(
+def test_vectorized_and_scalar_placement_choose_the_same_nodes(
     data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int
 ) -> None:
     cluster, rng = Cluster(), random.Random(seed)
@@ -107,7 +107,7 @@ def test_columns_and_scalars_choose_the_same_nodes(
 
 @settings(max_examples=40, deadline=None)
 @given(st.data(), nodes(), st.integers(0, 2**32))
-def test_a_plan_never_fills_over_and_every_copy_is_where_its_service_may_be(
+def test_plan_never_overcommits_or_violates_constraints(
     data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int
 ) -> None:
     world = World(nodes=facts)  # looks after capacity, ports and slots at each plan
@@ -129,9 +129,7 @@ def test_a_plan_never_fills_over_and_every_copy_is_where_its_service_may_be(
 
 @settings(max_examples=40, deadline=None)
 @given(st.data(), nodes(), st.integers(0, 2**32))
-def test_the_same_facts_in_another_order_make_the_same_plan(
-    data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int
-) -> None:
+def test_plan_is_independent_of_input_order(data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int) -> None:
     world, rng = World(nodes=facts), random.Random(seed)
     admit(world.state, facts, rng)
     for name in ("db", "web", "api"):
@@ -190,7 +188,7 @@ def missing(world: World, service: ServiceId) -> int:
 
 @settings(max_examples=30, deadline=None)
 @given(st.data(), nodes(), LABELS)
-def test_a_node_that_joins_moves_nothing(
+def test_node_that_joins_moves_nothing(
     data: st.DataObject, facts: tuple[NodeFacts, ...], labels: dict[str, str]
 ) -> None:
     world = at_rest(data, facts)
@@ -203,7 +201,7 @@ def test_a_node_that_joins_moves_nothing(
 
 @settings(max_examples=30, deadline=None)
 @given(st.data(), nodes())
-def test_the_loss_of_a_node_moves_its_copies_and_no_others(data: st.DataObject, facts: tuple[NodeFacts, ...]) -> None:
+def test_loss_of_a_node_moves_its_replicas_and_no_others(data: st.DataObject, facts: tuple[NodeFacts, ...]) -> None:
     world = at_rest(data, facts)
     lost = data.draw(st.sampled_from([node for _, node in running(world).values()] or [facts[0].id]))
     world.nodes = tuple(node for node in world.nodes if node.id != lost)
@@ -217,7 +215,7 @@ def test_the_loss_of_a_node_moves_its_copies_and_no_others(data: st.DataObject, 
 
 @settings(max_examples=30, deadline=None)
 @given(st.data(), nodes(), st.integers(0, 8))
-def test_scaling_by_some_copies_changes_exactly_so_many(
+def test_scaling_by_n_changes_exactly_n_replicas(
     data: st.DataObject, facts: tuple[NodeFacts, ...], replicas: int
 ) -> None:
     """As far as there is room for them; and what waited for room may take what becomes free."""
@@ -231,7 +229,7 @@ def test_scaling_by_some_copies_changes_exactly_so_many(
     assert sum(service == web for _, (service, _) in after.items() - before.items()) == max(0, by)
 
 
-def test_a_stale_plan_is_refused_as_a_whole() -> None:
+def test_stale_plan_is_rejected_as_a_whole() -> None:
     world = World()
     world.put(make_spec(replicas=2))
     plan = make_plan(world.state, world.beliefs, WallMs(world.at_ms), CountingIds()).command
@@ -243,7 +241,7 @@ def test_a_stale_plan_is_refused_as_a_whole() -> None:
     assert not world.state.allocations_of(ServiceId("default/web"))
 
 
-def test_copies_share_out_over_zones_then_nodes_and_packing_fills_one_node_first() -> None:
+def test_spread_balances_zones_then_nodes_and_packing_fills_one_node_first() -> None:
     zones = {"a": "x", "b": "x", "c": "y", "d": "y"}
     facts = tuple(make_node(name, labels={"zone": zone}) for name, zone in zones.items())
     state, beliefs = ClusterState(), ObservedState(nodes={one.id: one for one in facts})

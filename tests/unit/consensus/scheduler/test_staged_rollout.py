@@ -40,7 +40,7 @@ def staged(deploy: dict[str, Any], image: str = "web:2", replicas: int = 3) -> W
     return world
 
 
-def test_a_canary_takes_its_share_beside_all_that_served_and_waits() -> None:
+def test_canary_takes_its_share_beside_existing_replicas_and_waits() -> None:
     world = staged(CANARY)
     assert (len(of_revision(world, 1)), len(of_revision(world, 2))) == (3, 1)
     record = world.record()
@@ -52,7 +52,7 @@ def test_a_canary_takes_its_share_beside_all_that_served_and_waits() -> None:
     assert world.record().rollout.state is RolloutState.AWAITING, "no deadline runs while it waits"
 
 
-def test_a_promoted_canary_replaces_the_old_copies_one_by_one() -> None:
+def test_promoted_canary_replaces_the_old_replicas_one_by_one() -> None:
     world = staged(CANARY)
     assert not world.promote().error
     assert weights(world) == {}
@@ -63,7 +63,7 @@ def test_a_promoted_canary_replaces_the_old_copies_one_by_one() -> None:
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_a_canary_that_never_gets_healthy_costs_no_old_copy_and_gets_no_request() -> None:
+def test_unhealthy_canary_gets_no_traffic_and_stops_no_old_replica() -> None:
     world = staged(CANARY, image="web:bad")
     record = world.record()
     assert record.rollout.state is RolloutState.FAILED
@@ -77,7 +77,7 @@ def test_a_canary_that_never_gets_healthy_costs_no_old_copy_and_gets_no_request(
 
 
 @pytest.mark.parametrize("goes_back", [False, True])
-def test_a_canary_that_loses_its_health_while_it_waits_fails_in_the_end_and_costs_no_old_copy(goes_back: bool) -> None:
+def test_canary_that_turns_unhealthy_fails_and_stops_no_old_replica(goes_back: bool) -> None:
     world = staged({**CANARY, "auto_rollback": goes_back, "deadline_s": 30.0})
     (canary,) = of_revision(world, 2)
     world.report(canary.id, Phase.RUNNING, is_ready=False)
@@ -99,7 +99,7 @@ def test_a_canary_that_loses_its_health_while_it_waits_fails_in_the_end_and_cost
         assert weights(world) == {1: 100, 2: 0}
 
 
-def test_a_canary_that_is_well_again_in_time_waits_on_and_its_time_begins_anew() -> None:
+def test_canary_that_recovers_in_time_restarts_its_timer() -> None:
     world = rolled_out(replicas=3)
     world.put(make_spec(image="web:2", replicas=3, deploy={**CANARY, "auto_promote_s": 600.0}, **PROBED))
     for _ in range(4):
@@ -120,14 +120,14 @@ def test_a_canary_that_is_well_again_in_time_waits_on_and_its_time_begins_anew()
     assert world.plan.wake_at_ms == world.at_ms + 600_000
 
 
-def test_a_base_that_loses_a_copy_is_no_fault_of_the_canary() -> None:
+def test_lost_stable_replica_does_not_fail_the_canary() -> None:
     world = staged(CANARY)
     world.report(of_revision(world, 1)[0].id, Phase.RUNNING, is_ready=False)
     world.think_all()
     assert world.record().rollout.state is RolloutState.AWAITING
 
 
-def test_what_is_not_healthy_yet_is_not_promoted() -> None:
+def test_unhealthy_canary_is_not_promoted() -> None:
     world = rolled_out(replicas=2)
     assert "it is complete" in world.promote().message
     world.put(make_spec(image="web:2", replicas=2, deploy=CANARY, **PROBED))
@@ -136,7 +136,7 @@ def test_what_is_not_healthy_yet_is_not_promoted() -> None:
     assert world.serving_base() == 2
 
 
-def test_a_copy_that_serves_beside_a_canary_is_made_again_when_it_is_lost() -> None:
+def test_lost_stable_replica_is_replaced_during_a_canary() -> None:
     world = staged(CANARY)
     lost = of_revision(world, 1)[0]
     world.report(lost.id, Phase.FAILED)
@@ -146,7 +146,7 @@ def test_a_copy_that_serves_beside_a_canary_is_made_again_when_it_is_lost() -> N
     assert len(of_revision(world, 2)) == 1
 
 
-def test_room_for_one_goes_to_what_serves_and_not_to_the_canary() -> None:
+def test_stable_replica_gets_scarce_capacity_before_the_canary() -> None:
     big: dict[str, Any] = {"resources": Resources(cpu_milli=MilliCpu(1000)), "replicas": 2, **PROBED}
     world = World(nodes=(make_node("a", cpu=2000),))
     world.put(make_spec(**big))
@@ -161,7 +161,7 @@ def test_room_for_one_goes_to_what_serves_and_not_to_the_canary() -> None:
     assert world.serving_base() == 2
 
 
-def test_a_next_canary_takes_the_place_of_the_one_before() -> None:
+def test_new_canary_replaces_the_previous_one() -> None:
     world = staged(CANARY)
     world.put(make_spec(image="web:3", replicas=3, deploy=CANARY, **PROBED))
     world.settle()
@@ -169,7 +169,7 @@ def test_a_next_canary_takes_the_place_of_the_one_before() -> None:
     assert weights(world) == {1: 80, 3: 20}
 
 
-def test_what_a_rollout_left_half_way_serves_until_the_base_is_whole_again() -> None:
+def test_partial_rollout_replicas_serve_until_the_stable_revision_is_complete() -> None:
     world = rolled_out(replicas=2)
     world.put(make_spec(image="web:2", replicas=2, deploy={"max_surge": 1}, **PROBED))
     world.think_all()
@@ -186,7 +186,7 @@ def test_what_a_rollout_left_half_way_serves_until_the_base_is_whole_again() -> 
     assert weights(world) == {1: 80, 3: 20}
 
 
-def test_scaling_beside_a_canary_scales_what_serves() -> None:
+def test_scaling_during_a_canary_scales_the_stable_revision() -> None:
     world = staged(CANARY)
     world.scale("default/web", 5)
     world.settle()
@@ -194,14 +194,14 @@ def test_scaling_beside_a_canary_scales_what_serves() -> None:
     assert world.record().rollout.state is RolloutState.AWAITING
 
 
-def test_scaling_down_with_the_canary_takes_what_is_too_much_of_what_serves() -> None:
+def test_scaling_down_with_a_canary_removes_excess_stable_replicas() -> None:
     world = rolled_out(replicas=4)
     world.put(make_spec(image="web:2", replicas=2, deploy=CANARY, **PROBED))
     world.settle()
     assert (len(of_revision(world, 1)), len(of_revision(world, 2))) == (2, 1)
 
 
-def test_nothing_stands_beside_a_revision_without_copies() -> None:
+def test_staging_is_skipped_for_a_revision_without_replicas() -> None:
     world = rolled_out(replicas=0)
     world.put(make_spec(image="web:2", replicas=2, deploy=CANARY, **PROBED))
     world.settle()
@@ -209,7 +209,7 @@ def test_nothing_stands_beside_a_revision_without_copies() -> None:
     assert len(of_revision(world, 2)) == 2
 
 
-def test_nothing_stands_beside_a_service_that_was_stopped() -> None:
+def test_staging_is_skipped_for_a_stopped_service() -> None:
     world = rolled_out(replicas=2)
     world.stop("default/web")
     world.settle()
@@ -219,7 +219,7 @@ def test_nothing_stands_beside_a_service_that_was_stopped() -> None:
     assert [one.revision for one in world.copies()] == [2, 2]
 
 
-def test_nothing_stands_beside_a_job() -> None:
+def test_staging_is_skipped_for_a_job() -> None:
     world = World()
     world.put(make_spec(replicas=3, restart=NEVER))
     world.settle()
@@ -229,7 +229,7 @@ def test_nothing_stands_beside_a_job() -> None:
     assert len(of_revision(world, 2)) == 2
 
 
-def test_a_restart_is_no_canary() -> None:
+def test_restart_is_not_a_canary() -> None:
     world = staged(CANARY)
     world.promote()
     world.settle()
@@ -238,7 +238,7 @@ def test_a_restart_is_no_canary() -> None:
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_green_runs_whole_without_requests_and_takes_them_all_at_once() -> None:
+def test_green_starts_fully_without_traffic_then_takes_all_of_it() -> None:
     world = staged(BLUE_GREEN)
     assert (len(of_revision(world, 1)), len(of_revision(world, 2))) == (3, 3)
     assert weights(world) == {1: 100, 2: 0}
@@ -248,7 +248,7 @@ def test_green_runs_whole_without_requests_and_takes_them_all_at_once() -> None:
     assert (len(of_revision(world, 1)), len(of_revision(world, 2))) == (0, 3)
 
 
-def test_blue_is_kept_for_the_way_back_and_is_there_at_once() -> None:
+def test_blue_is_kept_for_instant_rollback() -> None:
     world = staged({**BLUE_GREEN, "keep_old_s": 600.0})
     world.promote()
     world.think_all()
@@ -265,7 +265,7 @@ def test_blue_is_kept_for_the_way_back_and_is_there_at_once() -> None:
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_blue_goes_when_its_time_is_over() -> None:
+def test_blue_is_removed_after_its_retention_time() -> None:
     world = staged({**BLUE_GREEN, "keep_old_s": 600.0})
     world.promote()
     world.settle()
@@ -273,7 +273,7 @@ def test_blue_goes_when_its_time_is_over() -> None:
 
 
 @pytest.mark.parametrize("way", [CANARY, BLUE_GREEN])
-def test_what_is_healthy_promotes_itself_when_it_is_asked_to(way: dict[str, Any]) -> None:
+def test_healthy_revision_is_auto_promoted_when_configured(way: dict[str, Any]) -> None:
     world = rolled_out(replicas=2)
     world.put(make_spec(image="web:2", replicas=2, deploy={**way, "auto_promote_s": 30.0}, **PROBED))
     for _ in range(4):
@@ -288,7 +288,7 @@ def test_what_is_healthy_promotes_itself_when_it_is_asked_to(way: dict[str, Any]
     assert len(of_revision(world, 2)) == 2
 
 
-def test_a_failed_revision_goes_back_by_itself_once() -> None:
+def test_failed_revision_rolls_back_automatically_once() -> None:
     world = staged({"auto_rollback": True}, image="web:bad")
     record = world.record()
     assert record.current.revision == 3
@@ -299,7 +299,7 @@ def test_a_failed_revision_goes_back_by_itself_once() -> None:
     assert world.serving("default/web") == 3
 
 
-def test_a_revision_that_was_come_back_to_and_fails_stays_where_it_is() -> None:
+def test_failed_rollback_target_is_not_rolled_back_again() -> None:
     world = staged({"auto_rollback": True}, image="web:2")
     world.bad_images |= {"web:3", "web:2"}
     for one in list(world.statuses):
@@ -311,7 +311,7 @@ def test_a_revision_that_was_come_back_to_and_fails_stays_where_it_is() -> None:
     assert record.current.revision == 4
 
 
-def test_a_first_revision_that_fails_has_nowhere_to_go_back_to() -> None:
+def test_failed_first_revision_has_no_rollback_target() -> None:
     world = World()
     world.bad_images.add("web:bad")
     world.put(make_spec(image="web:bad", deploy={"auto_rollback": True}, **PROBED))
@@ -319,7 +319,7 @@ def test_a_first_revision_that_fails_has_nowhere_to_go_back_to() -> None:
     assert (world.record().current.revision, world.record().rollout.state) == (1, RolloutState.FAILED)
 
 
-def test_a_paused_rollout_starts_and_stops_nothing_and_its_deadline_waits() -> None:
+def test_paused_rollout_starts_and_stops_nothing_and_its_deadline_waits() -> None:
     world = rolled_out(replicas=3)
     world.put(make_spec(image="web:2", replicas=3, **PROBED))
     world.think_all()
@@ -337,7 +337,7 @@ def test_a_paused_rollout_starts_and_stops_nothing_and_its_deadline_waits() -> N
     assert not world.record().rollout.is_paused
 
 
-def test_what_runs_is_healed_while_a_rollout_is_paused() -> None:
+def test_failed_replicas_are_replaced_while_a_rollout_is_paused() -> None:
     world = rolled_out(replicas=3)
     world.put(make_spec(image="web:2", replicas=3, **PROBED))
     world.think_all()
@@ -350,7 +350,7 @@ def test_what_runs_is_healed_while_a_rollout_is_paused() -> None:
     assert len(running) >= 3
 
 
-def test_a_pause_ends_with_the_next_deploy() -> None:
+def test_pause_ends_with_the_next_deploy() -> None:
     world = staged(CANARY)
     world.pause()
     world.put(make_spec(image="web:3", replicas=3, **PROBED))
@@ -358,13 +358,13 @@ def test_a_pause_ends_with_the_next_deploy() -> None:
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_there_is_nothing_to_pause_in_a_rollout_that_is_over() -> None:
+def test_finished_rollout_cannot_be_paused() -> None:
     world = rolled_out()
     refused = world.pause()
     assert (refused.error, "revision 1 is complete" in refused.message) == ("conflict", True)
 
 
-def test_a_canary_takes_one_step_after_the_other_and_each_has_the_copies_that_its_share_needs() -> None:
+def test_canary_steps_run_in_order_with_replicas_matching_their_share() -> None:
     world = staged(CANARY | {"canary_steps": (5, 50, 75)}, replicas=4)
     for step, copies, percent in ((1, 1, 5), (2, 2, 50), (3, 3, 75)):
         assert (len(of_revision(world, 1)), len(of_revision(world, 2))) == (4, copies)
@@ -376,7 +376,7 @@ def test_a_canary_takes_one_step_after_the_other_and_each_has_the_copies_that_it
     assert world.record().rollout.state is RolloutState.COMPLETED
 
 
-def test_each_step_of_a_canary_has_its_pause_and_one_that_fails_costs_no_old_copy() -> None:
+def test_each_canary_step_pauses_and_a_failed_step_stops_no_old_replica() -> None:
     world = staged(CANARY | {"canary_steps": (25, 50), "auto_promote_s": 60.0, "deadline_s": 5.0}, replicas=4)
     assert world.record().rollout.state is RolloutState.COMPLETED, "time alone takes it through"
     world.put(make_spec(image="web:3", replicas=4, deploy=CANARY | {"canary_steps": (25, 50)}, **PROBED))

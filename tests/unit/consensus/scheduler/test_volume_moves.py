@@ -95,7 +95,7 @@ def test_switch_waits_for_a_running_job_and_for_a_rollout():
         (Phase.STARTING, Phase.STARTING, 0, True),
     ],
 )
-def test_run_between_two_looks_is_noticed_even_if_it_has_ended(first, then, restarts, expected):
+def test_run_between_two_planning_passes_is_noticed_even_if_it_has_ended(first, then, restarts, expected):
     cluster = VolumeCluster.running()
     looks = []
     for phase, count in ((first, 0), (then, restarts)):
@@ -147,7 +147,7 @@ def test_move_that_failed_before_it_stopped_the_replica_does_not_exempt_it_from_
     assert (cluster.where(), cluster.ids.made) == ([], before)
 
 
-def test_new_slots_avoid_the_nodes_that_receive_or_keep_a_copy():
+def test_new_slots_avoid_nodes_that_receive_or_keep_a_volume_copy():
     cluster = VolumeCluster.running()
     cluster.set_standby(target=C)
     cluster.move("copying")

@@ -87,7 +87,7 @@ def test_removed_node_blocks_the_service_until_empty_data_is_accepted(kind):
 
 
 @each_kind
-def test_restored_volume_takes_its_replica_along_once(kind):
+def test_replica_follows_its_restored_volume_once(kind):
     cluster = Cluster.running(stateful(kind))
     cluster.remove_node("n-a")
     (volume,) = volumes_of(stateful(kind))

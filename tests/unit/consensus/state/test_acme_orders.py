@@ -56,7 +56,7 @@ class Ordering(Cluster):
         return self.state.orders[SHOP]
 
 
-def test_one_node_orders_at_a_time_until_its_claim_is_old() -> None:
+def test_one_node_orders_at_a_time_until_its_claim_expires() -> None:
     cluster = Ordering()
     assert not cluster.claim(N1)
     assert cluster.claim(N2) == "conflict"
@@ -67,7 +67,7 @@ def test_one_node_orders_at_a_time_until_its_claim_is_old() -> None:
     assert not cluster.settle(N2)
 
 
-def test_a_certificate_and_its_order_are_kept_in_one_step_and_go_in_one() -> None:
+def test_certificate_and_order_are_stored_and_removed_atomically() -> None:
     cluster = Ordering()
     cluster.claim()
     assert cluster.settle(secret=SecretId("shop/db")) == "invalid_request"
@@ -80,7 +80,7 @@ def test_a_certificate_and_its_order_are_kept_in_one_step_and_go_in_one() -> Non
     assert not cluster.state.secrets
 
 
-def test_failures_are_counted_and_leave_the_certificate_that_there_is() -> None:
+def test_failures_are_counted_and_keep_the_existing_certificate() -> None:
     cluster = Ordering()
     cluster.claim()
     cluster.settle()
@@ -94,7 +94,7 @@ def test_failures_are_counted_and_leave_the_certificate_that_there_is() -> None:
     assert cluster.apply(OrderNow(domain="other.example", **cluster._stamp())).error == "not_found"
 
 
-def test_nobody_is_asked_without_a_ca_and_another_one_certifies_anew() -> None:
+def test_no_order_without_a_ca_and_a_changed_ca_reissues() -> None:
     cluster = Ordering()
     cluster.claim()
     cluster.settle()
@@ -108,7 +108,7 @@ def test_nobody_is_asked_without_a_ca_and_another_one_certifies_anew() -> None:
     assert cluster.order().until_ms == 9_000, "what there is is shown on"
 
 
-def test_what_proves_the_account_cannot_be_forgotten() -> None:
+def test_acme_account_key_cannot_be_deleted() -> None:
     cluster = Ordering()
     secret = SecretId("/binding")
     assert cluster.ask("https://ca.example/dir", binding_secret=secret).error == "not_found"

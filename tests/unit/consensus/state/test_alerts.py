@@ -30,7 +30,7 @@ class Handled(Cluster):
         return self.apply(SilenceAlerts(silence=SilenceId(name), **{**self._stamp(), **known}))
 
 
-def test_who_sees_to_an_alert_and_why_is_kept_and_audited() -> None:
+def test_alert_acknowledgement_is_stored_and_audited() -> None:
     cluster = Handled()
     assert not cluster.acknowledge(LOOP, actor="ann", reason="on it").error
     deed = cluster.state.alert_marks[LOOP].acknowledged
@@ -41,7 +41,7 @@ def test_who_sees_to_an_alert_and_why_is_kept_and_audited() -> None:
     assert decode_snapshot(encode_snapshot(cluster.state)).alert_marks == cluster.state.alert_marks
 
 
-def test_what_was_resolved_nobody_sees_to_any_more_and_what_fires_again_may_be_seen_to() -> None:
+def test_resolving_clears_the_acknowledgement_and_a_refire_can_be_acknowledged() -> None:
     cluster = Handled()
     cluster.acknowledge(LOOP)
     cluster.resolve(LOOP, actor="bob")
@@ -54,7 +54,7 @@ def test_what_was_resolved_nobody_sees_to_any_more_and_what_fires_again_may_be_s
     assert again.resolved == mark.resolved, "what happened before stays over"
 
 
-def test_the_oldest_marks_give_way() -> None:
+def test_oldest_marks_are_evicted() -> None:
     cluster = Handled()
     cluster.acknowledge(LOOP)
     for start in range(0, MARKS_KEPT, 500):
@@ -67,7 +67,7 @@ def test_the_oldest_marks_give_way() -> None:
     cluster.state.check_invariants()
 
 
-def test_a_silence_is_ended_by_hand_or_by_time() -> None:
+def test_silence_ends_manually_or_by_expiry() -> None:
     cluster = Handled()
     cluster.silence("q1", rule="crash-loop")
     assert list(cluster.state.audit.values())[-1].subject == "silence q1: service web, rule crash-loop"
@@ -88,7 +88,7 @@ def test_a_silence_is_ended_by_hand_or_by_time() -> None:
         ({"ends_at_ms": WallMs(0)}, "end before it begins"),
     ],
 )
-def test_a_silence_names_something_has_a_reason_and_an_end(fields: dict[str, Any], words: str) -> None:
+def test_silence_requires_a_matcher_reason_and_expiry(fields: dict[str, Any], words: str) -> None:
     cluster = Handled()
     refused = cluster.silence("q1", **fields)
     assert refused.error == "invalid_request"
@@ -96,14 +96,14 @@ def test_a_silence_names_something_has_a_reason_and_an_end(fields: dict[str, Any
     assert not cluster.state.silences
 
 
-def test_there_is_room_for_so_many_silences_and_no_more() -> None:
+def test_number_of_silences_is_limited() -> None:
     cluster = Handled()
     for number in range(SILENCES_MAX):
         assert not cluster.silence(f"q{number}").error
     assert cluster.silence("one more").error == "conflict"
 
 
-def test_an_empty_request_is_refused() -> None:
+def test_empty_request_is_rejected() -> None:
     cluster = Handled()
     assert cluster.acknowledge().error == "invalid_request"
     assert cluster.resolve("").error == "invalid_request"

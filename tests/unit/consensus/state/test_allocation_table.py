@@ -30,7 +30,7 @@ PUTS = st.tuples(NAMES, st.sampled_from(["p/a", "p/b"]), st.sampled_from("nm"))
 
 
 @given(st.lists(PUTS | NAMES))
-def test_what_is_kept_beside_follows_from_the_content(steps: list[Any]) -> None:
+def test_indexes_match_the_table_content(steps: list[Any]) -> None:
     table = AllocationTable()
     for step in steps:
         if isinstance(step, tuple):
@@ -45,7 +45,7 @@ def test_what_is_kept_beside_follows_from_the_content(steps: list[Any]) -> None:
     assert not list(table.services())
 
 
-def test_the_version_of_a_service_is_another_one_after_each_change_of_its_copies_and_no_others() -> None:
+def test_service_version_changes_only_with_its_own_allocations() -> None:
     table = AllocationTable({AllocationId("u"): make("u")})
     web, api = ServiceId("default/web"), ServiceId("default/api")
     first = table.version_of(web)
@@ -60,7 +60,7 @@ def test_the_version_of_a_service_is_another_one_after_each_change_of_its_copies
     assert table.version_of(web) not in {0, first, second}
 
 
-def test_a_state_that_is_read_has_the_table_and_one_that_is_frozen_is_not_changed_by_it() -> None:
+def test_loaded_state_has_the_table_and_frozen_state_is_unaffected() -> None:
     state = ClusterState(allocations={AllocationId("u"): make("u")})
     frozen = state.freeze()
     state.allocations[AllocationId("v")] = make("v")
@@ -70,6 +70,6 @@ def test_a_state_that_is_read_has_the_table_and_one_that_is_frozen_is_not_change
     assert list(again.allocation_table.of_node(NodeId("a"))) == ["u", "v"]
 
 
-def test_what_would_go_around_the_table_is_refused() -> None:
+def test_mutations_that_bypass_the_table_are_rejected() -> None:
     with pytest.raises(AssertionError, match="one item at a time"):
         AllocationTable().update({AllocationId("u"): make("u")})

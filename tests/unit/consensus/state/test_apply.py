@@ -60,7 +60,7 @@ def actions(outcome: object) -> list[tuple[str, ChangeAction, int]]:
     return [(str(one.service), one.action, int(one.revision)) for one in changes]
 
 
-def test_a_deploy_creates_updates_and_leaves_alone() -> None:
+def test_deploy_creates_updates_and_leaves_alone() -> None:
     cluster = Cluster()
     web, db = make_spec("web"), make_spec("db")
     first = cluster.put(web, db)
@@ -72,7 +72,7 @@ def test_a_deploy_creates_updates_and_leaves_alone() -> None:
     assert third.revision == 2, "a deploy without effect is no new state"
 
 
-def test_the_same_request_is_carried_out_once_and_answered_from_the_first_time() -> None:
+def test_repeated_request_is_applied_once_and_returns_the_first_result() -> None:
     cluster = Cluster()
     first = cluster.put(make_spec(image="web:1"), request_id=RequestId("x"))
     cluster.put(make_spec(image="web:2"))
@@ -82,7 +82,7 @@ def test_the_same_request_is_carried_out_once_and_answered_from_the_first_time()
     assert cluster.image() == before
 
 
-def test_a_refusal_is_remembered_under_its_request_too() -> None:
+def test_rejection_is_also_cached_by_request_id() -> None:
     cluster = Cluster()
     stop = StopService(request_id=RequestId("x"), at_ms=WallMs(0), actor="ann", service=WEB)
     assert cluster.apply(stop).error == "not_found"
@@ -90,7 +90,7 @@ def test_a_refusal_is_remembered_under_its_request_too() -> None:
     assert cluster.apply(stop).error == "not_found", "the caller was told that it did not happen"
 
 
-def test_the_window_of_requests_is_bounded() -> None:
+def test_window_of_requests_is_bounded() -> None:
     cluster = Cluster()
     for number in range(REQUESTS_KEPT + TRIM_BATCH):
         stop = StopService(request_id=RequestId(f"x{number}"), at_ms=WallMs(0), actor="ann", service=WEB)
@@ -99,7 +99,7 @@ def test_the_window_of_requests_is_bounded() -> None:
     assert RequestId(f"x{TRIM_BATCH - 1}") not in cluster.state.requests
 
 
-def test_a_deploy_that_takes_a_route_of_another_service_changes_nothing_at_all() -> None:
+def test_deploy_that_takes_a_route_of_another_service_changes_nothing_at_all() -> None:
     cluster = Cluster()
     cluster.put(make_spec("web", routes=(RouteSpec(domain="a.example", path="/x"),)))
     before = cluster.image()
@@ -110,7 +110,7 @@ def test_a_deploy_that_takes_a_route_of_another_service_changes_nothing_at_all()
     assert cluster.image() == before
 
 
-def test_a_route_moves_when_its_holder_leaves_in_the_same_deploy() -> None:
+def test_route_moves_when_its_holder_leaves_in_the_same_deploy() -> None:
     cluster = Cluster()
     route = RouteSpec(domain="a.example")
     cluster.put(make_spec("web", routes=(route,)))
@@ -119,7 +119,7 @@ def test_a_route_moves_when_its_holder_leaves_in_the_same_deploy() -> None:
     assert list(cluster.state.services) == ["default/api"]
 
 
-def test_a_deploy_that_names_a_service_twice_is_refused() -> None:
+def test_deploy_that_names_a_service_twice_is_rejected() -> None:
     cluster = Cluster()
     assert cluster.put(make_spec("web"), make_spec("web", "web:2")).error == "invalid_spec"
     assert not cluster.state.services
@@ -128,13 +128,13 @@ def test_a_deploy_that_names_a_service_twice_is_refused() -> None:
 @pytest.mark.parametrize(
     "fields", [{"replicas": -1}, {"replicas": 10_001}, *({"deploy": {"deadline_s": one}} for one in (-1.0, 1e300))]
 )
-def test_a_spec_that_no_replica_could_count_with_is_refused(fields: dict[str, Any]) -> None:
+def test_spec_with_unusable_values_is_rejected(fields: dict[str, Any]) -> None:
     cluster = Cluster()
     assert cluster.put(make_spec("db"), make_spec(**fields)).error == "invalid_spec"
     assert not cluster.state.services
 
 
-def test_copies_whose_template_is_the_same_belong_to_the_new_revision() -> None:
+def test_replicas_whose_template_is_the_same_belong_to_the_new_revision() -> None:
     cluster = Cluster()
     cluster.put(make_spec(replicas=1))
     (copy,) = place(cluster, 0)
@@ -146,7 +146,7 @@ def test_copies_whose_template_is_the_same_belong_to_the_new_revision() -> None:
     assert cluster.state.allocations[copy].revision == 4
 
 
-def test_a_restart_wants_new_copies_and_a_deploy_of_the_same_spec_keeps_those() -> None:
+def test_restart_replaces_replicas_and_redeploying_the_same_spec_keeps_them() -> None:
     cluster = Cluster()
     spec = make_spec()
     cluster.put(spec)
@@ -158,7 +158,7 @@ def test_a_restart_wants_new_copies_and_a_deploy_of_the_same_spec_keeps_those() 
     assert cluster.record().current.template == present
 
 
-def test_a_deploy_after_a_failure_tries_again_with_new_copies() -> None:
+def test_deploy_after_a_failure_tries_again_with_new_replicas() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     (old,) = place(cluster, 0)
@@ -169,7 +169,7 @@ def test_a_deploy_after_a_failure_tries_again_with_new_copies() -> None:
     assert cluster.record().rollout.state is RolloutState.PROGRESSING
 
 
-def test_stop_and_start_keep_the_revision_and_say_when_there_is_nothing_to_do() -> None:
+def test_stop_and_start_keep_the_revision_and_report_no_ops() -> None:
     cluster = Cluster()
     cluster.put(make_spec(replicas=2))
     assert actions(cluster.stop("default/web")) == [("default/web", ChangeAction.UPDATE, 1)]
@@ -181,7 +181,7 @@ def test_stop_and_start_keep_the_revision_and_say_when_there_is_nothing_to_do() 
     assert cluster.record().replicas == 4
 
 
-def test_a_deploy_of_the_same_spec_starts_what_was_stopped() -> None:
+def test_deploy_of_the_same_spec_starts_what_was_stopped() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     cluster.stop("default/web")
@@ -189,7 +189,7 @@ def test_a_deploy_of_the_same_spec_starts_what_was_stopped() -> None:
     assert not cluster.record().is_stopped
 
 
-def test_a_rollback_to_what_is_not_kept_names_what_is() -> None:
+def test_rollback_to_a_pruned_revision_lists_the_available_ones() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     cluster.put(make_spec(image="web:2"))
@@ -199,7 +199,7 @@ def test_a_rollback_to_what_is_not_kept_names_what_is() -> None:
     assert cluster.roll_back("default/web", 2).error == "conflict"
 
 
-def test_a_rollback_that_would_take_a_route_back_from_another_service_is_refused() -> None:
+def test_rollback_that_would_take_a_route_back_from_another_service_is_rejected() -> None:
     cluster = Cluster()
     route = RouteSpec(domain="a.example")
     cluster.put(make_spec("web", routes=(route,)))
@@ -209,7 +209,7 @@ def test_a_rollback_that_would_take_a_route_back_from_another_service_is_refused
     assert cluster.record().current.revision == 2
 
 
-def test_fewer_than_no_copies_cannot_be_asked_for() -> None:
+def test_negative_replica_count_is_rejected() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     assert cluster.scale("default/web", -1).error == "invalid_request"
@@ -227,7 +227,7 @@ def test_only_the_last_revisions_and_those_in_use_are_kept() -> None:
     assert cluster.state.spec_of(cluster.state.allocations[copy]).source == make_spec(image="web:0").source
 
 
-def test_a_service_that_was_removed_and_made_again_never_takes_a_stopping_copy_for_its_own() -> None:
+def test_recreated_service_never_adopts_a_stopping_replica() -> None:
     cluster = Cluster()
     cluster.put(make_spec(image="web:1"))
     (old,) = place(cluster, 0)
@@ -247,7 +247,7 @@ def test_a_service_that_was_removed_and_made_again_never_takes_a_stopping_copy_f
     assert not cluster.state.removed, "nothing is kept of what nobody needs"
 
 
-def test_what_is_kept_of_a_removed_service_goes_also_while_its_successor_runs() -> None:
+def test_removed_service_is_cleaned_up_while_its_successor_runs() -> None:
     cluster = Cluster()
     cluster.put(make_spec(image="web:1"))
     (old,) = place(cluster, 0)
@@ -258,7 +258,7 @@ def test_what_is_kept_of_a_removed_service_goes_also_while_its_successor_runs() 
     assert not cluster.state.removed
 
 
-def test_a_plan_that_was_made_for_another_state_is_void() -> None:
+def test_plan_for_another_state_is_void() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     stale = plan(cluster, placements=())
@@ -269,7 +269,7 @@ def test_a_plan_that_was_made_for_another_state_is_void() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["service", "revision", "template", "id", "twice", "stop", "forget"])
-def test_a_plan_that_does_not_fit_changes_nothing(wrong: str) -> None:
+def test_plan_that_does_not_fit_changes_nothing(wrong: str) -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     (known,) = place(cluster, 0)
@@ -289,7 +289,7 @@ def test_a_plan_that_does_not_fit_changes_nothing(wrong: str) -> None:
     assert cluster.image() == before
 
 
-def test_a_copy_that_is_forgotten_twice_in_a_plan_is_forgotten() -> None:
+def test_plan_may_forget_an_allocation_twice() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     (copy,) = place(cluster, 0)
@@ -297,7 +297,7 @@ def test_a_copy_that_is_forgotten_twice_in_a_plan_is_forgotten() -> None:
     assert not cluster.state.allocations
 
 
-def test_a_node_keeps_the_time_of_its_admission_when_its_name_changes() -> None:
+def test_node_keeps_the_time_of_its_admission_when_its_name_changes() -> None:
     cluster = Cluster()
     cluster.apply(AdmitNode(node=NodeId("n-1"), name="one", at_ms=WallMs(1)))
     cluster.apply(AdmitNode(node=NodeId("n-1"), name="uno", at_ms=WallMs(2)))

@@ -83,7 +83,7 @@ def highest_fence(state: ClusterState) -> int:
 
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 @given(logs(60))
-def test_any_commands_give_a_state_that_holds_together_and_the_same_one_everywhere(commands: list[Command]) -> None:
+def test_any_commands_yield_a_consistent_deterministic_state(commands: list[Command]) -> None:
     state = ClusterState()
     sent, outcomes = run(commands, state)
     other = ClusterState()
@@ -94,9 +94,7 @@ def test_any_commands_give_a_state_that_holds_together_and_the_same_one_everywhe
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 @given(logs(40), st.lists(COMMANDS, max_size=15))
-def test_a_replica_that_starts_from_a_snapshot_goes_on_like_one_that_read_the_whole_log(
-    before: list[Command], after: list[Command]
-) -> None:
+def test_state_from_a_snapshot_matches_a_full_log_replay(before: list[Command], after: list[Command]) -> None:
     state = ClusterState()
     run(before, state)
     frozen = state.freeze()
@@ -111,7 +109,7 @@ def test_a_replica_that_starts_from_a_snapshot_goes_on_like_one_that_read_the_wh
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 @given(logs(30))
-def test_every_request_that_comes_again_gets_its_first_answer_and_changes_nothing(commands: list[Command]) -> None:
+def test_repeated_request_returns_its_first_result_and_changes_nothing(commands: list[Command]) -> None:
     state = ClusterState()
     sent, _ = run(commands, state)
     first = dict(state.requests)
@@ -158,7 +156,7 @@ def draw_many() -> list[list[Command]]:
     return found
 
 
-def test_every_kind_of_command_is_drawn_and_carried_out() -> None:
+def test_every_command_kind_is_generated_and_applied() -> None:
     kinds = get_args(Command)
     drawn: Counter[type] = Counter()
     worked: Counter[type] = Counter()

@@ -27,7 +27,7 @@ def last(cluster: Cluster) -> tuple[str, str, str, str, str]:
     return record.actor, record.origin, record.action, record.subject, record.result
 
 
-def test_a_change_leaves_who_what_from_where_and_its_result() -> None:
+def test_change_records_actor_action_origin_and_result() -> None:
     cluster = Cluster()
     cluster.put(*(make_spec(f"s{number}") for number in range(7)), origin="10.0.0.1")
     assert last(cluster) == ("ann", "10.0.0.1", "put_services", "s0, s1, s2, s3, s4 and 2 more", "ok")
@@ -42,7 +42,7 @@ def test_a_change_leaves_who_what_from_where_and_its_result() -> None:
     assert last(cluster)[3] == "the cluster"
 
 
-def test_the_audit_names_tokens_and_secrets_and_shows_none() -> None:
+def test_audit_names_tokens_and_secrets_and_shows_none() -> None:
     cluster = Cluster()
     admit(cluster)
     make_join_token(cluster)
@@ -57,7 +57,7 @@ def test_the_audit_names_tokens_and_secrets_and_shows_none() -> None:
     assert "cccc" not in repr(cluster.state.audit)
 
 
-def test_what_the_cluster_does_by_itself_and_what_comes_twice_leaves_nothing() -> None:
+def test_automatic_and_repeated_changes_are_not_audited() -> None:
     cluster = Cluster()
     cluster.put(make_spec(), request_id=RequestId("x"))
     cluster.put(make_spec(), request_id=RequestId("x"))
@@ -65,7 +65,7 @@ def test_what_the_cluster_does_by_itself_and_what_comes_twice_leaves_nothing() -
     assert len(cluster.state.audit) == 1
 
 
-def test_the_audit_has_an_end_and_long_words_are_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_audit_log_is_bounded_and_long_text_is_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consensus.state.handlers.audit.AUDIT_KEPT", 5)
     monkeypatch.setattr("consensus.state.cluster.TRIM_BATCH", 4)
     cluster = Cluster()
@@ -76,7 +76,7 @@ def test_the_audit_has_an_end_and_long_words_are_cut(monkeypatch: pytest.MonkeyP
     assert max(len(record.actor), len(record.subject), len(record.message)) == 300
 
 
-def test_answers_that_name_many_services_leave_earlier(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_results_that_name_many_services_are_evicted_earlier(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applying, "REQUEST_CHANGES_KEPT", 10)
     cluster = Cluster()
     for number in range(6):
@@ -86,7 +86,7 @@ def test_answers_that_name_many_services_leave_earlier(monkeypatch: pytest.Monke
     assert list(cluster.state.requests) == ["r6"], "the newest stays, however large"
 
 
-def test_stamps_that_cannot_be_are_refused() -> None:
+def test_invalid_stamps_are_rejected() -> None:
     cluster = Cluster()
     for at_ms in (-1, 2**60):
         outcome = ask(cluster, ChangeSettings, name="x", at_ms=WallMs(at_ms))
@@ -97,7 +97,7 @@ def test_stamps_that_cannot_be_are_refused() -> None:
     assert ask(cluster, CreateJoinToken, origin="x" * 300, **fields).error == "invalid_request"
 
 
-def test_what_nodes_refuse_is_kept_apart_and_a_flood_of_it_pushes_nothing_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_denied_requests_are_kept_separately_and_cannot_evict_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consensus.state.handlers.audit.REFUSALS_KEPT", 5)
     monkeypatch.setattr("consensus.state.cluster.TRIM_BATCH", 4)
     cluster = Cluster()

@@ -49,7 +49,7 @@ def states(cluster: Cluster) -> dict[str, AuthorityState]:
     return {one.fingerprint: one.state for one in cluster.state.authorities.values()}
 
 
-def test_the_first_authority_signs_and_the_next_is_believed_until_it_is_told_to_sign() -> None:
+def test_first_ca_signs_and_the_next_is_only_trusted_until_activated() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutAuthority, **put(b"new", cross=b"signed by old"))
     assert states(cluster) == {OLD: AuthorityState.SIGNING, NEW: AuthorityState.TRUSTED}
@@ -58,7 +58,7 @@ def test_the_first_authority_signs_and_the_next_is_believed_until_it_is_told_to_
     assert decode_snapshot(encode_snapshot(cluster.state)).authorities == cluster.state.authorities
 
 
-def test_the_authority_of_the_ingress_stays_once_it_is_there_and_believes_in_no_node() -> None:
+def test_ingress_ca_is_permanent_and_not_trusted_for_nodes() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutIngressAuthority, **put(b"web"))
     assert "ingress CA" in refused(cluster, "conflict", PutIngressAuthority, **put(b"other"))
@@ -80,7 +80,7 @@ def test_the_authority_of_the_ingress_stays_once_it_is_there_and_believes_in_no_
     assert cluster.state.ingress_authority.certificate == b"next"
 
 
-def test_an_authority_is_dropped_when_every_node_has_a_certificate_of_another_one() -> None:
+def test_ca_is_dropped_when_every_node_has_a_certificate_of_another_one() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutAuthority, **put(b"new"))
     assert "signing" in refused(cluster, "conflict", DropAuthority, authority=OLD)
@@ -94,7 +94,7 @@ def test_an_authority_is_dropped_when_every_node_has_a_certificate_of_another_on
     assert listed == {"3", "4"}, "what the old one signed is not good any more"
 
 
-def test_a_forced_drop_shuts_out_who_has_no_other_certificate() -> None:
+def test_forced_ca_drop_locks_out_nodes_without_another_certificate() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutAuthority, **put(b"new"))
     done(cluster, SetSigningAuthority, authority=NEW)
@@ -102,7 +102,7 @@ def test_a_forced_drop_shuts_out_who_has_no_other_certificate() -> None:
     assert not cluster.state.nodes[TWO].certificates
 
 
-def test_what_is_no_authority_is_refused() -> None:
+def test_invalid_ca_is_rejected() -> None:
     cluster = cluster_with_authority()
     assert "SHA-256" in refused(cluster, "invalid_request", PutAuthority, **put(b"new", authority="ab"))
     assert "encrypted key" in refused(cluster, "invalid_request", PutAuthority, **put(b"new", sealed_key=b"clear"))
@@ -112,7 +112,7 @@ def test_what_is_no_authority_is_refused() -> None:
     assert NEW[:12] in refused(cluster, "not_found", DropAuthority, authority=NEW)
 
 
-def test_the_key_of_an_authority_is_sealed_anew_and_only_then_its_data_key_may_go() -> None:
+def test_data_key_can_be_dropped_only_after_the_ca_key_is_reencrypted() -> None:
     cluster = cluster_with_authority()
     done(cluster, PutDataKey, version=2, wrapped={ONE: b"w"})
     assert "private key of a CA" in refused(cluster, "conflict", DropDataKey, version=1)
@@ -122,7 +122,7 @@ def test_the_key_of_an_authority_is_sealed_anew_and_only_then_its_data_key_may_g
     done(cluster, DropDataKey, version=1)
 
 
-def test_a_node_keeps_the_key_that_data_keys_are_wrapped_for() -> None:
+def test_node_keeps_the_key_that_data_keys_are_wrapped_for() -> None:
     cluster = Cluster()
     admit(cluster, ONE, wrap_key=b"a" * 32)
     assert cluster.state.nodes[ONE].wrap_key == b"a" * 32

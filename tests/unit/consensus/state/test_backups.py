@@ -37,7 +37,7 @@ class Saving(Cluster):
         return self.apply(SettleBackup(node=node, place=place, size_bytes=5, failure=failure, at_ms=at_ms)).error
 
 
-def test_one_node_makes_what_is_due_and_nobody_makes_another_before_its_time() -> None:
+def test_one_node_makes_a_due_backup_and_none_is_made_early() -> None:
     cluster = Saving()
     assert cluster.claim() == ""
     assert cluster.claim(N2) == "conflict"
@@ -52,7 +52,7 @@ def test_one_node_makes_what_is_due_and_nobody_makes_another_before_its_time() -
     assert decode_snapshot(encode_snapshot(cluster.state)).known_backups == cluster.backups
 
 
-def test_a_failure_is_kept_until_one_succeeds_and_another_node_may_try_at_once() -> None:
+def test_failure_is_kept_until_one_succeeds_and_another_node_may_try_immediately() -> None:
     cluster = Saving()
     assert cluster.claim() == ""
     assert cluster.settle(failure="no room") == ""
@@ -62,7 +62,7 @@ def test_a_failure_is_kept_until_one_succeeds_and_another_node_may_try_at_once()
     assert cluster.backups.failure == ""
 
 
-def test_who_is_still_at_it_is_left_to_it_and_who_is_silent_is_replaced() -> None:
+def test_active_backup_claim_is_kept_and_a_stale_one_is_taken_over() -> None:
     cluster = Saving()
     began_ms = cluster.at_ms
     assert cluster.claim() == ""
@@ -77,7 +77,7 @@ def test_who_is_still_at_it_is_left_to_it_and_who_is_silent_is_replaced() -> Non
     assert cluster.settle(N2) == ""
 
 
-def test_the_most_eager_node_says_how_often_and_a_change_counts_from_the_last_one() -> None:
+def test_shortest_interval_wins_and_a_change_counts_from_the_last_backup() -> None:
     cluster = Saving()
     assert cluster.claim() == cluster.settle() == ""
     made_ms = cluster.at_ms
@@ -90,7 +90,7 @@ def test_the_most_eager_node_says_how_often_and_a_change_counts_from_the_last_on
     assert cluster.claim() == "conflict", "it is not to make any"
 
 
-def test_nothing_is_due_while_nobody_is_to_make_any_and_nothing_is_late_when_somebody_is_again() -> None:
+def test_backup_is_not_due_while_disabled_nor_overdue_when_reenabled() -> None:
     cluster = Saving()
     assert cluster.claim() == cluster.settle() == ""
     assert cluster.plan(0) == cluster.plan(0, N2) == ""
@@ -101,7 +101,7 @@ def test_nothing_is_due_while_nobody_is_to_make_any_and_nothing_is_late_when_som
     assert len(cluster.backups.made) == 1
 
 
-def test_a_node_that_is_removed_takes_its_claim_and_its_plan_with_it() -> None:
+def test_removing_a_node_drops_its_backup_claim_and_schedule() -> None:
     cluster = Saving()
     assert cluster.plan(1) == cluster.claim() == ""
     remove = RemoveNode(
@@ -113,7 +113,7 @@ def test_a_node_that_is_removed_takes_its_claim_and_its_plan_with_it() -> None:
     assert cluster.plan(1) == "forbidden"
 
 
-def test_only_the_last_ones_are_remembered() -> None:
+def test_only_recent_backups_are_recorded() -> None:
     cluster = Saving()
     for number in range(MADE_KEPT + 2):
         assert cluster.claim() == ""

@@ -51,7 +51,7 @@ def test_rules_are_replaced_all_together_and_survive_a_snapshot() -> None:
         tuple(rule(f"r{number}") for number in range(RULES_MAX + 1)),
     ],
 )
-def test_what_cannot_be_is_refused_and_changes_nothing(rules: tuple[OwnRule, ...]) -> None:
+def test_invalid_rules_are_rejected_and_change_nothing(rules: tuple[OwnRule, ...]) -> None:
     cluster = Ruled()
     assert not cluster.put_rules(rule("kept"))
     assert cluster.put_rules(*rules) == "invalid_request"

@@ -61,7 +61,7 @@ def release(cluster: Cluster, refs: tuple[LeaseRef, ...], node: NodeId = ONE) ->
     return cluster.apply(ReleaseLeases(at_ms=WallMs(1), node=node, leases=refs))
 
 
-def test_a_lease_has_one_holder_until_it_is_released() -> None:
+def test_lease_has_one_holder_until_it_is_released() -> None:
     cluster = two_nodes()
     assert acquire(cluster, 100).leases == (held(cluster),)
     refused = acquire(cluster, 5_100, TWO)
@@ -73,7 +73,7 @@ def test_a_lease_has_one_holder_until_it_is_released() -> None:
     assert acquire(cluster, 5_100, TWO).leases[0].epoch > first
 
 
-def test_the_same_holder_that_asks_again_keeps_its_number_and_a_successor_waits() -> None:
+def test_reacquiring_keeps_the_fencing_token_and_a_successor_waits() -> None:
     cluster = two_nodes()
     (first,) = acquire(cluster, 100).leases
     (again,) = acquire(cluster, 200).leases
@@ -81,7 +81,7 @@ def test_the_same_holder_that_asks_again_keeps_its_number_and_a_successor_waits(
     assert acquire(cluster, 300, ONE, "its next incarnation").error == "conflict"
 
 
-def test_a_renewal_names_what_is_still_held_and_moves_no_revision() -> None:
+def test_renewal_names_what_is_still_held_and_moves_no_revision() -> None:
     cluster = two_nodes()
     acquire(cluster, 100)
     before = cluster.state.revision
@@ -94,7 +94,7 @@ def test_a_renewal_names_what_is_still_held_and_moves_no_revision() -> None:
     assert renew(cluster, (ref(cluster),), 950, TWO).leases == (), "another node's lease"
 
 
-def test_nobody_but_the_leader_s_word_ends_a_lease_and_only_after_its_time() -> None:
+def test_only_the_leader_expires_a_lease_and_only_after_its_ttl() -> None:
     cluster = two_nodes()
     acquire(cluster, 100)
     first = ref(cluster)
@@ -110,7 +110,7 @@ def test_nobody_but_the_leader_s_word_ends_a_lease_and_only_after_its_time() -> 
     assert held(cluster) == second, "the word was about the one before"
 
 
-def test_a_renewal_that_was_committed_first_makes_the_expiry_void() -> None:
+def test_renewal_that_was_committed_first_makes_the_expiry_void() -> None:
     cluster = two_nodes()
     acquire(cluster, 0)
     late = expirable(cluster.state, OVER_MS)
@@ -127,7 +127,7 @@ def test_lease_time_never_goes_back() -> None:
     assert (cluster.state.clock_ms, held(cluster).renewed_clock_ms) == (50_000, 50_000)
 
 
-def test_a_removed_node_keeps_its_lease_until_the_end_and_cannot_renew_it() -> None:
+def test_removed_node_keeps_its_lease_until_the_end_and_cannot_renew_it() -> None:
     cluster = two_nodes()
     acquire(cluster, 0)
     done(cluster, LeaveNode, node=ONE)
@@ -139,7 +139,7 @@ def test_a_removed_node_keeps_its_lease_until_the_end_and_cannot_renew_it() -> N
 @pytest.mark.parametrize(
     "wrong", [{"ttl_ms": 0}, {"ttl_ms": 10**9}, {"lease": ""}, {"clock_ms": -1}, {"clock_ms": 2**60}]
 )
-def test_a_lease_that_cannot_be_is_refused(wrong: dict[str, Any]) -> None:
+def test_invalid_lease_is_rejected(wrong: dict[str, Any]) -> None:
     cluster = two_nodes()
     command = AcquireLease(at_ms=WallMs(1), lease=NAME, node=ONE, holder="x", ttl_ms=TTL_MS, clock_ms=0)
     before = cluster.image()
@@ -148,7 +148,7 @@ def test_a_lease_that_cannot_be_is_refused(wrong: dict[str, Any]) -> None:
     assert cluster.image() == before
 
 
-def test_there_is_an_end_to_how_many_leases_are_held(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consensus.state.handlers.leases.LEASES_MAX", 1)
     cluster = two_nodes()
     acquire(cluster, 0)
@@ -156,7 +156,7 @@ def test_there_is_an_end_to_how_many_leases_are_held(monkeypatch: pytest.MonkeyP
     assert acquire(cluster, 0, lease=LeaseName("other")).error == "conflict"
 
 
-def test_numbers_grow_over_a_group_that_began_anew_with_a_shorter_log() -> None:
+def test_fencing_tokens_grow_across_quorum_recovery_with_a_shorter_log() -> None:
     cluster = two_nodes()
     cluster.index = 1_000_000
     (before,) = acquire(cluster, 0).leases
@@ -167,7 +167,7 @@ def test_numbers_grow_over_a_group_that_began_anew_with_a_shorter_log() -> None:
     assert before.epoch < after.epoch < 2**53
 
 
-def test_a_new_leader_prolongs_and_never_shortens() -> None:
+def test_new_leader_prolongs_and_never_shortens() -> None:
     old = LeaseClock(1_000, Instant(50.0))
     assert old.read_ms(Instant(50.0)) == 1_000
     assert old.read_ms(Instant(53.5)) == 4_500
@@ -176,7 +176,7 @@ def test_a_new_leader_prolongs_and_never_shortens() -> None:
     assert new.read_ms(Instant(1.0)) == 4_000
 
 
-def test_the_slowest_holder_stops_before_the_fastest_leader_may_declare_its_lease_expired() -> None:
+def test_slowest_holder_stops_before_the_fastest_leader_may_declare_its_lease_expired() -> None:
     cluster = two_nodes()
     acquire(cluster, 0)
     holder_s = holder_ttl_s(TTL_MS) / (1 - DRIFT / 2)
@@ -221,7 +221,7 @@ class _World:
         max_size=60,
     )
 )
-def test_two_never_act_under_one_lease_whatever_leaders_and_clocks_do(actions: list[tuple[str, float, float]]) -> None:
+def test_lease_is_exclusive_under_any_leader_changes_and_clock_skew(actions: list[tuple[str, float, float]]) -> None:
     world = _World()
     for action, seconds, rate in actions:
         world.step(action, seconds, rate)

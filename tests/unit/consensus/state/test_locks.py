@@ -26,7 +26,7 @@ class Locked(Cluster):
         return self.apply(ReleaseLock(project=project, lock=lock, **self._stamp())).error
 
 
-def test_of_two_who_lock_at_once_one_gets_it_and_the_other_is_told_who_since_when_and_how_to_end_it() -> None:
+def test_one_concurrent_locker_wins_and_the_other_gets_holder_time_and_hint() -> None:
     cluster = Locked()
     lock, refused = cluster.acquire(note="moving the database")
     assert not refused
@@ -41,14 +41,14 @@ def test_of_two_who_lock_at_once_one_gets_it_and_the_other_is_told_who_since_whe
     assert not cluster.put(make_spec(), lock=lock).error
 
 
-def test_whoever_holds_no_lock_is_one_more_even_with_the_same_account() -> None:
+def test_deploy_without_the_lock_is_rejected_even_for_the_same_account() -> None:
     cluster = Locked()
     cluster.acquire()
     assert cluster.put(make_spec()).error == "conflict"
     assert cluster.acquire()[1]
 
 
-def test_a_lock_of_one_project_does_not_hold_back_another() -> None:
+def test_lock_of_one_project_does_not_hold_back_another() -> None:
     cluster = Locked()
     cluster.acquire(SHOP)
     assert not cluster.put(make_spec()).error
@@ -67,7 +67,7 @@ def test_several_projects_are_locked_all_or_none() -> None:
     assert not cluster.put(make_spec(), make_spec(project="shop"), lock=lock).error
 
 
-def test_what_helps_in_an_emergency_is_never_held_back() -> None:
+def test_emergency_operations_ignore_the_lock() -> None:
     cluster = Locked()
     cluster.put(make_spec())
     cluster.put(make_spec(image="web:2"))
@@ -77,7 +77,7 @@ def test_what_helps_in_an_emergency_is_never_held_back() -> None:
     assert not cluster.stop("default/web").error
 
 
-def test_a_lock_ends_by_release_and_by_its_time_and_is_never_ended_for_another() -> None:
+def test_lock_ends_on_release_or_expiry_and_never_ends_another_lock() -> None:
     cluster = Locked()
     first, _ = cluster.acquire(expires_at_ms=WallMs(cluster.at_ms + 1000))
     cluster.at_ms += 1000
@@ -90,7 +90,7 @@ def test_a_lock_ends_by_release_and_by_its_time_and_is_never_ended_for_another()
     assert not cluster.put(make_spec(image="web:2")).error
 
 
-def test_who_lost_the_lock_does_not_deploy_as_if_he_had_it() -> None:
+def test_deploy_with_a_lost_lock_is_rejected() -> None:
     cluster = Locked()
     lock, _ = cluster.acquire()
     cluster.release()
@@ -98,7 +98,7 @@ def test_who_lost_the_lock_does_not_deploy_as_if_he_had_it() -> None:
     assert (outcome.error, "no longer held" in outcome.message) == ("conflict", True)
 
 
-def test_a_lock_that_makes_no_sense_is_refused() -> None:
+def test_invalid_lock_is_rejected() -> None:
     cluster = Locked()
     assert "expired" in cluster.acquire(expires_at_ms=WallMs(cluster.at_ms))[1]
     assert "project is empty" in cluster.acquire(ProjectName(""))[1]

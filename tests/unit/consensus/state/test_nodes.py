@@ -60,7 +60,7 @@ def run_a_copy(cluster: Cluster) -> AllocationId:
     return copy.id
 
 
-def test_a_node_that_says_the_same_again_changes_nothing() -> None:
+def test_identical_node_registration_changes_nothing() -> None:
     cluster = Cluster()
     admit(cluster, key="k", addresses=NodeAddresses(mesh="a:1"), schema=1, release="1.0")
     before = cluster.image()
@@ -69,7 +69,7 @@ def test_a_node_that_says_the_same_again_changes_nothing() -> None:
     assert admit(cluster, addresses=NodeAddresses(mesh="b:1")).addresses.mesh == "b:1"
 
 
-def test_two_nodes_of_one_name_are_refused_with_the_way_out() -> None:
+def test_duplicate_node_name_is_rejected_with_a_remedy() -> None:
     cluster = Cluster()
     admit(cluster, name="web1")
     outcome = cluster.apply(AdmitNode(node=NodeId("n-9"), name="web1", at_ms=WallMs(1)))
@@ -77,7 +77,7 @@ def test_two_nodes_of_one_name_are_refused_with_the_way_out() -> None:
     assert "different name" in outcome.message
 
 
-def test_a_node_never_changes_its_key() -> None:
+def test_node_never_changes_its_key() -> None:
     cluster = Cluster()
     admit(cluster)
     assert admit(cluster, key="k").key == "k"
@@ -85,7 +85,7 @@ def test_a_node_never_changes_its_key() -> None:
     assert outcome.error == "forbidden"
 
 
-def test_a_join_token_lets_in_as_many_nodes_as_it_has_uses() -> None:
+def test_join_token_lets_in_as_many_nodes_as_it_has_uses() -> None:
     cluster = Cluster()
     make_join_token(cluster, uses=2, role=NodeRole.WORKER)
     assert redeem(cluster, "n-2").role is NodeRole.WORKER
@@ -94,7 +94,7 @@ def test_a_join_token_lets_in_as_many_nodes_as_it_has_uses() -> None:
     assert list(cluster.state.nodes) == ["n-2", "n-3"]
 
 
-def test_a_node_that_was_cut_off_before_the_answer_redeems_again_and_takes_no_second_use() -> None:
+def test_retried_redemption_does_not_consume_a_second_token_use() -> None:
     cluster = Cluster()
     make_join_token(cluster)
     redeem(cluster, certificate=certificate("a"))
@@ -104,14 +104,14 @@ def test_a_node_that_was_cut_off_before_the_answer_redeems_again_and_takes_no_se
     assert len(cluster.state.join_tokens[TokenId("t1")].redeemed) == 1
 
 
-def test_a_used_token_does_not_let_a_thief_in_under_the_name_of_the_node_that_used_it() -> None:
+def test_used_token_cannot_impersonate_the_node_that_used_it() -> None:
     cluster = Cluster()
     make_join_token(cluster, uses=5)
     redeem(cluster)
     assert "different key" in refused(cluster, "forbidden", RedeemJoinToken, **redemption(key="thief"))
 
 
-def test_a_token_does_not_take_over_a_node_whose_key_nobody_knows() -> None:
+def test_token_cannot_take_over_a_node_with_an_unknown_key() -> None:
     cluster = Cluster()
     admit(cluster, "n-1")
     make_join_token(cluster)
@@ -133,9 +133,7 @@ def test_a_token_does_not_take_over_a_node_whose_key_nobody_knows() -> None:
         ({"addresses": NodeAddresses(mesh="x" * 300)}, "invalid_request", "mesh address"),
     ],
 )
-def test_what_is_wrong_with_a_redemption_is_said_and_changes_nothing(
-    wrong: dict[str, Any], code: str, words: str
-) -> None:
+def test_invalid_redemption_reports_why_and_changes_nothing(wrong: dict[str, Any], code: str, words: str) -> None:
     cluster = Cluster()
     admit(cluster, "n-1", key="k")
     make_join_token(cluster)
@@ -143,7 +141,7 @@ def test_what_is_wrong_with_a_redemption_is_said_and_changes_nothing(
     redeem(cluster)
 
 
-def test_a_node_of_an_older_release_than_the_cluster_needs_is_not_let_in() -> None:
+def test_node_of_an_older_release_than_the_cluster_needs_is_not_admitted() -> None:
     cluster = Cluster()
     cluster.state.schema = 2
     make_join_token(cluster)
@@ -151,7 +149,7 @@ def test_a_node_of_an_older_release_than_the_cluster_needs_is_not_let_in() -> No
     redeem(cluster, schema=3)
 
 
-def test_certificates_are_those_that_are_good_and_not_more_than_a_few() -> None:
+def test_node_keeps_only_a_few_valid_certificates() -> None:
     cluster = Cluster()
     admit(cluster, certificate=certificate("old", not_after_ms=cluster.at_ms))
     for number in range(20):
@@ -173,7 +171,7 @@ def test_labels_are_set_and_removed_together() -> None:
     assert refused(cluster, "not_found", LabelNode, node=NodeId("n-9"), labels={"a": "b"})
 
 
-def test_a_node_is_cordoned_drained_and_taken_back() -> None:
+def test_node_is_cordoned_drained_and_reactivated() -> None:
     cluster = Cluster()
     admit(cluster)
     done(cluster, CordonNode, node=NODE, reason="new disk")
@@ -187,7 +185,7 @@ def test_a_node_is_cordoned_drained_and_taken_back() -> None:
     assert (node(cluster).availability, node(cluster).drain) == (NodeAvailability.ACTIVE, None)
 
 
-def test_a_plan_made_before_a_drain_is_void_and_one_made_before_a_token_is_not() -> None:
+def test_plan_made_before_a_drain_is_void_and_one_made_before_a_token_is_not() -> None:
     cluster = Cluster()
     admit(cluster)
     before = StateRevision(cluster.state.revision)
@@ -200,7 +198,7 @@ def test_a_plan_made_before_a_drain_is_void_and_one_made_before_a_token_is_not()
     assert cluster.apply(CommitPlan(base=ahead, at_ms=WallMs(1))).error == "conflict"
 
 
-def test_a_removed_node_never_comes_back_by_any_way() -> None:
+def test_removed_node_can_never_rejoin() -> None:
     cluster = Cluster()
     admit(cluster, certificate=certificate("c"), key="k")
     done(cluster, RemoveNode, node=NODE, reason="stolen")
@@ -214,7 +212,7 @@ def test_a_removed_node_never_comes_back_by_any_way() -> None:
         refused(cluster, "forbidden", kind, node=NODE, **fields)
 
 
-def test_a_node_that_left_comes_back_with_a_new_token_and_no_old_certificate() -> None:
+def test_node_that_left_comes_back_with_a_new_token_and_no_old_certificate() -> None:
     cluster = Cluster()
     make_join_token(cluster, uses=2)
     redeem(cluster, certificate=certificate("old"))
@@ -229,7 +227,7 @@ def test_a_node_that_left_comes_back_with_a_new_token_and_no_old_certificate() -
     assert [one.serial for one in record.certificates] == ["new"]
 
 
-def test_a_node_that_is_to_run_something_goes_only_by_force_and_its_copies_with_it() -> None:
+def test_node_with_replicas_is_removed_only_by_force_along_with_them() -> None:
     cluster = Cluster()
     admit(cluster)
     copy = run_a_copy(cluster)
@@ -250,7 +248,7 @@ def test_a_node_that_is_to_run_something_goes_only_by_force_and_its_copies_with_
     assert "was removed" in cluster.apply(plan).message
 
 
-def test_a_copy_of_a_removed_service_on_a_node_that_goes_leaves_nothing_behind() -> None:
+def test_removing_a_node_cleans_up_replicas_of_removed_services() -> None:
     cluster = Cluster()
     admit(cluster)
     run_a_copy(cluster)
@@ -259,7 +257,7 @@ def test_a_copy_of_a_removed_service_on_a_node_that_goes_leaves_nothing_behind()
     assert not cluster.state.removed
 
 
-def test_the_same_request_of_a_node_is_answered_from_the_first_time() -> None:
+def test_repeated_node_request_returns_the_first_result() -> None:
     cluster = Cluster()
     make_join_token(cluster)
     first = ask(cluster, RedeemJoinToken, **redemption(request_id=RequestId("join")))

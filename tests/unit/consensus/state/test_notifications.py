@@ -57,7 +57,7 @@ class Told(Cluster):
         return self.state.notices.get(notification_key(OPS, LOOP))
 
 
-def test_what_one_node_is_about_to_tell_no_other_tells_until_that_is_old() -> None:
+def test_notification_claim_is_exclusive_until_it_expires() -> None:
     cluster = Told()
     assert not cluster.claim(N1)
     assert cluster.claim(N2) == "conflict"
@@ -73,7 +73,7 @@ def test_what_one_node_is_about_to_tell_no_other_tells_until_that_is_old() -> No
     assert settled.claim is None
 
 
-def test_what_was_told_to_be_over_leaves_nothing_behind() -> None:
+def test_notified_resolution_leaves_no_state() -> None:
     cluster = Told()
     cluster.claim()
     cluster.settle()
@@ -86,7 +86,7 @@ def test_what_was_told_to_be_over_leaves_nothing_behind() -> None:
     assert cluster.state.revision == revision, "nobody has to act on that"
 
 
-def test_a_channel_that_is_removed_forgets_what_it_was_told() -> None:
+def test_removed_channel_drops_its_delivery_state() -> None:
     cluster = Told()
     cluster.claim()
     assert decode_snapshot(encode_snapshot(cluster.state)).notices == cluster.state.notices
@@ -96,7 +96,7 @@ def test_a_channel_that_is_removed_forgets_what_it_was_told() -> None:
     assert [one.subject for one in cluster.state.audit.values()][-1] == "channel ops"
 
 
-def test_an_address_stays_as_long_as_a_channel_needs_it() -> None:
+def test_address_stays_as_long_as_a_channel_needs_it() -> None:
     cluster = Told()
     kept = cluster.apply(DeleteSecrets(secrets=(URL,), **cluster._stamp()))
     assert kept.error == "conflict"
@@ -105,7 +105,7 @@ def test_an_address_stays_as_long_as_a_channel_needs_it() -> None:
     assert not cluster.apply(DeleteSecrets(secrets=(URL,), **cluster._stamp())).error
 
 
-def test_a_channel_changes_and_keeps_who_made_it_and_what_it_was_told() -> None:
+def test_updated_channel_keeps_its_creator_and_delivery_state() -> None:
     cluster = Told()
     cluster.claim()
     assert not cluster.put_channel(severity=Severity.ERROR, actor="bob").error
@@ -123,9 +123,9 @@ def test_a_channel_changes_and_keeps_who_made_it_and_what_it_was_told() -> None:
         ("web", {"secret": SecretId("/nothing")}, "not_found"),
     ],
 )
-def test_a_channel_that_makes_no_sense_is_refused(name: str, fields: dict[str, Any], error: str) -> None:
+def test_invalid_channel_is_rejected(name: str, fields: dict[str, Any], error: str) -> None:
     assert Told().put_channel(name, **fields).error == error
 
 
-def test_who_is_no_node_tells_nobody() -> None:
+def test_unknown_node_cannot_claim_notifications() -> None:
     assert Told().claim(NodeId("n-9")) == "forbidden"

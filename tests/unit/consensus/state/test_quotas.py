@@ -29,7 +29,7 @@ def limited(**limits: int) -> Cluster:
     return cluster
 
 
-def test_a_deploy_above_the_quota_is_refused_with_what_is_taken_and_what_would_fit() -> None:
+def test_deploy_over_quota_is_rejected_with_usage_and_what_would_fit() -> None:
     cluster = limited(cpu_milli=8000)
     assert not cluster.put(sized("api", 3)).error
     outcome = cluster.put(sized("web", 4, cpu=1500))
@@ -52,7 +52,7 @@ def test_a_deploy_above_the_quota_is_refused_with_what_is_taken_and_what_would_f
         ({"memory_bytes": 2**40}, sized(memory=0)),
     ],
 )
-def test_each_limit_holds_and_where_there_is_one_each_copy_says_its_own(
+def test_each_quota_limit_is_enforced_and_requires_per_replica_limits(
     limits: dict[str, int], spec: ServiceSpec
 ) -> None:
     cluster = limited(**limits)
@@ -61,7 +61,7 @@ def test_each_limit_holds_and_where_there_is_one_each_copy_says_its_own(
     assert not cluster.put(spec).error
 
 
-def test_several_services_are_let_in_or_refused_together_and_a_prune_makes_room() -> None:
+def test_services_are_admitted_or_rejected_together_and_prune_frees_quota() -> None:
     cluster = limited(copies=3)
     assert cluster.put(sized("a", 2), sized("b", 2)).message.partition(". ")[2].startswith("That is 1 over")
     assert not cluster.put(sized("a", 3)).error
@@ -70,7 +70,7 @@ def test_several_services_are_let_in_or_refused_together_and_a_prune_makes_room(
     assert not cluster.put(make_spec("web", replicas=9)).error, "another project"
 
 
-def test_whoever_asks_for_more_is_held_to_it_and_whoever_asks_for_less_never_is() -> None:
+def test_quota_restricts_increases_but_never_decreases() -> None:
     cluster = limited(copies=4)
     cluster.put(sized("web", 3))
     cluster.put(sized("api", 1))
@@ -87,7 +87,7 @@ def test_whoever_asks_for_more_is_held_to_it_and_whoever_asks_for_less_never_is(
     assert cluster.roll_back("shop/api", 2).error == "quota_exceeded"
 
 
-def test_what_is_over_or_runs_by_a_schedule_takes_nothing_and_a_global_service_counts_by_nodes() -> None:
+def test_finished_and_scheduled_services_are_free_and_global_counts_per_node() -> None:
     cluster = limited(copies=2)
     job = sized("job", 2, restart=RestartSpec(policy=RestartPolicy.NEVER))
     cluster.put(job)
@@ -119,7 +119,7 @@ def settle(cluster: Cluster, service: str) -> Outcome:
     return cluster.apply(CommitPlan(base=cluster.state.revision, at_ms=WallMs(cluster.at_ms), rollouts=(update,)))
 
 
-def test_a_quota_changes_limit_by_limit_and_one_that_limits_nothing_is_refused() -> None:
+def test_quota_changes_limit_by_limit_and_one_that_limits_nothing_is_rejected() -> None:
     cluster = limited(cpu_milli=1000, copies=5)
     done(cluster, SetQuota, project=SHOP, copies=None, memory_bytes=2**30)
     quota = cluster.state.quotas[SHOP]

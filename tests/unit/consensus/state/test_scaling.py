@@ -32,7 +32,7 @@ def wish(replicas: int, wanted: int | None = None, peak: int = 0) -> Recommendat
     return Recommendation(replicas=replicas, wanted=replicas if wanted is None else wanted, peak=peak, reason="cpu")
 
 
-def test_no_deploy_rollback_or_restart_takes_the_number_back_and_it_makes_no_revision() -> None:
+def test_autoscaled_count_survives_deploy_rollback_and_restart_without_a_revision() -> None:
     cluster = Cluster()
     cluster.put(scaled())
     assert not adjust(cluster, 2, 5).error
@@ -48,7 +48,7 @@ def test_no_deploy_rollback_or_restart_takes_the_number_back_and_it_makes_no_rev
     assert cluster.record().replicas == 1, "who does not scale itself has what its file says"
 
 
-def test_people_set_a_number_within_the_limits_and_the_figures_go_on_from_there() -> None:
+def test_manual_scale_within_limits_is_the_new_autoscaling_baseline() -> None:
     cluster = Cluster()
     cluster.put(scaled())
     assert "2 to 8" in cluster.scale(WEB, 9).message
@@ -63,7 +63,7 @@ def test_people_set_a_number_within_the_limits_and_the_figures_go_on_from_there(
     assert adjust(cluster, 4, 5).error == "conflict"
 
 
-def test_a_quota_a_limit_and_full_nodes_are_told_once_and_taken_back_after_a_calm() -> None:
+def test_scaling_cap_is_reported_once_and_cleared_after_the_cooldown() -> None:
     cluster = Cluster()
     cluster.put(scaled())
     done(cluster, SetQuota, project=ProjectName("default"), copies=5)

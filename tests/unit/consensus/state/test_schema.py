@@ -45,13 +45,13 @@ def knows_three(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(newest, "SCHEMA", 3)
 
 
-def test_a_command_needs_the_schema_of_what_it_uses() -> None:
+def test_command_needs_the_schema_of_what_it_uses() -> None:
     assert schema_of(paint()) == 2
     assert schema_of(paint(shade="dark")) == 3
     assert schema_of(LabelNode(request_id=RequestId("r"), at_ms=WallMs(1), actor="ann", node=NodeId("n-1"))) == 1
 
 
-def test_what_is_newer_than_the_schema_in_force_is_not_proposed_and_names_who_lags() -> None:
+def test_command_above_the_active_schema_is_not_proposed_and_names_lagging_nodes() -> None:
     cluster = Cluster()
     admit(cluster, "n-1", name="old")
     admit(cluster, "n-2", name="new", schema=3)
@@ -61,7 +61,7 @@ def test_what_is_newer_than_the_schema_in_force_is_not_proposed_and_names_who_la
     check_proposable(cluster.state, ChangeSettings(request_id=RequestId("r"), at_ms=WallMs(1), actor="ann"))
 
 
-def test_what_is_newer_than_the_schema_in_force_is_refused_if_it_comes_nevertheless() -> None:
+def test_command_above_the_active_schema_is_rejected_on_apply() -> None:
     cluster = Cluster()
     admit(cluster)
     before = cluster.image()
@@ -72,7 +72,7 @@ def test_what_is_newer_than_the_schema_in_force_is_refused_if_it_comes_neverthel
 
 
 @pytest.mark.usefixtures("knows_three")
-def test_the_schema_is_raised_when_every_node_knows_it_and_not_before() -> None:
+def test_schema_is_raised_when_every_node_knows_it_and_not_before() -> None:
     cluster = Cluster()
     assert raisable_schema(cluster.state) is None, "nobody is known yet"
     refused(cluster, "conflict", RaiseSchema, to=2)
@@ -91,7 +91,7 @@ def test_the_schema_is_raised_when_every_node_knows_it_and_not_before() -> None:
 
 
 @pytest.mark.usefixtures("knows_three")
-def test_a_release_that_goes_back_behind_the_schema_in_force_is_told_so() -> None:
+def test_downgrade_below_the_active_schema_is_reported() -> None:
     cluster = Cluster()
     admit(cluster, schema=3)
     done(cluster, RaiseSchema, to=3)
@@ -101,7 +101,7 @@ def test_a_release_that_goes_back_behind_the_schema_in_force_is_told_so() -> Non
     assert "install a newer release" in outcome.message
 
 
-def test_an_older_release_stops_at_the_raise_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_older_release_stops_at_the_schema_upgrade_entry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consensus.state.commands.base.SCHEMA", 1)
     payload = encode_command(RaiseSchema(request_id=RequestId("r"), at_ms=WallMs(1), actor="orca", to=2))
     with pytest.raises(PeerProtocolError, match=r"schema 2.*supports 1.*update this node"):
@@ -109,18 +109,18 @@ def test_an_older_release_stops_at_the_raise_itself(monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.usefixtures("knows_three")
-def test_a_newer_release_reads_the_raise() -> None:
+def test_newer_release_reads_the_schema_upgrade_entry() -> None:
     payload = encode_command(RaiseSchema(request_id=RequestId("r"), at_ms=WallMs(1), actor="orca", to=3))
     assert isinstance(decode_command(payload), RaiseSchema)
 
 
-def test_a_field_at_its_default_is_not_in_the_bytes_so_that_an_older_release_reads_on() -> None:
+def test_default_fields_are_omitted_so_older_releases_can_decode() -> None:
     admit_node = AdmitNode(node=NodeId("n-1"), name="one", at_ms=WallMs(1))
     assert b"schema" not in encode_command(admit_node)
     assert b"release" not in encode_command(admit_node)
 
 
-def test_settings_that_are_not_given_stay() -> None:
+def test_omitted_settings_are_kept() -> None:
     cluster = Cluster()
     done(cluster, ChangeSettings, name="shop", voters=3)
     done(cluster, ChangeSettings, gossip_key_version=2)
@@ -137,7 +137,7 @@ def test_settings_that_are_not_given_stay() -> None:
     refused(cluster, "conflict", ChangeSettings, gossip_key_removals=1)  # nobody was removed
 
 
-def test_an_epoch_only_grows() -> None:
+def test_epoch_only_grows() -> None:
     cluster = Cluster()
     done(cluster, BeginEpoch, epoch=4)
     for epoch in (4, 3, 5_000):

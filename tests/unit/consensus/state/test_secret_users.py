@@ -27,7 +27,7 @@ def set_secrets(cluster: Cluster, *secrets: SecretId) -> list[str]:
     return [change.service for change in done(cluster, PutSecrets, entries=entries).changes]
 
 
-def test_a_service_that_names_a_secret_that_does_not_exist_is_refused_and_told_how_to_set_it() -> None:
+def test_service_with_a_missing_secret_is_rejected_with_a_hint() -> None:
     cluster = cluster_with()
     outcome = cluster.put(USER)
     assert outcome.error == "invalid_spec"
@@ -35,17 +35,17 @@ def test_a_service_that_names_a_secret_that_does_not_exist_is_refused_and_told_h
     assert not cluster.state.services
 
 
-def test_a_deploy_with_one_missing_secret_puts_none_of_its_services() -> None:
+def test_deploy_with_one_missing_secret_puts_none_of_its_services() -> None:
     cluster = cluster_with()
     assert cluster.put(make_spec("other"), USER).error == "invalid_spec"
     assert not cluster.state.services
 
 
-def test_the_secret_of_the_whole_cluster_is_meant_where_the_project_has_none() -> None:
+def test_cluster_secret_is_the_fallback_for_a_project() -> None:
     assert not cluster_with(SHARED).put(USER).error
 
 
-def test_a_certificate_of_the_ingress_is_in_use_but_its_change_replaces_no_copy() -> None:
+def test_certificate_of_the_ingress_is_in_use_but_its_change_replaces_no_replica() -> None:
     cluster = cluster_with()
     tls = IngressSpec(tls=TlsSpec(certificate="crt", key="key"))
     served = make_spec("web", project=SHOP, ingress=tls)
@@ -59,7 +59,7 @@ def test_a_certificate_of_the_ingress_is_in_use_but_its_change_replaces_no_copy(
         assert "used by shop/web" in refused(cluster, "conflict", DeleteSecrets, secrets=(one,))
 
 
-def test_a_changed_secret_replaces_the_copies_of_those_that_use_it_and_of_nobody_else() -> None:
+def test_changed_secret_replaces_only_replicas_that_use_it() -> None:
     cluster = cluster_with(OWN)
     by_file = make_spec("worker", project=SHOP, files=(FileSpec(target="/run/db", secret="db"),))
     cluster.put(USER, by_file, make_spec("other", project=SHOP), make_spec("web"))
@@ -74,14 +74,14 @@ def test_a_changed_secret_replaces_the_copies_of_those_that_use_it_and_of_nobody
     assert cluster.record("default/web").current.revision == 1
 
 
-def test_a_secret_of_the_project_hides_the_one_of_the_cluster() -> None:
+def test_secret_of_the_project_hides_the_one_of_the_cluster() -> None:
     cluster = cluster_with(SHARED)
     cluster.put(USER)
     assert set_secrets(cluster, OWN) == ["shop/web"]
     assert set_secrets(cluster, SHARED) == []
 
 
-def test_a_stopped_service_stays_stopped_when_its_secret_changes() -> None:
+def test_stopped_service_stays_stopped_when_its_secret_changes() -> None:
     cluster = cluster_with(OWN)
     cluster.put(USER)
     cluster.stop("shop/web")
@@ -89,7 +89,7 @@ def test_a_stopped_service_stays_stopped_when_its_secret_changes() -> None:
     assert cluster.record("shop/web").is_stopped
 
 
-def test_a_deploy_of_the_same_spec_after_a_secret_changed_keeps_the_new_copies() -> None:
+def test_deploy_of_the_same_spec_after_a_secret_changed_keeps_the_new_replicas() -> None:
     cluster = cluster_with(OWN)
     cluster.put(USER)
     set_secrets(cluster, OWN)
@@ -98,7 +98,7 @@ def test_a_deploy_of_the_same_spec_after_a_secret_changed_keeps_the_new_copies()
     assert cluster.record("shop/web").current.template == template
 
 
-def test_a_secret_in_use_cannot_be_removed_and_its_users_are_named() -> None:
+def test_secret_in_use_cannot_be_removed_and_its_services_are_named() -> None:
     cluster = cluster_with(OWN)
     cluster.put(USER)
     assert "used by shop/web" in refused(cluster, "conflict", DeleteSecrets, secrets=(OWN,))
@@ -107,7 +107,7 @@ def test_a_secret_in_use_cannot_be_removed_and_its_users_are_named() -> None:
     assert not cluster.state.secrets
 
 
-def test_a_rollback_to_a_revision_whose_secret_is_gone_is_refused() -> None:
+def test_rollback_to_a_revision_whose_secret_is_gone_is_rejected() -> None:
     cluster = cluster_with(OWN)
     cluster.put(USER)
     cluster.put(make_spec("web", project=SHOP))

@@ -44,7 +44,7 @@ def version(cluster: Cluster, secret: SecretId = DB) -> StateRevision:
     return cluster.state.secrets[secret].version
 
 
-def test_what_is_sealed_is_found_nowhere_and_opens_again() -> None:
+def test_encrypted_secret_leaks_no_plaintext_and_decrypts() -> None:
     cluster = two_nodes()
     plaintext, key, nonce = b"postgres://u:hunter2@db", AESGCM(AESGCM.generate_key(256)), os.urandom(12)
     ciphertext = nonce + key.encrypt(nonce, plaintext, DB.encode())
@@ -59,7 +59,7 @@ def test_what_is_sealed_is_found_nowhere_and_opens_again() -> None:
     assert not [where for where in everything if b"hunter2" in where]
 
 
-def test_a_secret_gets_a_version_that_was_never_there_also_after_it_was_deleted() -> None:
+def test_secret_versions_are_never_reused_after_deletion() -> None:
     cluster = two_nodes()
     versions = []
     for _ in range(2):
@@ -72,7 +72,7 @@ def test_a_secret_gets_a_version_that_was_never_there_also_after_it_was_deleted(
     assert versions == sorted(set(versions))
 
 
-def test_secrets_are_set_all_or_none_and_only_over_what_was_seen() -> None:
+def test_secrets_are_set_atomically_with_a_version_check() -> None:
     cluster = two_nodes()
     other = SecretId("/cluster_wide")
     done(cluster, PutSecrets, entries=(entry(expected=StateRevision(0)), entry(other)))
@@ -94,11 +94,11 @@ def test_secrets_are_set_all_or_none_and_only_over_what_was_seen() -> None:
         ((entry(ciphertext=bytes(300_000)),), "invalid_request"),
     ],
 )
-def test_what_cannot_be_a_sealed_secret_is_refused(entries: tuple[EncryptedEntry, ...], code: str) -> None:
+def test_malformed_encrypted_secret_is_rejected(entries: tuple[EncryptedEntry, ...], code: str) -> None:
     refused(two_nodes(), code, PutSecrets, entries=entries)
 
 
-def test_a_rotation_keeps_versions_and_never_brings_an_old_value_back() -> None:
+def test_rotation_keeps_versions_and_never_brings_an_old_value_back() -> None:
     cluster = two_nodes()
     done(cluster, PutSecrets, entries=(entry(),))
     seen = version(cluster)
@@ -115,7 +115,7 @@ def test_a_rotation_keeps_versions_and_never_brings_an_old_value_back() -> None:
     refused(cluster, "not_found", DropDataKey, version=1)
 
 
-def test_a_data_key_is_for_nodes_of_the_cluster_and_always_for_one_of_them() -> None:
+def test_data_key_is_wrapped_only_for_members_and_at_least_one() -> None:
     cluster = two_nodes()
     refused(cluster, "conflict", PutDataKey, version=1, wrapped={ONE: b"x"})
     refused(cluster, "invalid_request", PutDataKey, version=2, wrapped={})
@@ -131,7 +131,7 @@ def exposed(cluster: Cluster) -> list[int]:
     return [version for version, key in cluster.state.data_keys.items() if key.is_exposed]
 
 
-def test_a_node_that_is_removed_can_open_nothing_more_and_the_last_that_can_stays() -> None:
+def test_removed_node_loses_its_keys_and_the_last_key_holder_stays() -> None:
     cluster = two_nodes()
     assert "only node" in refused(cluster, "conflict", RemoveNode, node=ONE)
     done(cluster, WrapDataKey, version=1, wrapped={TWO: b"x"})
@@ -144,7 +144,7 @@ def test_a_node_that_is_removed_can_open_nothing_more_and_the_last_that_can_stay
     assert decode_snapshot(encode_snapshot(cluster.state)).data_keys[1].is_exposed
 
 
-def test_there_is_an_end_to_how_many_secrets_and_keys_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_secrets_and_keys_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consensus.state.handlers.secrets.SECRETS_MAX", 3)
     cluster = two_nodes()
     done(cluster, PutSecrets, entries=tuple(entry(SecretId(f"a/{one}")) for one in range(3)))

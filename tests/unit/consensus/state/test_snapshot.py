@@ -46,7 +46,7 @@ def values(**changed: object) -> bytes:
     return msgspec.msgpack.encode({**fields, **changed})
 
 
-def test_a_state_comes_back_as_it_was() -> None:
+def test_state_round_trips() -> None:
     cluster = Cluster()
     cluster.put(make_spec(env={"A": "ä"}), make_spec("db"))
     cluster.restart("default/web")
@@ -54,7 +54,7 @@ def test_a_state_comes_back_as_it_was() -> None:
     assert decode_snapshot(encode_snapshot(ClusterState())) == ClusterState()
 
 
-def test_a_large_state_comes_back_in_its_order() -> None:
+def test_large_state_round_trips_in_order() -> None:
     cluster = Cluster()
     for number in range(1_000):
         cluster.apply(AdmitNode(node=NodeId(f"n-{number * 7919 % 1000}"), name=f"node{number}", at_ms=WallMs(1)))
@@ -64,11 +64,11 @@ def test_a_large_state_comes_back_in_its_order() -> None:
     assert encode_snapshot(restored) == encode_snapshot(cluster.state)
 
 
-def test_what_the_head_and_the_pieces_are() -> None:
+def test_snapshot_header_and_chunk_layout() -> None:
     assert decode_snapshot(framed(packed(values()))) == ClusterState()
 
 
-def test_a_frozen_state_does_not_show_what_is_applied_later() -> None:
+def test_frozen_state_does_not_show_what_is_applied_later() -> None:
     cluster = Cluster()
     cluster.put(make_spec(), make_spec("db"))
     frozen = cluster.state.freeze()
@@ -91,7 +91,7 @@ def test_nothing_is_applied_to_a_frozen_state() -> None:
 
 @settings(max_examples=300, deadline=None)
 @given(st.data())
-def test_one_changed_byte_is_found(data: st.DataObject) -> None:
+def test_single_changed_byte_is_detected(data: st.DataObject) -> None:
     snapshot = bytearray(sample())
     place = data.draw(st.integers(0, len(snapshot) - 1))
     snapshot[place] ^= data.draw(st.integers(1, 255))
@@ -99,14 +99,14 @@ def test_one_changed_byte_is_found(data: st.DataObject) -> None:
         decode_snapshot(bytes(snapshot))
 
 
-def test_a_snapshot_that_was_cut_anywhere_is_refused() -> None:
+def test_truncated_snapshot_is_rejected() -> None:
     snapshot = sample()
     for length in range(len(snapshot)):
         with pytest.raises(StoreCorruptError):
             decode_snapshot(snapshot[:length])
 
 
-def test_a_snapshot_of_a_newer_format_or_schema_says_so_and_keeps_the_data() -> None:
+def test_snapshot_of_a_newer_format_or_schema_is_reported_and_kept() -> None:
     snapshot = bytearray(sample())
     snapshot[len(MAGIC)] = 9
     with pytest.raises(StoreCorruptError, match=r"format 9.*update this node"):
@@ -115,7 +115,7 @@ def test_a_snapshot_of_a_newer_format_or_schema_says_so_and_keeps_the_data() -> 
         decode_snapshot(framed(packed(values(schema=7)), schema=7))
 
 
-def test_what_was_written_before_the_first_release_is_refused_and_not_taken_for_empty() -> None:
+def test_prerelease_snapshot_is_rejected_and_not_treated_as_empty() -> None:
     body = zlib.compress(msgspec.msgpack.encode(ClusterState()))
     with pytest.raises(StoreCorruptError, match="format 1"):
         decode_snapshot(MAGIC + bytes([1]) + zlib.crc32(body).to_bytes(4, "big") + body)
@@ -145,25 +145,25 @@ def test_what_was_written_before_the_first_release_is_refused_and_not_taken_for_
     ],
     ids=lambda body: f"{len(body)} bytes",
 )
-def test_content_that_is_no_state_is_refused_also_with_a_good_checksum(body: bytes) -> None:
+def test_invalid_content_is_rejected_despite_a_valid_checksum(body: bytes) -> None:
     with pytest.raises(StoreCorruptError):
         decode_snapshot(framed(body))
 
 
-def test_a_small_file_that_unpacks_to_more_than_any_state_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_decompression_bomb_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "_SIZE_MAX", 1 << 20)
     empty = msgspec.msgpack.encode(("requests", {}))
     with pytest.raises(StoreCorruptError, match="exceeds"):
         decode_snapshot(framed(packed(values(), *[empty] * 100_000)))
 
 
-def test_a_state_that_no_release_would_read_back_is_not_written(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_state_is_not_written(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "_SIZE_MAX", 100)
     with pytest.raises(StoreFullError, match="100 bytes"):
         sample()
 
 
-def test_a_command_whose_values_are_of_wrong_types_never_gets_into_the_log() -> None:
+def test_command_whose_values_are_of_wrong_types_never_gets_into_the_log() -> None:
     wrong = AdmitNode(node=NodeId("n-1"), name=3, at_ms=WallMs(1))  # type: ignore[arg-type]
     with pytest.raises(InvalidRequestError, match="cannot encode"):
         encode_command(wrong)
@@ -171,7 +171,7 @@ def test_a_command_whose_values_are_of_wrong_types_never_gets_into_the_log() -> 
         encode_command(AdmitNode(node=NodeId("n-1"), name="\ud800", at_ms=WallMs(1)))
 
 
-def test_a_command_with_a_field_that_this_release_does_not_know_is_an_error_at_any_depth() -> None:
+def test_unknown_command_field_is_an_error_at_any_depth() -> None:
     entry = SpecEntry(spec=make_spec(), template="t")
     put = PutServices(request_id=RequestId("r"), at_ms=WallMs(1), actor="ann", entries=(entry,))
     plain = msgspec.msgpack.decode(encode_command(put))
@@ -185,11 +185,11 @@ def test_a_command_with_a_field_that_this_release_does_not_know_is_an_error_at_a
 @pytest.mark.parametrize(
     "payload", [b"", b"\xc1", b"\x81\xa4type\xa3new", b"\x81\xa4type\xa2\xff\xfe", b"\x80"], ids=repr
 )
-def test_a_command_that_this_release_does_not_know_is_an_error_and_not_skipped(payload: bytes) -> None:
+def test_unknown_command_is_an_error_and_not_skipped(payload: bytes) -> None:
     with pytest.raises(PeerProtocolError, match="update this node"):
         decode_command(payload)
 
 
-def test_a_command_comes_back_as_it_was() -> None:
+def test_command_round_trips() -> None:
     put = PutServices(request_id=RequestId("r"), at_ms=WallMs(1), actor="ann", entries=())
     assert decode_command(encode_command(put)) == put

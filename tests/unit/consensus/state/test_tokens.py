@@ -27,7 +27,7 @@ def make_api_token(cluster: Cluster, **fields: Any) -> None:
     done(cluster, CreateApiToken, **{**plain, **fields})
 
 
-def test_a_revoked_join_token_lets_nobody_in() -> None:
+def test_revoked_join_token_admits_no_node() -> None:
     cluster = Cluster()
     make_join_token(cluster)
     done(cluster, RevokeJoinToken, token=TOKEN)
@@ -48,14 +48,14 @@ def test_a_revoked_join_token_lets_nobody_in() -> None:
         ({"note": "x" * 1_001}, "invalid_request"),
     ],
 )
-def test_a_join_token_that_cannot_be_is_refused(wrong: dict[str, Any], code: str) -> None:
+def test_invalid_join_token_is_rejected(wrong: dict[str, Any], code: str) -> None:
     cluster = Cluster()
     make_join_token(cluster)
     plain = {"token": TokenId("t2"), "secret_hash": digest("s"), "expires_at_ms": WallMs(9_000_000)}
     refused(cluster, code, CreateJoinToken, **{**plain, **wrong})
 
 
-def test_expired_join_tokens_are_named_for_a_while_and_then_forgotten() -> None:
+def test_expired_join_tokens_are_recognized_for_a_while_then_dropped() -> None:
     cluster = Cluster()
     make_join_token(cluster)
     cluster.at_ms += HOUR_MS + 1000
@@ -65,7 +65,7 @@ def test_expired_join_tokens_are_named_for_a_while_and_then_forgotten() -> None:
     assert list(cluster.state.join_tokens) == ["t2"]
 
 
-def test_there_is_an_end_to_how_many_tokens_are_kept() -> None:
+def test_number_of_tokens_is_limited() -> None:
     cluster = Cluster()
     for number in range(TOKENS_MAX):
         make_api_token(cluster, token=TokenId(f"t{number}"), name=f"ci{number}")
@@ -73,7 +73,7 @@ def test_there_is_an_end_to_how_many_tokens_are_kept() -> None:
     assert "revoke some" in refused(cluster, "conflict", CreateApiToken, **fields)
 
 
-def test_an_api_token_is_good_until_it_ends_or_is_revoked() -> None:
+def test_api_token_is_valid_until_it_expires_or_is_revoked() -> None:
     cluster = Cluster()
     make_api_token(cluster, projects=(ProjectName("b"), ProjectName("a")), expires_at_ms=WallMs(cluster.at_ms + 1000))
     assert cluster.state.api_tokens[TOKEN].projects == ("a", "b")
@@ -87,7 +87,7 @@ def test_an_api_token_is_good_until_it_ends_or_is_revoked() -> None:
     refused(cluster, "not_found", RevokeApiToken, token=TOKEN)
 
 
-def test_who_guesses_does_not_learn_which_tokens_there_are() -> None:
+def test_guessing_does_not_reveal_which_tokens_exist() -> None:
     cluster = Cluster()
     make_join_token(cluster)
     wrong = join_token_problem(cluster.state, TOKEN, digest("guess"), WallMs(0))
@@ -105,7 +105,7 @@ def test_who_guesses_does_not_learn_which_tokens_there_are() -> None:
         ({"expires_at_ms": WallMs(-1)}, "invalid_request"),
     ],
 )
-def test_an_api_token_that_cannot_be_is_refused(wrong: dict[str, Any], code: str) -> None:
+def test_invalid_api_token_is_rejected(wrong: dict[str, Any], code: str) -> None:
     cluster = Cluster()
     make_api_token(cluster)
     plain = {"token": TokenId("t2"), "name": "other", "secret_hash": digest("s"), "role": ApiRole.VIEWER}

@@ -31,7 +31,7 @@ def cluster():
     return made
 
 
-def test_an_endpoint_survives_a_restart_until_it_is_withdrawn(cluster):
+def test_endpoint_survives_a_restart_until_it_is_withdrawn(cluster):
     assert not publish(cluster, "n-1", endpoint())
     assert admit(cluster, "n-1", schema=2).tunnel == endpoint()
     assert not publish(cluster, "n-1", None)
@@ -48,11 +48,11 @@ def test_an_endpoint_survives_a_restart_until_it_is_withdrawn(cluster):
         {"transport": Transport.VXLAN},
     ],
 )
-def test_a_malformed_endpoint_is_rejected(cluster, changes):
+def test_malformed_endpoint_is_rejected(cluster, changes):
     assert publish(cluster, "n-1", endpoint(**changes)) == "invalid_request"
 
 
-def test_a_key_belongs_to_one_member(cluster):
+def test_key_belongs_to_one_member(cluster):
     assert not publish(cluster, "n-1", endpoint())
     assert publish(cluster, "n-2", endpoint(host="192.0.2.2")) == "conflict"
     assert publish(cluster, "n-3", endpoint()) == "not_found"

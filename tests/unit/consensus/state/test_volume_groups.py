@@ -80,7 +80,7 @@ def test_orphan_is_a_group_without_replicas():
     ("path", "directory", "expected"),
     [("/a/b", "/a", True), ("/a", "/a/", True), ("/ab", "/a", False), ("/a", "/a/b", False), ("", "", False)],
 )
-def test_is_inside(path, directory, expected):
+def test_is_inside_detects_nested_paths(path, directory, expected):
     assert is_inside(path, directory) is expected
 
 

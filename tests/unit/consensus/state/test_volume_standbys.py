@@ -56,7 +56,7 @@ def test_invalid_standby_is_rejected(fields, refusal):
     assert refusal in VolumeCluster.running().refusal(SetStandby, **{**SET, **fields})
 
 
-def test_setting_it_again_keeps_the_copy_and_requests_a_refresh():
+def test_setting_a_standby_again_keeps_its_data_and_requests_a_refresh():
     cluster = with_standby()
     cluster.do(SetStandby, **SET)
     (standby,) = cluster.state.standbys.values()
@@ -65,7 +65,7 @@ def test_setting_it_again_keeps_the_copy_and_requests_a_refresh():
     assert stale_at_ms(standby) == 77 + 2 * 5_000 + 60_000
 
 
-def test_another_node_replaces_it_and_removal_deletes_the_copy():
+def test_standby_moves_to_another_node_and_removal_deletes_its_data():
     cluster = with_standby()
     cluster.do(SetStandby, **{**SET, "target": C})
     assert roles(cluster) == [(A, C, None)]
@@ -85,7 +85,7 @@ def test_failed_refresh_keeps_the_last_pause_and_a_late_report_is_ignored():
 
 
 @pytest.mark.parametrize(("target", "expected"), [(C, [(C, B, 77)]), (B, [(B, A, None)])])
-def test_it_follows_a_move_and_swaps_roles_with_its_own_node(target, expected):
+def test_standby_follows_a_move_and_swaps_roles_with_its_own_node(target, expected):
     cluster = with_standby()
     cluster.move("done", target=target)
     assert roles(cluster) == expected
@@ -172,7 +172,7 @@ def test_standby_on_a_removed_node_stays_unusable_after_a_late_report():
     assert "no complete copy" in cluster.refusal(PromoteStandby, **{**PROMOTE, "move": "p2"})
 
 
-def test_it_is_extended_by_new_volumes_and_promotes_only_those_that_it_has():
+def test_standby_gains_new_volumes_and_promotes_only_those_it_has():
     cluster = with_standby()
     cluster.deploy(database("data", "wal"))
     cluster.do(ExtendStandby, standby="s1")
@@ -183,7 +183,7 @@ def test_it_is_extended_by_new_volumes_and_promotes_only_those_that_it_has():
     assert (cluster.owners(DATA), cluster.owners(WAL), cluster.where()) == ([B], [A], [])
 
 
-def test_it_follows_a_restore_but_not_to_its_own_node():
+def test_standby_follows_a_restore_but_not_to_its_own_node():
     cluster = with_standby()
     cluster.remove_node(A)
     assert "b keeps its standby" in cluster.refusal(ConfirmVolume, volume=DATA, node=B, fingerprint="f", replaces=A)

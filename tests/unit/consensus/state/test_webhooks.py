@@ -42,7 +42,7 @@ def with_secrets() -> Cluster:
     return cluster
 
 
-def test_a_webhook_needs_its_secrets_and_they_stay_as_long_as_it_does() -> None:
+def test_webhook_requires_and_retains_its_secrets() -> None:
     cluster = with_secrets()
     refused(cluster, "not_found", CreateWebhook, **{**FIELDS, "secret": SecretId("shop/other")})
     done(cluster, CreateWebhook, **FIELDS, credentials=CREDENTIALS)
@@ -54,7 +54,7 @@ def test_a_webhook_needs_its_secrets_and_they_stay_as_long_as_it_does() -> None:
     refused(cluster, "not_found", RemoveWebhook, webhook=HOOK)
 
 
-def test_what_was_deployed_last_is_remembered() -> None:
+def test_webhook_records_its_last_deploy() -> None:
     cluster = with_secrets()
     refused(cluster, "not_found", SettleWebhook, webhook=HOOK, commit="abc")
     done(cluster, CreateWebhook, **FIELDS)

@@ -53,22 +53,22 @@ def voters(peers: list[Peer]) -> list[str]:
 @pytest.mark.parametrize(
     ("nodes", "size"), [(0, 1), (1, 1), (2, 1), (3, 3), (6, 3), (7, 5), (24, 5), (25, 7), (500, 7)]
 )
-def test_the_size_follows_the_cluster(nodes: int, size: int) -> None:
+def test_voter_count_follows_cluster_size(nodes: int, size: int) -> None:
     assert target_size(nodes) == size
 
 
-def test_a_wish_for_more_voters_than_nodes_gives_what_is_there() -> None:
+def test_voter_count_is_capped_by_node_count() -> None:
     assert target_size(4, wanted=5) == 3
     assert target_size(2, wanted=3) == 1
 
 
 @pytest.mark.parametrize("wanted", [0, 2, 9, -1])
-def test_an_even_or_absurd_size_is_refused(wanted: int) -> None:
+def test_even_or_absurd_size_is_rejected(wanted: int) -> None:
     with pytest.raises(ValueError, match="odd number from 1 to 7"):
         SubgroupConfig(wanted=wanted)
 
 
-def test_the_third_node_makes_a_group_of_three_and_both_learners_come_first() -> None:
+def test_third_node_makes_a_group_of_three_and_both_learners_come_first() -> None:
     peers = [peer("a", RaftRole.VOTER), peer("b"), peer("c")]
     kinds = [(change.kind, change.node) for change in settle(peers, "a")]
     assert kinds == [
@@ -79,7 +79,7 @@ def test_the_third_node_makes_a_group_of_three_and_both_learners_come_first() ->
     ]
 
 
-def test_a_learner_that_waits_alone_too_long_is_promoted_alone() -> None:
+def test_learner_that_waits_alone_too_long_is_promoted_alone() -> None:
     peers = [
         peer("a", RaftRole.VOTER),
         peer("b", RaftRole.LEARNER, learner_for_s=31.0),
@@ -90,12 +90,12 @@ def test_a_learner_that_waits_alone_too_long_is_promoted_alone() -> None:
     assert (change.kind, change.node) == (ChangeKind.PROMOTE, "b")
 
 
-def test_a_voter_that_is_dead_for_a_short_time_keeps_its_seat() -> None:
+def test_briefly_dead_voter_stays_a_voter() -> None:
     peers = [peer("a", RaftRole.VOTER), peer("b", RaftRole.VOTER), dead("c", RaftRole.VOTER, 59.0), peer("d")]
     assert next_change(peers, NodeId("a"), CONFIG) is None
 
 
-def test_a_dead_voter_is_replaced_by_a_learner_first_and_removed_last() -> None:
+def test_dead_voter_is_replaced_by_a_learner_first_and_removed_last() -> None:
     peers = [peer("a", RaftRole.VOTER), peer("b", RaftRole.VOTER), dead("c", RaftRole.VOTER, 61.0), peer("d")]
     made = settle(peers, "a")
     assert [(change.kind, change.node) for change in made] == [
@@ -107,13 +107,13 @@ def test_a_dead_voter_is_replaced_by_a_learner_first_and_removed_last() -> None:
     assert voters(peers) == ["a", "b", "d"]
 
 
-def test_a_dead_voter_stays_when_nobody_can_take_its_seat() -> None:
+def test_dead_voter_stays_when_there_is_no_replacement() -> None:
     """Three of which one is dead need two; a group of two would need two as well, and know less."""
     peers = [peer("a", RaftRole.VOTER), peer("b", RaftRole.VOTER), dead("c", RaftRole.VOTER, 10 * HOUR)]
     assert next_change(peers, NodeId("a"), CONFIG) is None
 
 
-def test_dead_voters_go_without_substitutes_where_the_others_can_lose_one_more_then() -> None:
+def test_dead_voters_are_removed_unreplaced_if_that_improves_fault_tolerance() -> None:
     """Three that live are all needed among five, and two of them are enough among three."""
     living = [peer("a", RaftRole.VOTER), peer("b", RaftRole.VOTER), peer("c", RaftRole.VOTER)]
     peers = [
@@ -128,7 +128,7 @@ def test_dead_voters_go_without_substitutes_where_the_others_can_lose_one_more_t
     assert voters(peers) == ["a", "b", "c", "h", "i"], "seats that are free go to whoever comes"
 
 
-def test_who_wants_to_leave_can_also_where_only_the_dead_stay_behind() -> None:
+def test_voter_can_leave_even_if_only_dead_nodes_remain() -> None:
     """They count for the size of the group as long as nobody has taken them out of the cluster."""
     gone = [dead(name, RaftRole.NONE, HOUR) for name in "de"]
     peers = [
@@ -141,7 +141,7 @@ def test_who_wants_to_leave_can_also_where_only_the_dead_stay_behind() -> None:
     assert kinds == [(ChangeKind.REMOVE, "c"), (ChangeKind.HAND_OVER, "b"), (ChangeKind.REMOVE, "a")]
 
 
-def test_a_voter_that_comes_back_in_time_gets_its_learner_sent_home() -> None:
+def test_replacement_learner_is_removed_when_the_voter_returns_in_time() -> None:
     peers = [
         peer("a", RaftRole.VOTER),
         peer("b", RaftRole.VOTER),
@@ -153,7 +153,7 @@ def test_a_voter_that_comes_back_in_time_gets_its_learner_sent_home() -> None:
     assert (change.kind, change.node) == (ChangeKind.REMOVE, "d")
 
 
-def test_a_leader_that_leaves_is_replaced_then_hands_over_then_goes() -> None:
+def test_leaving_leader_is_replaced_transfers_leadership_and_is_removed() -> None:
     peers = [
         peer("a", RaftRole.VOTER, is_leaving=True),
         peer("b", RaftRole.VOTER),
@@ -169,7 +169,7 @@ def test_a_leader_that_leaves_is_replaced_then_hands_over_then_goes() -> None:
     ]
 
 
-def test_leadership_goes_to_the_voter_that_has_most() -> None:
+def test_leadership_goes_to_the_most_up_to_date_voter() -> None:
     peers = [
         peer("a", RaftRole.VOTER, is_leaving=True),
         peer("b", RaftRole.VOTER, lag=900),
@@ -199,7 +199,7 @@ def test_zones_come_before_age_and_age_before_load() -> None:
     assert voters(peers) == ["a", "c", "d"]
 
 
-def test_a_crowded_zone_gives_a_voter_to_an_empty_one_once_everything_is_calm() -> None:
+def test_crowded_zone_gives_a_voter_to_an_empty_one_once_stable() -> None:
     peers = [
         peer("a", RaftRole.VOTER, zone="x"),
         peer("b", RaftRole.VOTER, zone="x"),
@@ -212,7 +212,7 @@ def test_a_crowded_zone_gives_a_voter_to_an_empty_one_once_everything_is_calm() 
     assert voters(peers) == ["a", "c", "d"]
 
 
-def test_everybody_dead_but_the_leader_changes_nothing() -> None:
+def test_nothing_changes_when_only_the_leader_is_alive() -> None:
     peers = [
         peer("a", RaftRole.VOTER),
         dead("b", RaftRole.VOTER, HOUR),
@@ -246,7 +246,7 @@ _peers = st.lists(
 
 @settings(max_examples=300, deadline=None)
 @given(peers=_peers, wanted=st.sampled_from([None, 1, 3, 5, 7]))
-def test_any_group_comes_to_rest_at_a_good_one(peers: list[Peer], wanted: int | None) -> None:
+def test_any_group_converges_to_a_valid_voter_set(peers: list[Peer], wanted: int | None) -> None:
     """Every step keeps a quorum alive (asserted on the way), and the end needs no further step."""
     leader = msgspec.structs.replace(peers[0], seat=RaftRole.VOTER, is_alive=True, dead_for_s=0.0)
     peers = [leader, *peers[1:]]
@@ -267,13 +267,13 @@ def test_any_group_comes_to_rest_at_a_good_one(peers: list[Peer], wanted: int | 
 
 @settings(max_examples=100, deadline=None)
 @given(peers=_peers, order=st.randoms())
-def test_the_choice_does_not_depend_on_the_order_of_the_peers(peers: list[Peer], order: object) -> None:
+def test_choice_does_not_depend_on_the_order_of_the_peers(peers: list[Peer], order: object) -> None:
     leader = peers[0].node
     shuffled = sorted(peers, key=lambda _one: order.random())  # type: ignore[attr-defined]
     assert next_change(peers, leader, CONFIG) == next_change(shuffled, leader, CONFIG)
 
 
-def test_workers_get_no_seat_and_do_not_make_the_group_larger() -> None:
+def test_workers_never_vote_or_increase_the_voter_count() -> None:
     peers = [peer("a", RaftRole.VOTER), peer("b"), *(peer(f"w{number}", may_vote=False) for number in range(5))]
     assert settle(peers, "a") == [], "two members and any number of workers have one voter"
     peers.append(peer("c"))
@@ -281,7 +281,7 @@ def test_workers_get_no_seat_and_do_not_make_the_group_larger() -> None:
     assert voters(peers) == ["a", "b", "c"]
 
 
-def test_a_dead_voter_is_not_replaced_by_a_worker() -> None:
+def test_dead_voter_is_not_replaced_by_a_worker() -> None:
     peers = [
         peer("a", RaftRole.VOTER),
         peer("b", RaftRole.VOTER),
@@ -295,14 +295,14 @@ def test_a_dead_voter_is_not_replaced_by_a_worker() -> None:
     assert voters(peers) == ["a", "b", "d"]
 
 
-def test_a_worker_that_votes_gives_its_seat_to_a_member() -> None:
+def test_voting_worker_is_replaced_by_a_member() -> None:
     peers = [peer("a", RaftRole.VOTER), peer("b", RaftRole.VOTER), peer("c", RaftRole.VOTER, may_vote=False), peer("d")]
     made = settle(peers, "a")
     assert voters(peers) == ["a", "b", "d"]
     assert made[-1].reason == "it is a worker, which does not vote"
 
 
-def test_a_worker_that_leads_hands_over_before_it_gives_up_its_seat() -> None:
+def test_leading_worker_transfers_leadership_before_demotion() -> None:
     peers = [peer("a", RaftRole.VOTER, may_vote=False), peer("b", RaftRole.VOTER), peer("c", RaftRole.VOTER), peer("d")]
     made = settle(peers, "a")
     assert voters(peers) == ["b", "c", "d"]

@@ -13,10 +13,10 @@ TRANSCRIPTS = sorted(Path(__file__).parent.glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_the_nodes_say_what_the_transcript_says(path: Path) -> None:
+def test_node_messages_match_the_transcript(path: Path) -> None:
     expected, said = play(path)
     assert said == expected
 
 
-def test_there_are_transcripts() -> None:
+def test_transcripts_exist() -> None:
     assert len(TRANSCRIPTS) >= 10

@@ -159,12 +159,12 @@ serf_messages: st.SearchStrategy[Any] = st.one_of(
 
 
 @given(message=packet_messages)
-def test_every_packet_message_survives_the_way(message: Any) -> None:
+def test_every_packet_message_round_trips(message: Any) -> None:
     assert decode_message(encode_message(message)) == message
 
 
 @given(message=serf_messages)
-def test_every_serf_message_survives_the_way(message: Any) -> None:
+def test_every_serf_message_round_trips(message: Any) -> None:
     assert decode_serf(encode_serf(message)) == message
 
 
@@ -176,7 +176,7 @@ codecs = st.builds(
 
 
 @given(messages=st.lists(packet_messages, min_size=1, max_size=9), codec=codecs, has_crc=st.booleans())
-def test_a_datagram_carries_all_its_messages(messages: list[Any], codec: PacketCodec, has_crc: bool) -> None:
+def test_datagram_carries_all_its_messages(messages: list[Any], codec: PacketCodec, has_crc: bool) -> None:
     frames = [encode_message(message) for message in messages]
     datagram = codec.pack(frames, has_crc=has_crc)
     assert codec.unpack(datagram) == (messages, [])
@@ -185,7 +185,7 @@ def test_a_datagram_carries_all_its_messages(messages: list[Any], codec: PacketC
 
 
 @given(message=stream_messages, codec=codecs, cuts=st.lists(st.integers(1, 40), min_size=1, max_size=9))
-def test_a_stream_gives_its_message_however_it_is_cut(message: Any, codec: PacketCodec, cuts: list[int]) -> None:
+def test_stream_decodes_however_it_is_split(message: Any, codec: PacketCodec, cuts: list[int]) -> None:
     data = encode_stream(message, codec)
     reader = StreamReader(codec)
     place = turn = 0
@@ -198,7 +198,7 @@ def test_a_stream_gives_its_message_however_it_is_cut(message: Any, codec: Packe
     assert found == message
 
 
-def test_a_ping_is_what_a_real_agent_sends() -> None:
+def test_ping_matches_a_real_serf_agent() -> None:
     """Captured from Serf 0.9.4."""
     captured = bytes.fromhex(
         "0085a44e6f6465a26e31a55365714e6f01aa536f7572636541646472a47f000001"
@@ -209,7 +209,7 @@ def test_a_ping_is_what_a_real_agent_sends() -> None:
     assert encode_message(ping) == captured
 
 
-def test_an_event_is_what_a_real_agent_sends() -> None:
+def test_event_matches_a_real_serf_agent() -> None:
     captured = bytes.fromhex("0384a24343c2a54c54696d6501a44e616d65a568656c6c6fa75061796c6f6164a5776f726c64")
     event = UserEvent(ltime=1, name="hello", payload=b"world")
     assert decode_serf(captured) == event
@@ -225,7 +225,7 @@ def test_numbers_text_and_bytes_are_read_in_every_width_that_go_reads() -> None:
     assert decode_message(b"\x0b\x81\xa5SeqNo\x05 and more") == Nack(sequence=5)
 
 
-def test_an_ipv4_address_that_comes_mapped_is_ipv4() -> None:
+def test_ipv4_address_that_comes_mapped_is_ipv4() -> None:
     frame = b"\x04" + msgpack.packb(
         {"Node": b"n", "Addr": bytes(10) + b"\xff\xff\x0a\x00\x00\x07", "Port": 5}, use_bin_type=False
     )
@@ -234,7 +234,7 @@ def test_an_ipv4_address_that_comes_mapped_is_ipv4() -> None:
     assert message.address == Address("10.0.0.7", 5)
 
 
-def test_a_name_that_is_no_utf8_is_kept_as_it_came() -> None:
+def test_non_utf8_name_is_preserved() -> None:
     frame = b"\x03" + msgpack.packb({"Node": b"\xff\xfe", "From": b"x", "Incarnation": 1}, use_bin_type=False)
     message = decode_message(frame)
     assert decode_message(encode_message(message)) == message
@@ -260,20 +260,20 @@ def test_a_name_that_is_no_utf8_is_kept_as_it_came() -> None:
         (b"\x02" + b"\x91" * 4000, "bad_msgpack"),
     ],
 )
-def test_what_is_no_message_has_a_cause(frame: bytes, cause: str) -> None:
+def test_invalid_message_is_dropped_with_a_cause(frame: bytes, cause: str) -> None:
     with pytest.raises(CodecError) as caught:
         decode_message(frame)
     assert caught.value.cause == cause
 
 
-def test_a_truncated_compound_gives_the_parts_that_are_whole() -> None:
+def test_truncated_compound_yields_its_complete_parts() -> None:
     whole = PacketCodec().pack([encode_message(Nack(sequence=number)) for number in range(3)])
     messages, drops = PacketCodec().unpack(whole[:-1])
     assert messages == [Nack(sequence=0), Nack(sequence=1)]
     assert drops == ["truncated"]
 
 
-def test_a_bad_part_spoils_only_itself() -> None:
+def test_bad_compound_part_does_not_affect_the_others() -> None:
     good = encode_message(Nack(sequence=1))
     assert PacketCodec().unpack(PacketCodec().pack([good, b"\x63", good])) == (
         [Nack(sequence=1), Nack(sequence=1)],
@@ -281,7 +281,7 @@ def test_a_bad_part_spoils_only_itself() -> None:
     )
 
 
-def test_a_wrong_checksum_drops_the_datagram() -> None:
+def test_wrong_checksum_drops_the_datagram() -> None:
     packet = bytearray(PacketCodec().pack([encode_message(Nack(sequence=1))], has_crc=True))
     assert int.from_bytes(packet[1:5], "big") == zlib.crc32(bytes(packet[5:]))
     packet[-1] ^= 1
@@ -290,7 +290,7 @@ def test_a_wrong_checksum_drops_the_datagram() -> None:
 
 @pytest.mark.parametrize("key_bytes", [16, 24, 32])
 @pytest.mark.parametrize("version", [0, 1])
-def test_both_versions_of_the_seal_are_opened(key_bytes: int, version: int) -> None:
+def test_both_encryption_versions_are_decrypted(key_bytes: int, version: int) -> None:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     key = bytes(range(key_bytes))
@@ -301,7 +301,7 @@ def test_both_versions_of_the_seal_are_opened(key_bytes: int, version: int) -> N
     assert PacketCodec(ring(key)).unpack(sealed) == ([Nack(sequence=1)], [])
 
 
-def test_any_key_of_the_ring_opens_and_the_first_seals() -> None:
+def test_any_keyring_key_decrypts_and_the_first_encrypts() -> None:
     old, new = PacketCodec(ring(KEY)), PacketCodec(ring(bytes(16), KEY))
     frame = encode_message(Nack(sequence=1))
     assert new.unpack(old.pack([frame]))[1] == []
@@ -326,7 +326,7 @@ def test_plain_packets_are_dropped_where_there_is_a_key_unless_that_is_off() -> 
     assert PacketCodec(ring(), verifies_incoming=False).unpack(plain) == ([Nack(sequence=1)], [])
 
 
-def test_clusters_with_other_labels_do_not_hear_each_other() -> None:
+def test_clusters_with_different_labels_ignore_each_other() -> None:
     frame = encode_message(Nack(sequence=1))
     blue, green, bare = PacketCodec(ring(), b"blue"), PacketCodec(ring(), b"green"), PacketCodec(ring())
     for sender, reader in ((blue, green), (blue, bare), (bare, blue), (green, blue)):
@@ -336,17 +336,17 @@ def test_clusters_with_other_labels_do_not_hear_each_other() -> None:
 
 
 @given(data=st.binary(max_size=3000))
-def test_compression_is_undone(data: bytes) -> None:
+def test_compressed_data_is_decompressed(data: bytes) -> None:
     assert decompress(compress(data), 10_000) == data
 
 
-def test_compression_with_a_full_table_is_undone() -> None:
+def test_data_compressed_with_a_full_table_is_decompressed() -> None:
     rng = random.Random(1)
     data = bytes(rng.choices(b"abcdefgh", k=60_000)) + rng.randbytes(20_000)
     assert decompress(compress(data), 100_000) == data
 
 
-def test_a_bomb_is_stopped_at_the_limit() -> None:
+def test_decompression_bomb_is_stopped_at_the_limit() -> None:
     bomb = compress(bytes(3_000_000))
     assert len(bomb) < 10_000
     with pytest.raises(CodecError, match="more than 65536 bytes"):
@@ -355,14 +355,14 @@ def test_a_bomb_is_stopped_at_the_limit() -> None:
     assert PacketCodec().unpack(packet) == ([], ["too_large"])
 
 
-def test_nesting_is_stopped() -> None:
+def test_nesting_depth_is_limited() -> None:
     frame = encode_message(Nack(sequence=1))
     for _ in range(10):
         frame = b"\x07\x01" + len(frame).to_bytes(2, "big") + frame
     assert PacketCodec().unpack(frame) == ([], ["too_many"])
 
 
-def test_a_compound_of_compounds_cannot_multiply_without_end() -> None:
+def test_nested_compound_expansion_is_bounded() -> None:
     part = b"\x07\xff" + (1).to_bytes(2, "big") * 255 + b"\x63" * 255
     frame = b"\x07\x50" + len(part).to_bytes(2, "big") * 80 + part * 80
     messages, drops = PacketCodec().unpack(frame)
@@ -382,13 +382,13 @@ def test_a_compound_of_compounds_cannot_multiply_without_end() -> None:
         (b"\xf4\x01x\x02", "bad_label"),
     ],
 )
-def test_a_hopeless_stream_is_told_at_once(data: bytes, cause: str) -> None:
+def test_invalid_stream_fails_immediately(data: bytes, cause: str) -> None:
     with pytest.raises(CodecError) as caught:
         StreamReader(PacketCodec()).feed(data)
     assert caught.value.cause == cause
 
 
-def test_a_plain_stream_is_refused_where_there_is_a_key() -> None:
+def test_plain_stream_is_rejected_where_there_is_a_key() -> None:
     with pytest.raises(CodecError) as caught:
         StreamReader(PacketCodec(ring())).feed(encode_stream(Ping(sequence=1), PacketCodec()))
     assert caught.value.cause == "plain"
@@ -397,7 +397,7 @@ def test_a_plain_stream_is_refused_where_there_is_a_key() -> None:
     assert caught.value.cause == "too_large"
 
 
-def test_a_compressed_push_pull_is_read() -> None:
+def test_compressed_push_pull_is_read() -> None:
     node = PushPullNode(node="a", address=HERE, meta=b"", incarnation=3, state=WireState.ALIVE, version=bytes(6))
     plain, short = (PushPull(nodes=(node,) * 50, user_state=b"state" * 100, is_compressed=one) for one in (False, True))
     body = compress(encode_stream(plain, PacketCodec()))
@@ -407,7 +407,7 @@ def test_a_compressed_push_pull_is_read() -> None:
     assert reader.feed(data[30:]) == short
 
 
-def test_a_state_goes_compressed_where_it_is_to_and_that_is_worth_it() -> None:
+def test_state_is_compressed_only_when_enabled_and_smaller() -> None:
     node = PushPullNode(node="a", address=HERE, meta=b"", incarnation=3, state=WireState.ALIVE, version=bytes(6))
     short, plain = (PushPull(nodes=(node,) * 50, is_compressed=is_so) for is_so in (True, False))
     encoded = encode_stream(short, PacketCodec())
@@ -419,16 +419,16 @@ def test_a_state_goes_compressed_where_it_is_to_and_that_is_worth_it() -> None:
 
 
 @given(tags=st.dictionaries(names, names, max_size=6))
-def test_tags_survive(tags: dict[str, str]) -> None:
+def test_tags_round_trip(tags: dict[str, str]) -> None:
     assert decode_tags(encode_tags(tags)) == tags
 
 
-def test_a_role_of_old_is_a_tag() -> None:
+def test_legacy_role_is_decoded_as_a_tag() -> None:
     assert decode_tags(b"web") == {"role": "web"}
     assert decode_tags(b"") == {}
 
 
-def test_key_messages_survive() -> None:
+def test_key_messages_round_trip() -> None:
     request = KeyRequest(key=KEY)
     response = KeyResponse(is_success=True, message="m", keys=("a", "b"), primary_key="a")
     assert decode_key_request(encode_key_request(request)) == request
@@ -437,7 +437,7 @@ def test_key_messages_survive() -> None:
         decode_key_response(encode_key_request(request))
 
 
-def test_a_conflict_answer_survives() -> None:
+def test_conflict_response_round_trips() -> None:
     member = ConflictMember(node="n", address=HERE, tags={"a": "b"}, status=1, version=bytes((1, 5, 2, 2, 5, 5)))
     assert decode_conflict_member(encode_conflict_member(member)) == member
 
@@ -446,14 +446,14 @@ def test_a_conflict_answer_survives() -> None:
     numbers=st.lists(st.floats(allow_nan=False), min_size=3, max_size=3),
     vector=st.lists(st.floats(allow_nan=False), max_size=8),
 )
-def test_coordinates_survive(numbers: list[float], vector: list[float]) -> None:
+def test_coordinates_round_trip(numbers: list[float], vector: list[float]) -> None:
     coordinate = CoordinatePayload(vector=tuple(vector), error=numbers[0], adjustment=numbers[1], height=numbers[2])
     assert decode_coordinate(encode_coordinate(coordinate)) == coordinate
 
 
 @settings(max_examples=400)
 @given(data=st.binary(max_size=300), codec=codecs)
-def test_any_datagram_is_messages_or_counted(data: bytes, codec: PacketCodec) -> None:
+def test_any_datagram_is_decoded_or_counted_as_dropped(data: bytes, codec: PacketCodec) -> None:
     messages, drops = codec.unpack(data)
     assert messages or drops
     for read in (
@@ -477,7 +477,7 @@ def test_any_datagram_is_messages_or_counted(data: bytes, codec: PacketCodec) ->
     message=packet_messages | serf_messages | stream_messages,
     places=st.lists(st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=4),
 )
-def test_a_damaged_message_is_another_or_none(message: Any, places: list[tuple[int, int]]) -> None:
+def test_corrupt_message_decodes_or_is_dropped(message: Any, places: list[tuple[int, int]]) -> None:
     for encode, read in ((encode_message, decode_message), (encode_serf, decode_serf), (_whole, _read_whole)):
         try:
             data = bytearray(encode(message))

@@ -17,7 +17,7 @@ PLAIN = encode_stream(PushPull(nodes=(), user_state=b"state " * 1000), PacketCod
 @pytest.mark.parametrize(
     "data", [PLAIN[:-1], WHOLE[:-1], PLAIN[:3], WHOLE, b"\x06\xc1"], ids=["half", "half of it", "head", "whole", "none"]
 )
-def test_what_was_read_of_a_stream_is_free_as_soon_as_its_reader_is(data: bytes) -> None:
+def test_stream_buffer_is_freed_with_its_reader(data: bytes) -> None:
     """Half a state may be 20 MiB: it must not wait until the collector of cycles comes by."""
     gc.collect()
     gc.disable()

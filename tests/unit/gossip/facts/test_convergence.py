@@ -65,7 +65,7 @@ def test_any_order_loss_duplication_and_restart_ends_with_equal_maps(script: lis
         assert "own_incarnation" not in machine.drops
 
 
-def test_news_reach_all_within_seconds_without_any_summary() -> None:
+def test_updates_reach_all_nodes_within_seconds_without_a_summary() -> None:
     cluster = Cluster(16, FactsConfig(summary_interval_s=1000.0))
     cluster.run(3.0)
     cluster.write("n0", "health", b"well")
@@ -73,7 +73,7 @@ def test_news_reach_all_within_seconds_without_any_summary() -> None:
     assert cluster.is_agreed()
 
 
-def test_a_summary_closes_what_pushes_lost() -> None:
+def test_summary_repairs_lost_pushes() -> None:
     cluster = Cluster(4)
     cluster.run(2.0)
     cluster.write("n0", "health", b"well")
@@ -85,7 +85,7 @@ def test_a_summary_closes_what_pushes_lost() -> None:
     assert cluster.is_agreed()
 
 
-def test_an_idle_cluster_says_one_short_thing_in_eight_seconds() -> None:
+def test_idle_cluster_sends_one_short_message_every_eight_seconds() -> None:
     cluster = Cluster(8)
     for node in cluster.nodes:
         cluster.write(node, "health", b"well")
@@ -96,7 +96,7 @@ def test_an_idle_cluster_says_one_short_thing_in_eight_seconds() -> None:
     assert max(len(sent.payload) for sent in cluster.sent) < 32
 
 
-def test_whoever_has_news_asks_around_once_a_second_again_and_less_and_less_often() -> None:
+def test_update_resets_the_sync_interval_to_one_second_then_it_backs_off() -> None:
     """RFC 6206: the wait starts anew at an inconsistency, and doubles while all is consistent."""
     cluster = Cluster(8)
     cluster.run(60.0)
@@ -112,7 +112,7 @@ def test_whoever_has_news_asks_around_once_a_second_again_and_less_and_less_ofte
     assert counts[1] < 0.25
 
 
-def test_one_that_missed_all_news_of_a_cluster_long_silent_hears_of_it_from_the_others() -> None:
+def test_node_that_missed_updates_catches_up_in_an_idle_cluster() -> None:
     """Its own summaries are rare, since it knows of no change; theirs are not."""
     cluster = Cluster(8)
     cluster.run(60.0)
@@ -127,7 +127,7 @@ def test_one_that_missed_all_news_of_a_cluster_long_silent_hears_of_it_from_the_
     assert cluster.is_agreed()
 
 
-def test_a_newcomer_learns_everything_by_stream() -> None:
+def test_newcomer_learns_everything_by_stream() -> None:
     cluster = Cluster(3)
     for node in cluster.nodes:
         for number in range(200):
@@ -140,7 +140,7 @@ def test_a_newcomer_learns_everything_by_stream() -> None:
     assert any(type(sent).__name__ == "SendBulk" for sent in cluster.sent)
 
 
-def test_a_value_longer_than_a_packet_arrives() -> None:
+def test_value_longer_than_a_packet_arrives() -> None:
     cluster = Cluster(3)
     cluster.write("n1", "small", b"x")
     cluster.write("n1", "large", bytes(60_000))
@@ -149,7 +149,7 @@ def test_a_value_longer_than_a_packet_arrives() -> None:
     assert cluster.is_agreed()
 
 
-def test_who_missed_a_removal_that_all_have_forgotten_starts_over() -> None:
+def test_node_that_missed_a_purged_removal_resyncs() -> None:
     cluster = Cluster(3, FactsConfig(tombstone_keep_s=5.0))
     for key in ("kept", "gone"):
         cluster.write("n0", key, b"1")

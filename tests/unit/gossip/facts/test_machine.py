@@ -67,7 +67,7 @@ def answers(effects: list[FactsEffect]) -> list[FactMessage]:
     return [message for effect in sent for message in decode_frame(effect.payload).messages]
 
 
-def test_an_own_fact_is_learned_by_its_own_node_and_said_once() -> None:
+def test_own_fact_is_applied_locally_and_published_once() -> None:
     machine = lonely()
     assert machine.step(FactWritten(key="a", value=b"1"), Instant(0.0)) == [
         FactLearned(writer="me", key="a", version=2, value=b"1")
@@ -91,7 +91,7 @@ def test_an_own_fact_is_learned_by_its_own_node_and_said_once() -> None:
         (FactWritten(key="k", value=b"", ttl_s=float("nan")), InvalidRequestError),
     ],
 )
-def test_an_own_fact_that_cannot_be_held_is_refused(written: FactWritten, error: type[Exception]) -> None:
+def test_invalid_own_fact_is_rejected(written: FactWritten, error: type[Exception]) -> None:
     machine = lonely()
     with pytest.raises(error):
         machine.step(written, Instant(0.0))
@@ -109,7 +109,7 @@ def test_own_facts_are_bounded_and_removals_make_room() -> None:
     assert [fact.key for fact in machine.facts_of("me")] == ["b", "c", "d"]
 
 
-def test_a_restarted_writer_overrides_its_earlier_life() -> None:
+def test_restarted_writer_overrides_its_earlier_incarnation() -> None:
     machine = lonely()
     hear(machine, delta(Item("a", 1, b"old"), Item("b", 2, b"old"), Item("c", 9, b"same")))
     effects = hear(machine, delta(Item("a", 1, b"new"), Item("c", 2, b"same"), incarnation=2))
@@ -121,7 +121,7 @@ def test_a_restarted_writer_overrides_its_earlier_life() -> None:
     assert hear(machine, delta(Item("a", 50, b"ghost"))) == []
 
 
-def test_a_node_that_forgot_its_earlier_life_raises_its_incarnation_and_says_everything_again() -> None:
+def test_node_that_lost_its_state_raises_its_incarnation_and_republishes() -> None:
     machine = lonely()
     machine.step(FactWritten(key="a", value=b"1"), Instant(0.0))
     effects = hear(machine, Digest((WriterVersion("me", 9, 40, 0),)))
@@ -130,7 +130,7 @@ def test_a_node_that_forgot_its_earlier_life_raises_its_incarnation_and_says_eve
     assert [(one.incarnation, one.items) for one in offered] == [(10, (Item("a", 2, b"1"),))]
 
 
-def test_nobody_can_use_up_our_incarnations() -> None:
+def test_peers_cannot_exhaust_our_incarnations() -> None:
     machine = lonely()
     hear(machine, Digest((WriterVersion("me", 2**62, 1, 0),)))
     assert machine.incarnation == 7
@@ -140,7 +140,7 @@ def test_nobody_can_use_up_our_incarnations() -> None:
     assert machine.drops["own_incarnation"] >= 15
 
 
-def test_a_delta_that_does_not_connect_is_asked_for_once_in_a_while() -> None:
+def test_delta_gap_triggers_rate_limited_requests() -> None:
     machine = lonely()
     hear(machine, delta(Item("a", 1, b"1")))
     torn = delta(Item("z", 9, b"9"), base=8)
@@ -162,7 +162,7 @@ def test_facts_with_a_time_to_live_vanish_after_their_owner_and_return_with_it()
     machine.check_invariants()
 
 
-def test_a_time_to_live_of_nothing_ends_with_the_owner() -> None:
+def test_zero_ttl_fact_expires_with_its_owner() -> None:
     machine = lonely()
     hear(machine, delta(Item("lease", 1, b"1", 0.0)))
     assert machine.step(PeerDeparted(node="peer"), Instant(10.0)) == [
@@ -170,7 +170,7 @@ def test_a_time_to_live_of_nothing_ends_with_the_owner() -> None:
     ]
 
 
-def test_facts_of_the_departed_are_forgotten_and_nobody_can_bring_them_back() -> None:
+def test_facts_of_departed_nodes_are_dropped_and_cannot_be_resurrected() -> None:
     machine = lonely(FactsConfig(departed_keep_s=100.0))
     machine.step(PeerAppeared(node="other", address=Address("10.0.0.8", 1)), Instant(0.0))
     hear(machine, delta(Item("a", 1, b"1")))
@@ -182,7 +182,7 @@ def test_facts_of_the_departed_are_forgotten_and_nobody_can_bring_them_back() ->
     assert (machine.writers(), machine.drops) == (["me"], {"absent_writer": 1})
 
 
-def test_the_kill_switch_keeps_what_is_known_and_neither_takes_in_nor_sends() -> None:
+def test_kill_switch_keeps_state_and_neither_receives_nor_sends() -> None:
     machine = lonely()
     hear(machine, delta(Item("a", 1, b"good")))
     machine.step(Paused(), Instant(1.0))
@@ -197,7 +197,7 @@ def test_the_kill_switch_keeps_what_is_known_and_neither_takes_in_nor_sends() ->
     assert any(isinstance(message, Summary) for message in answers(machine.step(Tick(), Instant(6.0))))
 
 
-def test_a_paused_node_catches_up() -> None:
+def test_paused_node_catches_up() -> None:
     cluster = Cluster(3)
     cluster.step("n1", Paused())
     cluster.write("n0", "a", b"1")
@@ -209,14 +209,14 @@ def test_a_paused_node_catches_up() -> None:
     assert cluster.is_agreed()
 
 
-def test_strangers_get_no_answer_and_are_not_believed() -> None:
+def test_unknown_senders_are_ignored() -> None:
     machine = lonely()
     assert hear(machine, delta(Item("a", 1, b"1")), sender="stranger") == []
     assert hear(machine, Digest((WriterVersion("me", 0, 0, 0),)), sender="stranger") == []
     assert machine.drops == {"stranger": 2}
 
 
-def test_a_writer_that_grows_without_limit_is_left_alone_for_a_minute() -> None:
+def test_writer_that_grows_without_limit_is_ignored_for_a_minute() -> None:
     machine = lonely(FactsConfig(writer_bytes_max=10_000))
     hear(machine, delta(Item("a", 1, b"1")))
     hear(machine, delta(Item("b", 2, bytes(20_000)), base=1))
@@ -228,7 +228,7 @@ def test_a_writer_that_grows_without_limit_is_left_alone_for_a_minute() -> None:
     assert machine.get("peer", "c") is not None
 
 
-def test_all_writers_together_are_bounded_and_the_longest_gone_make_room() -> None:
+def test_total_size_is_bounded_and_longest_departed_writers_are_evicted() -> None:
     config = FactsConfig(total_bytes_max=50_000, writer_bytes_max=20_000)
     machine = lonely(config)
     for number in range(6):
@@ -243,7 +243,7 @@ def test_all_writers_together_are_bounded_and_the_longest_gone_make_room() -> No
     assert machine.get("w5", "a") is not None
 
 
-def test_a_writer_that_changes_its_mind_too_fast_is_slowed_down() -> None:
+def test_rapidly_changing_writer_is_rate_limited() -> None:
     machine = lonely(FactsConfig(accept_per_s=10.0, accept_burst=20, writer_facts_max=20))
     for version in range(1, 101):
         hear(machine, delta(Item("a", version, b"%d" % version), base=version - 1), now=0.0)
@@ -253,14 +253,14 @@ def test_a_writer_that_changes_its_mind_too_fast_is_slowed_down() -> None:
     assert fact.version <= 20
 
 
-def test_a_peer_that_floods_is_not_read() -> None:
+def test_peer_that_floods_is_not_read() -> None:
     machine = lonely(FactsConfig(frames_burst=5, frames_per_s=1.0))
     for _ in range(10):
         hear(machine, Summary(bytes(4)))
     assert machine.drops == {"peer_rate": 5}
 
 
-def test_an_answer_is_no_longer_than_the_peer_may_get() -> None:
+def test_response_respects_the_peers_budget() -> None:
     machine = lonely()
     for number in range(500):
         machine.step(FactWritten(key=f"k{number}", value=bytes(400)), Instant(0.0))
@@ -298,7 +298,7 @@ def frame(*messages: object, sender: str = "peer", schema: int = 1) -> bytes:
         (frame(("u", "w", 1, 0, 5, 0, (("a", 1, b"", float("nan")),))), "bad_ttl"),
     ],
 )
-def test_what_is_no_frame_is_dropped_and_counted(payload: bytes, cause: str) -> None:
+def test_invalid_frame_is_dropped_and_counted(payload: bytes, cause: str) -> None:
     with pytest.raises(FrameError) as raised:
         decode_frame(payload)
     assert raised.value.cause == cause
@@ -307,7 +307,7 @@ def test_what_is_no_frame_is_dropped_and_counted(payload: bytes, cause: str) -> 
     assert machine.drops == {cause: 1}
 
 
-def test_a_newer_node_may_add_fields() -> None:
+def test_newer_node_may_add_fields() -> None:
     payload = frame(("u", "peer", 1, 0, 5, 0, (("a", 1, b"1", None, "new"),), False, "newer"))
     machine = lonely()
     machine.step(FrameReceived(payload=payload), Instant(0.0))
@@ -316,7 +316,7 @@ def test_a_newer_node_may_add_fields() -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.one_of(st.binary(max_size=200).map(lambda tail: b"\xf0" + tail), st.binary(max_size=50))))
-def test_no_bytes_whatsoever_do_harm(payloads: list[bytes]) -> None:
+def test_arbitrary_bytes_are_harmless(payloads: list[bytes]) -> None:
     machine = lonely()
     for payload in payloads:
         machine.step(FrameReceived(payload=payload), Instant(0.0))
@@ -358,7 +358,7 @@ messages = st.one_of(
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.tuples(messages, st.floats(0, 2)), max_size=30))
-def test_a_peer_that_lies_about_everything_breaks_nothing(script: list[tuple[FactMessage, float]]) -> None:
+def test_peer_that_lies_about_everything_breaks_nothing(script: list[tuple[FactMessage, float]]) -> None:
     machine = lonely()
     machine.step(PeerAppeared(node="other", address=PEER), Instant(0.0))
     machine.step(FactWritten(key="a", value=b"1"), Instant(0.0))
@@ -376,7 +376,7 @@ def test_a_peer_that_lies_about_everything_breaks_nothing(script: list[tuple[Fac
 
 
 @pytest.mark.parametrize(("is_urgent", "due_at"), [(False, 0.25), (True, 0.1)])
-def test_an_urgent_fact_does_not_wait_for_the_push_interval(is_urgent: bool, due_at: float) -> None:
+def test_urgent_fact_does_not_wait_for_the_push_interval(is_urgent: bool, due_at: float) -> None:
     machine = lonely()
     machine.step(Tick(), Instant(0.0))
     machine.step(FactWritten(key="k", value=b"v", is_urgent=is_urgent), Instant(0.1))

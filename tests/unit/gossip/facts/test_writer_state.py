@@ -47,18 +47,18 @@ def delta(base: int, end: int, gc_version: int = 0, *items: Item, incarnation: i
         (state(3, 8), delta(3, 9, 9), DeltaFit.GAP),
     ],
 )
-def test_how_a_delta_meets_a_state(known: WriterState, offered: Delta, fit: DeltaFit) -> None:
+def test_delta_merge_cases(known: WriterState, offered: Delta, fit: DeltaFit) -> None:
     assert known.fit(offered) is fit
 
 
-def test_whoever_forgot_less_forgets_as_much_to_help_a_state_in_the_middle_of_a_reset() -> None:
+def test_helper_with_a_lower_floor_matches_it_for_a_state_in_mid_reset() -> None:
     helper = state(9, 0, Item("a", 1, b"1"), Item("b", 7, None), Item("c", 9, b"9"))
     assert helper.base_for(WriterVersion("w", 1, 3, 8)) == 3
     assert helper.gc_version == 8
     assert list(helper.items) == ["a", "c"]
 
 
-def test_nobody_helps_with_less_than_is_known() -> None:
+def test_no_delta_is_offered_to_a_state_that_is_ahead() -> None:
     assert state(5, 0).base_for(WriterVersion("w", 1, 5, 0)) is None
     assert state(5, 0).base_for(WriterVersion("w", 2, 1, 0)) is None
     assert state(0, 0).base_for(WriterVersion("w", 0, 0, 0)) is None
@@ -135,7 +135,7 @@ class Holders:
 
 @settings(max_examples=400, deadline=None)
 @given(st.lists(steps, max_size=60))
-def test_a_state_says_what_the_writer_said_however_deltas_travel(script: list[tuple[str, object, object]]) -> None:
+def test_state_matches_the_writer_under_any_delta_delivery(script: list[tuple[str, object, object]]) -> None:
     """Deltas are cut anywhere, repeated and reordered, and removals forgotten by anybody at any time."""
     holders = Holders()
     for step in script:

@@ -23,7 +23,7 @@ def test_replies_find_their_requests_in_any_order() -> None:
     assert talk.open_count == 0
 
 
-def test_an_error_of_the_command_has_a_body_and_one_before_it_has_none() -> None:
+def test_command_error_has_a_body_and_an_earlier_error_has_none() -> None:
     talk = ClientSession()
     talk.begin(ChangeKeys(operation=KeyOperation.LIST))
     talk.begin(ReadStats())
@@ -33,7 +33,7 @@ def test_an_error_of_the_command_has_a_body_and_one_before_it_has_none() -> None
     assert talk.receive(encode_reply_header(2, AUTH_REQUIRED)) == [Reply(2, AUTH_REQUIRED, {})]
 
 
-def test_a_stream_goes_on_until_it_is_forgotten_and_late_records_are_dropped() -> None:
+def test_stream_runs_until_dropped_and_late_records_are_ignored() -> None:
     talk = ClientSession()
     seq, _ = talk.begin(FollowLog(level="info"))
     record = encode_reply_header(seq) + encode_log("line")
@@ -44,7 +44,7 @@ def test_a_stream_goes_on_until_it_is_forgotten_and_late_records_are_dropped() -
     assert not talk.forget_stream(seq)
 
 
-def test_a_query_is_over_when_it_says_so() -> None:
+def test_query_ends_on_its_done_record() -> None:
     talk = ClientSession()
     seq, _ = talk.begin(SendQuery(question=QueryParams(name="q")))
     head = encode_reply_header(seq)
@@ -55,7 +55,7 @@ def test_a_query_is_over_when_it_says_so() -> None:
         talk.receive(head)
 
 
-def test_a_refused_stream_is_none() -> None:
+def test_rejected_stream_is_not_registered() -> None:
     talk = ClientSession()
     seq, _ = talk.begin(FollowLog(level="loud"))
     assert talk.receive(encode_reply_header(seq, "Unknown log level: LOUD")) == [
@@ -64,7 +64,7 @@ def test_a_refused_stream_is_none() -> None:
     assert talk.open_count == 0
 
 
-def test_replies_that_nobody_asked_for_end_the_conversation() -> None:
+def test_unsolicited_replies_end_the_session() -> None:
     talk = ClientSession()
     with pytest.raises(CodecError) as caught:
         talk.receive(encode_reply_header(9))
@@ -87,7 +87,7 @@ def test_streams_long_over_are_forgotten() -> None:
         talk.receive(encode_reply_header(1) + encode_log("late"))
 
 
-def test_a_reply_beyond_the_limit_is_not_collected() -> None:
+def test_oversized_reply_is_not_buffered() -> None:
     talk = ClientSession(Limits(4096, 4096))
     seq, _ = talk.begin(ListMembers())
     talk.receive(encode_reply_header(seq))

@@ -62,7 +62,7 @@ def only(data: bytes) -> object:
 
 
 @given(request=strategies.requests, seq=strategies.numbers)
-def test_every_request_is_read_as_it_was_written(request: Request, seq: int) -> None:
+def test_every_request_round_trips(request: Request, seq: int) -> None:
     values = list(read_all(ValueReader(Limits(1 << 20, 4096)), encode_request(seq, request)))
     assert decode_request_header(values[0]) == RequestHeader(command_of(request), seq)
     assert len(values) == (2 if command_of(request) in COMMANDS_WITH_BODY else 1)
@@ -71,7 +71,7 @@ def test_every_request_is_read_as_it_was_written(request: Request, seq: int) -> 
 
 
 @given(data=st.data())
-def test_records_and_bodies_are_read_as_they_were_written(data: st.DataObject) -> None:
+def test_records_and_bodies_round_trip(data: st.DataObject) -> None:
     news = data.draw(strategies.news)
     assert decode_event(as_fields(only(encode_event(news)))) == news
     answer = data.draw(strategies.query_news)
@@ -82,14 +82,14 @@ def test_records_and_bodies_are_read_as_they_were_written(data: st.DataObject) -
     assert decode_stats(as_fields(only(encode_stats(stats)))) == stats
 
 
-def test_a_coordinate_is_read_as_it_was_written_and_may_be_unknown() -> None:
+def test_coordinate_round_trips_and_may_be_unknown() -> None:
     coordinate = CoordinatePayload(vector=(0.5, -1.0), error=1.5, adjustment=-0.25, height=1e-5)
     assert decode_coordinate(as_fields(only(encode_coordinate(coordinate)))) == coordinate
     assert decode_coordinate(as_fields(only(encode_coordinate(None)))) is None
 
 
 @given(request=strategies.requests)
-def test_the_older_dialect_says_the_same(request: Request) -> None:
+def test_legacy_encoding_decodes_the_same(request: Request) -> None:
     """Agents that write the raw family for texts and bytes alike."""
     values = [
         msgpack.packb(value, use_bin_type=False)
@@ -100,7 +100,7 @@ def test_the_older_dialect_says_the_same(request: Request) -> None:
 
 
 @given(pieces=st.lists(st.integers(1, 30), min_size=1), seq=strategies.numbers)
-def test_values_come_out_whole_however_the_stream_is_cut(pieces: list[int], seq: int) -> None:
+def test_values_decode_however_the_stream_is_split(pieces: list[int], seq: int) -> None:
     stream = encode_reply_header(seq, "no") + pack_value({"Keys": {"a": 1}}) + encode_reply_header(1)
     reader = ValueReader(SMALL)
     found: list[object] = []
@@ -168,13 +168,13 @@ def test_any_body_is_a_request_a_record_or_one_error(body: dict[str, object], co
     ],
     ids=["long text", "huge text", "long list", "lists of lists", "large in all", "deep", "no type", "map as a key"],
 )
-def test_what_is_too_large_or_broken_is_refused(data: bytes, cause: str) -> None:
+def test_oversized_or_malformed_value_is_rejected(data: bytes, cause: str) -> None:
     with pytest.raises(CodecError) as caught:
         list(read_all(ValueReader(SMALL), data))
     assert caught.value.cause == cause
 
 
-def test_a_value_that_never_ends_is_refused_before_it_is_all_kept() -> None:
+def test_endless_value_is_rejected_before_it_is_fully_buffered() -> None:
     reader = ValueReader(SMALL)
     reader.feed(b"\x9f")
     for _ in range(10):
@@ -185,7 +185,7 @@ def test_a_value_that_never_ends_is_refused_before_it_is_all_kept() -> None:
         reader.next()
 
 
-def test_other_limits_hold_from_the_next_value_on_and_nothing_is_lost() -> None:
+def test_changed_limits_apply_from_the_next_value_without_loss() -> None:
     reader = ValueReader(SMALL)
     large = pack_value([1] * 1000)
     reader.feed(pack_value({"a": 1}) + large[:500])
@@ -196,7 +196,7 @@ def test_other_limits_hold_from_the_next_value_on_and_nothing_is_lost() -> None:
     assert reader.next() == ((1,) * 1000,)
 
 
-def test_a_header_without_a_number_is_none() -> None:
+def test_header_without_a_sequence_number_is_invalid() -> None:
     with pytest.raises(CodecError, match="without Seq"):
         decode_reply_header({b"Error": b""})
     with pytest.raises(CodecError):

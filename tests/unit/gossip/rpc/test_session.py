@@ -61,7 +61,7 @@ class Talk:
         return next((turn.cause for turn in self.turns if isinstance(turn, Close)), "")
 
 
-def test_a_handshake_and_the_key_come_before_everything_else() -> None:
+def test_handshake_and_the_key_come_before_everything_else() -> None:
     talk = Talk()
     assert talk.says(ListMembers()) == ["Handshake required"]
     assert talk.hung_up() == "no_handshake"
@@ -76,7 +76,7 @@ def test_a_handshake_and_the_key_come_before_everything_else() -> None:
     assert talk.performed(SendEvent(name="e")) == SendEvent(name="e")
 
 
-def test_another_version_and_a_second_handshake_are_refused() -> None:
+def test_another_version_and_a_second_handshake_are_rejected() -> None:
     talk = Talk()
     for version in (0, 2):
         assert talk.says(Handshake(version=version)) == ["Unsupported IPC version"]
@@ -87,7 +87,7 @@ def test_another_version_and_a_second_handshake_are_refused() -> None:
     assert isinstance(Session(AUTH_KEY).receive(negative)[0], Send)
 
 
-def test_who_guesses_keys_is_sent_away() -> None:
+def test_key_guessing_client_is_disconnected() -> None:
     talk = Talk(Handshake(version=1))
     for number in range(REJECTIONS_MAX):
         assert not talk.hung_up()
@@ -95,7 +95,7 @@ def test_who_guesses_keys_is_sent_away() -> None:
     assert talk.hung_up() == "refused"
 
 
-def test_a_stranger_may_not_say_much() -> None:
+def test_unauthenticated_input_is_size_limited() -> None:
     talk = Talk(Handshake(version=1))
     talk.says(Auth(key="x" * 5000))
     assert talk.hung_up() in {"bad_msgpack", "too_large"}
@@ -105,7 +105,7 @@ def test_a_stranger_may_not_say_much() -> None:
     assert talk.hung_up() in {"bad_msgpack", "too_large"}
 
 
-def test_an_unknown_command_ends_the_connection() -> None:
+def test_unknown_command_ends_the_connection() -> None:
     talk = Talk(*GREETING)
     turns = talk.session.receive(encode_request_header(RequestHeader("explode", 9)))
     assert turns[-1] == Close("unknown_command")
@@ -113,7 +113,7 @@ def test_an_unknown_command_ends_the_connection() -> None:
     assert b"Unsupported command" in turns[0].data
 
 
-def test_requests_in_one_piece_are_taken_in_order() -> None:
+def test_batched_requests_are_handled_in_order() -> None:
     client, session = ClientSession(), Session(AUTH_KEY)
     asked = (*GREETING, SendEvent(name="one"), ListMembers(), SendEvent(name="two", payload=b"x" * 9000))
     turns = session.receive(b"".join(client.begin(request)[1] for request in asked))
@@ -153,7 +153,7 @@ def test_one_log_stream_is_allowed_and_quieter_lines_are_left_out() -> None:
     assert not talk.session.wants_log
 
 
-def test_a_connection_has_a_number_of_streams_at_most() -> None:
+def test_streams_per_connection_are_limited() -> None:
     talk = Talk(*GREETING, *(FollowEvents(kinds="user") for _ in range(STREAMS_MAX)))
     (error,) = talk.says(FollowEvents(kinds="user"))
     assert "the limit is" in error
@@ -163,7 +163,7 @@ def test_a_connection_has_a_number_of_streams_at_most() -> None:
     assert b"Stream with given sequence exists" in turn.data
 
 
-def test_records_of_a_query_come_under_its_number() -> None:
+def test_query_records_carry_its_sequence_number() -> None:
     session = Session(AUTH_KEY)
     client = ClientSession()
     seq, _ = client.begin(FollowLog(level="info"))
@@ -178,7 +178,7 @@ def test_records_of_a_query_come_under_its_number() -> None:
         ("user:other", ""), ("query:load,user", "uq"), ("user:", "u"), ("member-join,*", "jluq"),
     ],
 )  # fmt: skip
-def test_filters_of_events_mean_what_serf_means(kinds: str, takes: str) -> None:
+def test_event_filters_match_serf_semantics(kinds: str, takes: str) -> None:
     member = make_member("m")
     news: dict[str, MembershipEvent] = {
         "j": MembersChanged(change=StatusChange.JOINED, members=(member,)),
@@ -192,7 +192,7 @@ def test_filters_of_events_mean_what_serf_means(kinds: str, takes: str) -> None:
 
 @settings(max_examples=300)
 @given(pieces=st.lists(st.binary(max_size=60), max_size=6), is_trusted=st.booleans())
-def test_any_bytes_are_turns_and_never_an_exception(pieces: list[bytes], is_trusted: bool) -> None:
+def test_arbitrary_bytes_never_raise(pieces: list[bytes], is_trusted: bool) -> None:
     session = Talk(*GREETING).session if is_trusted else Session(AUTH_KEY)
     turns = [turn for piece in pieces for turn in session.receive(piece)]
     assert sum(isinstance(turn, Close) for turn in turns) <= 1
@@ -201,7 +201,7 @@ def test_any_bytes_are_turns_and_never_an_exception(pieces: list[bytes], is_trus
 
 
 @given(requests=st.lists(strategies.requests, max_size=5), garbage=st.binary(max_size=30), place=st.integers(0, 200))
-def test_requests_with_garbage_in_them_are_turns_too(requests: list[Request], garbage: bytes, place: int) -> None:
+def test_requests_containing_garbage_never_raise(requests: list[Request], garbage: bytes, place: int) -> None:
     talk = Talk(*GREETING)
     stream = b"".join(talk.client.begin(request)[1] for request in requests)
     for turn in talk.session.receive(stream[:place] + garbage + stream[place:]):

@@ -33,7 +33,7 @@ def test_adjustments_that_would_make_a_distance_negative_are_left_out() -> None:
     assert distance_s(at(0.01, adjustment=-1.0), at(0.0)) == pytest.approx(0.01 + 2 * HEIGHT_MIN_S)
 
 
-def test_one_far_peer_pushes_us_away_by_a_quarter_of_the_miss() -> None:
+def test_distant_peer_moves_the_coordinate_by_a_quarter_of_the_error() -> None:
     coordinates = Coordinates(random.Random(1))
     assert coordinates.update("far", at(0.0, error=0.0), 0.1)
     # All error is ours: force = 0.25 * (0.1 - 2 heights).
@@ -65,7 +65,7 @@ def test_one_outlier_is_filtered_by_the_median_of_three() -> None:
         CoordinatePayload(vector=(), error=1.0, adjustment=0.0, height=0.0),
     ],
 )
-def test_a_coordinate_that_is_none_moves_nobody(coordinate: CoordinatePayload) -> None:
+def test_invalid_coordinate_is_ignored(coordinate: CoordinatePayload) -> None:
     coordinates = Coordinates(random.Random(1))
     assert not coordinates.update("peer", coordinate, 0.01)
     assert coordinates.own == ORIGIN
@@ -73,13 +73,13 @@ def test_a_coordinate_that_is_none_moves_nobody(coordinate: CoordinatePayload) -
 
 
 @pytest.mark.parametrize("rtt_s", [-0.001, 10.001, math.nan, math.inf])
-def test_a_round_trip_that_is_none_moves_nobody(rtt_s: float) -> None:
+def test_invalid_round_trip_time_is_ignored(rtt_s: float) -> None:
     coordinates = Coordinates(random.Random(1))
     assert not coordinates.update("peer", ORIGIN, rtt_s)
     assert coordinates.own == ORIGIN
 
 
-def test_peers_at_the_edge_of_what_is_allowed_leave_us_usable() -> None:
+def test_extreme_peer_coordinates_keep_ours_valid() -> None:
     coordinates = Coordinates(random.Random(1))
     for _ in range(50):
         coordinates.update("peer", at(*([1e6] * DIMENSIONS), error=1e6, adjustment=1e6, height=1e6), 10.0)
@@ -87,7 +87,7 @@ def test_peers_at_the_edge_of_what_is_allowed_leave_us_usable() -> None:
         assert is_usable(coordinates.own)
 
 
-def test_a_grid_of_nodes_learns_its_distances() -> None:
+def test_grid_of_nodes_learns_its_distances() -> None:
     """Nine nodes on a grid of 10 ms; the mean error of the estimates falls below a tenth."""
     rng = random.Random(7)
     places = {f"n{x}{y}": (x * 0.01, y * 0.01) for x in range(3) for y in range(3)}
@@ -105,7 +105,7 @@ def test_a_grid_of_nodes_learns_its_distances() -> None:
     assert sum(misses) / len(misses) < 0.1
 
 
-def test_a_member_that_is_gone_is_forgotten() -> None:
+def test_member_that_is_gone_is_forgotten() -> None:
     coordinates = Coordinates(random.Random(1))
     coordinates.update("peer", at(0.0), 0.01)
     coordinates.forget("peer")

@@ -18,7 +18,7 @@ def ring_at(time: int) -> DedupRing:
     return DedupRing(clock)
 
 
-def test_a_clock_is_later_than_what_it_witnesses_and_what_it_stamps() -> None:
+def test_clock_is_later_than_what_it_witnesses_and_what_it_stamps() -> None:
     clock = LamportClock()
     assert clock.time == 1
     clock.witness(0)
@@ -28,7 +28,7 @@ def test_a_clock_is_later_than_what_it_witnesses_and_what_it_stamps() -> None:
     assert (clock.stamp(), clock.time) == (6, 7)
 
 
-def test_a_time_absurdly_far_ahead_is_not_believed() -> None:
+def test_time_far_in_the_future_is_ignored() -> None:
     clock = LamportClock()
     assert clock.is_credible(LTIME_JUMP_MAX)
     assert not clock.is_credible(LTIME_JUMP_MAX + 2)
@@ -36,7 +36,7 @@ def test_a_time_absurdly_far_ahead_is_not_believed() -> None:
     assert not clock.is_credible(-1)
 
 
-def test_same_time_name_and_payload_is_a_duplicate_and_nothing_less() -> None:
+def test_duplicate_requires_same_time_name_and_payload() -> None:
     ring = ring_at(10)
     assert ring.record(5, event("deploy", b"1")) is DedupResult.NEW
     assert ring.record(5, event("deploy", b"1")) is DedupResult.DUPLICATE
@@ -45,20 +45,20 @@ def test_same_time_name_and_payload_is_a_duplicate_and_nothing_less() -> None:
     assert ring.record(6, event("deploy", b"1")) is DedupResult.NEW
 
 
-def test_what_is_older_than_the_ring_is_old() -> None:
+def test_event_older_than_the_ring_is_stale() -> None:
     ring = ring_at(SLOTS + 100)
     assert ring.record(99, event("a")) is DedupResult.OLD
     assert ring.record(100, event("a")) is DedupResult.NEW
 
 
-def test_what_is_below_the_minimum_is_old() -> None:
+def test_event_below_the_minimum_time_is_stale() -> None:
     ring = ring_at(10)
     ring.minimum = 7
     assert ring.record(6, event("a")) is DedupResult.OLD
     assert ring.record(7, event("a")) is DedupResult.NEW
 
 
-def test_past_events_come_by_time_and_without_what_is_too_old() -> None:
+def test_past_events_are_ordered_by_time_and_exclude_stale_ones() -> None:
     clock = LamportClock()
     ring = DedupRing(clock)
     for time in (1, 3, 2):
@@ -69,14 +69,14 @@ def test_past_events_come_by_time_and_without_what_is_too_old() -> None:
     assert [past.ltime for past in ring.past_events()] == [3]
 
 
-def test_one_time_cannot_hold_any_number_of_events() -> None:
+def test_events_per_lamport_time_are_limited() -> None:
     ring = ring_at(10)
     sights = [ring.record(5, event(f"e{number}")) for number in range(ENTRIES_PER_SLOT_MAX + 1)]
     assert sights.count(DedupResult.NEW) == ENTRIES_PER_SLOT_MAX
     assert sights[-1] is DedupResult.CROWDED
 
 
-def test_a_ring_full_of_bytes_forgets_its_oldest_and_does_not_take_them_for_new() -> None:
+def test_full_ring_evicts_its_oldest_and_still_rejects_them() -> None:
     clock = LamportClock()
     ring = DedupRing(clock)
     size = EVENT_BYTES_MAX // 10
@@ -88,7 +88,7 @@ def test_a_ring_full_of_bytes_forgets_its_oldest_and_does_not_take_them_for_new(
 
 
 @given(st.lists(st.tuples(st.integers(0, 2000), st.integers(0, 3))))
-def test_nothing_is_new_twice(script: list[tuple[int, int]]) -> None:
+def test_no_event_is_accepted_twice(script: list[tuple[int, int]]) -> None:
     clock = LamportClock()
     ring = DedupRing(clock)
     seen: set[tuple[int, int]] = set()

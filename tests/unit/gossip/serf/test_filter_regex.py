@@ -60,7 +60,7 @@ INVALID = [r"(a)\1", "(?=a)", "(?z)a", "[b-a]", "(", ")", "[a", r"\C", r"\Z", "a
 
 
 @pytest.mark.parametrize(("expression", "text", "is_match"), MATCHES, ids=ascii)
-def test_it_matches_like_go_does(expression: str, text: str, is_match: bool) -> None:
+def test_regex_matches_like_go(expression: str, text: str, is_match: bool) -> None:
     assert compile_pattern(expression)(text) is is_match
 
 
@@ -118,7 +118,7 @@ expressions = st.recursive(
 
 @settings(max_examples=400, deadline=None)
 @given(expressions, st.text(alphabet="ab-1\n", max_size=8))
-def test_it_agrees_with_re_on_any_expression_of_the_common_part(expression: str, text: str) -> None:
+def test_regex_agrees_with_re_on_the_common_subset(expression: str, text: str) -> None:
     """But for `$` before a last newline, which only Python lets match."""
     expected = re.search(expression.replace("$", r"\Z"), text) is not None
     assert compile_pattern(expression)(text) is expected
@@ -126,7 +126,7 @@ def test_it_agrees_with_re_on_any_expression_of_the_common_part(expression: str,
 
 @settings(max_examples=300, deadline=None)
 @given(st.text(max_size=60), st.text(max_size=40))
-def test_any_text_is_compiled_or_refused(expression: str, text: str) -> None:
+def test_any_text_is_compiled_or_rejected(expression: str, text: str) -> None:
     try:
         pattern = compile_pattern(expression)
     except PatternError:

@@ -58,7 +58,7 @@ def run_command(world: World, operation: KeyOperation, key: bytes = b"") -> KeyR
     return ended[0].report
 
 
-def test_an_agent_installs_uses_lists_and_removes_a_key() -> None:
+def test_agent_installs_uses_lists_and_removes_a_key() -> None:
     world = World(1, key=OLD)
     ring = world.rings["n0"]
     assert ask(world, "install-key", NEW, 1) == KeyResponse(is_success=True)
@@ -70,7 +70,7 @@ def test_an_agent_installs_uses_lists_and_removes_a_key() -> None:
     assert ring.keys == (NEW,)
 
 
-def test_an_agent_is_told_what_cannot_be_done() -> None:
+def test_agent_gets_an_error_for_invalid_key_operations() -> None:
     world = World(1, key=OLD)
     assert "16, 24 or 32" in ask(world, "install-key", b"short", 1).message
     assert not ask(world, "use-key", NEW, 2).is_success
@@ -80,7 +80,7 @@ def test_an_agent_is_told_what_cannot_be_done() -> None:
     assert world.rings["n0"].keys == (OLD,)
 
 
-def test_a_list_that_is_too_long_for_an_answer_says_so() -> None:
+def test_key_list_too_long_for_a_response_is_reported() -> None:
     for bytes_max, is_whole in ((1024, True), (500, False)):
         world = World(1, SerfConfig(response_bytes_max=bytes_max), key=OLD)
         for number in range(15):
@@ -92,7 +92,7 @@ def test_a_list_that_is_too_long_for_an_answer_says_so() -> None:
         assert is_whole or f"first {len(listed.keys)} of 16 keys" in listed.message
 
 
-def test_a_command_reports_what_every_member_did() -> None:
+def test_command_reports_what_every_member_did() -> None:
     world = World(3, key=OLD)
     report = run_command(world, KeyOperation.INSTALL, NEW)
     assert report.is_complete
@@ -102,7 +102,7 @@ def test_a_command_reports_what_every_member_did() -> None:
     assert listed.primary_keys == {base64_text(OLD): 3}
 
 
-def test_a_command_names_the_silent_and_the_unable() -> None:
+def test_key_command_names_silent_and_failing_members() -> None:
     world = World(4, key=OLD)
     world.rings["n1"].install(NEW)
     world.rings["n0"].install(NEW)
@@ -115,7 +115,7 @@ def test_a_command_names_the_silent_and_the_unable() -> None:
 
 
 @pytest.mark.parametrize("key", [b"", b"short", bytes(17)])
-def test_a_key_of_a_wrong_length_is_refused(key: bytes) -> None:
+def test_key_of_a_wrong_length_is_rejected(key: bytes) -> None:
     world = World(1, key=OLD)
     with pytest.raises(InvalidRequestError, match="16, 24 or 32"):
         world.step("n0", KeyCommandRequested(handle=1, operation=KeyOperation.INSTALL, key=key))
@@ -136,7 +136,7 @@ def rotated(world: World) -> RotationEnded:
     return ended[0]
 
 
-def test_a_rotation_leaves_only_the_new_key_everywhere_and_tells_its_steps() -> None:
+def test_rotation_leaves_only_the_new_key_and_reports_its_steps() -> None:
     world = World(5, key=OLD)
     world.rings["n2"].install(THIRD)
     world.step("n0", RotationRequested(key=NEW))
@@ -151,14 +151,14 @@ def test_a_rotation_leaves_only_the_new_key_everywhere_and_tells_its_steps() -> 
         assert kept[-1] == (NEW,), f"{node} kept its ring durably"
 
 
-def test_a_rotation_of_one_node_is_done_at_once() -> None:
+def test_rotation_of_one_node_is_done_immediately() -> None:
     world = World(1, key=OLD)
     world.step("n0", RotationRequested(key=NEW))
     assert rotated(world).is_done
     assert world.rings["n0"].keys == (NEW,)
 
 
-def test_a_rotation_never_goes_on_without_a_member_that_is_silent() -> None:
+def test_rotation_never_proceeds_without_a_silent_member() -> None:
     world = World(3, key=OLD)
     world.cut = {frozenset(("n2", node)) for node in ("n0", "n1")}
     world.step("n0", RotationRequested(key=NEW))
@@ -178,7 +178,7 @@ def test_a_rotation_never_goes_on_without_a_member_that_is_silent() -> None:
     assert rotated(world).is_done
 
 
-def test_a_rotation_waits_for_failed_members_unless_allowed_to_lock_them_out() -> None:
+def test_rotation_waits_for_failed_members_unless_allowed_to_lock_them_out() -> None:
     world = World(3, key=OLD)
     world.crash("n2")
     with pytest.raises(InvalidRequestError, match="n2 failed"):
@@ -188,7 +188,7 @@ def test_a_rotation_waits_for_failed_members_unless_allowed_to_lock_them_out() -
     assert rotated(world).is_done
 
 
-def test_a_rotation_stops_when_a_member_fails_before_the_old_key_goes() -> None:
+def test_rotation_stops_when_a_member_fails_before_the_old_key_goes() -> None:
     world = World(3, key=OLD)
     world.step("n0", RotationRequested(key=NEW))
     world.crash("n2")
@@ -211,7 +211,7 @@ def report(operation: KeyOperation, answered: int, keys: dict[bytes, int], prima
     )
 
 
-def test_a_check_that_does_not_hold_is_made_again_and_never_skipped() -> None:
+def test_failed_check_is_retried_and_never_skipped() -> None:
     rotation = Rotation(NEW)
     assert rotation.after(report(KeyOperation.INSTALL, 3, {}, {}), ()) == KeyCommand(KeyOperation.LIST, b"")
     incomplete = report(KeyOperation.LIST, 3, {OLD: 3, NEW: 2}, {OLD: 3})
@@ -222,7 +222,7 @@ def test_a_check_that_does_not_hold_is_made_again_and_never_skipped() -> None:
     assert (move.is_done, move.step) == (False, RotationStep.CHECK_INSTALLED)
 
 
-def test_agents_that_do_not_name_their_primary_key_are_believed() -> None:
+def test_agents_that_omit_their_primary_key_are_trusted() -> None:
     """PrimaryKey came with Serf 0.9.4."""
     rotation = Rotation(NEW)
     both = report(KeyOperation.LIST, 3, {OLD: 3, NEW: 3}, {OLD: 2})

@@ -64,7 +64,7 @@ def say(world: World, node: str, message: SerfMessage) -> None:
     world.perform(node, world.serfs[node].drain())
 
 
-def test_a_graceful_leave_is_seen_as_left_and_takes_its_steps_in_order() -> None:
+def test_graceful_leave_is_seen_as_left_and_takes_its_steps_in_order() -> None:
     world = World(4)
     world.run(1.0)
     world.step("n0", LeaveRequested())
@@ -79,7 +79,7 @@ def test_a_graceful_leave_is_seen_as_left_and_takes_its_steps_in_order() -> None
         assert changes(world, node).count(("n0", StatusChange.LEFT)) == 1
 
 
-def test_a_leave_waits_five_seconds_at_most_for_its_own_transmissions() -> None:
+def test_leave_waits_five_seconds_at_most_for_its_own_transmissions() -> None:
     world = World(2)
     world.run(1.0)
     world.cut.add(frozenset(("n0", "n1")))
@@ -94,21 +94,21 @@ def test_a_leave_waits_five_seconds_at_most_for_its_own_transmissions() -> None:
     assert stage(world, "n0") is Stage.LEFT
 
 
-def test_the_last_member_leaves_without_waiting_for_anybody() -> None:
+def test_last_member_leaves_immediately() -> None:
     world = World(1)
     world.step("n0", LeaveRequested())
     world.run(1.5)
     assert stage(world, "n0") is Stage.LEFT
 
 
-def test_a_crash_is_seen_as_failed() -> None:
+def test_crash_is_seen_as_failed() -> None:
     world = World(3)
     world.crash("n2")
     assert statuses(world, "n0")["n2"] is MemberStatus.FAILED
     assert changes(world, "n0")[-1] == ("n2", StatusChange.FAILED)
 
 
-def test_a_leave_intent_about_us_that_we_did_not_make_is_refuted_with_a_newer_join() -> None:
+def test_leave_intent_about_us_that_we_did_not_make_is_refuted_with_a_newer_join() -> None:
     world = World(3)
     say(world, "n1", LeaveIntent(ltime=40, node="n0"))
     assert statuses(world, "n1")["n0"] is MemberStatus.LEAVING
@@ -118,7 +118,7 @@ def test_a_leave_intent_about_us_that_we_did_not_make_is_refuted_with_a_newer_jo
         assert world.serfs[node].members()[0].status_ltime > 40
 
 
-def test_an_intent_stops_travelling_when_all_know_it() -> None:
+def test_intent_stops_spreading_once_all_know_it() -> None:
     """Two nodes that echo each other's intents for ever filled queues in Consul clusters."""
     world = World(5)
     world.run(10.0)
@@ -147,7 +147,7 @@ def test_prune_forgets_at_once_everywhere() -> None:
         assert changes(world, node)[-1] == ("n2", StatusChange.REAPED)
 
 
-def test_a_member_that_leaves_is_pruned_only_after_swim_has_let_it_go() -> None:
+def test_member_that_leaves_is_pruned_only_after_swim_has_let_it_go() -> None:
     world = World(3)
     say(world, "n0", LeaveIntent(ltime=40, node="n9"))
     world.serfs["n0"].member_joined(View("n9", address_of("n9")), world.now)
@@ -157,21 +157,21 @@ def test_a_member_that_leaves_is_pruned_only_after_swim_has_let_it_go() -> None:
     assert "n9" not in statuses(world, "n0")
 
 
-def test_force_leave_of_nobody_names_who_failed() -> None:
+def test_force_leave_of_an_unknown_member_lists_failed_ones() -> None:
     world = World(3)
     world.crash("n2")
     with pytest.raises(NotFoundError, match="failed members: n2"):
         world.step("n0", ForceLeaveRequested(node="n7"))
 
 
-def test_an_event_reaches_all_once_and_its_sender_too() -> None:
+def test_event_reaches_all_once_and_its_sender_too() -> None:
     world = World(6)
     world.step("n3", EventRequested(name="deploy", payload=b"7"))
     world.run(3.0)
     assert [events(world, node) for node in world.serfs] == [[("deploy", b"7")]] * 6
 
 
-def test_an_event_that_would_not_travel_is_refused() -> None:
+def test_undeliverable_event_is_rejected() -> None:
     world = World(1)
     before = world.serfs["n0"].local_state(False)
     with pytest.raises(InvalidRequestError, match="limit is 512"):
@@ -197,7 +197,7 @@ def test_events_are_replayed_to_a_joiner_unless_it_ignores_the_old() -> None:
     assert ignoring.stage is Stage.MEMBER
 
 
-def test_an_event_that_is_faster_than_the_answer_to_a_join_is_judged_by_that_answer() -> None:
+def test_event_that_precedes_the_join_response_is_filtered_by_it() -> None:
     world = World(2)
     world.step("n0", EventRequested(name="old"))
     world.start("n6", is_known=False)
@@ -211,7 +211,7 @@ def test_an_event_that_is_faster_than_the_answer_to_a_join_is_judged_by_that_ans
     assert events(world, "n6") == [("new", b"")]
 
 
-def test_events_that_waited_for_a_join_that_reached_nobody_are_delivered() -> None:
+def test_events_held_for_a_failed_join_are_delivered() -> None:
     world = World()
     world.start("n6")
     world.step("n6", JoinStarted(ignores_old=True))
@@ -221,7 +221,7 @@ def test_events_that_waited_for_a_join_that_reached_nobody_are_delivered() -> No
     assert events(world, "n6") == [("stray", b"")]
 
 
-def test_a_join_that_reached_somebody_is_announced_with_the_time_of_the_cluster() -> None:
+def test_successful_join_is_announced_with_the_cluster_time() -> None:
     world = World(2)
     say(world, "n0", JoinIntent(ltime=100, node="n1"))
     world.start("n5")
@@ -278,7 +278,7 @@ def test_tags_change_at_once_here_and_are_announced() -> None:
     assert world.serfs["n0"].meta() == encode_tags({"zone": "eu"})
 
 
-def test_an_ack_teaches_distance_and_a_broken_one_is_counted() -> None:
+def test_ack_updates_the_coordinate_and_an_invalid_one_is_counted() -> None:
     world = World(2)
     there = CoordinatePayload(vector=(0.01,) * 8, error=0.1, adjustment=0.0, height=1e-5)
     serf = world.serfs["n0"]
@@ -294,7 +294,7 @@ def test_an_ack_teaches_distance_and_a_broken_one_is_counted() -> None:
     assert serf.drops == {"coordinate_coordinate_version": 1, "coordinate_not_usable": 1}
 
 
-def test_a_failed_member_is_dialled_until_it_is_back_even_after_it_was_reaped() -> None:
+def test_failed_member_is_dialled_until_it_is_back_even_after_it_was_reaped() -> None:
     world = World(3, SerfConfig(failed_keep_s=600.0))
     world.crash("n2")
     world.run(700.0)
@@ -309,7 +309,7 @@ def test_a_failed_member_is_dialled_until_it_is_back_even_after_it_was_reaped() 
     assert world.told("n0", Rejoin) == []
 
 
-def test_who_left_is_not_dialled() -> None:
+def test_departed_member_is_not_dialed() -> None:
     world = World(3)
     world.step("n2", LeaveRequested())
     world.run(5.0)
@@ -318,7 +318,7 @@ def test_who_left_is_not_dialled() -> None:
     assert world.told("n0", Rejoin) == []
 
 
-def test_a_restart_takes_up_clocks_and_looks_for_its_peers() -> None:
+def test_restart_restores_clocks_and_dials_saved_peers() -> None:
     world = World(3)
     world.step("n0", EventRequested(name="before"))
     world.run(3.0)
@@ -335,7 +335,7 @@ def test_a_restart_takes_up_clocks_and_looks_for_its_peers() -> None:
     assert events(world, "n1") == [("after", b"")]
 
 
-def test_what_was_saved_is_saved_again_only_when_it_changed() -> None:
+def test_snapshot_is_saved_only_when_changed() -> None:
     world = World(3)
     world.run(5.0)
     count = len(world.told("n0", PersistPeers))
@@ -354,7 +354,7 @@ def test_after_a_leave_no_peers_are_saved() -> None:
     assert saved.peers == ()
 
 
-def test_saved_peers_without_sense_do_no_harm() -> None:
+def test_invalid_saved_peers_are_harmless() -> None:
     peers = (
         SavedPeer(node="n0", address=Address("10.0.0.77", 1)),
         SavedPeer(node="me-too", address=address_of("n0")),
@@ -365,7 +365,7 @@ def test_saved_peers_without_sense_do_no_harm() -> None:
     assert world.told("n0", Rejoin) == []
 
 
-def test_coalesced_changes_come_together_and_only_when_they_are_news() -> None:
+def test_coalesced_changes_are_batched_and_skip_no_ops() -> None:
     config = SerfConfig(member_coalesce_s=2.0, member_quiet_s=1.0)
     world = World(1, config)
     serf = world.serfs["n0"]
@@ -398,7 +398,7 @@ def test_coalesced_events_leave_the_newest_of_each_name() -> None:
     assert events(world, "n0") == [("b", b"4"), ("a", b"3")]
 
 
-def test_broadcasts_fit_the_room_with_their_overhead_and_intents_go_first() -> None:
+def test_broadcasts_fit_the_packet_with_overhead_and_intents_go_first() -> None:
     world = World(2)
     world.run(5.0)
     serf = world.serfs["n0"]
@@ -410,7 +410,7 @@ def test_broadcasts_fit_the_room_with_their_overhead_and_intents_go_first() -> N
     assert [payload[0] for payload in payloads] == [1, 3, 3]
 
 
-def test_a_name_conflict_of_others_is_noted_once() -> None:
+def test_name_conflict_of_others_is_noted_once() -> None:
     world = World(2)
     serf = world.serfs["n0"]
     other = View("n1", Address("10.9.9.9", 7946))
@@ -422,7 +422,7 @@ def test_a_name_conflict_of_others_is_noted_once() -> None:
 
 @settings(max_examples=300, deadline=None)
 @given(st.lists(st.one_of(st.binary(max_size=80), st.tuples(st.integers(0, 9), st.binary(max_size=60)))))
-def test_no_bytes_whatsoever_do_harm(payloads: list[bytes | tuple[int, bytes]]) -> None:
+def test_arbitrary_bytes_are_harmless(payloads: list[bytes | tuple[int, bytes]]) -> None:
     world = World(2)
     serf = world.serfs["n0"]
     for payload in payloads:

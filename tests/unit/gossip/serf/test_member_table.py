@@ -46,7 +46,7 @@ def apply(members: Members, intent: LeaveIntent | JoinIntent) -> IntentResult:
         (FAILED, JoinIntent(ltime=6, node="a"), True, FAILED, None),
     ],
 )
-def test_an_intent_counts_when_it_is_newer(
+def test_only_a_newer_serf_intent_applies(
     before: MemberStatus,
     intent: LeaveIntent | JoinIntent,
     is_news: bool,
@@ -74,7 +74,7 @@ def test_an_intent_counts_when_it_is_newer(
         (LEFT, False, LEFT, None),
     ],
 )
-def test_only_the_intent_tells_a_leave_from_a_failure(
+def test_only_the_intent_distinguishes_leave_from_failure(
     before: MemberStatus, is_graceful: bool, after: MemberStatus, change: StatusChange | None
 ) -> None:
     members = member_in(before, 5)
@@ -85,7 +85,7 @@ def test_only_the_intent_tells_a_leave_from_a_failure(
     assert (told[0] if told else None) is change
 
 
-def test_an_intent_for_an_unknown_member_waits_for_it() -> None:
+def test_intent_for_an_unknown_member_waits_for_it() -> None:
     members = Members()
     assert members.leave_intent(LeaveIntent(ltime=9, node="a"), NOW).is_news
     assert not members.leave_intent(LeaveIntent(ltime=9, node="a"), NOW).is_news
@@ -95,7 +95,7 @@ def test_an_intent_for_an_unknown_member_waits_for_it() -> None:
     assert (member.status, member.status_ltime) == (LEAVING, 9)
 
 
-def test_the_newest_intent_is_the_one_that_waits() -> None:
+def test_newest_intent_is_the_one_that_waits() -> None:
     members = Members()
     members.leave_intent(LeaveIntent(ltime=9, node="a"), NOW)
     members.join_intent(JoinIntent(ltime=10, node="a"), NOW)
@@ -115,7 +115,7 @@ def test_intents_wait_five_minutes_and_are_bounded() -> None:
     assert member.status_ltime == 0
 
 
-def test_the_failed_and_the_departed_are_forgotten_each_in_its_time() -> None:
+def test_failed_and_departed_members_are_reaped_on_their_own_timeouts() -> None:
     for status, keeps in ((FAILED, (100.0, 1e9)), (LEFT, (1e9, 100.0))):
         members = member_in(status, 5)
         assert members.reap(Instant(99.0), *keeps, 300.0) == []
@@ -123,7 +123,7 @@ def test_the_failed_and_the_departed_are_forgotten_each_in_its_time() -> None:
         assert members.get("a") is None
 
 
-def test_whoever_comes_back_is_alive_and_keeps_its_time() -> None:
+def test_returning_member_is_alive_and_keeps_its_status_time() -> None:
     for status in (FAILED, LEFT):
         members = member_in(status, 5)
         member = members.join("a", HOME, {"role": "web"}, MEMBERLIST_VERSION, NOW)
@@ -132,7 +132,7 @@ def test_whoever_comes_back_is_alive_and_keeps_its_time() -> None:
         assert member.status_ltime >= 5
 
 
-def test_old_news_of_a_leave_does_not_keep_who_has_returned_leaving_for_ever() -> None:
+def test_stale_leave_does_not_keep_a_returned_member_leaving() -> None:
     members = member_in(LEFT, 5)
     members.join("a", HOME, {}, MEMBERLIST_VERSION, NOW)
     apply(members, LeaveIntent(ltime=7, node="a"))  # what a push/pull makes of the leave at 6

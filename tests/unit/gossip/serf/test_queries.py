@@ -67,7 +67,7 @@ def asked(ltime: int = 5, query_id: int = 1, **changes: object) -> Query:
     return msgspec.structs.replace(query, **changes)
 
 
-def test_all_hear_a_query_once_and_each_answer_comes_once() -> None:
+def test_query_and_each_response_are_delivered_once() -> None:
     world = World(5)
     world.step("n0", QueryRequested(handle=1, name="load", payload=b"?", wants_ack=True))
     world.run(1.0)
@@ -82,7 +82,7 @@ def test_all_hear_a_query_once_and_each_answer_comes_once() -> None:
     assert len(started) == 1
 
 
-def test_a_query_waits_as_long_as_gossip_needs_unless_told_otherwise() -> None:
+def test_default_query_timeout_follows_gossip_propagation_time() -> None:
     """GossipInterval x 16 x ceil(log10(n + 1))."""
     world = World(12)
     world.step("n0", QueryRequested(handle=1, name="load"))
@@ -102,7 +102,7 @@ def test_a_query_waits_as_long_as_gossip_needs_unless_told_otherwise() -> None:
         ((TagFilter(tag="zone", expression="(((("),), []),
     ],
 )
-def test_only_those_whom_the_filters_let_through_hear_it(filters: tuple[Filter, ...], heard: list[str]) -> None:
+def test_query_reaches_only_members_that_match_its_filters(filters: tuple[Filter, ...], heard: list[str]) -> None:
     world = World()
     for number, zone in enumerate(("us1", "eu1", "eu2")):
         world.start(f"n{number}", tags={"zone": zone})
@@ -111,7 +111,7 @@ def test_only_those_whom_the_filters_let_through_hear_it(filters: tuple[Filter, 
     assert [node for node in world.serfs if received(world, node)] == heard
 
 
-def test_a_query_that_is_not_for_us_is_passed_on_all_the_same() -> None:
+def test_query_that_is_not_for_us_is_passed_on_all_the_same() -> None:
     world = World(2)
     hear(world, "n0", asked(filters=(NodeFilter(nodes=("elsewhere",)),)))
     assert world.serfs["n0"].queue_depths["queries"] == 1
@@ -119,13 +119,13 @@ def test_a_query_that_is_not_for_us_is_passed_on_all_the_same() -> None:
     assert world.serfs["n0"].queue_depths["queries"] == 1
 
 
-def test_an_expression_that_is_not_understood_is_counted() -> None:
+def test_expression_that_is_not_understood_is_counted() -> None:
     world = World(1)
     hear(world, "n0", asked(filters=(TagFilter(tag="zone", expression="(a)\\1"),)))
     assert world.serfs["n0"].drops == {"filter_pattern": 1}
 
 
-def test_an_ack_goes_out_before_anybody_thinks_about_an_answer() -> None:
+def test_query_ack_is_sent_before_the_response() -> None:
     world = World(1)
     effects = hear(world, "n0", asked(wants_ack=True))
     assert [type(effect) for effect in effects[:2]] == [SendUser, QueryReceived]
@@ -134,7 +134,7 @@ def test_an_ack_goes_out_before_anybody_thinks_about_an_answer() -> None:
     assert (effects[0].to, decode_serf(effects[0].payload)) == (Address("10.0.0.99", 7946), ack)
 
 
-def test_a_query_is_answered_once_in_time_and_in_size() -> None:
+def test_query_response_is_sent_once_within_deadline_and_size_limit() -> None:
     world = World(1)
     hear(world, "n0", asked())
     hear(world, "n0", asked(query_id=2))
@@ -154,7 +154,7 @@ def test_a_query_is_answered_once_in_time_and_in_size() -> None:
         world.step("n0", RespondRequested(key=second, payload=b"1"))
 
 
-def test_an_answer_goes_through_others_too_when_the_asker_wants_it() -> None:
+def test_response_is_also_relayed_on_request() -> None:
     world = World(5)
     old = View("old", Address("10.0.0.50", 1), version=bytes((1, 4, 2, 2, 4, 4)))
     world.serfs["n0"].member_joined(old, world.now)
@@ -182,7 +182,7 @@ def test_relays_go_to_members_only() -> None:
     assert world.serfs["n0"].drops == {"relay_to_stranger": 1}
 
 
-def test_answers_that_nobody_asked_for_are_counted_by_cause() -> None:
+def test_unsolicited_responses_are_counted_by_cause() -> None:
     world = World(2)
     started = world.step("n0", QueryRequested(handle=1, name="load"))[0]
     assert isinstance(started, QueryStarted)
@@ -217,7 +217,7 @@ def test_answers_that_nobody_asked_for_are_counted_by_cause() -> None:
         QueryRequested(handle=1, name="\udfff\ud800"),
     ],
 )
-def test_a_query_that_cannot_be_asked_is_refused_and_changes_nothing(request_: QueryRequested) -> None:
+def test_invalid_query_is_rejected_and_changes_nothing(request_: QueryRequested) -> None:
     world = World(1)
     before = world.serfs["n0"].local_state(False)
     with pytest.raises(InvalidRequestError):
@@ -226,7 +226,7 @@ def test_a_query_that_cannot_be_asked_is_refused_and_changes_nothing(request_: Q
     world.serfs["n0"].check_invariants()
 
 
-def test_a_handle_is_used_by_one_query_at_a_time_and_closing_frees_it() -> None:
+def test_handle_is_used_by_one_query_at_a_time_and_closing_frees_it() -> None:
     world = World(1)
     world.step("n0", QueryRequested(handle=1, name="load"))
     with pytest.raises(InvalidRequestError, match="in use"):
@@ -251,7 +251,7 @@ def test_queries_are_bounded_both_ways() -> None:
     world.step("n0", RespondRequested(key=keys[-1], payload=b""))
 
 
-def test_the_ping_of_serf_reachability_is_acked_and_never_shown() -> None:
+def test_ping_of_serf_reachability_is_acked_and_never_shown() -> None:
     world = World(3)
     world.step("n0", QueryRequested(handle=1, name="_serf_ping", wants_ack=True))
     world.run(2.0)
@@ -260,7 +260,7 @@ def test_the_ping_of_serf_reachability_is_acked_and_never_shown() -> None:
     assert all(received(world, node) == [] for node in world.serfs)
 
 
-def test_an_unknown_internal_query_is_passed_on_and_never_shown() -> None:
+def test_unknown_internal_query_is_passed_on_and_never_shown() -> None:
     world = World(1)
     assert hear(world, "n0", asked(name="_serf_future")) == []
     assert world.serfs["n0"].queue_depths["queries"] == 1
@@ -272,14 +272,14 @@ def conflict(world: World, other: Address) -> None:
     world.perform("n0", world.serfs["n0"].drain())
 
 
-def test_a_name_stays_with_the_node_that_most_believe_in() -> None:
+def test_name_conflict_is_won_by_majority() -> None:
     world = World(4)
     conflict(world, Address("10.9.9.9", 7946))
     world.run(5.0)
     assert world.told("n0", NameLost) == []
 
 
-def test_a_node_that_most_believe_to_live_elsewhere_loses_its_name() -> None:
+def test_node_outvoted_in_a_name_conflict_loses_its_name() -> None:
     world = World(5)
     elsewhere = Address("10.9.9.9", 7946)
     for node in ("n1", "n2", "n3"):
@@ -290,7 +290,7 @@ def test_a_node_that_most_believe_to_live_elsewhere_loses_its_name() -> None:
     assert world.told("n0", NameLost) == [NameLost(owner=elsewhere, matching=1, answers=4)]
 
 
-def test_a_name_is_kept_when_nobody_answers() -> None:
+def test_name_is_kept_when_no_member_responds() -> None:
     world = World(1)
     conflict(world, Address("10.9.9.9", 7946))
     world.run(5.0)

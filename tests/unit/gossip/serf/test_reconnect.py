@@ -24,7 +24,7 @@ def dials(redialler: Reconnector, start: float, end: float, living: int) -> list
     return made
 
 
-def test_the_first_tries_come_soon_and_the_later_ones_never_stop() -> None:
+def test_first_tries_come_soon_and_the_later_ones_never_stop() -> None:
     redialler = Reconnector(random.Random(1))
     redialler.add("a", address_of(1), Instant(0.0))
     week_s = 7 * 86_400.0
@@ -47,7 +47,7 @@ def test_in_a_large_group_about_eight_members_dial_in_each_period() -> None:
     assert 5 <= count / periods <= 12
 
 
-def test_whoever_is_cut_off_alone_dials_all_others_within_a_period() -> None:
+def test_isolated_member_dials_all_others_within_a_period() -> None:
     redialler = Reconnector(random.Random(1))
     for number in range(63):
         redialler.add(f"n{number}", address_of(number), Instant(0.0))
@@ -56,7 +56,7 @@ def test_whoever_is_cut_off_alone_dials_all_others_within_a_period() -> None:
     assert len(last_minute) == 63
 
 
-def test_the_table_is_bounded_and_paced() -> None:
+def test_reconnect_table_is_bounded_and_rate_limited() -> None:
     redialler = Reconnector(random.Random(1))
     for number in range(PEERS_MAX + 10):
         redialler.add(f"n{number}", address_of(number), Instant(float(number)))
@@ -66,7 +66,7 @@ def test_the_table_is_bounded_and_paced() -> None:
     assert len(made) <= 10 * 8 + 1
 
 
-def test_a_peer_that_is_back_is_not_dialled() -> None:
+def test_peer_that_is_back_is_not_dialled() -> None:
     redialler = Reconnector(random.Random(1))
     redialler.add("a", address_of(1), Instant(0.0))
     redialler.add("old-name", address_of(2), Instant(0.0))
@@ -75,7 +75,7 @@ def test_a_peer_that_is_back_is_not_dialled() -> None:
     assert dials(redialler, 0.0, 1000.0, living=1) == []
 
 
-def test_peers_of_a_life_before_are_dialled_at_once() -> None:
+def test_peers_saved_before_a_restart_are_dialed_immediately() -> None:
     redialler = Reconnector(random.Random(1))
     redialler.add("a", address_of(1), Instant(0.0), is_urgent=True)
     assert redialler.deadline() <= 0.5

@@ -31,14 +31,14 @@ def false_deaths(peers: list[Peer], living: set[str]) -> list[tuple[str, str]]:
 
 
 @pytest.mark.parametrize("count", [2, 3, 12])
-def test_everybody_finds_everybody(count: int) -> None:
+def test_all_members_discover_each_other(count: int) -> None:
     peers = World().group(count)
     for peer in peers:
         assert sorted(peer.upper.joined) == sorted(other.name for other in peers)
         assert {member.meta for member in peer.swim.members()} == {other.name.encode() for other in peers}
 
 
-def test_a_burst_of_joins_settles_in_a_second() -> None:
+def test_burst_of_joins_settles_in_a_second() -> None:
     """Serf took up to a minute (measured); the extra push/pulls are for this."""
     world = World(seed=5)
     peers = [world.add(f"m{number}") for number in range(32)]
@@ -48,7 +48,7 @@ def test_a_burst_of_joins_settles_in_a_second() -> None:
     assert [len(peer.swim) for peer in peers] == [32] * 32
 
 
-def test_what_a_join_stirs_up_goes_as_it_is_and_regular_exchanges_go_compressed_in_both_directions() -> None:
+def test_join_traffic_is_uncompressed_and_regular_push_pulls_are_compressed() -> None:
     """Compression is dear, and dearest when many join at once."""
     world = World()
     world.group(3)
@@ -61,7 +61,7 @@ def test_what_a_join_stirs_up_goes_as_it_is_and_regular_exchanges_go_compressed_
     assert all(one.is_compressed for one in later)
 
 
-def test_a_join_tells_who_answered() -> None:
+def test_join_reports_which_seeds_responded() -> None:
     world = World()
     first, second = world.add("a"), world.add("b")
     world.tell(second, JoinRequested(handle=7, addresses=(first.address, Address("10.9.9.9", 1), second.address)))
@@ -75,7 +75,7 @@ def test_a_join_tells_who_answered() -> None:
 @pytest.mark.parametrize(
     ("config", "count", "bound_s"), [(LAN, 3, 7.5), (LAN, 16, 11.0), (ORCA, 3, 3.5), (ORCA, 16, 5.5)]
 )
-def test_a_crash_is_found_in_time_by_everybody(config: SwimConfig, count: int, bound_s: float) -> None:
+def test_all_members_detect_a_crash_in_time(config: SwimConfig, count: int, bound_s: float) -> None:
     world = World(seed=3, config=config)
     peers = world.group(count)
     victim = peers[-1]
@@ -87,7 +87,7 @@ def test_a_crash_is_found_in_time_by_everybody(config: SwimConfig, count: int, b
 
 
 @pytest.mark.parametrize(("config", "bound_s"), [(LAN, 10.0), (ORCA, 5.0)])
-def test_a_crash_soon_after_others_is_found_as_fast_as_the_first(config: SwimConfig, bound_s: float) -> None:
+def test_crash_soon_after_others_is_found_as_fast_as_the_first(config: SwimConfig, bound_s: float) -> None:
     """The dead are remembered for a while, and confirm nothing: the last of these took 15 s on `orca`."""
     world = World(seed=3, config=config)
     peers = world.group(6)
@@ -98,7 +98,7 @@ def test_a_crash_soon_after_others_is_found_as_fast_as_the_first(config: SwimCon
     assert false_deaths(peers, {"m0", "m1"}) == []
 
 
-def test_a_graceful_leave_is_no_failure() -> None:
+def test_graceful_leave_is_not_a_failure() -> None:
     world = World()
     peers = world.group(5)
     world.tell(peers[1], LeaveRequested())
@@ -111,14 +111,14 @@ def test_a_graceful_leave_is_no_failure() -> None:
     assert false_deaths(peers, {"m1"}) == []
 
 
-def test_the_last_member_leaves_at_once() -> None:
+def test_last_member_leaves_immediately() -> None:
     world = World()
     alone = world.add("a")
     world.tell(alone, LeaveRequested())
     assert isinstance(alone.ends[0], LeaveEnded)
 
 
-def test_one_blocked_direction_between_two_members_kills_nobody() -> None:
+def test_one_way_block_between_two_members_causes_no_false_death() -> None:
     """Others ping on behalf of the one that hears nothing (SWIM §3.1)."""
     world = World(seed=2)
     peers = world.group(6)
@@ -128,7 +128,7 @@ def test_one_blocked_direction_between_two_members_kills_nobody() -> None:
     assert peers[0].swim.counts["probes_indirect"] > 0
 
 
-def test_heavy_loss_kills_nobody() -> None:
+def test_heavy_packet_loss_causes_no_false_death() -> None:
     world = World(seed=4)
     peers = world.group(10)
     world.loss = 0.2
@@ -136,7 +136,7 @@ def test_heavy_loss_kills_nobody() -> None:
     assert false_deaths(peers, {peer.name for peer in peers}) == []
 
 
-def test_a_false_suspicion_is_refuted() -> None:
+def test_false_suspicion_is_refuted() -> None:
     world = World(seed=2)
     peers = world.group(5)
     world.drops = lambda _source, target: target == "m1"
@@ -149,7 +149,7 @@ def test_a_false_suspicion_is_refuted() -> None:
     assert peers[1].swim.counts["refutes"] >= 1
 
 
-def test_a_partition_heals_when_somebody_joins_again() -> None:
+def test_partition_heals_on_rejoin() -> None:
     world = World(seed=6)
     peers = world.group(6)
     half = {"m0", "m1", "m2"}
@@ -163,7 +163,7 @@ def test_a_partition_heals_when_somebody_joins_again() -> None:
         assert believed(peers, peer.name) == {MemberState.ALIVE}
 
 
-def test_a_member_that_stands_still_is_missed_and_buries_nobody() -> None:
+def test_stalled_member_is_detected_and_declares_no_others_dead() -> None:
     """Lifeguard: the slow one must not take the healthy for dead when it wakes up."""
     world = World(seed=8)
     peers = world.group(8)
@@ -175,7 +175,7 @@ def test_a_member_that_stands_still_is_missed_and_buries_nobody() -> None:
     assert believed(peers, "m3") == {MemberState.ALIVE}
 
 
-def test_a_restarted_member_refutes_what_is_known_of_its_earlier_life() -> None:
+def test_restarted_member_refutes_its_previous_incarnation() -> None:
     world = World(seed=9)
     peers = world.group(4)
     port = peers[3].address.port
@@ -190,7 +190,7 @@ def test_a_restarted_member_refutes_what_is_known_of_its_earlier_life() -> None:
     assert member.incarnation >= 2
 
 
-def test_a_name_cannot_be_taken_at_another_address_while_its_owner_lives_or_is_dead_for_a_short_time() -> None:
+def test_name_cannot_move_while_its_owner_is_alive_or_recently_dead() -> None:
     world = World(seed=9)
     peers = world.group(3)
     thief = Peer(world, "m2", Address("10.0.0.1", 9999), LAN)
@@ -203,7 +203,7 @@ def test_a_name_cannot_be_taken_at_another_address_while_its_owner_lives_or_is_d
     assert member.address == peers[2].address
 
 
-def test_a_name_that_was_left_can_be_taken_elsewhere() -> None:
+def test_name_that_was_left_can_be_taken_elsewhere() -> None:
     world = World(seed=9)
     peers = world.group(3)
     world.tell(peers[2], LeaveRequested())
@@ -218,7 +218,7 @@ def test_a_name_that_was_left_can_be_taken_elsewhere() -> None:
     assert member.address == other.address
 
 
-def test_the_dead_are_forgotten_after_a_while() -> None:
+def test_dead_members_are_reaped_after_a_while() -> None:
     world = World(seed=1)
     peers = world.group(4)
     world.kill(peers[3])
@@ -227,7 +227,7 @@ def test_the_dead_are_forgotten_after_a_while() -> None:
     assert all(peer.swim.counts["forgotten"] == 1 for peer in peers[:3])
 
 
-def test_a_quiet_group_sends_a_ping_and_an_ack_a_second_each() -> None:
+def test_quiet_group_sends_a_ping_and_an_ack_a_second_each() -> None:
     world = World(seed=1)
     world.group(10)
     world.run(60.0)
@@ -237,7 +237,7 @@ def test_a_quiet_group_sends_a_ping_and_an_ack_a_second_each() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_the_fast_profile_buries_nobody_falsely_while_a_quarter_stalls(seed: int) -> None:
+def test_fast_profile_has_no_false_deaths_while_a_quarter_stalls(seed: int) -> None:
     """Stalls of up to two seconds: what the fast profile promises to sit out."""
     world = World(seed=seed, config=ORCA)
     peers = world.group(16)
@@ -260,7 +260,7 @@ def test_one_seed_gives_one_run() -> None:
     assert runs[0] == runs[1]
 
 
-def test_the_first_news_after_a_silence_crosses_the_group_at_once() -> None:
+def test_first_update_after_idle_spreads_immediately() -> None:
     """memberlist sends the first of it up to a gossip interval later, and so does everybody who passes it on."""
     world = World()
     peers = world.group(32)
@@ -272,7 +272,7 @@ def test_the_first_news_after_a_silence_crosses_the_group_at_once() -> None:
     assert sum(peer.state_of("late") is MemberState.ALIVE for peer in peers) >= 28, world.now - began
 
 
-def test_an_idle_member_wakes_for_its_probes_only() -> None:
+def test_idle_member_wakes_for_its_probes_only() -> None:
     world = World()
     peers = world.group(3)
     world.run(30.0)

@@ -80,7 +80,7 @@ class One:
 
 
 @pytest.mark.parametrize(("nacks", "score"), [(3, 0), (2, 1), (0, 3)])
-def test_helpers_that_find_nobody_either_clear_the_member_that_probes(nacks: int, score: int) -> None:
+def test_nacks_from_helpers_do_not_penalize_the_prober(nacks: int, score: int) -> None:
     """A helper that does not even say that counts against the one who asks: it may be deaf itself."""
     one = One()
     target, sequence, helpers = one.until_asks_others()
@@ -92,7 +92,7 @@ def test_helpers_that_find_nobody_either_clear_the_member_that_probes(nacks: int
     assert one.swim.awareness_score == score
 
 
-def test_a_member_that_takes_itself_for_slow_waits_longer_and_is_well_again_by_answers() -> None:
+def test_slow_member_extends_timeouts_and_recovers_through_acks() -> None:
     one = One()
     target, _, _ = one.until_asks_others()
     assert one.until_suspects(target) == pytest.approx(0.5), "the rest of a probe interval"
@@ -107,7 +107,7 @@ def test_a_member_that_takes_itself_for_slow_waits_longer_and_is_well_again_by_a
         assert one.swim.awareness_score == score
 
 
-def test_who_came_back_while_it_was_probed_is_not_accused_of_its_silence_before() -> None:
+def test_member_that_returns_during_a_probe_is_not_suspected() -> None:
     """A slow member's probe outlasted a restart, and real agents buried the new life on its word."""
     one = One()
     target, _, helpers = one.until_asks_others()
@@ -119,7 +119,7 @@ def test_who_came_back_while_it_was_probed_is_not_accused_of_its_silence_before(
 
 
 @pytest.mark.parametrize("accusation", [Suspect, Dead])
-def test_who_repeats_what_was_refuted_is_told_the_refutation(accusation: type[Dead | Suspect]) -> None:
+def test_sender_of_a_refuted_claim_gets_the_refutation(accusation: type[Dead | Suspect]) -> None:
     one = One()
     one.hear("m1", one.claim_of("m1", 2), one.claim_of("m2", 2))
     one.hear("m0", *(accusation(incarnation=1, node=name, accuser="m5") for name in ("m1", "m2")))
@@ -129,7 +129,7 @@ def test_who_repeats_what_was_refuted_is_told_the_refutation(accusation: type[De
         assert one.sent == [], "we do not vouch for whom we doubt"
 
 
-def test_whoever_accuses_us_hears_the_refutation_at_once() -> None:
+def test_accuser_gets_the_refutation_immediately() -> None:
     """The first, since we may stand still before the next gossip; the second, since it has missed that."""
     one = One()
     for name in ("m1", "m0"):
@@ -138,7 +138,7 @@ def test_whoever_accuses_us_hears_the_refutation_at_once() -> None:
 
 
 @pytest.mark.parametrize("is_confirmed_late", [False, True])
-def test_nobody_is_buried_before_it_and_others_were_asked_once_more(is_confirmed_late: bool) -> None:
+def test_member_is_probed_once_more_before_being_declared_dead(is_confirmed_late: bool) -> None:
     one = One(probe_interval_s=100.0, suspicion_multiplier=0.01)  # 1.1 to 6.7 s, in which it probes nobody
     accusation = Suspect(incarnation=1, node="m1", accuser="m5")
     one.hear("m0", accusation)
@@ -156,7 +156,7 @@ def test_nobody_is_buried_before_it_and_others_were_asked_once_more(is_confirmed
     assert one.now - asked_at == pytest.approx(LAN.probe_timeout_s)
 
 
-def test_slowness_is_bounded() -> None:
+def test_health_score_is_bounded() -> None:
     one = One()
     for _ in range(4):
         target, _, _ = one.until_asks_others()
@@ -165,7 +165,7 @@ def test_slowness_is_bounded() -> None:
 
 
 @pytest.mark.parametrize("wants_nack", [True, False])
-def test_a_helper_says_that_it_found_nobody_only_when_asked_to(wants_nack: bool) -> None:
+def test_helper_sends_a_nack_only_on_request(wants_nack: bool) -> None:
     one = One()
     request = IndirectPing(sequence=77, target=one.addresses["m1"], node="m1", wants_nack=wants_nack, source_node="m0")
     one.hear("m0", request)
@@ -179,7 +179,7 @@ def test_a_helper_says_that_it_found_nobody_only_when_asked_to(wants_nack: bool)
     assert said == ([("m0", 77, asked_at + LAN.probe_timeout_s)] if wants_nack else [])
 
 
-def test_a_helper_passes_an_answer_on_and_then_has_nothing_to_deny() -> None:
+def test_helper_forwards_an_ack_and_sends_no_nack() -> None:
     one = One()
     one.hear("m0", IndirectPing(sequence=77, target=one.addresses["m1"], node="m1", wants_nack=True, source_node="m0"))
     (ping,) = [message for _, message in one.sent if isinstance(message, Ping)]
@@ -191,7 +191,7 @@ def test_a_helper_passes_an_answer_on_and_then_has_nothing_to_deny() -> None:
         assert not [message for _, message in one.sent if isinstance(message, Nack)]
 
 
-def test_a_member_that_answers_on_a_stream_only_is_alive_and_its_port_is_asked_about() -> None:
+def test_member_that_acks_only_over_tcp_is_alive_and_counted() -> None:
     one = One()
     target, sequence, _ = one.until_asks_others()
     (stream,) = one.streams
@@ -205,7 +205,7 @@ def test_a_member_that_answers_on_a_stream_only_is_alive_and_its_port_is_asked_a
     assert one.swim.counts["reached_by_stream_only"] == 1
 
 
-def test_an_answer_of_another_probe_on_the_stream_saves_nobody() -> None:
+def test_stream_ack_for_another_probe_is_ignored() -> None:
     one = One()
     target, sequence, _ = one.until_asks_others()
     (stream,) = one.streams
@@ -214,7 +214,7 @@ def test_an_answer_of_another_probe_on_the_stream_saves_nobody() -> None:
 
 
 @pytest.mark.parametrize("has_buddy_system", [True, False])
-def test_whoever_is_suspected_hears_it_with_the_ping(has_buddy_system: bool) -> None:
+def test_suspicion_is_piggybacked_on_the_ping_to_the_suspect(has_buddy_system: bool) -> None:
     """The buddy system: nothing else is in that packet, so that nothing crowds it out."""
     one = One(count=1, has_buddy_system=has_buddy_system, retransmit_multiplier=1)
     one.hear("m0", Suspect(incarnation=1, node="m0", accuser="other"))
@@ -228,18 +228,18 @@ def test_whoever_is_suspected_hears_it_with_the_ping(has_buddy_system: bool) -> 
 @pytest.mark.parametrize(
     ("members", "least_s"), [(1, 4.0), (3, 4.0), (10, 4.0), (64, 7.224), (100, 8.0), (1000, 12.0), (10_000, 16.0)]
 )
-def test_the_least_time_of_a_suspect_grows_with_the_logarithm_of_the_group(members: int, least_s: float) -> None:
+def test_minimum_suspicion_timeout_grows_with_log_of_group_size(members: int, least_s: float) -> None:
     """memberlist on `lan`; news takes longer to reach more."""
     assert suspicion_min_s(LAN.suspicion_multiplier, members, LAN.probe_interval_s) == least_s
 
 
 @pytest.mark.parametrize(("confirmations", "wait_s"), [(0, 30.0), (1, 16.0), (2, 7.81), (3, 2.0), (4, 2.0)])
-def test_the_time_of_a_suspect_falls_with_each_confirmation(confirmations: int, wait_s: float) -> None:
+def test_suspicion_timeout_shrinks_with_each_confirmation(confirmations: int, wait_s: float) -> None:
     """Lifeguard, LHA-Suspicion: logarithmically, so that the first counts most."""
     assert suspicion_timeout_s(confirmations, 3, 2.0, 30.0) == pytest.approx(wait_s, abs=0.001)
 
 
-def test_only_others_confirm_each_once_and_nobody_more_than_are_expected() -> None:
+def test_confirmations_count_once_per_other_member_up_to_the_limit() -> None:
     suspicion = Suspicion(
         incarnation=1, started_at=Instant(100.0), expected=2, minimum_s=4.0, maximum_s=24.0, accusers=["a"]
     )
@@ -249,7 +249,7 @@ def test_only_others_confirm_each_once_and_nobody_more_than_are_expected() -> No
 
 
 @pytest.mark.parametrize(("accusation", "wait_s"), [(Dead, 4.0), (Suspect, 24.0)])
-def test_suspects_are_waited_for_to_confirm_and_the_dead_are_not(
+def test_suspects_count_as_possible_confirmers_but_dead_members_do_not(
     accusation: type[Dead | Suspect], wait_s: float
 ) -> None:
     """Who is deaf suspects everybody, and must not get quicker by that."""
@@ -261,12 +261,12 @@ def test_suspects_are_waited_for_to_confirm_and_the_dead_are_not(
     assert one.now == wait_s
 
 
-def test_a_group_too_small_to_confirm_waits_the_least_time() -> None:
+def test_group_too_small_to_confirm_uses_the_minimum_timeout() -> None:
     assert suspicion_timeout_s(0, 0, 4.0, 24.0) == 4.0
 
 
 @pytest.mark.parametrize(("reclaim_s", "is_taken"), [(0.0, False), (5.0, True), (60.0, False)])
-def test_the_name_of_the_dead_can_be_taken_elsewhere_after_a_while_if_at_all(reclaim_s: float, is_taken: bool) -> None:
+def test_name_of_a_dead_member_is_reclaimable_only_after_the_delay(reclaim_s: float, is_taken: bool) -> None:
     """memberlist's DeadNodeReclaimTime; 0, its default, is never."""
     world = World(seed=9, config=msgspec.structs.replace(LAN, dead_reclaim_s=reclaim_s))
     peers = world.group(3)

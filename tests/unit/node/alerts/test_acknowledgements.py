@@ -36,7 +36,7 @@ def looping(*at_s: float) -> History:
     return history
 
 
-def test_an_acknowledgement_holds_until_the_alert_is_over_and_not_for_the_next_time() -> None:
+def test_acknowledgement_lasts_until_the_alert_resolves() -> None:
     history = looping(10, 20, 30)
     mark = AlertMarkRecord(alert=LOOP, acknowledged=deed(40))
     first = looked(history, 50, mark)[LOOP].acknowledged
@@ -50,13 +50,13 @@ def test_an_acknowledgement_holds_until_the_alert_is_over_and_not_for_the_next_t
     assert looked(history, 101, mark)[LOOP].acknowledged is None
 
 
-def test_an_acknowledgement_with_an_end_ends() -> None:
+def test_timed_acknowledgement_expires() -> None:
     mark = AlertMarkRecord(alert=LOOP, acknowledged=deed(40, 60))
     assert looked(looping(10, 20, 30), 59, mark)[LOOP].acknowledged is not None
     assert looked(looping(10, 20, 30), 60, mark)[LOOP].acknowledged is None
 
 
-def test_what_somebody_resolved_is_over_and_what_comes_later_counts_anew() -> None:
+def test_manual_resolve_ends_the_alert_and_later_events_count_again() -> None:
     history = looping(10, 20, 30)
     mark = AlertMarkRecord(alert=LOOP, resolved=deed(40))
     alert = looked(history, 50, mark)[LOOP]
@@ -71,7 +71,7 @@ def test_what_somebody_resolved_is_over_and_what_comes_later_counts_anew() -> No
     assert (again.state, again.since_ms, again.resolved_by) == (AlertState.FIRING, 80_010, None)
 
 
-def test_what_was_over_by_itself_nobody_resolved() -> None:
+def test_auto_resolved_alert_has_no_resolver() -> None:
     history = looping(10, 20, 30)
     history.tell(35, K.SERVICE_REMOVED)
     assert looked(history, 50, AlertMarkRecord(alert=LOOP, resolved=deed(40)))[LOOP].resolved_by is None
@@ -95,13 +95,13 @@ def silence(**fields: object) -> SilenceView:
         ({"service": WEB, "rule": "unhealthy"}, False),
     ],
 )
-def test_a_silence_is_of_what_all_its_fields_fit(fields: dict[str, object], does: bool) -> None:
+def test_silence_matches_only_if_all_its_fields_match(fields: dict[str, object], does: bool) -> None:
     alert = looked(looping(10, 20, 30), 40, AlertMarkRecord(alert=LOOP), silence(**fields))[LOOP]
     assert (alert.silence is not None) == does
     assert alert.state is AlertState.FIRING, "it is shown all the same"
 
 
-def test_a_silence_of_a_node_is_of_what_happened_there_and_nowhere_else() -> None:
+def test_node_silence_covers_only_that_node() -> None:
     history = looping(10, 20, 30)
     for at in (11, 21, 31):
         history.crash(at, "b", node=N2)
@@ -114,14 +114,14 @@ def test_a_silence_of_a_node_is_of_what_happened_there_and_nowhere_else() -> Non
     assert dead.nodes == (N2,), "it is about the member, not about who noticed"
 
 
-def test_the_silence_that_lasts_longest_is_shown() -> None:
+def test_silence_that_lasts_longest_is_shown() -> None:
     short, long = silence(id="a", ends_at_ms=50_000), silence(id="b", ends_at_ms=60_000)
     alert = looked(looping(10, 20, 30), 40, AlertMarkRecord(alert=LOOP), long, short)[LOOP]
     assert alert.silence == long
     assert not silence_matches(silence(project=ProjectName("x")), alert)
 
 
-def test_a_dead_node_stands_for_all_that_only_happened_there() -> None:
+def test_dead_node_alert_suppresses_alerts_local_to_it() -> None:
     history = looping(10, 20, 30)
     history.tell(12, K.RUNTIME_UP, "docker is up", service=None)
     history.tell(13, K.RUNTIME_DOWN, "docker is down", service=None)
@@ -140,7 +140,7 @@ def test_a_dead_node_stands_for_all_that_only_happened_there() -> None:
     assert LOOP in looked(history, 71, AlertMarkRecord(alert=LOOP)), "what it hid is there when it is back"
 
 
-def test_every_rule_has_words_of_its_own_figures() -> None:
+def test_every_rule_message_uses_its_own_metrics() -> None:
     views = {one.rule: one for one in rule_views()}
     assert set(views) == set(AlertRule) == {one.rule for one in RULES}
     assert views[AlertRule.CRASH_LOOP].fires == (
@@ -150,7 +150,7 @@ def test_every_rule_has_words_of_its_own_figures() -> None:
     assert all("orca alerts resolve" in one.ends for one in views.values())
 
 
-def test_an_alerts_id_says_whose_it_is() -> None:
+def test_alert_id_identifies_its_service() -> None:
     assert service_of(LOOP) == WEB
     assert service_of("node-failed:default/web") is None
     assert service_of("nonsense") is None

@@ -19,7 +19,7 @@ class Cluster:
         self.snapshot.update(self.alerts)
 
 
-async def test_an_occasional_reader_sees_a_new_alert_and_nothing_runs_in_between(nursery, autojump_clock):
+async def test_occasional_reader_sees_a_new_alert_and_nothing_runs_in_between(nursery, autojump_clock):
     cluster = Cluster(nursery)
     assert await cluster.snapshot.current() == ()
     cluster.alerts = (alert(LOOP, "web"),)
@@ -28,7 +28,7 @@ async def test_an_occasional_reader_sees_a_new_alert_and_nothing_runs_in_between
     assert await cluster.snapshot.current() == cluster.alerts
 
 
-async def test_a_hung_node_delays_only_the_first_read(nursery, autojump_clock):
+async def test_hung_node_delays_only_the_first_read(nursery, autojump_clock):
     cluster = Cluster(nursery)
     cluster.delay_s = 5.0
     waits = []

@@ -29,7 +29,7 @@ def firing(history: History, now_s: float) -> set[AlertRule]:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_the_same_alerts_fire_also_after_a_restart(seed: int) -> None:
+def test_same_alerts_fire_also_after_a_restart(seed: int) -> None:
     rng, history = random.Random(seed), History()
     for at_s in range(0, 8_000, 20):
         match rng.randrange(6):
@@ -46,7 +46,7 @@ def test_the_same_alerts_fire_also_after_a_restart(seed: int) -> None:
     assert firing(kept(kept(history)), 8_000) == firing(kept(history), 8_000) == firing(history, 8_000)
 
 
-def test_a_flood_of_one_rule_is_bounded_and_leaves_the_others_be() -> None:
+def test_flood_of_one_rule_is_bounded_and_leaves_the_others_be() -> None:
     history = History()
     history.member(0, K.MEMBER_FAILED)
     for number in range(1_000):
@@ -56,14 +56,14 @@ def test_a_flood_of_one_rule_is_bounded_and_leaves_the_others_be() -> None:
     assert firing(little, 2) == {AlertRule.NODE_FAILED, AlertRule.ROLLOUT_FAILED}
 
 
-def test_what_another_node_took_back_does_not_return() -> None:
+def test_event_retracted_by_another_node_does_not_return() -> None:
     history = History()
     history.tell(0, K.CERTIFICATE_REFUSED, "a.example: no")
     history.tell(1, K.CERTIFICATE_ISSUED, "a.example: yes", node=N2)
     assert firing(kept(history), 2) == set()
 
 
-def test_a_long_case_keeps_its_beginning_and_a_crash_loop_its_causes() -> None:
+def test_long_incident_keeps_its_start_and_a_crash_loop_its_causes() -> None:
     history = History()
     for at_s in range(0, 6_000, 60):
         history.tell(at_s, K.ALLOCATION_START_FAILED, copy="b")
@@ -73,7 +73,7 @@ def test_a_long_case_keeps_its_beginning_and_a_crash_loop_its_causes() -> None:
     assert part[AlertRule.CRASH_LOOP].causes == whole[AlertRule.CRASH_LOOP].causes
 
 
-def test_nothing_stands_of_a_service_that_is_gone() -> None:
+def test_no_events_are_retained_for_a_removed_service() -> None:
     history = History()
     history.tell(0, K.ROLLOUT_FAILED)
     history.member(0, K.MEMBER_FAILED)

@@ -36,7 +36,7 @@ class Measured(History):
         self.events[-1] = msgspec.structs.replace(self.events[-1], figure=figure, severity=severity or Severity.INFO)
 
 
-def test_copies_near_their_limit_are_one_alert_until_the_last_is_well() -> None:
+def test_replicas_near_their_limit_share_one_alert_until_the_last_recovers() -> None:
     history = Measured()
     history.figure(10, "memory_share", copy="a")
     history.figure(20, "memory_share", copy="b", node=N2)
@@ -50,7 +50,7 @@ def test_copies_near_their_limit_are_one_alert_until_the_last_is_well() -> None:
     assert history.at(41)[AlertRule.MEMORY_PRESSURE].state is AlertState.RESOLVED
 
 
-def test_what_two_nodes_see_of_a_service_ends_when_both_see_it_end() -> None:
+def test_alert_seen_by_two_nodes_resolves_when_both_see_it_end() -> None:
     history = Measured()
     history.figure(10, "error_share", severity=Severity.ERROR)
     history.figure(11, "error_share", node=N2)
@@ -62,7 +62,7 @@ def test_what_two_nodes_see_of_a_service_ends_when_both_see_it_end() -> None:
     assert history.at(31)[AlertRule.ERROR_SURGE].state is AlertState.RESOLVED
 
 
-def test_what_becomes_worse_is_the_same_alert_with_another_severity() -> None:
+def test_escalation_keeps_the_alert_and_changes_its_severity() -> None:
     history = Measured()
     history.figure(10, "disk_free_share", is_of_service=False)
     first = history.at(11)[AlertRule.DISK_PRESSURE]
@@ -73,7 +73,7 @@ def test_what_becomes_worse_is_the_same_alert_with_another_severity() -> None:
     assert second.node == N1
 
 
-def test_figures_of_one_disk_do_not_end_each_other() -> None:
+def test_metrics_of_one_disk_do_not_resolve_each_other() -> None:
     history = Measured()
     history.figure(10, "disk_free_share", is_of_service=False)
     history.figure(11, "inode_free_share", is_of_service=False)
@@ -82,7 +82,7 @@ def test_figures_of_one_disk_do_not_end_each_other() -> None:
     assert list(history.at(21)) == [AlertRule.DISK_PRESSURE], "and are no business of other rules"
 
 
-def test_a_kill_for_want_of_memory_stands_for_the_pressure_before_it() -> None:
+def test_oom_kill_supersedes_the_memory_pressure_alert() -> None:
     history = Measured()
     history.figure(10, "memory_share", copy="a")
     history.crash(20, "a", code=137, why="out of memory (exit code 137)")
@@ -91,7 +91,7 @@ def test_a_kill_for_want_of_memory_stands_for_the_pressure_before_it() -> None:
     assert found[AlertRule.OUT_OF_MEMORY].stands_for == ("memory-pressure:default/web",)
 
 
-def test_every_figure_has_a_rule_and_every_rule_of_figures_says_its_thresholds() -> None:
+def test_every_metric_has_a_rule_and_every_rule_states_its_thresholds() -> None:
     watched = {one for spec in RULES for one in spec.figures}
     assert watched == {one.figure for one in THRESHOLD_RULES} | {CUSTOM_RULE_PREFIX}
     views = {one.rule: one for one in rule_views()}
@@ -102,7 +102,7 @@ def test_every_figure_has_a_rule_and_every_rule_of_figures_says_its_thresholds()
     assert views[AlertRule.CLOCK_SKEW].ends == "when clock_offset_s is below 1; with `orca alerts resolve`"
 
 
-def test_every_rule_has_words_and_causes() -> None:
+def test_every_rule_has_a_message_and_causes() -> None:
     for spec in RULES:
         history = Measured()
         kind = next(iter(spec.raised_by))
@@ -123,7 +123,7 @@ def test_every_rule_has_words_and_causes() -> None:
         assert alert.causes
 
 
-def test_a_rule_of_peoples_own_is_an_alert_for_each_service_and_node_with_its_message_quoted() -> None:
+def test_custom_rule_alerts_per_service_and_node_with_its_message_quoted() -> None:
     history = Measured()
     history.figure(10, "rule:busy", copy="a", severity=Severity.ERROR)
     history.figure(11, "rule:busy", copy="b", node=N2)
@@ -151,9 +151,7 @@ def test_a_rule_of_peoples_own_is_an_alert_for_each_service_and_node_with_its_me
         ("backup_overdue_s", AlertRule.BACKUP_OVERDUE, "orca backup ls"),
     ],
 )
-def test_what_is_wrong_with_the_cluster_is_one_alert_whoever_tells_it(
-    figure: str, rule: AlertRule, command: str
-) -> None:
+def test_cluster_problem_is_one_alert_whichever_node_reports_it(figure: str, rule: AlertRule, command: str) -> None:
     history = Measured()
     for node in (N1, N2):
         history.figure(10, figure, node=node, is_of_service=False, severity=Severity.ERROR)

@@ -68,11 +68,13 @@ SILENCE = SilenceView(id=SilenceId("s"), by="ann", since_ms=NOW, ends_at_ms=NOW,
         ([alert("web")], [deed("web", HOUR_MS + 1), deed("x", action="acknowledge_alerts")], ["web"]),
     ],
 )
-def test_who_may_be_acted_on(alerts: list[AlertView], deeds: list[AuditView], chosen: list[str]) -> None:
+def test_only_eligible_alerts_are_remediation_candidates(
+    alerts: list[AlertView], deeds: list[AuditView], chosen: list[str]
+) -> None:
     assert [one.subject for one in candidates(alerts, deeds, ON, NOW)] == chosen
 
 
-def test_only_what_was_asked_for_is_done() -> None:
+def test_only_enabled_remediations_run() -> None:
     more, back = (
         Remedy(action=one, service=WEB, text="", because="") for one in (RemedyAction.SCALE, RemedyAction.ROLLBACK)
     )
@@ -90,7 +92,7 @@ class Quiet(FakeControl):
         return ()
 
 
-async def test_a_bad_revision_is_taken_back_once_and_the_alert_says_by_whom() -> None:
+async def test_bad_revision_is_rolled_back_once_and_the_alert_names_the_actor() -> None:
     control = Quiet()
     control.admitted.at_ms = control.observation().at_ms
     for _ in range(2):

@@ -62,13 +62,13 @@ def actions(rule: AlertRule, **fields: Any) -> list[str]:
         (R.DISK_PRESSURE, {}, []),
     ],
 )
-def test_an_alert_has_the_actions_that_fit_it_the_likeliest_first(
+def test_alert_lists_matching_actions_most_likely_first(
     rule: AlertRule, fields: dict[str, Any], expected: list[str]
 ) -> None:
     assert actions(rule, **fields) == expected
 
 
-def test_an_action_has_all_that_it_needs() -> None:
+def test_action_has_all_required_arguments() -> None:
     back, more = offered(R.OUT_OF_MEMORY, **LIMITED)
     assert (back.revision, more.memory_bytes) == (2, 2**28)
     assert more.text == "raise the memory limit of web from 128 MiB to 256 MiB"
@@ -76,7 +76,7 @@ def test_an_action_has_all_that_it_needs() -> None:
     assert (scale.action, scale.replicas) == (RemedyAction.SCALE, 3)
 
 
-def test_what_is_over_or_stopped_needs_none() -> None:
+def test_resolved_or_stopped_alert_has_no_actions() -> None:
     view = service("web", copy("web", 0, 3, ready=True), revision=3)
     alert = AlertView(
         id="x",

@@ -70,7 +70,7 @@ class History:
 OOM = "out of memory (exit code 137)"
 
 
-def test_two_restarts_are_no_crash_loop_and_the_third_is() -> None:
+def test_crash_loop_starts_at_the_third_restart() -> None:
     history = History()
     history.crash(10)
     history.crash(20)
@@ -83,7 +83,7 @@ def test_two_restarts_are_no_crash_loop_and_the_third_is() -> None:
     assert alert.facts == ("web restarted 3 times within 20s: 1 replica on one.", "Exit codes: 1 (3 times).")
 
 
-def test_restarts_of_different_copies_do_not_add_up_and_loops_of_many_are_one_alert() -> None:
+def test_restarts_of_different_replicas_do_not_add_up_and_loops_of_many_are_one_alert() -> None:
     history = History()
     for number in range(40):
         history.crash(10 + number / 10, copy=f"c{number}")
@@ -95,7 +95,7 @@ def test_restarts_of_different_copies_do_not_add_up_and_loops_of_many_are_one_al
     assert "40 replicas on one, two" in history.at(60)[AlertRule.CRASH_LOOP].facts[0]
 
 
-def test_three_restarts_within_an_hour_are_no_loop() -> None:
+def test_three_restarts_within_an_hour_are_not_a_loop() -> None:
     history = History()
     for at_s in (0, 1800, 3600):
         history.crash(at_s)
@@ -103,7 +103,7 @@ def test_three_restarts_within_an_hour_are_no_loop() -> None:
 
 
 @pytest.mark.parametrize("kind", [K.ROLLOUT_COMPLETED, K.SERVICE_STOPPED, K.SERVICE_REMOVED])
-def test_a_loop_is_over_when_the_service_is_mended_or_gone_but_not_when_it_is_ready_for_a_moment(
+def test_crash_loop_resolves_on_fix_or_removal_but_not_on_brief_readiness(
     kind: EventKind,
 ) -> None:
     history = History()
@@ -117,7 +117,7 @@ def test_a_loop_is_over_when_the_service_is_mended_or_gone_but_not_when_it_is_re
     assert "3 times" in alert.facts[0]
 
 
-def test_a_loop_is_over_after_a_calm_and_the_answer_does_not_depend_on_when_it_is_asked() -> None:
+def test_crash_loop_resolves_after_a_quiet_period_regardless_of_query_time() -> None:
     history = History()
     for at_s in (10, 20, 30):
         history.crash(at_s)
@@ -128,7 +128,7 @@ def test_a_loop_is_over_after_a_calm_and_the_answer_does_not_depend_on_when_it_i
     assert AlertRule.CRASH_LOOP not in history.at(5001)  # a new one begins to count
 
 
-def test_a_kill_for_want_of_memory_is_told_at_once_and_is_no_crash_loop_too() -> None:
+def test_oom_kill_alerts_immediately_and_is_not_also_a_crash_loop() -> None:
     history = History()
     history.tell(1, K.SERVICE_DEPLOYED, revision=7)
     for at_s in (10, 20, 30):
@@ -144,14 +144,14 @@ def test_a_kill_for_want_of_memory_is_told_at_once_and_is_no_crash_loop_too() ->
     assert alert.quotes[-1] == f"web.1 ended: {OOM}"
 
 
-def test_what_a_program_says_of_memory_is_no_kill() -> None:
+def test_log_line_about_memory_is_not_an_oom_kill() -> None:
     history = History()
     for at_s in (10, 20, 30):
         history.crash(at_s, why="exit code 1: out of memory (exit code 137) ended: out of memory")
     assert list(history.at(31)) == [AlertRule.CRASH_LOOP]
 
 
-def test_a_start_that_fails_twice_is_told_until_it_succeeds() -> None:
+def test_start_that_fails_twice_alerts_until_it_succeeds() -> None:
     history = History()
     for at_s in (10, 20):
         history.tell(at_s, K.ALLOCATION_START_FAILED, "web.1: pull access denied for x; again in 1 s", copy="a")
@@ -161,7 +161,7 @@ def test_a_start_that_fails_twice_is_told_until_it_succeeds() -> None:
     assert history.at(31)[AlertRule.START_FAILED].state is AlertState.RESOLVED
 
 
-def test_ill_health_has_to_last_and_is_not_told_beside_the_loop_that_it_causes() -> None:
+def test_unhealthy_alert_needs_duration_and_is_suppressed_by_a_crash_loop() -> None:
     history = History()
     history.tell(10, K.ALLOCATION_UNHEALTHY, copy="a")
     history.tell(20, K.ALLOCATION_READY, copy="a")
@@ -174,7 +174,7 @@ def test_ill_health_has_to_last_and_is_not_told_beside_the_loop_that_it_causes()
     assert list(history.at(171)) == [AlertRule.CRASH_LOOP]
 
 
-def test_a_refused_certificate_is_told_until_that_domain_has_one_whoever_leads_by_then() -> None:
+def test_certificate_failure_alerts_until_issued_across_leader_changes() -> None:
     history = History()
     history.tell(10, K.CERTIFICATE_REFUSED, "lost.example: the public CA gave no certificate: port 80 is closed")
     history.tell(11, K.CERTIFICATE_ISSUED, "www.example: certified by a CA until tomorrow")
@@ -190,7 +190,7 @@ def test_a_refused_certificate_is_told_until_that_domain_has_one_whoever_leads_b
         (K.ALLOCATION_FAILED, K.SERVICE_DEPLOYED, AlertRule.COPY_FAILED),
     ],
 )
-def test_a_failure_is_told_until_somebody_tries_again(kind: EventKind, over: EventKind, rule: AlertRule) -> None:
+def test_failure_alerts_until_the_next_attempt(kind: EventKind, over: EventKind, rule: AlertRule) -> None:
     history = History()
     history.tell(10, kind, copy="a" if kind is K.ALLOCATION_FAILED else None)
     assert history.at(90_000)[rule].state is AlertState.FIRING
@@ -198,7 +198,7 @@ def test_a_failure_is_told_until_somebody_tries_again(kind: EventKind, over: Eve
     assert history.at(90_002)[rule].state is AlertState.RESOLVED
 
 
-def test_a_dead_node_is_one_alert_whoever_notices_and_over_when_it_is_back() -> None:
+def test_dead_node_is_one_alert_and_resolves_when_it_returns() -> None:
     history = History()
     history.member(10, K.MEMBER_FAILED)
     history.member(11, K.MEMBER_FAILED, N2)
@@ -212,13 +212,13 @@ def test_a_dead_node_is_one_alert_whoever_notices_and_over_when_it_is_back() -> 
     assert history.at(201)[AlertRule.NODE_FLAPPING].state is AlertState.FIRING
 
 
-def test_who_is_no_member_any_more_is_not_missed() -> None:
+def test_removed_node_raises_no_alert() -> None:
     history = History()
     history.member(10, K.MEMBER_FAILED, name="gone")
     assert history.at(12) == {}
 
 
-def test_each_runtime_of_each_node_is_told_for_itself() -> None:
+def test_each_runtime_of_each_node_alerts_separately() -> None:
     history = History()
     history.tell(5, K.RUNTIME_UP, "docker 20.10 is available", service=None)
     history.tell(10, K.RUNTIME_DOWN, "docker is not available: no answer", service=None)
@@ -229,7 +229,7 @@ def test_each_runtime_of_each_node_is_told_for_itself() -> None:
     assert history.at(31)[AlertRule.RUNTIME_DOWN].resolved_at_ms == 30_000
 
 
-def test_a_node_that_never_had_docker_misses_none() -> None:
+def test_node_that_never_had_docker_raises_no_alert() -> None:
     history = History()
     history.tell(10, K.RUNTIME_DOWN, "docker is not available: no socket", service=None)
     assert history.at(100) == {}
@@ -244,7 +244,7 @@ HOSTILE = (
 )
 
 
-def test_what_comes_from_elsewhere_is_only_ever_quoted_short_printable_and_without_secrets() -> None:
+def test_external_text_is_truncated_printable_and_redacted() -> None:
     history = History()
     for at_s in (10, 20, 30):
         history.crash(at_s, why=f"exit code 1: {HOSTILE}")
@@ -268,7 +268,7 @@ def test_what_comes_from_elsewhere_is_only_ever_quoted_short_printable_and_witho
             assert "\u202e" not in quote
 
 
-def test_what_happened_the_last_time_is_told_with_the_change_that_came_before_its_end() -> None:
+def test_previous_occurrence_is_shown_with_the_change_that_resolved_it() -> None:
     history = History()
     for at_s in (10, 20, 30):
         history.crash(at_s)
@@ -287,7 +287,7 @@ def test_what_happened_the_last_time_is_told_with_the_change_that_came_before_it
     assert describe_occurrence(run, again).endswith(" before it resolved: web was rolled back by ann, revision 6.")
 
 
-def test_a_service_that_was_removed_was_changed() -> None:
+def test_service_removal_counts_as_a_change() -> None:
     history = History()
     for at_s in (10, 20, 30):
         history.crash(at_s)
@@ -306,7 +306,7 @@ def test_another_alert_of_the_service_is_similar_if_it_had_the_same_likeliest_ca
     assert [one.alert for one in alerts[AlertRule.COPY_FAILED].earlier] == ["crash-loop:default/web"]
 
 
-def test_an_application_error_on_a_gpu_raises_no_alert_but_a_lost_device_does() -> None:
+def test_application_error_on_a_gpu_raises_no_alert_but_a_lost_device_does() -> None:
     history = History()
     history.tell(1, K.GPU_FAULT, service=None, severity=fault_severity(31))
     assert history.at(2) == {}

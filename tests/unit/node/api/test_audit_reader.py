@@ -26,7 +26,7 @@ async def state() -> ClusterState:
     return made
 
 
-async def test_the_newest_come_oldest_first_and_refusals_stand_between_changes(state: ClusterState) -> None:
+async def test_latest_records_are_listed_oldest_first_with_denials_interleaved(state: ClusterState) -> None:
     page = await AuditLog(SimpleNamespace(state=state)).page(limit=4)
     assert [(one.index, one.result) for one in page] == [
         (2997, "forbidden"), (2998, "ok"), (2999, "ok"), (3000, "forbidden"),
@@ -35,7 +35,7 @@ async def test_the_newest_come_oldest_first_and_refusals_stand_between_changes(s
     assert [one.index for one in before] == [2995, 2996]
 
 
-async def test_it_is_narrowed_by_who_what_and_when(state: ClusterState) -> None:
+async def test_audit_filters_by_actor_action_and_time(state: ClusterState) -> None:
     page = await AuditLog(SimpleNamespace(state=state)).page(
         limit=1000, actor="ci", subject="s7", since_ms=WallMs(2_900_000)
     )

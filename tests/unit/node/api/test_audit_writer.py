@@ -45,7 +45,7 @@ def deed(actor: str = "token:ci", port: int = 1, action: str = "put_services") -
     return AuditedAction(author=author, action=action, subject="shop/web", result="forbidden")
 
 
-def test_the_first_refusal_of_a_kind_is_told_and_the_rest_of_a_minute_is_counted() -> None:
+def test_first_denial_of_a_kind_is_recorded_and_repeats_are_counted() -> None:
     ledger = RejectionAggregator()
     assert ledger.add(deed(), Instant(0.0)) == deed()
     for port in range(2, 1002):  # the same place, whatever port it calls from
@@ -58,7 +58,7 @@ def test_the_first_refusal_of_a_kind_is_told_and_the_rest_of_a_minute_is_counted
     assert ledger.add(deed(), Instant(WINDOW_S * 3)) == deed()
 
 
-def test_a_flood_of_many_kinds_costs_a_few_lines_a_minute() -> None:
+def test_flood_of_many_kinds_costs_a_few_lines_a_minute() -> None:
     ledger = RejectionAggregator()
     told = [ledger.add(deed(actor=f"token:{number}"), Instant(0.0)) for number in range(10_000)]
     assert sum(one is not None for one in told) == KINDS_MAX
@@ -79,7 +79,7 @@ async def trail(log: Log, nursery: trio.Nursery) -> AuditTrail:
     return made
 
 
-async def test_deeds_and_refusals_come_to_the_log_with_who_and_from_where(
+async def test_actions_and_denials_are_logged_with_actor_and_origin(
     trail: AuditTrail, log: Log, autojump_clock: trio.testing.MockClock
 ) -> None:
     trail.record_action(CI, "exec", "web.1: sh")
@@ -95,7 +95,7 @@ async def test_deeds_and_refusals_come_to_the_log_with_who_and_from_where(
     assert [one.count for one in log.commands] == [1, 1, 5]
 
 
-async def test_while_nobody_leads_the_audit_waits_and_nothing_is_told_twice(
+async def test_audit_waits_for_a_leader_and_records_nothing_twice(
     trail: AuditTrail, log: Log, autojump_clock: trio.testing.MockClock
 ) -> None:
     log.failures += [NotLeaderError("nobody leads")] * 5
@@ -109,7 +109,7 @@ async def test_while_nobody_leads_the_audit_waits_and_nothing_is_told_twice(
     assert [one.subject for one in log.commands] == ["a", "b"]
 
 
-async def test_what_waits_has_an_end_and_what_is_lost_is_counted(
+async def test_audit_queue_is_bounded_and_drops_are_counted(
     trail: AuditTrail, log: Log, autojump_clock: trio.testing.MockClock
 ) -> None:
     log.failures += [NotLeaderError("nobody leads")]
@@ -120,7 +120,7 @@ async def test_what_waits_has_an_end_and_what_is_lost_is_counted(
     assert [one.subject for one in log.commands] == [str(number) for number in range(3, WAITING_MAX + 3)]
 
 
-async def test_words_of_strangers_are_cut_before_they_come_to_the_log(
+async def test_untrusted_text_is_truncated_before_logging(
     trail: AuditTrail, log: Log, autojump_clock: trio.testing.MockClock
 ) -> None:
     stranger = Caller(actor="", origin="tcp:" + "x" * 9_000, role=None)

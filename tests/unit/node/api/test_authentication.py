@@ -52,7 +52,7 @@ def bearer(token: ApiToken) -> tuple[str, str]:
     return "authorization", f"Bearer {token.text}"
 
 
-def test_a_token_reads_back_and_what_only_looks_like_one_does_not() -> None:
+def test_token_round_trips_and_lookalikes_are_rejected() -> None:
     made = make_api_token(TokenId("abcd2345"), bytes(range(32)))
     assert parse_api_token(made.text) == made
     assert len(made.secret) == 52
@@ -60,7 +60,7 @@ def test_a_token_reads_back_and_what_only_looks_like_one_does_not() -> None:
         assert parse_api_token(wrong) is None, wrong
 
 
-def test_who_shows_a_token_is_what_it_says_on_loopback_too() -> None:
+def test_token_determines_identity_on_loopback_too() -> None:
     control = FakeControl()
     token = control.access.add("ci", ApiRole.VIEWER, "shop")
     here = Peer(kind=PeerKind.TCP, address="127.0.0.1", port=5)
@@ -81,14 +81,14 @@ def test_who_shows_a_token_is_what_it_says_on_loopback_too() -> None:
         (("authorization", "Bearer orca-api-cixx-" + "a" * 52),),
     ],
 )
-def test_without_a_right_token_nobody_comes_in_from_elsewhere(fields: tuple[tuple[str, str], ...]) -> None:
+def test_remote_access_requires_a_valid_token(fields: tuple[tuple[str, str], ...]) -> None:
     control = FakeControl()
     control.access.add("ci", ApiRole.ADMIN)
     with pytest.raises(UnauthorizedError):
         trust(control, loopback=True).identify(FAR, request(*fields))
 
 
-def test_git_may_show_a_token_as_a_password_and_nobody_else() -> None:
+def test_only_git_may_send_a_token_as_a_password() -> None:
     """Browsers repeat a password for whatever a page asks of them."""
     control = FakeControl()
     token = control.access.add("ci", ApiRole.DEPLOYER)
@@ -100,14 +100,14 @@ def test_git_may_show_a_token_as_a_password_and_nobody_else() -> None:
             trust(control).identify(FAR, request(shown))
 
 
-def test_two_tokens_in_one_request_are_none() -> None:
+def test_request_with_two_tokens_is_rejected() -> None:
     control = FakeControl()
     token = control.access.add("ci", ApiRole.ADMIN)
     with pytest.raises(UnauthorizedError):
         trust(control).identify(FAR, request(bearer(token), bearer(token)))
 
 
-def test_an_unknown_token_and_a_wrong_secret_read_alike_and_an_expired_one_says_so() -> None:
+def test_unknown_token_and_wrong_secret_look_alike_but_expiry_is_reported() -> None:
     control = FakeControl()
     token = control.access.add("ci", ApiRole.ADMIN, expires_at_ms=5_000)
     state = control.access.state
@@ -119,7 +119,7 @@ def test_an_unknown_token_and_a_wrong_secret_read_alike_and_an_expired_one_says_
         trust(control).identify(FAR, request(bearer(token)))
 
 
-def test_loopback_is_believed_only_where_it_is_set_so_and_in_every_spelling() -> None:
+def test_loopback_is_trusted_only_if_configured_and_in_every_notation() -> None:
     control = FakeControl()
     for address in ("127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"):
         here = Peer(kind=PeerKind.TCP, address=address, port=5)
@@ -130,7 +130,7 @@ def test_loopback_is_believed_only_where_it_is_set_so_and_in_every_spelling() ->
         assert not is_loopback(address)
 
 
-def test_the_socket_is_for_the_owner_and_root() -> None:
+def test_socket_is_for_the_owner_and_root() -> None:
     control = FakeControl()
     for uid, is_let_in in ((1000, True), (0, True), (1001, False), (-1, False)):
         peer = Peer(kind=PeerKind.UNIX, uid=uid)
@@ -145,7 +145,7 @@ def test_the_socket_is_for_the_owner_and_root() -> None:
 # Floods
 
 
-def test_failures_of_an_address_are_limited_and_forgiven_and_others_are_not_concerned() -> None:
+def test_auth_failures_are_limited_per_address_and_expire() -> None:
     limiter = FailureLimiter(Instant(0.0))
     assert [limiter.fail("10.0.0.1", Instant(0.0)) for _ in range(BURST + 3)] == [True] * BURST + [False] * 3
     assert limiter.fail("10.0.0.2", Instant(0.0))
@@ -156,14 +156,14 @@ def test_failures_of_an_address_are_limited_and_forgiven_and_others_are_not_conc
     assert limiter.fail("2001:db8:0:1::1", Instant(100.0))
 
 
-def test_the_limiter_stays_small_whoever_fails_from_wherever() -> None:
+def test_limiter_memory_is_bounded() -> None:
     limiter = FailureLimiter(Instant(0.0))
     answers = [limiter.fail(f"10.{n >> 16}.{n >> 8 & 255}.{n & 255}", Instant(n / 10_000)) for n in range(100_000)]
     assert len(limiter) == ADDRESSES_MAX
     assert sum(answers) < 500, "all together are limited too"
 
 
-def test_a_right_token_is_let_in_in_the_middle_of_a_flood_from_the_same_address() -> None:
+def test_valid_token_is_accepted_during_a_flood_from_the_same_address() -> None:
     control = FakeControl()
     token = control.access.add("ci", ApiRole.VIEWER)
     gate = trust(control)
@@ -201,7 +201,7 @@ async def connected(control: FakeControl) -> AsyncGenerator[trio.abc.Stream, Non
     ],
 )
 @pytest.mark.parametrize("way", ["revoked", "expired"])
-async def test_a_stream_ends_within_seconds_of_the_right_to_it(
+async def test_stream_ends_within_seconds_of_revocation(
     target: str, mark: bytes, way: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     control = FakeControl()

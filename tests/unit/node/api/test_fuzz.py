@@ -59,7 +59,7 @@ async def exchange(wire: bytes) -> Answer:
 
 @settings(max_examples=400, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(METHODS, PATHS, QUERIES, MEDIA, BODIES)
-def test_every_request_gets_an_answer_and_every_error_one_shape(
+def test_every_request_gets_a_response_and_errors_share_one_shape(
     method: str, path: str, query: str, media: str, body: bytes
 ) -> None:
     head = f"{method} {path}?{query} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"

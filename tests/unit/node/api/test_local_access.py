@@ -31,7 +31,7 @@ def test_only_an_ordinary_process_of_an_admin_is_admitted(process, is_admin_user
     assert (not decide("ann", 7, process, is_admin_user=is_admin_user, admin_gid=50).denial) == is_admitted
 
 
-def test_an_unprivileged_node_assumes_the_worst_candidate():
+def test_unprivileged_node_assumes_the_worst_candidate():
     shell, engine = Process(uid=0, groups=frozenset({50})), Process(uid=0, kind=ProcessKind.ENGINE)
     assert infer_process(0, [shell, engine]) == Process(uid=0)
     assert infer_process(0, [engine]) == engine
@@ -52,20 +52,20 @@ def test_an_unprivileged_node_assumes_the_worst_candidate():
         ('api_host = "0.0.0.0"\napi.admin_group = "ops"', "admins", "admins"),
     ],
 )
-def test_the_configuration_overrides_the_default_of_the_cluster(text, in_new_cluster, in_old_cluster):
+def test_configuration_overrides_the_default_of_the_cluster(text, in_new_cluster, in_old_cluster):
     config = decode_config(text.encode(), filename="cluster.toml")
     assert loopback_trust(config, cluster_identifies_users=True) is LoopbackTrust(in_new_cluster)
     assert loopback_trust(config, cluster_identifies_users=False) is LoopbackTrust(in_old_cluster)
 
 
 @pytest.mark.parametrize("text", ['trust_loopback = "yes"', 'trust_loopback = true\nadmin_group = "ops"'])
-def test_a_bad_setting_names_the_valid_one(text):
+def test_bad_setting_names_the_valid_one(text):
     with pytest.raises(InvalidConfigError) as caught:
         decode_config(f"[api]\n{text}".encode(), filename="cluster.toml")
     assert '"admins"' in caught.value.message + caught.value.problems[0].allowed
 
 
 @pytest.mark.parametrize("group", ["no-such-group", "a\0b"])
-def test_an_unknown_group_is_rejected(group):
+def test_unknown_group_is_rejected(group):
     with pytest.raises(InvalidConfigError, match="admin_group"):
         LocalAccess(0, group)

@@ -47,7 +47,7 @@ def test_every_route_is_there_once_with_a_unique_id() -> None:
     assert len(set(names)) == len(names) == len(ROUTES)
 
 
-def test_the_agreed_surface_is_served() -> None:
+def test_expected_routes_are_served() -> None:
     assert {f"{route.method} {route.path}" for route in ROUTES} == {
         "GET /v1/registries", "PUT /v1/registries/{registry}", "DELETE /v1/registries/{registry}",
         "GET /", "GET /healthz", "GET /v1/openapi.json", "GET /v1/status", "GET /v1/node", "GET /v1/services",
@@ -122,7 +122,7 @@ def test_every_parameter_has_a_type_and_is_never_null() -> None:
 
 
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: f"{route.method} {route.path}")
-def test_a_route_has_a_summary_and_a_type_for_each_body_it_decodes(route: Any) -> None:
+def test_route_has_a_summary_and_a_type_for_each_body_it_decodes(route: Any) -> None:
     assert route.summary
     assert route.errors is not None
     assert len(route_errors(route)) >= 3
@@ -130,6 +130,6 @@ def test_a_route_has_a_summary_and_a_type_for_each_body_it_decodes(route: Any) -
         assert route.request is not None
 
 
-def test_the_media_types_of_a_deploy_are_documented() -> None:
+def test_media_types_of_a_deploy_are_documented() -> None:
     content = DOCUMENT["paths"]["/v1/deploys"]["post"]["requestBody"]["content"]
     assert tuple(content) == deploys.SPECS_MEDIA

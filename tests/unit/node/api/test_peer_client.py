@@ -113,7 +113,7 @@ async def lines(client: NodeClient, **query: object) -> list[LogRecord]:
 # Logs
 
 
-async def test_logs_of_all_copies_come_from_whichever_node_is_asked(pair: Pair) -> None:
+async def test_any_node_returns_logs_of_all_replicas(pair: Pair) -> None:
     found = await lines(pair.client(), service=WEB)
     assert [(one.allocation, one.text) for one in found] == [
         (COPY, "line 0"), (FAR_COPY, "line 0"), (COPY, "line 1"), (FAR_COPY, "line 1"), (COPY, "line 2"),
@@ -122,7 +122,7 @@ async def test_logs_of_all_copies_come_from_whichever_node_is_asked(pair: Pair) 
     assert {one.allocation for one in await lines(pair.client(), allocation=FAR_COPY)} >= {FAR_COPY}
 
 
-async def test_a_node_that_is_gone_is_named_with_the_age_of_what_is_known(pair: Pair) -> None:
+async def test_unreachable_node_is_reported_with_the_age_of_its_data(pair: Pair) -> None:
     pair.is_down = True
     found = await lines(pair.client(), service=WEB)
     assert [one.text for one in found if one.allocation == COPY] == ["line 0", "line 1", "line 2"]
@@ -133,16 +133,14 @@ async def test_a_node_that_is_gone_is_named_with_the_age_of_what_is_known(pair: 
     )
 
 
-async def test_a_node_that_gossip_has_buried_is_not_even_tried(pair: Pair) -> None:
+async def test_node_declared_dead_is_not_contacted(pair: Pair) -> None:
     pair.here.membership.nodes = (pair.member(OTHER, "n2", MemberState.FAILED),)
     found = await lines(pair.client(), service=WEB)
     assert any("reports the node as failed" in one.text for one in found)
     assert not pair.subjects
 
 
-async def test_a_node_that_takes_the_call_and_says_nothing_is_waited_for_a_while_and_no_longer(
-    pair: Pair, autojump_clock: trio.testing.MockClock
-) -> None:
+async def test_unresponsive_node_times_out(pair: Pair, autojump_clock: trio.testing.MockClock) -> None:
     pair.is_mute = True
     began_at = trio.current_time()
     found = await lines(pair.client(), service=WEB)
@@ -155,7 +153,7 @@ async def test_a_node_that_takes_the_call_and_says_nothing_is_waited_for_a_while
     assert trio.current_time() - began_at <= 3 * (RESPONSE_TIMEOUT_S + 0.5)
 
 
-async def test_a_followed_log_goes_on_when_a_node_goes_and_comes_back(
+async def test_log_follow_continues_when_a_node_leaves_and_returns(
     pair: Pair, autojump_clock: trio.testing.MockClock
 ) -> None:
     pair.is_down = True
@@ -176,7 +174,7 @@ async def test_a_followed_log_goes_on_when_a_node_goes_and_comes_back(
         ]
 
 
-async def test_who_leaves_a_followed_log_leaves_it_on_the_other_node_too(pair: Pair) -> None:
+async def test_closing_a_log_follow_closes_it_on_the_remote_node(pair: Pair) -> None:
     async with pair.client().logs(service=WEB, follow=True) as records:
         for _ in range(6):
             await anext(records)
@@ -189,7 +187,7 @@ async def test_who_leaves_a_followed_log_leaves_it_on_the_other_node_too(pair: P
 # Figures, commands
 
 
-async def test_figures_come_from_all_nodes_and_those_that_are_missing_are_marked(pair: Pair) -> None:
+async def test_stats_come_from_all_nodes_and_missing_ones_are_marked(pair: Pair) -> None:
     stats = (await pair.client().stats()).stats
     assert {(one.allocation, one.cpu_milli, one.problem) for one in stats} == {(COPY, 5, ""), (FAR_COPY, 5, "")}
     pair.is_down = True
@@ -199,7 +197,7 @@ async def test_figures_come_from_all_nodes_and_those_that_are_missing_are_marked
     assert "last seen 12s ago" in missing.problem
 
 
-async def test_a_command_runs_inside_a_copy_of_another_node_and_is_audited_once(pair: Pair) -> None:
+async def test_remote_exec_works_and_is_audited_once(pair: Pair) -> None:
     async with pair.client().exec(FAR_COPY, ("cat",), stdin=True, env={"A": "1"}) as channel:
         assert await channel.receive() == (ExecOutput.STDERR, b"cat")
         await channel.send(b"there")
@@ -217,7 +215,7 @@ async def test_a_command_runs_inside_a_copy_of_another_node_and_is_audited_once(
         assert await channel.exit_code() == 7
 
 
-async def test_why_a_command_cannot_run_on_another_node_is_told(pair: Pair) -> None:
+async def test_remote_exec_failure_is_reported_with_its_reason(pair: Pair) -> None:
     pair.is_down = True
     async with pair.client().exec(FAR_COPY, ("cat",)) as channel:
         with pytest.raises(NodeUnreachableError, match="does not answer at"):
@@ -230,7 +228,7 @@ async def test_why_a_command_cannot_run_on_another_node_is_told(pair: Pair) -> N
 # Secrets
 
 
-async def test_a_worker_has_a_member_seal_secrets_and_says_when_none_answers(pair: Pair) -> None:
+async def test_worker_delegates_secret_encryption_and_reports_if_no_member_responds(pair: Pair) -> None:
     pair.here.secrets.elsewhere = (OTHER,)
     reply = await pair.client().set_secrets({SecretId("shop/db"): b"hunter2"})
     assert reply.changed == ("shop/db",)
@@ -272,7 +270,7 @@ async def test_events_of_all_nodes_are_one_history(pair: Pair) -> None:
     ]
 
 
-async def test_events_of_all_nodes_are_followed_and_an_outage_is_said_once(
+async def test_events_of_all_nodes_are_followed_and_an_outage_is_reported_once(
     pair: Pair, autojump_clock: trio.testing.MockClock
 ) -> None:
     await pair.here.publish(decided(NODE, 1, 10, 7))
@@ -295,7 +293,7 @@ async def test_events_of_all_nodes_are_followed_and_an_outage_is_said_once(
 # For whom
 
 
-async def test_the_other_node_judges_a_token_by_what_it_knows_itself(pair: Pair) -> None:
+async def test_remote_node_validates_the_token_against_its_own_state(pair: Pair) -> None:
     token = pair.here.access.add("ci", ApiRole.VIEWER)
     assert len((await pair.client(token.text).stats()).stats) == 2
     pair.there.access = FakeControl().access  # there the token was revoked already
@@ -306,7 +304,7 @@ async def test_the_other_node_judges_a_token_by_what_it_knows_itself(pair: Pair)
     ]
 
 
-async def test_a_call_is_passed_on_once(pair: Pair) -> None:
+async def test_call_is_forwarded_at_most_once(pair: Pair) -> None:
     """Two nodes that each believe the copy to be the other's ask each other no more than once."""
     pair.here.placements = (pair.placed(FAR_COPY, OTHER),)
     pair.there.placements = (pair.placed(FAR_COPY, NODE), pair.placed(COPY, NODE))
@@ -318,7 +316,7 @@ async def test_a_call_is_passed_on_once(pair: Pair) -> None:
         encode_identity(msgspec.structs.replace(ADMIN, is_relayed=True), StateRevision(1))
 
 
-def test_a_passport_says_who_asks_and_gives_no_more_than_its_reader_grants() -> None:
+def test_forwarded_identity_names_the_caller_and_cannot_add_permissions() -> None:
     caller = Caller(
         actor="token:ci",
         origin="tcp:10.0.0.9:1",
@@ -343,11 +341,11 @@ def test_a_passport_says_who_asks_and_gives_no_more_than_its_reader_grants() -> 
 @pytest.mark.parametrize(
     "subject", [b"", b"\xc1", b"\x80", b"x" * (BYTES_MAX + 1), msgspec.msgpack.encode({"actor": 1})]
 )
-def test_a_subject_that_is_no_passport_is_refused(subject: bytes) -> None:
+def test_invalid_forwarded_identity_is_rejected(subject: bytes) -> None:
     with pytest.raises(PeerProtocolError):
         decode_identity(subject)
 
 
-def test_what_a_newer_node_adds_to_a_passport_is_ignored() -> None:
+def test_unknown_forwarded_identity_fields_are_ignored() -> None:
     raw = msgspec.to_builtins(decode_identity(encode_identity(ADMIN, StateRevision(1))))
     assert isinstance(decode_identity(msgspec.msgpack.encode({**raw, "newer": 1})), ForwardedIdentity)

@@ -30,7 +30,7 @@ def serving(**fields: Any) -> Admitted:
     return world
 
 
-async def test_a_drain_shows_what_is_left_and_what_that_waits_for_until_nothing_is() -> None:
+async def test_drain_shows_remaining_replicas_and_blockers_until_done() -> None:
     world = serving()
     reply = await world.upkeep.drain("b", DrainRequest(reason="new disk", deadline_s=60), by=ANN)
     assert reply.availability is NodeAvailability.DRAINING
@@ -46,7 +46,7 @@ async def test_a_drain_shows_what_is_left_and_what_that_waits_for_until_nothing_
     assert (reply.availability, reply.by) == (NodeAvailability.ACTIVE, "")
 
 
-async def test_a_drain_that_cannot_proceed_says_what_holds_it() -> None:
+async def test_blocked_drain_reports_its_blocker() -> None:
     world = serving(mounts=(MountSpec(target="/d", source="data"),), replicas=1)
     (copy,) = world.copies()
     await world.upkeep.drain(copy.node.removeprefix("n-"), DrainRequest(), by=ANN)
@@ -55,7 +55,7 @@ async def test_a_drain_that_cannot_proceed_says_what_holds_it() -> None:
     assert "does not have the data of volume default/data" in left.reason
 
 
-async def test_why_says_which_copy_of_a_singleton_has_the_lease_and_what_the_other_waits_for() -> None:
+async def test_why_shows_the_singleton_lease_holder_and_the_waiting_replica() -> None:
     world = serving(replicas=1, singleton=SingletonSpec())
     (copy,) = world.copies()
     assert world.upkeep.explain_placement(WEB).copies[0].reason == "is correctly placed; the lease has no holder yet"
@@ -73,7 +73,7 @@ async def test_why_says_which_copy_of_a_singleton_has_the_lease_and_what_the_oth
     )
 
 
-async def test_why_has_a_reason_for_every_node_and_every_copy() -> None:
+async def test_why_has_a_reason_for_every_node_and_every_replica() -> None:
     world = serving(resources=Resources(cpu_milli=MilliCpu(2500)))
     await world.upkeep.cordon("a", CordonRequest(reason="noisy"), by=ANN)
     world.scale("default/web", 3)
@@ -107,7 +107,7 @@ async def test_labels_are_set_shown_and_removed_and_move_what_does_not_fit() -> 
     assert (await world.upkeep.label(copy.node, LabelRequest(remove=("disk",)), by=ANN)).labels == {}
 
 
-async def test_an_unknown_node_and_a_wrong_deadline_change_nothing() -> None:
+async def test_unknown_node_and_a_wrong_deadline_change_nothing() -> None:
     world = serving()
     revision = world.state.revision
     with pytest.raises(NotFoundError, match="nodes: a, b"):
@@ -117,7 +117,7 @@ async def test_an_unknown_node_and_a_wrong_deadline_change_nothing() -> None:
     assert world.state.revision == revision
 
 
-async def test_a_rebalance_shows_its_moves_first_and_then_makes_them() -> None:
+async def test_rebalance_shows_its_moves_first_and_then_makes_them() -> None:
     world = Admitted()
     world.put(make_spec(replicas=6))
     world.settle()

@@ -30,7 +30,7 @@ def logged_failure(how: LogFormat, capsys: pytest.CaptureFixture[str]) -> str:
 
 
 @pytest.mark.parametrize("how", list(LogFormat))
-def test_a_traceback_says_where_and_why_and_shows_no_local_variable(
+def test_traceback_shows_location_and_cause_but_no_local_variables(
     how: LogFormat, capsys: pytest.CaptureFixture[str]
 ) -> None:
     text = logged_failure(how, capsys)
@@ -41,13 +41,13 @@ def test_a_traceback_says_where_and_why_and_shows_no_local_variable(
     assert SECRET not in text
 
 
-def test_a_traceback_in_json_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_traceback_in_json_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     (line,) = logged_failure(LogFormat.JSON, capsys).splitlines()
     assert json.loads(line)["exception"][0]["exc_value"] == "27 is no length"
 
 
 @pytest.mark.parametrize("how", list(LogFormat))
-def test_a_log_on_a_full_disk_loses_lines_and_ends_nothing(how: LogFormat, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_on_a_full_disk_drops_lines_without_crashing(how: LogFormat, monkeypatch: pytest.MonkeyPatch) -> None:
     """The first thing that a node with a full disk does is to say so."""
     before = structlog.get_config()
     full = Path("/dev/full").open("w")  # noqa: SIM115 - closing it fails, too

@@ -23,7 +23,7 @@ def status(version: int, node: str = "n-1", reason: str = "") -> AllocationStatu
     )
 
 
-def test_the_last_word_holds_and_the_same_again_is_no_news() -> None:
+def test_latest_status_wins_and_a_repeat_is_not_a_change() -> None:
     table = WatchedObservedTable()
     assert table.put_status(status(2))
     assert not table.put_status(status(2))
@@ -31,20 +31,20 @@ def test_the_last_word_holds_and_the_same_again_is_no_news() -> None:
     assert table.view().statuses[A].reason == "new"
 
 
-def test_a_node_that_started_again_is_believed_although_it_counts_from_one() -> None:
+def test_restarted_node_is_accepted_although_its_counter_resets() -> None:
     table = WatchedObservedTable()
     table.put_status(status(4, reason="ready before the node died"))
     assert table.put_status(status(2, reason="stopped after its return"))
     assert table.statuses[A].reason == "stopped after its return"
 
 
-def test_a_copy_that_moved_is_told_of_by_its_new_node() -> None:
+def test_moved_replica_is_reported_by_its_new_node() -> None:
     table = WatchedObservedTable()
     table.put_status(status(9))
     assert table.put_status(status(1, node="n-2"))
 
 
-def test_only_news_count_as_changes() -> None:
+def test_only_new_information_counts_as_a_change() -> None:
     table = WatchedObservedTable()
     node = make_node("a")
     assert table.put_node(node)
@@ -56,7 +56,7 @@ def test_only_news_count_as_changes() -> None:
     assert table.changes == 3
 
 
-async def test_everybody_who_waits_gets_the_news(autojump_clock: trio.testing.MockClock) -> None:
+async def test_every_waiter_gets_the_update(autojump_clock: trio.testing.MockClock) -> None:
     table = WatchedObservedTable()
     seen: list[tuple[str, int]] = []
 
@@ -76,7 +76,7 @@ async def test_everybody_who_waits_gets_the_news(autojump_clock: trio.testing.Mo
     assert sorted(seen) == [("first", 1), ("late", 1), ("second", 2)]
 
 
-def test_it_is_noted_since_when_a_node_is_silent_until_it_is_heard_again() -> None:
+def test_node_silence_start_is_tracked_until_it_is_heard_again() -> None:
     at_ms = [1_000]
     table = WatchedObservedTable(lambda: WallMs(at_ms[0]))
     node = make_node("a")
@@ -91,7 +91,7 @@ def test_it_is_noted_since_when_a_node_is_silent_until_it_is_heard_again() -> No
     assert not table.view().departed
 
 
-def test_the_number_of_a_service_changes_with_each_of_its_statuses_and_only_then() -> None:
+def test_service_version_changes_only_with_its_statuses() -> None:
     table, seen = WatchedObservedTable(), []
     for change in (
         lambda: table.put_status(status(1)),

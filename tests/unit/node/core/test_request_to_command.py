@@ -33,7 +33,7 @@ def plan(cluster: Cluster, *specs: ServiceSpec, prune: bool = False) -> list[tup
     return [(str(one.service), one.action, one.replaces_copies) for one in found]
 
 
-def test_a_deploy_without_services_and_one_with_far_too_many_are_refused() -> None:
+def test_deploy_without_services_and_one_with_far_too_many_are_rejected() -> None:
     state = Cluster().state
     with pytest.raises(InvalidRequestError, match="at least one"):
         request_to_command.check_specs(state, (), lambda _: True)
@@ -42,7 +42,7 @@ def test_a_deploy_without_services_and_one_with_far_too_many_are_refused() -> No
         request_to_command.check_specs(state, many, lambda _: True)
 
 
-def test_contents_that_the_node_does_not_have_are_named_all_at_once() -> None:
+def test_missing_blobs_are_all_reported_at_once() -> None:
     module, file = BlobDigest("sha256:" + "a" * 64), BlobDigest("sha256:" + "b" * 64)
     wasm = ServiceSpec(name=make_spec("calc").name, source=WasmModule(module=module))
     web = make_spec(files=(FileSpec(target="/f", content=file),))
@@ -53,7 +53,7 @@ def test_contents_that_the_node_does_not_have_are_named_all_at_once() -> None:
     assert file in caught.value.message
 
 
-def test_a_spec_that_contradicts_a_service_that_runs_is_refused_and_one_that_replaces_it_is_not() -> None:
+def test_spec_conflicting_with_a_running_service_is_rejected_unless_it_replaces_it() -> None:
     cluster = Cluster()
     route = RouteSpec(domain="a.example")
     put(cluster, make_spec("web", routes=(route,), ports=()))
@@ -61,7 +61,7 @@ def test_a_spec_that_contradicts_a_service_that_runs_is_refused_and_one_that_rep
         request_to_command.check_specs(cluster.state, (make_spec("api", routes=(route,)),), lambda _: True)
 
 
-def test_a_plan_says_what_the_deploy_then_does() -> None:
+def test_plan_matches_the_deploy() -> None:
     cluster = Cluster()
     put(cluster, make_spec("web"), make_spec("db"), make_spec("old"))
     asked = (make_spec("web", "web:2"), make_spec("db"), make_spec("new"))
@@ -76,7 +76,7 @@ def test_a_plan_says_what_the_deploy_then_does() -> None:
     assert [(str(one.service), one.action) for one in outcome.changes] == [one[:2] for one in planned]
 
 
-def test_more_copies_of_the_same_replace_nothing() -> None:
+def test_scaling_up_replaces_nothing() -> None:
     cluster = Cluster()
     put(cluster, make_spec())
     assert plan(cluster, make_spec(replicas=3)) == [("default/web", ChangeAction.UPDATE, False)]
@@ -86,14 +86,14 @@ def test_more_copies_of_the_same_replace_nothing() -> None:
     assert [(one.node, one.copies) for one in found.placements] == [("n-a", 2)]
 
 
-def test_a_restarted_service_is_not_replaced_again_by_a_deploy_of_the_same() -> None:
+def test_restarted_service_is_not_replaced_again_by_a_deploy_of_the_same() -> None:
     cluster = Cluster()
     put(cluster, make_spec())
     cluster.restart("default/web")
     assert plan(cluster, make_spec()) == [("default/web", ChangeAction.NOTHING, False)]
 
 
-def test_the_plan_after_a_failure_says_that_it_is_tried_again() -> None:
+def test_plan_after_a_failure_reports_a_retry() -> None:
     world = World(nodes=(make_node("a"),))
     world.bad_images.add("web:1")
     put(world, make_spec())
@@ -102,7 +102,7 @@ def test_the_plan_after_a_failure_says_that_it_is_tried_again() -> None:
     assert plan(world, make_spec()) == [("default/web", ChangeAction.UPDATE, True)]
 
 
-def test_what_does_not_fit_is_said_before_anything_is_changed() -> None:
+def test_unplaceable_service_is_reported_before_any_change() -> None:
     spec = make_spec(resources=Resources(cpu_milli=MilliCpu(10**6)))
     (found,) = request_to_command.plan_services(
         Cluster().state, build_node_table(Cluster().state, BELIEFS), DeployRequest(specs=(spec,))
@@ -111,7 +111,7 @@ def test_what_does_not_fit_is_said_before_anything_is_changed() -> None:
     assert "needs 1000" in found.placements[0].reason
 
 
-def test_a_prune_touches_only_the_projects_that_the_deploy_names() -> None:
+def test_prune_touches_only_the_projects_that_the_deploy_names() -> None:
     cluster = Cluster()
     put(cluster, make_spec("a", project=ProjectName("one")), make_spec("b", project=ProjectName("two")))
     put(cluster, make_spec("c", project=ProjectName("one")), prune=True)
@@ -125,7 +125,7 @@ def rollback(cluster: Cluster, revision: int | None = None) -> int:
     )
 
 
-def test_a_rollback_goes_to_the_newest_revision_that_asked_for_something_else() -> None:
+def test_rollback_targets_the_newest_revision_with_a_different_spec() -> None:
     cluster = Cluster()
     put(cluster, make_spec(image="web:1"))
     with pytest.raises(NotFoundError, match="no earlier revision"):
@@ -136,7 +136,7 @@ def test_a_rollback_goes_to_the_newest_revision_that_asked_for_something_else() 
     assert rollback(cluster, 2) == 2
 
 
-def test_an_unknown_service_is_refused_with_those_that_there_are() -> None:
+def test_unknown_service_error_lists_existing_services() -> None:
     cluster = Cluster()
     with pytest.raises(NotFoundError, match="available: none"):
         request_to_command.require_service(cluster.state, ServiceId("default/web"))
@@ -145,7 +145,7 @@ def test_an_unknown_service_is_refused_with_those_that_there_are() -> None:
         request_to_command.require_service(cluster.state, ServiceId("default/web"))
 
 
-def test_a_refusal_becomes_the_error_that_it_names() -> None:
+def test_rejection_maps_to_its_error_type() -> None:
     request_to_command.raise_if_rejected(Outcome(revision=StateRevision(1)))
     with pytest.raises(ConflictError, match="taken"):
         request_to_command.raise_if_rejected(Outcome(revision=StateRevision(1), error="conflict", message="taken"))

@@ -29,11 +29,11 @@ def shown(before: ServiceSpec | None, after: ServiceSpec | None) -> list[tuple[s
     return [(one.key, one.before, one.after) for one in field_changes(before, after)]
 
 
-def test_a_field_that_changed_is_shown_with_both_values() -> None:
+def test_field_that_changed_is_shown_with_both_values() -> None:
     assert shown(make_spec(image="web:1"), make_spec(image="web:2")) == [("source.image", '"web:1"', '"web:2"')]
 
 
-def test_a_value_at_its_default_is_shown_as_absent() -> None:
+def test_value_at_its_default_is_shown_as_absent() -> None:
     assert shown(make_spec(), make_spec(replicas=3)) == [("replicas", "", "3")]
 
 
@@ -43,7 +43,7 @@ def test_one_more_port_does_not_show_the_others_as_changed() -> None:
     assert shown(before, after) == [("ports.70.port", "", "70"), ("ports.90.host_port", "", "9000")]
 
 
-def test_a_port_of_both_protocols_is_two_things() -> None:
+def test_port_with_both_protocols_is_two_entries() -> None:
     udp = PortSpec(port=53, protocol=Protocol.UDP)
     before = make_spec(ports=(PortSpec(port=53), udp))
     after = make_spec(ports=(PortSpec(port=53, host_port=5353), udp))
@@ -70,7 +70,7 @@ def test_ulimits_mounts_and_routes_are_shown_by_their_names() -> None:
     ]
 
 
-def test_a_file_that_becomes_a_secret_is_shown_by_the_name_of_the_secret() -> None:
+def test_file_that_becomes_a_secret_is_shown_by_the_name_of_the_secret() -> None:
     digest = BlobDigest("sha256:" + "a" * 64)
     before, after = (
         make_spec(files=(FileSpec(target="/s", **one),)) for one in ({"content": digest}, {"secret": "db"})
@@ -99,7 +99,7 @@ SPECS = st.fixed_dictionaries(FIELDS).map(lambda fields: make_spec(**fields))
 
 @settings(max_examples=300, deadline=None)
 @given(SPECS, SPECS)
-def test_two_specs_show_no_difference_only_if_they_ask_for_the_same(before: ServiceSpec, after: ServiceSpec) -> None:
+def test_diff_is_empty_only_for_equivalent_specs(before: ServiceSpec, after: ServiceSpec) -> None:
     def whole(spec: ServiceSpec) -> Any:
         plain = msgspec.to_builtins(spec)
         for key in ("ports", "routes"):

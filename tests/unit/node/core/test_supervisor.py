@@ -26,7 +26,7 @@ def events() -> Events:
     return Events()
 
 
-async def test_a_part_that_fails_begins_anew_and_the_others_go_on(autojump_clock: MockClock, events: Events) -> None:
+async def test_failed_task_restarts_and_others_keep_running(autojump_clock: MockClock, events: Events) -> None:
     began: list[float] = []
     other = trio.Event()
 
@@ -48,7 +48,7 @@ async def test_a_part_that_fails_begins_anew_and_the_others_go_on(autojump_clock
     assert events.messages[0] == "background task 'names' crashed, restarting in 1s: KeyError: 'web'"
 
 
-async def test_pauses_have_an_end_and_a_long_run_forgives(autojump_clock: MockClock, events: Events) -> None:
+async def test_restart_backoff_is_capped_and_resets_after_a_long_run(autojump_clock: MockClock, events: Events) -> None:
     async def fails() -> None:
         await trio.sleep(PAUSE_MAX_S + 1 if len(events.messages) == 9 else 0)
         raise OSError("the disk is gone")
@@ -60,7 +60,7 @@ async def test_pauses_have_an_end_and_a_long_run_forgives(autojump_clock: MockCl
     assert pauses == ["1", "2", "4", "8", "16", "32", "60", "60", "60", "1", "2"]
 
 
-async def test_a_part_that_is_done_or_cancelled_is_no_failure(autojump_clock: MockClock, events: Events) -> None:
+async def test_finished_or_cancelled_task_is_not_a_failure(autojump_clock: MockClock, events: Events) -> None:
     async def is_done() -> None:
         await trio.sleep(1)
 

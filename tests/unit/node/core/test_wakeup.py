@@ -8,7 +8,7 @@ import trio.testing
 from node.core.wakeup import Wakeup
 
 
-async def test_everybody_who_waits_is_woken(autojump_clock: trio.testing.MockClock) -> None:
+async def test_every_waiter_is_woken(autojump_clock: trio.testing.MockClock) -> None:
     bell, woken = Wakeup(), []
 
     async def wait(name: str) -> None:
@@ -24,7 +24,7 @@ async def test_everybody_who_waits_is_woken(autojump_clock: trio.testing.MockClo
     assert sorted(woken) == ["one", "other"]
 
 
-async def test_a_ring_while_somebody_looks_is_not_missed(autojump_clock: trio.testing.MockClock) -> None:
+async def test_signal_during_processing_is_not_missed(autojump_clock: trio.testing.MockClock) -> None:
     bell = Wakeup()
     heard = bell.count
     bell.notify()
@@ -32,7 +32,7 @@ async def test_a_ring_while_somebody_looks_is_not_missed(autojump_clock: trio.te
         await bell.wait(heard)
 
 
-async def test_who_waits_for_a_while_goes_on_without_a_ring(autojump_clock: trio.testing.MockClock) -> None:
+async def test_timed_wait_returns_without_a_signal(autojump_clock: trio.testing.MockClock) -> None:
     bell, began_at = Wakeup(), trio.current_time()
     await bell.wait(bell.count, 7.0)
     await bell.wait(bell.count, -math.inf)

@@ -56,7 +56,7 @@ class Node:
             self.world.report(one, Phase.RUNNING, is_ready=True, endpoints=ENDPOINTS)
 
 
-def test_what_changes_no_route_makes_no_table() -> None:
+def test_change_that_affects_no_route_builds_no_table() -> None:
     node = Node()
     node.world.put(spec("web"), spec("api"))
     node.world.think_all()
@@ -71,7 +71,7 @@ def test_what_changes_no_route_makes_no_table() -> None:
     assert node.made == 2
 
 
-def test_a_node_that_is_not_heard_of_and_a_service_that_goes_change_the_table() -> None:
+def test_silent_node_and_removed_service_change_the_table() -> None:
     node = Node()
     node.world.put(spec("web"), spec("api"))
     node.world.think_all()
@@ -89,7 +89,7 @@ def test_a_node_that_is_not_heard_of_and_a_service_that_goes_change_the_table() 
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_after_any_changes_it_is_the_table_that_is_made_from_nothing(seed: int) -> None:
+def test_incremental_table_equals_a_full_rebuild(seed: int) -> None:
     node, rng = Node(), random.Random(seed)
     world = node.world
     world.put(spec("web"), spec("api"))

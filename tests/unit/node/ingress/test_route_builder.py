@@ -30,7 +30,7 @@ def targets(world: World) -> list[tuple[str, int]]:
     return [(target.allocation, target.host_port) for target in service.targets]
 
 
-def test_copies_are_routed_to_while_they_are_ready_and_wanted() -> None:
+def test_replicas_are_routed_to_while_they_are_ready_and_wanted() -> None:
     world = World()
     world.put(make_spec(replicas=2, **ROUTED), make_spec("internal", ports=(PortSpec(port=80),)))
     world.think_all()
@@ -46,7 +46,7 @@ def test_copies_are_routed_to_while_they_are_ready_and_wanted() -> None:
     assert targets(world) == [], "a copy that is to stop gets no request any more"
 
 
-def test_old_and_new_copies_serve_side_by_side_during_a_rollout() -> None:
+def test_old_and_new_replicas_serve_side_by_side_during_a_rollout() -> None:
     world = World()
     world.put(make_spec(**ROUTED))
     world.settle()
@@ -57,7 +57,7 @@ def test_old_and_new_copies_serve_side_by_side_during_a_rollout() -> None:
     assert len(targets(world)) == 2
 
 
-def test_a_service_that_is_gone_has_no_route() -> None:
+def test_service_that_is_gone_has_no_route() -> None:
     world = World()
     world.put(make_spec(**ROUTED))
     world.settle()
@@ -76,7 +76,7 @@ def test_endpoints_of_another_host_are_kept_as_they_are() -> None:
     assert service.targets[0].host == "fd00::7"
 
 
-def test_a_copy_of_another_node_is_told_from_one_of_this_node() -> None:
+def test_remote_replica_is_distinguished_from_a_local_one() -> None:
     world = World()
     world.put(make_spec(**ROUTED))
     world.think_all()
@@ -87,7 +87,7 @@ def test_a_copy_of_another_node_is_told_from_one_of_this_node() -> None:
         assert [target.node for target in service.targets] == [node]
 
 
-def test_requests_may_wait_for_a_service_that_is_to_run_and_never_for_one_that_is_stopped() -> None:
+def test_requests_may_queue_for_a_running_service_but_not_a_stopped_one() -> None:
     world = World()
     world.put(make_spec("web", replicas=1, ingress=IngressSpec(queue_timeout_s=7.0, queue_max=3, copy_max=4), **ROUTED))
     (service,) = routed_services(world.state, world.statuses, OWN)
@@ -97,7 +97,7 @@ def test_requests_may_wait_for_a_service_that_is_to_run_and_never_for_one_that_i
     assert service.queue_timeout_s == 0.0
 
 
-def test_a_node_that_is_not_heard_of_gets_no_requests_unless_nobody_else_could_answer() -> None:
+def test_silent_node_gets_requests_only_as_a_last_resort() -> None:
     world = World()
     world.put(make_spec(replicas=2, **ROUTED))
     world.think_all()

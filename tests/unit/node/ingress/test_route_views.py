@@ -31,7 +31,7 @@ def running(**fields: Any) -> World:
     return world
 
 
-def test_copies_are_listed_with_the_reason_why_one_gets_no_requests() -> None:
+def test_replicas_are_listed_with_the_reason_why_one_gets_no_requests() -> None:
     world = running(routes=(RouteSpec(domain="a.example"),))
     first, second = world.copies()
     world.report(first.id, Phase.RUNNING, is_ready=True, endpoints=endpoints())
@@ -48,7 +48,7 @@ def test_copies_are_listed_with_the_reason_why_one_gets_no_requests() -> None:
     assert route.state == "stopped: 503"
 
 
-def test_a_breaker_is_told_of_and_so_is_that_it_is_open() -> None:
+def test_circuit_breaker_and_its_open_state_are_shown() -> None:
     world = running(routes=(RouteSpec(),), ingress=IngressSpec(has_breaker=True, copy_max=7))
     copies = [one.id for one in world.copies()]
     for one in copies:
@@ -59,7 +59,7 @@ def test_a_breaker_is_told_of_and_so_is_that_it_is_open() -> None:
     assert route.state == "all replicas are failing: 503 until one recovers"
 
 
-def test_the_first_to_be_looked_at_comes_first_with_what_is_done_on_the_way() -> None:
+def test_routes_are_listed_in_match_order_with_their_policies() -> None:
     moved = RouteSpec(domain="www.a.example", redirect=RedirectSpec(to="https://a.example"))
     world = running(
         routes=(
@@ -101,7 +101,7 @@ def test_maintenance_is_shown_and_routed_until_it_ends() -> None:
     assert not world.think(), "no copy comes or goes for it"
 
 
-def test_copies_of_the_own_zone_are_nearer_than_others() -> None:
+def test_same_zone_replicas_are_nearer_than_others() -> None:
     world = running(routes=(RouteSpec(),))
     world.nodes = tuple(make_node(name, labels={"zone": zone}) for name, zone in (("a", "x"), ("b", "x"), ("c", "y")))
     world.put(make_spec("web", replicas=3, ports=(PortSpec(port=80),), routes=(RouteSpec(),)))

@@ -4,7 +4,7 @@ from node.mesh.connection_limits import ADDRESSES_MAX, AddressRates, PendingConn
 from orca.model.units import Instant
 
 
-def test_a_bucket_gives_its_burst_and_then_its_rate() -> None:
+def test_bucket_gives_its_burst_and_then_its_rate() -> None:
     bucket = TokenBucket(2, 3, Instant(0))
     assert [bucket.take(Instant(0)) for _ in range(4)] == [True, True, True, False]
     assert not bucket.take(Instant(0.4))
@@ -13,26 +13,26 @@ def test_a_bucket_gives_its_burst_and_then_its_rate() -> None:
     assert bucket.is_full(Instant(2))
 
 
-def test_a_clock_that_steps_back_gives_nothing() -> None:
+def test_clock_that_steps_back_gives_nothing() -> None:
     bucket = TokenBucket(1, 1, Instant(10))
     assert bucket.take(Instant(10))
     assert not bucket.take(Instant(5))
 
 
-def test_one_address_does_not_use_up_what_another_may() -> None:
+def test_one_address_does_not_consume_the_budget_of_another() -> None:
     rates = AddressRates(1, 2)
     assert [rates.take("a", Instant(0)) for _ in range(3)] == [True, True, False]
     assert rates.take("b", Instant(0))
 
 
-def test_a_million_addresses_are_not_all_remembered() -> None:
+def test_million_addresses_are_not_all_remembered() -> None:
     rates = AddressRates(1, 1)
     for number in range(2 * ADDRESSES_MAX):
         rates.take(str(number), Instant(0))
     assert len(rates) == ADDRESSES_MAX
 
 
-def test_who_has_to_go_is_the_oldest_of_the_address_with_most() -> None:
+def test_eviction_picks_the_oldest_connection_of_the_busiest_address() -> None:
     room: PendingConnections[str] = PendingConnections(4)
     assert [room.enter("honest", "h1"), *(room.enter("crowd", f"c{number}") for number in range(3))] == [None] * 4
     assert room.enter("honest", "h2") == "c0"
@@ -40,7 +40,7 @@ def test_who_has_to_go_is_the_oldest_of_the_address_with_most() -> None:
     assert len(room) == 4
 
 
-def test_who_left_or_was_put_out_leaves_no_trace() -> None:
+def test_closed_or_evicted_connection_leaves_no_state() -> None:
     room: PendingConnections[str] = PendingConnections(1)
     room.enter("a", "first")
     assert room.enter("b", "second") == "first"

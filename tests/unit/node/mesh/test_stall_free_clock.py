@@ -9,7 +9,7 @@ import trio.testing
 from tests.support.stall_free_clock import StallFreeClock
 
 
-async def test_a_stall_expires_no_timeout_and_waiting_does(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stall_expires_no_timeout_and_waiting_does(monkeypatch: pytest.MonkeyPatch) -> None:
     assert isinstance(trio.lowlevel.current_clock(), StallFreeClock)
     with trio.move_on_after(0.2) as scope:
         monkeypatch.setattr("tests.support.stall_free_clock.perf_counter", lambda: time.perf_counter() + 60)
@@ -18,5 +18,5 @@ async def test_a_stall_expires_no_timeout_and_waiting_does(monkeypatch: pytest.M
         await trio.sleep_forever()
 
 
-async def test_a_clock_fixture_takes_precedence(mock_clock: trio.testing.MockClock) -> None:
+async def test_clock_fixture_takes_precedence(mock_clock: trio.testing.MockClock) -> None:
     assert trio.lowlevel.current_clock() is mock_clock

@@ -45,7 +45,7 @@ def page(node: NodeId, history: list[NodeEvent], cursor: Cursor, limit: int) -> 
     return NodePage(node=node, events=tuple(found), last_sequence=found[-1].sequence if found else 0)
 
 
-def test_what_the_log_made_is_shown_once_and_what_a_node_did_is_its_own() -> None:
+def test_raft_events_are_deduplicated_and_node_events_are_kept() -> None:
     first = [event(A, 1, 10, index=5), event(A, 2, 12)]
     second = [event(B, 1, 11, index=5), event(B, 2, 13)]
     merged = merge_pages([page(A, first, START, 10), page(B, second, START, 10)], START, 10)
@@ -54,7 +54,7 @@ def test_what_the_log_made_is_shown_once_and_what_a_node_did_is_its_own() -> Non
     assert read_cursor(merged.later).places == {A: 2, B: 2}
 
 
-def test_what_several_members_saw_at_one_time_is_shown_once_and_later_again() -> None:
+def test_simultaneous_observations_merge_and_later_ones_are_shown_again() -> None:
     repetitions = Deduplicator()
     seen = event(A, 1, 1_000, kind=EventKind.MEMBER_FAILED)
     assert repetitions.is_new(seen)
@@ -62,7 +62,7 @@ def test_what_several_members_saw_at_one_time_is_shown_once_and_later_again() ->
     assert repetitions.is_new(msgspec.structs.replace(seen, node=B, at_ms=WallMs(60_000)))
 
 
-def test_what_one_member_saw_twice_happened_twice_however_soon() -> None:
+def test_repeated_observations_of_one_member_are_never_merged() -> None:
     """A node that was started again within seconds has joined again, and is well."""
     repetitions = Deduplicator()
     seen = event(A, 1, 1_000, kind=EventKind.MEMBER_JOINED)
@@ -72,7 +72,7 @@ def test_what_one_member_saw_twice_happened_twice_however_soon() -> None:
     assert not repetitions.is_new(msgspec.structs.replace(seen, node=B, sequence=2, at_ms=WallMs(8_100)))
 
 
-def test_only_so_many_events_are_remembered() -> None:
+def test_deduplication_memory_is_bounded() -> None:
     repetitions = Deduplicator()
     for index in range(10_000):
         assert repetitions.is_new(event(A, index, index, index=index))
@@ -110,7 +110,9 @@ def pages_back(histories: dict[NodeId, list[NodeEvent]], limit: int) -> list[Nod
     st.lists(st.tuples(st.booleans(), st.integers(0, 2), st.integers(1, 40)), max_size=60),
     st.integers(1, 7),
 )
-def test_what_all_nodes_tell_is_shown_once_wherever_a_page_ends(steps: list[tuple[bool, int, int]], limit: int) -> None:
+def test_events_from_all_nodes_appear_once_across_page_boundaries(
+    steps: list[tuple[bool, int, int]], limit: int
+) -> None:
     """Entries of the log, which B applies later than A or not at all, and what both saw."""
     histories: dict[NodeId, list[NodeEvent]] = {A: [], B: []}
     at_ms, b_ms, kinds = 0, 0, set()
@@ -128,12 +130,12 @@ def test_what_all_nodes_tell_is_shown_once_wherever_a_page_ends(steps: list[tupl
 
 
 @pytest.mark.parametrize("text", ["n-a", "n-a.", ".5", "n-a.x", "n-a.-1", "n-a.1~", "n-a." + "9" * 30, "n-a.\u0663"])
-def test_a_cursor_that_is_none_is_refused(text: str) -> None:
+def test_invalid_cursor_is_rejected(text: str) -> None:
     with pytest.raises(InvalidRequestError, match="cursor"):
         read_cursor(text)
 
 
-def test_a_cursor_reads_back() -> None:
+def test_cursor_round_trips() -> None:
     cursor = Cursor(
         places={NodeId("n-b.c"): 5, A: 0}, told=(ShownEvent(mark=0xBEEF, index=7), ShownEvent(mark=1, at_ms=9))
     )
@@ -141,7 +143,7 @@ def test_a_cursor_reads_back() -> None:
     assert read_cursor("") == START
 
 
-def test_a_cursor_fits_a_url_however_much_was_told() -> None:
+def test_cursor_always_fits_in_a_url() -> None:
     mine = [event(A, number, number, index=number) for number in range(1, 3_001)]
     merged = merge_pages([page(A, mine, START, 1_000), page(B, [], START, 1_000)], START, 1_000)
     assert len(merged.events) == 1_000

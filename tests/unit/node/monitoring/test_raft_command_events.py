@@ -27,14 +27,14 @@ def stop(request: str = "x") -> StopService:
     return StopService(request_id=RequestId(request), at_ms=WallMs(0), actor="ann", service=WEB)
 
 
-def test_a_change_is_told_with_who_made_it() -> None:
+def test_change_event_names_its_actor() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
     (found,) = told(cluster, stop())
     assert (found.kind, found.message) == (EventKind.SERVICE_STOPPED, "web was stopped by ann, revision 1")
 
 
-def test_refusals_repetitions_and_changes_of_nothing_are_not_told() -> None:
+def test_rejections_repeats_and_no_ops_emit_no_event() -> None:
     cluster = Cluster()
     assert not told(cluster, stop("refused"))
     cluster.put(make_spec())
@@ -43,7 +43,7 @@ def test_refusals_repetitions_and_changes_of_nothing_are_not_told() -> None:
     assert not told(cluster, stop("y")), "it is stopped already"
 
 
-def test_a_plan_is_told_by_its_placements_and_the_ends_of_rollouts() -> None:
+def test_plan_emits_events_for_placements_and_finished_rollouts() -> None:
     world = World(nodes=(make_node("a"),))
     world.put(make_spec())
     world.think()

@@ -10,7 +10,7 @@ def fill(limits, node, service):
     return count
 
 
-def test_a_service_leaves_room_for_other_services_and_other_nodes():
+def test_service_leaves_room_for_other_services_and_other_nodes():
     limits = RelayLimits("n-a")
     greedy, second = fill(limits, "n-b", "shop/db"), fill(limits, "n-b", "shop/cache")
     assert greedy == 800
@@ -19,7 +19,7 @@ def test_a_service_leaves_room_for_other_services_and_other_nodes():
     assert fill(limits, "n-c", "shop/db") == greedy
 
 
-def test_closed_connections_free_their_places():
+def test_closed_connections_free_their_slots():
     limits = RelayLimits("n-a")
     count = fill(limits, "n-b", "shop/db")
     for _ in range(count):

@@ -54,7 +54,7 @@ class Seen:
         return [copy.node for copy in self.directory.candidates(record)]
 
 
-def test_connections_go_to_ready_copies_the_near_ones_first_and_to_silent_nodes_only_without_others() -> None:
+def test_connections_prefer_near_ready_replicas_and_silent_nodes_come_last() -> None:
     seen = Seen(make_spec(replicas=2))
     assert seen.nodes_tried() == [HERE, THERE]
     (near,) = (one.id for one in seen.world.copies() if one.node == HERE)
@@ -68,7 +68,7 @@ def test_connections_go_to_ready_copies_the_near_ones_first_and_to_silent_nodes_
     assert seen.nodes_tried() == [HERE]
 
 
-def test_a_revision_that_is_tried_out_gets_its_part_and_one_that_waits_gets_nothing() -> None:
+def test_canary_gets_its_share_and_a_waiting_revision_gets_nothing() -> None:
     for strategy, least, most in ((DeployStrategy.CANARY, 0.05, 0.2), (DeployStrategy.BLUE_GREEN, 0, 0)):
         seen = Seen(make_spec(replicas=2, deploy={"strategy": strategy, "canary_percent": 10}))
         seen.world.put(make_spec(image="web:2", replicas=2, deploy={"strategy": strategy, "canary_percent": 10}))
@@ -85,7 +85,7 @@ def test_a_revision_that_is_tried_out_gets_its_part_and_one_that_waits_gets_noth
         assert least <= firsts.count(record.current.revision) / len(firsts) <= most
 
 
-def test_who_shares_no_network_may_not_call_and_nobody_calls_another_project() -> None:
+def test_calls_require_a_shared_network_and_the_same_project() -> None:
     seen = Seen(
         make_spec("web", networks=("front", "back")),
         make_spec("db", networks=("back",)),
@@ -107,7 +107,7 @@ def test_who_shares_no_network_may_not_call_and_nobody_calls_another_project() -
 
 @settings(max_examples=20, deadline=None)
 @given(st.integers(1, 100), st.integers(0, 70_000), st.randoms(use_true_random=False))
-def test_every_service_has_an_address_of_its_own_that_leads_back_to_it_also_after_a_restart(
+def test_every_service_has_a_unique_address_that_survives_a_restart(
     count: int, offset: int, rng: random.Random
 ) -> None:
     seen = World()
@@ -126,7 +126,7 @@ def test_every_service_has_an_address_of_its_own_that_leads_back_to_it_also_afte
     assert all(again.service_at(services, address) is services[name] for name, address in found.items())
 
 
-def test_a_displaced_service_keeps_its_address_after_the_other_is_removed_and_the_daemon_restarts() -> None:
+def test_displaced_service_keeps_its_address_after_the_other_is_removed_and_the_daemon_restarts() -> None:
     world = World()
     world.put(*(make_spec(f"s{number}") for number in range(150)))
     book = AddressBook(range_of(1))
@@ -140,7 +140,7 @@ def test_a_displaced_service_keeps_its_address_after_the_other_is_removed_and_th
         assert [each.address_of(left, left[one.service]) for one in displaced] == [one.address for one in displaced]
 
 
-def test_the_address_is_the_one_that_the_first_release_computes() -> None:
+def test_address_is_the_one_that_the_first_release_computes() -> None:
     world = World()
     world.at_ms = WallMs(1000)
     world.put(make_spec("db"))
@@ -148,7 +148,7 @@ def test_the_address_is_the_one_that_the_first_release_computes() -> None:
     assert str(AddressBook(range_of(0)).address_of(world.state.services, record)) == "198.18.221.206"
 
 
-def test_an_adopted_replica_keeps_its_traffic_until_a_probe_fails() -> None:
+def test_adopted_replica_keeps_its_traffic_until_a_probe_fails() -> None:
     seen = Seen(make_spec(replicas=2))
     (near,) = (one.id for one in seen.world.copies() if one.node == HERE)
     adopted = msgspec.structs.replace(seen.world.statuses[near], is_ready=False, ready_since_ms=WallMs(1))
@@ -164,7 +164,7 @@ def test_an_adopted_replica_keeps_its_traffic_until_a_probe_fails() -> None:
     assert not seen.table().services
 
 
-def test_the_address_of_a_removed_service_leads_nowhere_and_never_to_its_namesake() -> None:
+def test_address_of_a_removed_service_leads_nowhere_and_never_to_its_namesake() -> None:
     world = World()
     world.put(make_spec("db"), make_spec("web"))
     book, name = AddressBook(range_of(0)), ServiceId("default/db")
@@ -178,7 +178,7 @@ def test_the_address_of_a_removed_service_leads_nowhere_and_never_to_its_namesak
 
 
 @pytest.mark.parametrize(("offset", "first"), [(0, "198.18.0.1"), (1, "198.19.4.1"), (64, "198.19.0.1")])
-def test_nodes_of_one_computer_have_addresses_of_their_own(offset: int, first: str) -> None:
+def test_nodes_of_one_host_have_addresses_of_their_own(offset: int, first: str) -> None:
     assert AddressBook(range_of(offset)).node == IPv4Address(first)
 
 
@@ -208,7 +208,7 @@ def remote_addresses(seen):
     return [one.address for service in seen.table().services for one in service.remote]
 
 
-def test_the_kernel_reaches_a_remote_replica_only_through_a_working_tunnel():
+def test_kernel_reaches_a_remote_replica_only_through_a_working_tunnel():
     seen, _ = with_tunnel(make_spec(replicas=2))
     (route,) = seen.table().services
     assert (len(route.local), remote_addresses(seen), route.members) == (1, ["10.48.17.2"], ("10.48.17.2",))
@@ -222,7 +222,7 @@ def test_the_kernel_reaches_a_remote_replica_only_through_a_working_tunnel():
     [{"is_ready": False, "reason": "HTTP 503"}, {"is_ready": False, "phase": Phase.STARTING, "address": ""}],
     ids=["probe fails", "container restarts"],
 )
-def test_a_remote_replica_keeps_its_traffic_while_its_daemon_restarts(change):
+def test_remote_replica_keeps_its_traffic_while_its_daemon_restarts(change):
     seen, status = with_tunnel(make_spec(replicas=2))
     assert remote_addresses(seen)
     seen.believed.drop_status(status.allocation)
@@ -234,7 +234,7 @@ def test_a_remote_replica_keeps_its_traffic_while_its_daemon_restarts(change):
     assert not remote_addresses(seen)
 
 
-def test_a_new_daemon_keeps_the_remote_replicas_and_mapped_addresses_that_the_kernel_has():
+def test_new_daemon_keeps_the_remote_replicas_and_mapped_addresses_that_the_kernel_has():
     seen, status = with_tunnel(make_spec(replicas=2))
     before = seen.table()
     (mapping,) = before.mappings

@@ -50,7 +50,7 @@ async def test_250_projects_fit_on_each_node_outside_the_routes_of_the_host(rout
     assert all(IPv4Network(one).subnet_of(IPv4Network("10.56.0.0/13")) for one in taken)
 
 
-async def test_an_exhausted_range_leaves_the_choice_to_docker_and_names_the_setting(routes):
+async def test_exhausted_range_leaves_the_choice_to_docker_and_names_the_setting(routes):
     first, second = await allocators("10.48.0.0/20")
     assert await first.ensure_subnet()
     assert await second.subnet_for("orca-shop-default", []) is None

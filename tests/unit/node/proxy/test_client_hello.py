@@ -21,20 +21,20 @@ def said(name: str | None = "shop.example", protocols: tuple[str, ...] = ()) -> 
     return outgoing.read()
 
 
-def test_the_server_and_the_protocols_that_a_client_names_are_read() -> None:
+def test_sni_and_alpn_are_parsed() -> None:
     assert read_hello(said("Shop.Example", ("h2", "http/1.1"))) == ClientHello(
         name="shop.example", protocols=("h2", "http/1.1")
     )
     assert read_hello(said(None)) == ClientHello()
 
 
-def test_nothing_is_decided_before_all_of_it_has_come() -> None:
+def test_incomplete_hello_is_undecided() -> None:
     whole = said(protocols=("acme-tls/1",))
     assert all(read_hello(whole[:count]) is None for count in range(len(whole)))
     assert read_hello(whole + b"more") == ClientHello(name="shop.example", protocols=("acme-tls/1",))
 
 
-def test_a_hello_in_several_records_is_one() -> None:
+def test_hello_split_across_records_is_reassembled() -> None:
     """RFC 8446 §5.1."""
     message = said()[5:]
     pieces = (message[:3], message[3:90], message[90:])
@@ -42,13 +42,13 @@ def test_a_hello_in_several_records_is_one() -> None:
     assert read_hello(records) == ClientHello(name="shop.example")
 
 
-def test_what_is_no_tls_is_an_empty_hello() -> None:
+def test_non_tls_data_is_an_empty_hello() -> None:
     assert read_hello(b"GET / HTTP/1.1\r\n") == ClientHello()
     assert read_hello(b"GE") == ClientHello()
 
 
 @given(st.binary(max_size=300), st.integers(0, 400), st.integers(0, 255))
-def test_any_bytes_are_read_without_a_fault(noise: bytes, at: int, value: int) -> None:
+def test_arbitrary_bytes_never_raise(noise: bytes, at: int, value: int) -> None:
     read_hello(noise)
     read_hello(b"\x16\x03\x01" + len(noise).to_bytes(2, "big") + b"\x01" + noise)
     damaged = bytearray(_WHOLE)

@@ -52,12 +52,12 @@ def test_nodes_together_allow_the_limit(wanted: tuple[float, ...]) -> None:
     assert sum(cluster.run(60, rate)) == pytest.approx(20, rel=0.25)
 
 
-def test_who_keeps_to_the_limit_is_not_slowed_down_wherever_he_comes() -> None:
+def test_client_within_the_limit_is_not_throttled_on_any_node() -> None:
     cluster, rate = Cluster(9.0, 4.0, 4.0), RateSpec(requests=20)
     assert cluster.run(60, rate) == pytest.approx([9, 4, 4], abs=0.1)
 
 
-def test_nothing_is_told_of_little_and_nothing_when_it_is_over() -> None:
+def test_low_or_finished_demand_is_not_published() -> None:
     cluster, rate = Cluster(5.0, 5.0, 5.0), RateSpec(requests=20)
     cluster.run(20, rate)
     assert cluster.told == 0
@@ -72,7 +72,7 @@ def test_nothing_is_told_of_little_and_nothing_when_it_is_over() -> None:
     assert all(one.is_quiet and not one.shares for one in cluster.demands)
 
 
-def test_a_node_that_is_gone_leaves_its_part_to_the_others() -> None:
+def test_share_of_a_lost_node_goes_to_the_others() -> None:
     cluster, rate = Cluster(100.0, 100.0), RateSpec(requests=20, burst=1)
     cluster.run(20, rate)
     assert cluster.demands[0].shares[KEY] == pytest.approx(0.5, abs=0.05)
@@ -81,7 +81,7 @@ def test_a_node_that_is_gone_leaves_its_part_to_the_others() -> None:
     assert not cluster.demands[0].shares
 
 
-def test_a_flood_elsewhere_leaves_a_node_its_part_and_nothing_behind() -> None:
+def test_flood_elsewhere_leaves_a_node_its_share_and_no_leftover_state() -> None:
     cluster, rate = Cluster(5.0, 20_000.0), RateSpec(requests=10)
     cluster.run(6, rate)
     assert cluster.run(10, rate)[0] == pytest.approx(10 / 3, rel=0.2)
@@ -90,7 +90,7 @@ def test_a_flood_elsewhere_leaves_a_node_its_part_and_nothing_behind() -> None:
     assert cluster.run(10, rate)[0] == pytest.approx(5, rel=0.1)
 
 
-def test_what_was_due_at_a_small_part_is_not_owed_at_the_whole() -> None:
+def test_debt_from_a_small_share_does_not_carry_over_to_the_full_limit() -> None:
     demand, rate = ClusterRates(), RateSpec(requests=10)
     limiter = RateLimiter(demand=demand)
     demand.shares = {KEY: 1e-5}
@@ -100,7 +100,7 @@ def test_what_was_due_at_a_small_part_is_not_owed_at_the_whole() -> None:
     assert limiter.early_s(KEY, rate, 0.0) <= 0.1 + 1e-9
 
 
-def test_what_is_counted_and_told_stays_bounded() -> None:
+def test_tracked_and_published_demand_is_bounded() -> None:
     demand = ClusterRates()
     for number in range(2 * KEYS_MAX):
         demand.count(("web", str(number)), 0.1)

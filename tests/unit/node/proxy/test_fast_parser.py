@@ -107,7 +107,7 @@ def _sent_in_the_lane(request: PlainRequest, request_id: bytes, care: RoutePolic
 READER = PlainReader(100, 8192)
 
 
-def test_fuzzed_requests_that_are_taken_are_what_the_long_way_sends() -> None:
+def test_fuzzed_requests_on_the_fast_path_match_the_slow_path() -> None:
     rng, taken = random.Random(1), 0
     for head in _heads(REQUEST_LINES, b"Host: a.org", rng):
         if (request := READER.read_request(head)) is not None:
@@ -128,7 +128,7 @@ def _compare_request(head: bytes, request: PlainRequest, care: RoutePolicy | Non
     assert _sent_in_the_lane(request, b"r-1", care) == _sent_the_long_way(raw, b"r-1", care)
 
 
-def test_fuzzed_answers_that_are_taken_are_what_the_long_way_sends() -> None:
+def test_fuzzed_responses_on_the_fast_path_match_the_slow_path() -> None:
     rng, taken = random.Random(2), 0
     for head in _heads(STATUS_LINES, b"Content-Length: 5", rng):
         method = rng.choice((b"GET", b"HEAD"))
@@ -156,7 +156,7 @@ def _compare_answer(head: bytes, method: bytes, answer: PlainResponse, care: Rou
     assert sorted(b"\r\n".join([*lines, b"\r\n"]).split(b"\r\n")) == sorted((judge.send(sent) or b"").split(b"\r\n"))
 
 
-def test_everyday_heads_are_plain() -> None:
+def test_common_heads_take_the_fast_path() -> None:
     reader = PlainReader(100, 8192)
     head = b"GET /a?b=c HTTP/1.1\r\nHost: Web.Example:80\r\nAccept: */*\r\nCookie: a=b\r\nConnection: keep-alive"
     for _ in range(2):
@@ -169,7 +169,7 @@ def test_everyday_heads_are_plain() -> None:
     assert not answer.is_last
 
 
-def test_what_is_remembered_stays_bounded_and_right() -> None:
+def test_parse_cache_stays_bounded_and_correct() -> None:
     reader = PlainReader(100, 8192)
     for number in range(3 * LINES_KEPT):
         request = reader.read_request(b"GET / HTTP/1.1\r\nHost: a\r\nX: %d" % number)

@@ -21,7 +21,7 @@ def fail(outliers: OutlierDetector, allocation: AllocationId, times: int, now: f
         outliers.failed(allocation, Instant(now))
 
 
-def test_a_copy_that_fails_in_a_row_is_left_out_and_comes_back() -> None:
+def test_replica_with_consecutive_failures_is_ejected_and_returns() -> None:
     outliers = OutlierDetector()
     fail(outliers, A, STREAK - 1)
     assert names(outliers, 0.0) == "abc"
@@ -32,7 +32,7 @@ def test_a_copy_that_fails_in_a_row_is_left_out_and_comes_back() -> None:
     assert (names(outliers, 0.0), names(outliers, EJECT_S)) == ("bc", "abc")
 
 
-def test_who_fails_at_once_after_its_return_is_left_out_for_longer_each_time() -> None:
+def test_ejection_time_grows_for_repeated_failures() -> None:
     outliers, now, lengths = OutlierDetector(), 0.0, []
     fail(outliers, A, STREAK)
     for _ in range(8):
@@ -46,7 +46,7 @@ def test_who_fails_at_once_after_its_return_is_left_out_for_longer_each_time() -
     assert not outliers.failing, "after a long time in good health nothing is held against it"
 
 
-def test_at_least_half_of_the_copies_keep_their_requests() -> None:
+def test_at_least_half_of_the_replicas_keep_their_requests() -> None:
     outliers = OutlierDetector()
     for number, one in enumerate((A, B, C)):
         fail(outliers, one, STREAK, float(number))
@@ -58,7 +58,7 @@ def open_ones(outliers: OutlierDetector, now: float) -> str:
     return "".join(one.allocation for one in outliers.allowed_by_breaker(TARGETS, Instant(now)))
 
 
-def test_a_breaker_leaves_all_out_and_one_request_finds_out_whether_a_copy_answers_again() -> None:
+def test_open_breaker_ejects_all_and_one_request_probes_recovery() -> None:
     outliers = OutlierDetector()
     for number, one in enumerate((A, B, C)):
         assert outliers.breaker_open_s(TARGETS, Instant(number)) == 0.0
@@ -73,7 +73,7 @@ def test_a_breaker_leaves_all_out_and_one_request_finds_out_whether_a_copy_answe
     assert open_ones(outliers, EJECT_S) == "a"
 
 
-def test_a_breaker_minds_no_copy_that_refuses_connections() -> None:
+def test_breaker_ignores_refused_connections() -> None:
     outliers = OutlierDetector()
     for _ in range(STREAK):
         outliers.failed(A, Instant(0.0), has_refused=True)
@@ -81,7 +81,7 @@ def test_a_breaker_minds_no_copy_that_refuses_connections() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from([A, B, C]), st.booleans(), st.floats(0, 30)), max_size=100))
-def test_whatever_happens_more_than_half_are_there(story: list[tuple[AllocationId, bool, float]]) -> None:
+def test_more_than_half_of_the_replicas_always_stay_available(story: list[tuple[AllocationId, bool, float]]) -> None:
     outliers, now = OutlierDetector(), 0.0
     for allocation, is_failure, gap in story:
         now += gap
@@ -92,7 +92,7 @@ def test_whatever_happens_more_than_half_are_there(story: list[tuple[AllocationI
         assert len(outliers.not_ejected(TARGETS, Instant(now))) >= 2
 
 
-def test_a_fifth_of_the_requests_may_be_tried_again_and_a_few_more() -> None:
+def test_retry_budget_is_a_fifth_of_requests_plus_a_few() -> None:
     budget, retries = RetryBudget(), 0
     while budget.allows(Instant(0.0), 100, retries):
         retries += 1

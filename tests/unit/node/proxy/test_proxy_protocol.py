@@ -24,12 +24,12 @@ LOCAL = SIGNATURE + b"\x20\x00\x00\x00"
         (make_proxy_header(1, ("2001:db8::7%eth0", 1), ("::1", 2)), "2001:db8::7"),
     ],
 )
-def test_the_client_is_whom_the_balancer_names(said: bytes, client: str) -> None:
+def test_client_address_comes_from_the_header(said: bytes, client: str) -> None:
     assert read_proxy_header(said + b"GET /") == ProxyHeader(length=len(said), client=client)
     assert all(read_proxy_header(said[:count]) is None for count in range(len(said)))
 
 
-def test_what_a_sender_adds_is_passed_over() -> None:
+def test_header_extensions_are_skipped() -> None:
     """§2.2.1: TLVs."""
     plain = make_proxy_header(2, ("192.0.2.7", 1), ("192.0.2.8", 2))
     added = plain[:14] + (12 + 5).to_bytes(2, "big") + plain[16:] + b"\x04\x00\x02hi"
@@ -47,13 +47,13 @@ def test_what_a_sender_adds_is_passed_over() -> None:
         SIGNATURE + b"\x21\x11\x00\x04" + bytes(4),
     ],
 )
-def test_whoever_does_not_speak_it_rightly_is_refused(said: bytes) -> None:
+def test_malformed_header_is_rejected(said: bytes) -> None:
     with pytest.raises(BadHeadError):
         read_proxy_header(said)
 
 
 @given(st.binary(max_size=130))
-def test_any_bytes_are_read_or_refused(noise: bytes) -> None:
+def test_any_bytes_are_read_or_rejected(noise: bytes) -> None:
     for said in (noise, SIGNATURE + noise, b"PROXY " + noise):
         try:
             read_proxy_header(said)

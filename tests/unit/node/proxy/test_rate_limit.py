@@ -9,7 +9,7 @@ from orca.model.route_rules import RateSpec
 A = ("web", "192.0.2.1")
 
 
-def test_a_burst_passes_and_what_follows_has_to_keep_to_the_rate() -> None:
+def test_burst_passes_and_later_requests_are_held_to_the_rate() -> None:
     limiter, rate = RateLimiter(), RateSpec(requests=10, per_s=1.0, burst=3)
     assert [limiter.take(A, rate, 0.0) for _ in range(3)] == [0.0] * 3
     early_s = limiter.take(A, rate, 0.0)
@@ -20,7 +20,7 @@ def test_a_burst_passes_and_what_follows_has_to_keep_to_the_rate() -> None:
 
 
 @given(st.lists(st.floats(0, 0.5), max_size=200), st.integers(1, 20), st.integers(1, 20))
-def test_no_stretch_of_time_has_more_than_the_burst_and_the_rate(gaps: list[float], requests: int, burst: int) -> None:
+def test_no_interval_exceeds_burst_plus_rate(gaps: list[float], requests: int, burst: int) -> None:
     limiter, rate = RateLimiter(), RateSpec(requests=requests, per_s=1.0, burst=burst)
     now, passed = 0.0, []
     for gap in gaps:
@@ -32,7 +32,7 @@ def test_no_stretch_of_time_has_more_than_the_burst_and_the_rate(gaps: list[floa
             assert last <= burst + (ended - begun) * requests + 1e-6
 
 
-def test_more_clients_than_there_is_room_for_push_out_who_owes_nothing() -> None:
+def test_full_table_evicts_clients_without_debt() -> None:
     limiter, rate = RateLimiter(keys_max=64), RateSpec(requests=1, per_s=1000.0)
     limiter.take(("slow", "x"), rate, 0.0)
     for number in range(1000):
@@ -41,6 +41,6 @@ def test_more_clients_than_there_is_room_for_push_out_who_owes_nothing() -> None
     assert limiter.take(("slow", "x"), rate, 999.0) > 0, "it still owes, and was not forgotten for those who do not"
 
 
-def test_a_home_with_ipv6_is_one_client_however_many_addresses_it_takes() -> None:
+def test_ipv6_prefix_counts_as_one_client() -> None:
     assert client_key("2001:db8:1:2:aaaa::1") == client_key("2001:db8:1:2:bbbb::9") != client_key("2001:db8:1:3::1")
     assert client_key("192.0.2.1") == "192.0.2.1"

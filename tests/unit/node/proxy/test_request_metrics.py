@@ -6,7 +6,7 @@ from orca.model.ids import ServiceId
 WEB, API = ServiceId("default/web"), ServiceId("default/api")
 
 
-def test_an_answer_counts_in_its_class_and_in_the_first_bound_that_it_kept() -> None:
+def test_response_is_counted_by_status_class_and_latency_bucket() -> None:
     counted = RequestMetrics()
     for status, seconds in ((200, 0.005), (204, 0.0051), (503, 60.0)):
         counted.add(WEB, "*/", status, seconds)
@@ -18,7 +18,7 @@ def test_an_answer_counts_in_its_class_and_in_the_first_bound_that_it_kept() -> 
     assert web.seconds == 0.005 + 0.0051 + 60.0
 
 
-def test_a_service_without_a_route_is_forgotten() -> None:
+def test_service_without_a_route_is_forgotten() -> None:
     counted = RequestMetrics()
     counted.add(WEB, "*/", 200, 0.1)
     counted.add(API, "*/", 200, 0.1)

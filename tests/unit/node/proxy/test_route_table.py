@@ -80,22 +80,22 @@ TABLE = build_route_table(
         ("", "/", "any"),
     ],
 )
-def test_the_domain_decides_first_and_then_the_longest_prefix(host: str, path: str, expected: str) -> None:
+def test_domain_decides_first_and_then_the_longest_prefix(host: str, path: str, expected: str) -> None:
     assert found(TABLE, host, path) == expected
 
 
-def test_the_table_carries_its_revision_and_an_empty_one_matches_nothing() -> None:
+def test_table_carries_its_revision_and_an_empty_one_matches_nothing() -> None:
     assert TABLE.revision == 7
     assert build_route_table([]).match("example.com", "/") is None
 
 
-def test_a_service_without_ready_targets_is_known_but_has_nobody() -> None:
+def test_service_without_ready_targets_is_known_but_empty() -> None:
     route = build_route_table([service("web", RouteSpec())]).match("x", "/")
     assert route is not None
     assert route.targets == ()
 
 
-def test_a_route_takes_only_the_targets_of_its_port() -> None:
+def test_route_takes_only_the_targets_of_its_port() -> None:
     targets = (target("a", 80), target("a", 9000), target("b", 80), target("b", 9000))
     table = build_route_table(
         [service("web", RouteSpec(), RouteSpec(path="/metrics", port=9000), port=80, targets=targets)]
@@ -108,7 +108,7 @@ def test_a_route_takes_only_the_targets_of_its_port() -> None:
     assert len(table.targets()) == 4
 
 
-def test_a_service_without_ports_has_no_targets() -> None:
+def test_service_without_ports_has_no_targets() -> None:
     route = build_route_table([service("web", RouteSpec(), port=None, targets=(target("a"),))]).match("x", "/")
     assert route is not None
     assert route.targets == ()
@@ -158,13 +158,13 @@ def by_definition(specs: list[tuple[str | None, str]], host: str, path: str) -> 
     host=st.sampled_from(["a.org", "b.org", "c.org"]),
     path=PATH,
 )
-def test_the_tree_finds_what_the_rule_says(specs: list[tuple[str | None, str]], host: str, path: str) -> None:
+def test_tree_lookup_matches_the_reference_rule(specs: list[tuple[str | None, str]], host: str, path: str) -> None:
     table = build_route_table([service(f"{d}{p}", RouteSpec(domain=d, path=p)) for d, p in specs])
     assert found(table, host, path) == by_definition(specs, host, path)
     assert len(table.routes()) == len(specs)
 
 
-def test_the_balancer_prefers_the_less_loaded_of_two() -> None:
+def test_balancer_prefers_the_less_loaded_of_two() -> None:
     targets = [target("a"), target("b")]
     load = {AllocationId("a"): 5, AllocationId("b"): 1}
     rng = random.Random(1)
@@ -172,7 +172,7 @@ def test_the_balancer_prefers_the_less_loaded_of_two() -> None:
     assert {p.allocation for p in picks if p is not None} == {"b"}
 
 
-def test_the_balancer_spreads_equal_load_over_all() -> None:
+def test_balancer_spreads_equal_load_over_all() -> None:
     targets = [target(name) for name in "abcde"]
     rng = random.Random(2)
     counts = dict.fromkeys("abcde", 0)
@@ -183,7 +183,7 @@ def test_the_balancer_spreads_equal_load_over_all() -> None:
     assert min(counts.values()) > 800, counts
 
 
-def test_the_balancer_leaves_out_what_was_tried() -> None:
+def test_balancer_skips_targets_already_tried() -> None:
     targets = [target("a"), target("b")]
     rng = random.Random(3)
     only = {pick_target(targets, lambda _: 0, rng, (AllocationId("a"),)) for _ in range(20)}
@@ -192,7 +192,7 @@ def test_the_balancer_leaves_out_what_was_tried() -> None:
     assert pick_target([], lambda _: 0, rng) is None
 
 
-def test_who_asks_for_it_gets_the_revision_that_is_tried_out() -> None:
+def test_client_can_request_the_canary_revision() -> None:
     old, new = (msgspec.structs.replace(target(name), revision=SpecRevision(at)) for name, at in (("a", 1), ("b", 2)))
     web = msgspec.structs.replace(
         service("web", RouteSpec(path="/api")),
@@ -208,7 +208,7 @@ def test_who_asks_for_it_gets_the_revision_that_is_tried_out() -> None:
         assert (route.of_revision.get(SpecRevision(1)) or route.targets) == expected
 
 
-def test_a_near_copy_is_asked_while_it_keeps_up() -> None:
+def test_near_replica_is_preferred_while_it_keeps_up() -> None:
     near, far = target("a"), msgspec.structs.replace(target("b"), distance=2)
     rng = random.Random(4)
     for busy, expected in ((0, near), (2 * HOP, near), (2 * HOP + 1, far)):
@@ -218,7 +218,7 @@ def test_a_near_copy_is_asked_while_it_keeps_up() -> None:
     assert pick_near([near, far], lambda _: 0, rng, (near.allocation, far.allocation)) is None
 
 
-def test_a_drain_is_over_when_nothing_is_in_flight_or_the_time_is_up() -> None:
+def test_drain_is_over_when_nothing_is_in_flight_or_the_time_is_up() -> None:
     one = AllocationId("a")
     flight = InFlight()
     flight.started(one)
@@ -236,7 +236,7 @@ def test_a_drain_is_over_when_nothing_is_in_flight_or_the_time_is_up() -> None:
     flight.check_invariants()
 
 
-def test_a_second_drain_may_only_shorten_the_wait_and_the_rest_is_counted() -> None:
+def test_second_drain_may_only_shorten_the_wait_and_the_rest_is_counted() -> None:
     one = AllocationId("a")
     flight = InFlight()
     flight.started(one)
@@ -249,16 +249,14 @@ def test_a_second_drain_may_only_shorten_the_wait_and_the_rest_is_counted() -> N
     assert flight.total() == 1
 
 
-def test_ending_what_never_started_is_a_bug() -> None:
+def test_finishing_an_unstarted_request_is_a_bug() -> None:
     with pytest.raises(AssertionError, match="without starting"):
         InFlight().ended(AllocationId("a"))
 
 
 @settings(max_examples=60, deadline=None)
 @given(weights=st.dictionaries(st.integers(1, 9), st.integers(0, 40), min_size=1, max_size=4), start=st.integers(0, 99))
-def test_every_run_of_as_many_requests_as_there_are_weights_is_shared_out_exactly(
-    weights: dict[int, int], start: int
-) -> None:
+def test_each_full_cycle_of_requests_is_split_exactly_by_weight(weights: dict[int, int], start: int) -> None:
     turns = turns_of({SpecRevision(revision): weight for revision, weight in weights.items()})
     run = [turns[(start + number) % len(turns)] for number in range(len(turns))]
     assert {revision: run.count(SpecRevision(revision)) for revision in weights} == weights
@@ -269,7 +267,7 @@ def test_turns_of_a_small_share_are_spread_out() -> None:
     assert all(turns[number : number + 10].count(SpecRevision(2)) == 1 for number in range(0, 100, 10))
 
 
-def test_only_revisions_with_a_weight_and_a_copy_take_turns() -> None:
+def test_only_revisions_with_a_weight_and_a_replica_take_turns() -> None:
     old, new = target("a"), msgspec.structs.replace(target("b"), revision=SpecRevision(2))
     shared = msgspec.structs.replace(
         service("web", RouteSpec(), targets=(old, new)), weights={SpecRevision(2): 100, SpecRevision(3): 5}
@@ -283,7 +281,7 @@ def test_only_revisions_with_a_weight_and_a_copy_take_turns() -> None:
     assert equal.turns == ()
 
 
-def test_a_wildcard_domain_takes_what_no_domain_of_its_own_and_no_closer_one_does() -> None:
+def test_wildcard_domain_matches_only_without_a_more_specific_one() -> None:
     table = build_route_table(
         [
             service("exact", RouteSpec(domain="www.a.org")),

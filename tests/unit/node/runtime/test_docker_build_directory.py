@@ -51,7 +51,7 @@ async def test_modes_times_links_and_additional_contexts_are_kept(tmp_path):
         [("copy", HARD_LINK, "../outside/old")],
     ],
 )
-async def test_an_archive_cannot_reach_outside_its_directory(tmp_path, entries):
+async def test_archive_cannot_reach_outside_its_directory(tmp_path, entries):
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "old").touch()
@@ -61,7 +61,7 @@ async def test_an_archive_cannot_reach_outside_its_directory(tmp_path, entries):
     assert (outside.stat(), (outside / "old").stat()) == before
 
 
-async def test_an_archive_that_expands_beyond_the_limit_is_not_unpacked(tmp_path):
+async def test_archive_that_expands_beyond_the_limit_is_not_unpacked(tmp_path):
     member = tarfile.TarInfo("huge")
     member.size = 2**40
     with pytest.raises(PayloadTooLargeError):
@@ -69,7 +69,7 @@ async def test_an_archive_that_expands_beyond_the_limit_is_not_unpacked(tmp_path
     assert not (tmp_path / "main/huge").exists()
 
 
-def test_the_directory_of_a_killed_node_is_removed_and_that_of_a_long_build_is_not(tmp_path, monkeypatch):
+def test_directory_of_a_killed_node_is_removed_and_that_of_a_long_build_is_not(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     running, abandoned = BuildDirectory(), tmp_path / "orca-buildkit-abandoned"
     (abandoned / "context").mkdir(parents=True, mode=0o500)

@@ -40,7 +40,7 @@ def diagnosis(error: OrcaError) -> str:
         ("something new", "docker pull", ""),
     ],
 )
-def test_a_failed_pull_gets_the_hint_and_diagnosis_of_its_cause(message: str, hint: str, cause: str) -> None:
+def test_failed_pull_gets_the_hint_and_diagnosis_of_its_cause(message: str, hint: str, cause: str) -> None:
     error = image_error(IMAGE, message)
     assert message in error.message
     assert hint in error.hint
@@ -57,7 +57,7 @@ def test_a_failed_pull_gets_the_hint_and_diagnosis_of_its_cause(message: str, hi
         ("cannot listen on the TCP port: listen tcp4 :8080: bind: address already in use", ":8080"),
     ],
 )
-def test_a_port_that_is_in_use_is_named(message: str, address: str) -> None:
+def test_port_that_is_in_use_is_named(message: str, address: str) -> None:
     error = as_error(DockerApiError(500, message), "start replica a")
     assert isinstance(error, PortTakenError)
     assert f"host port {address} is in use" in error.message
@@ -76,7 +76,7 @@ def test_a_port_that_is_in_use_is_named(message: str, address: str) -> None:
         ("error while calling PortManager.AddPort(): cannot expose privileged port 80", "above 1023"),
     ],
 )
-def test_a_network_error_names_its_remedy(message: str, hint: str) -> None:
+def test_network_error_names_its_remedy(message: str, hint: str) -> None:
     error = as_error(DockerApiError(500, message), "start replica a")
     assert message in error.message
     assert hint in error.hint

@@ -89,7 +89,7 @@ def test_body_publishes_only_ports_that_were_asked_for() -> None:
     assert not {"Cmd", "Entrypoint", "User"} & set(body)
 
 
-def test_people_count_copies_from_1() -> None:
+def test_replica_numbers_are_shown_from_1() -> None:
     spec = ServiceSpec(name=ServiceName("web"), project=ProjectName("shop"), source=ContainerImage(image="web"))
     third = workload(spec)
     assert third.slot == 2
@@ -122,7 +122,7 @@ def test_body_has_mounts_of_every_kind_and_the_files() -> None:
         create_body(workload(spec), (), has_init=True)
 
 
-def test_wasm_module_is_no_container() -> None:
+def test_wasm_module_is_rejected_as_a_container() -> None:
     spec = ServiceSpec(name=ServiceName("w"), source=WasmModule(module=BlobDigest("sha256:0")))
     with pytest.raises(InvalidRequestError, match="Wasm"):
         create_body(workload(spec), (), has_init=True)
@@ -153,12 +153,12 @@ def test_frames_come_out_the_same_however_the_stream_is_cut(frames: list[tuple[i
     assert found == [(streams[stream], payload) for stream, payload in frames]
 
 
-def test_stream_that_is_not_framed_is_refused() -> None:
+def test_stream_that_is_not_framed_is_rejected() -> None:
     with pytest.raises(ValueError, match="frame header"):
         FrameReader().feed(b"HTTP/1.1 500 Internal")
 
 
-def test_character_that_is_cut_by_a_piece_of_a_long_line_stays_whole() -> None:
+def test_character_split_across_chunks_stays_intact() -> None:
     wire = frame(1, b"2026-01-01T00:00:00.000000001Z aaa\xc3") + frame(1, b"2026-01-01T00:00:00.000000002Z \xa4b\n")
     assert [line.text for line in LogReader().feed(wire)] == ["aaa", "äb"]
     broken = frame(1, b"2026-01-01T00:00:00.000000001Z \xff\xc3\n") + frame(1, b"2026-01-01T00:00:01Z next\n")
@@ -182,7 +182,7 @@ def test_json_lines_are_joined_over_chunks_and_bounded() -> None:
         JsonLines().feed(b"{no}\n")
 
 
-def test_versions_are_agreed_on_within_what_both_speak() -> None:
+def test_api_version_is_negotiated_within_the_common_range() -> None:
     def api(reply: dict[str, object]) -> str:
         return read_version(reply).api_version
 
@@ -204,7 +204,7 @@ def _inspected(status: str, **state: object) -> dict[str, object]:
     }
 
 
-def test_states_of_the_engine_are_ours() -> None:
+def test_engine_states_map_to_orca_states() -> None:
     def state(status: str) -> InstanceState:
         return read_instance(_inspected(status)).state
 
@@ -228,7 +228,7 @@ def test_endpoints_are_the_ports_at_the_bridge_address_of_a_running_container() 
     assert read_endpoints(_inspected("exited")) == ()
 
 
-def test_events_of_other_containers_are_none_of_ours() -> None:
+def test_events_of_foreign_containers_are_ignored() -> None:
     assert read_event({"Type": "network", "Action": "create"}) is None
     assert read_event({"Type": "container", "Action": "die", "Actor": {"ID": "x", "Attributes": {}}}) is None
     event = read_event(
@@ -276,7 +276,7 @@ def test_pull_progress_sums_the_layers() -> None:
         (400, "OCI runtime create failed", RuntimeFailedError),
     ],
 )
-def test_refusals_become_our_errors(status: int, message: str, error: type[OrcaError]) -> None:
+def test_engine_errors_map_to_orca_errors(status: int, message: str, error: type[OrcaError]) -> None:
     made = as_error(DockerApiError(status, message), "start allocation a")
     assert type(made) is error
     assert "start allocation a" in made.message
@@ -284,6 +284,6 @@ def test_refusals_become_our_errors(status: int, message: str, error: type[OrcaE
         assert "8080" in made.message
 
 
-def test_an_error_frame_of_the_engine_is_told_from_a_corrupt_stream():
+def test_engine_error_frame_is_distinguished_from_a_corrupt_stream():
     with pytest.raises(EngineStreamError, match="unexpected EOF"):
         FrameReader().feed(b"\x03\0\0\0\0\0\0\x0eunexpected EOF")

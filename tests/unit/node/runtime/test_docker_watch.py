@@ -89,7 +89,7 @@ async def following() -> AsyncGenerator[
 
 
 @pytest.mark.parametrize("hangs_at", [0.001, 1.0, 1.999, 2.0, 2.001, 3.5, 4.0, 100.3])
-async def test_a_hung_engine_is_found_out_within_five_seconds(
+async def test_hung_engine_is_detected_within_five_seconds(
     autojump_clock: trio.testing.MockClock, hangs_at: float
 ) -> None:
     async with following() as (engine, follow, _):
@@ -100,7 +100,7 @@ async def test_a_hung_engine_is_found_out_within_five_seconds(
         assert trio.current_time() >= engine.hangs_at
 
 
-async def test_an_engine_that_was_busy_with_events_is_found_out_in_the_same_time(
+async def test_hang_after_an_event_burst_is_detected_in_the_same_time(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with following() as (engine, follow, events):
@@ -111,7 +111,7 @@ async def test_an_engine_that_was_busy_with_events_is_found_out_in_the_same_time
         assert trio.current_time() - engine.last_word_at <= DETECTION_S
 
 
-async def test_an_engine_too_busy_for_a_ping_is_alive_while_it_tells_events(
+async def test_engine_too_busy_to_ping_is_alive_while_it_sends_events(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with following() as (engine, follow, events):
@@ -122,7 +122,7 @@ async def test_an_engine_too_busy_for_a_ping_is_alive_while_it_tells_events(
         assert trio.current_time() >= engine.hangs_at - engine.event_s
 
 
-async def test_an_engine_that_takes_two_seconds_for_a_ping_is_not_lost(autojump_clock: trio.testing.MockClock) -> None:
+async def test_engine_that_takes_two_seconds_for_a_ping_is_not_lost(autojump_clock: trio.testing.MockClock) -> None:
     async with following() as (engine, follow, _):
         engine.answer_s = 2.0
         with trio.move_on_after(3600.0) as hour:
@@ -142,7 +142,7 @@ async def test_hundreds_of_containers_are_measured_in_time_by_an_engine_that_sam
         assert trio.current_time() < STATS_DEADLINE_S
 
 
-async def test_a_container_that_is_removed_while_its_sample_is_waited_for_is_not_found() -> None:
+async def test_container_that_is_removed_while_its_sample_is_waited_for_is_not_found() -> None:
     async with following() as (engine, _, _):
         with pytest.raises(InstanceNotFoundError):
             await StatsSampler(engine).take("removed")

@@ -23,7 +23,7 @@ ROOTLESS = ContainerEngine(is_rootless=True)
         ({"BuildahVersion": "1.28.2", "Rootless": True}, "rootless Podman"),
     ],
 )
-def test_the_engine_is_recognized(system: dict[str, Any], name: str) -> None:
+def test_engine_is_recognized(system: dict[str, Any], name: str) -> None:
     engine = read_engine(system)
     assert (engine.name, bool(engine.network_problem)) == (name, name != "Docker")
 

@@ -37,12 +37,12 @@ def spec(*contents: str, mode: int = 0o444) -> ServiceSpec:
     return make_spec(files=tuple(found))
 
 
-def test_a_spec_without_files_needs_no_directory(files: WorkloadFiles, tmp_path: Path) -> None:
+def test_spec_without_files_needs_no_directory(files: WorkloadFiles, tmp_path: Path) -> None:
     assert files.write(A, make_spec(), {}) == ""
     assert not (tmp_path / "files").exists()
 
 
-def test_files_are_named_by_their_place_and_nobody_else_can_reach_them(files: WorkloadFiles) -> None:
+def test_files_are_named_by_position_and_are_private(files: WorkloadFiles) -> None:
     directory = Path(files.write(A, spec("one", "two"), {}))
     assert [(directory / name).read_bytes() for name in ("0", "1")] == [b"first", b"second"]
     assert (directory / "0").stat().st_mode & 0o777 == 0o444
@@ -50,7 +50,7 @@ def test_files_are_named_by_their_place_and_nobody_else_can_reach_them(files: Wo
     assert sorted(path.name for path in directory.iterdir()) == ["0", "1"]
 
 
-def test_a_file_in_use_stays_the_same_file(files: WorkloadFiles) -> None:
+def test_file_in_use_stays_the_same_file(files: WorkloadFiles) -> None:
     directory = Path(files.write(A, spec("one"), {}))
     before = (directory / "0").stat().st_ino
     files.write(A, spec("one", mode=0o400), {})
@@ -58,7 +58,7 @@ def test_a_file_in_use_stays_the_same_file(files: WorkloadFiles) -> None:
     assert (after.st_ino, after.st_mode & 0o777) == (before, 0o400)
 
 
-def test_a_file_that_was_half_written_is_replaced_whole(files: WorkloadFiles) -> None:
+def test_file_that_was_half_written_is_replaced_whole(files: WorkloadFiles) -> None:
     directory = Path(files.write(A, spec("one", mode=0o000), {}))
     (directory / "0").chmod(0o600)
     (directory / "0").write_bytes(b"fir")
@@ -69,18 +69,18 @@ def test_a_file_that_was_half_written_is_replaced_whole(files: WorkloadFiles) ->
     assert not (directory / "0.new").exists()
 
 
-def test_a_content_that_is_not_there_is_said_by_its_target(files: WorkloadFiles) -> None:
+def test_missing_blob_is_reported_by_its_target_path(files: WorkloadFiles) -> None:
     with pytest.raises(NotAvailableError, match="the content of /three"):
         files.write(A, spec("one", "three"), {})
 
 
-def test_a_place_that_cannot_be_written_is_an_error_of_its_own(files: WorkloadFiles, tmp_path: Path) -> None:
+def test_unwritable_directory_has_a_distinct_error(files: WorkloadFiles, tmp_path: Path) -> None:
     (tmp_path / "files").write_text("a file where a directory should be")
     with pytest.raises(NotAvailableError, match="/one for default/web"):
         files.write(A, spec("one"), {})
 
 
-def test_files_of_a_copy_that_is_gone_go_too(files: WorkloadFiles) -> None:
+def test_files_of_a_removed_replica_are_deleted(files: WorkloadFiles) -> None:
     directory = Path(files.write(A, spec("one"), {}))
     files.remove(A)
     assert not directory.exists()
@@ -106,9 +106,7 @@ def memory() -> Iterator[Path]:
     shutil.rmtree(place)
 
 
-def test_a_copy_with_a_secret_has_its_files_in_memory_and_nothing_of_it_on_a_disk(
-    files: WorkloadFiles, tmp_path: Path, memory: Path
-) -> None:
+def test_secret_files_stay_in_memory_and_never_reach_disk(files: WorkloadFiles, tmp_path: Path, memory: Path) -> None:
     files = make_files(tmp_path, [tmp_path, memory])
     directory = Path(files.write(A, SECRET, {"db": b"hunter2"}))
     assert directory == memory / "orca" / "n-test" / A
@@ -120,7 +118,7 @@ def test_a_copy_with_a_secret_has_its_files_in_memory_and_nothing_of_it_on_a_dis
     assert not directory.exists()
 
 
-def test_without_a_file_system_in_memory_a_secret_is_not_written_at_all(files: WorkloadFiles, tmp_path: Path) -> None:
+def test_secret_is_not_written_without_an_in_memory_filesystem(files: WorkloadFiles, tmp_path: Path) -> None:
     files = make_files(tmp_path, [Path("/proc/self"), tmp_path / "absent"])
     with pytest.raises(NotAvailableError, match="tmpfs"):
         files.write(A, SECRET, {"db": b"hunter2"})
@@ -131,17 +129,17 @@ def test_without_a_file_system_in_memory_a_secret_is_not_written_at_all(files: W
     ("path", "answer"),
     [("/run", True), ("/run/orca", True), ("/running", False), ("/run/disk/x", False), ("/with space/x", True)],
 )
-def test_what_lies_in_memory_is_told_by_the_nearest_mount(path: str, answer: bool) -> None:
+def test_nearest_mount_decides_whether_a_path_is_in_memory(path: str, answer: bool) -> None:
     assert is_in_memory(Path(path), MOUNTS) is answer
 
 
-def test_the_own_runtime_directory_comes_before_the_one_of_everybody() -> None:
+def test_private_runtime_directory_is_preferred_to_the_shared_one() -> None:
     assert memory_places({}, 0) == (Path("/run"), Path("/dev/shm"))
     assert memory_places({"XDG_RUNTIME_DIR": "/run/user/5"}, 5)[0] == Path("/run/user/5")
     assert memory_places({}, 5) == (Path("/dev/shm"),)
 
 
-def test_the_fence_of_a_singleton_is_a_file_and_another_fence_another_one(tmp_path: Path) -> None:
+def test_each_fencing_token_gets_its_own_file(tmp_path: Path) -> None:
     files = WorkloadFiles(tmp_path, lambda digest: tmp_path / digest, name="n-test", memory=())
     asked = make_spec(files=(FileSpec(target="/run/fence", is_fence=True),), singleton=SingletonSpec())
     assert (Path(files.write(A, asked, {})) / "0").read_text() == "", "it is prepared before it has a lease"

@@ -31,7 +31,7 @@ class Turns:
             await trio.lowlevel.checkpoint()
 
 
-async def test_views_are_those_of_each_service_and_others_have_their_turns() -> None:
+async def test_batched_views_match_single_views_and_yield_to_other_tasks() -> None:
     world = full_world()
     records = [world.state.services[name] for name in sorted(world.state.services)]
     turns = Turns()
@@ -44,7 +44,7 @@ async def test_views_are_those_of_each_service_and_others_have_their_turns() -> 
     assert turns.count >= SERVICES // BATCH_SIZE - 1  # the first may pass before it is started
 
 
-async def test_what_changes_meanwhile_is_not_seen() -> None:
+async def test_concurrent_changes_are_not_visible() -> None:
     world = full_world()
     records = list(world.state.services.values())
     copies = list(world.state.allocations.values())

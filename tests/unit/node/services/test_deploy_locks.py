@@ -18,7 +18,7 @@ DEFAULT = ProjectName("default")
 REQUEST = LockRequest(projects=(DEFAULT,), note="careful", ttl_s=60)
 
 
-async def test_a_lock_is_listed_while_it_is_held() -> None:
+async def test_lock_is_listed_while_it_is_held() -> None:
     world = Admitted()
     (lock,) = (await world.locks.acquire(REQUEST, by=ANN)).locks
     assert world.locks.list().locks == (lock,)
@@ -31,14 +31,14 @@ async def test_a_lock_is_listed_while_it_is_held() -> None:
         await world.locks.release(DEFAULT, "", None, by=BOB)
 
 
-async def test_a_lock_that_is_over_is_listed_no_more() -> None:
+async def test_expired_lock_is_not_listed() -> None:
     world = Admitted()
     await world.locks.acquire(REQUEST, by=ANN)
     world.at_ms += 60_000
     assert world.locks.list().locks == ()
 
 
-async def test_a_deploy_is_refused_before_its_secrets_are_set() -> None:
+async def test_deploy_is_rejected_before_its_secrets_are_set() -> None:
     world = Admitted()
     (lock,) = (await world.locks.acquire(REQUEST, by=ANN)).locks
     request = DeployRequest(specs=(make_spec(),))
@@ -48,6 +48,6 @@ async def test_a_deploy_is_refused_before_its_secrets_are_set() -> None:
 
 
 @pytest.mark.parametrize("ttl_s", [0.0, -1.0, 31 * 86_400.0, float("nan")])
-async def test_a_lock_has_an_end_that_makes_sense(ttl_s: float) -> None:
+async def test_lock_expiry_is_validated(ttl_s: float) -> None:
     with pytest.raises(InvalidRequestError, match="invalid lock duration"):
         await Admitted().locks.acquire(LockRequest(projects=(DEFAULT,), ttl_s=ttl_s), by=ANN)

@@ -15,7 +15,7 @@ ANN = Author(actor="ann", origin="local")
 DEFAULT = ProjectName("default")
 
 
-async def test_a_quota_is_listed_with_what_is_taken_of_it() -> None:
+async def test_quota_is_listed_with_its_usage() -> None:
     world = Admitted()
     world.put(make_spec(replicas=2))
     (quota,) = (await world.quotas.set(DEFAULT, QuotaRequest(copies=3, cpu_milli=4000), by=ANN)).quotas
@@ -27,7 +27,7 @@ async def test_a_quota_is_listed_with_what_is_taken_of_it() -> None:
         await world.quotas.remove(DEFAULT, None, by=ANN)
 
 
-async def test_a_plan_says_what_a_deploy_would_be_refused_for_before_its_secrets_are_set() -> None:
+async def test_plan_reports_a_quota_violation_before_secrets_are_set() -> None:
     world = Admitted()
     await world.quotas.set(DEFAULT, QuotaRequest(copies=3), by=ANN)
     request = DeployRequest(specs=(make_spec(replicas=4),))

@@ -17,7 +17,7 @@ def view(world: World, blocked: str = "") -> ServiceView:
     return service_view(world.state, world.record(), world.statuses, blocked)
 
 
-def test_a_copy_of_which_nothing_is_known_is_pending() -> None:
+def test_replica_without_a_status_is_pending() -> None:
     world = World()
     world.put(make_spec())
     world.think_all()
@@ -25,7 +25,7 @@ def test_a_copy_of_which_nothing_is_known_is_pending() -> None:
     assert (copy.phase, copy.is_ready) == (Phase.PENDING, False)
 
 
-def test_the_status_of_a_copy_is_shown_whole() -> None:
+def test_status_of_a_replica_is_shown_whole() -> None:
     world = World()
     world.put(make_spec(replicas=2))
     world.think_all()
@@ -40,7 +40,7 @@ def test_the_status_of_a_copy_is_shown_whole() -> None:
     assert alone == copy
 
 
-def test_the_lease_of_a_singleton_is_shown_with_its_service_and_with_the_copy_that_has_it() -> None:
+def test_singleton_lease_is_shown_on_the_service_and_its_holder() -> None:
     world = World()
     world.put(make_spec(singleton=SingletonSpec()))
     world.think_all()
@@ -57,7 +57,7 @@ def test_the_lease_of_a_singleton_is_shown_with_its_service_and_with_the_copy_th
     assert [copy.fence for copy in shown.allocations] == [fence]
 
 
-def test_a_job_that_is_done_counts_as_ready() -> None:
+def test_job_that_is_done_counts_as_ready() -> None:
     world = World()
     world.put(make_spec(restart=RestartSpec(policy=RestartPolicy.NEVER)))
     world.settle()
@@ -65,7 +65,7 @@ def test_a_job_that_is_done_counts_as_ready() -> None:
     assert view(world).is_job
 
 
-def test_why_a_service_waits_is_said_while_its_rollout_goes_on() -> None:
+def test_wait_reason_is_shown_during_the_rollout() -> None:
     world = World(nodes=(make_node("a", accepts_work=False, refusal="is drained"),))
     world.put(make_spec(deploy={"deadline_s": 10}))
     world.think_all()
@@ -76,7 +76,7 @@ def test_why_a_service_waits_is_said_while_its_rollout_goes_on() -> None:
     assert "is drained" in shown.rollout.message
 
 
-def test_a_copy_of_an_older_revision_is_shown_with_the_runtime_that_runs_it() -> None:
+def test_replica_of_an_older_revision_is_shown_with_the_runtime_that_runs_it() -> None:
     world = World()
     world.put(make_spec())
     world.settle()
@@ -99,7 +99,7 @@ def test_history_shows_the_newest_first_with_what_each_changed() -> None:
     assert [[field.key for field in one.fields] for one in shown] == [["source.image"], ["replicas"], []]
 
 
-def test_a_node_shows_itself_first_and_then_whoever_else_lives() -> None:
+def test_node_lists_itself_first_and_then_other_live_nodes() -> None:
     nodes = {name: make_node(name) for name in ("c", "a", "b")}
     own = NodeView(facts=nodes["b"], is_leader=False, allocations=0, started_at_ms=WallMs(5))
     alive = {facts.id: facts for facts in nodes.values()}

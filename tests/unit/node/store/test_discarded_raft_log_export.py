@@ -38,7 +38,7 @@ def fill(environment: Environment, store: FileLogStore) -> None:
     )
 
 
-def test_a_copy_can_be_read_by_people_and_the_node_waits_to_be_taken_in(
+def test_export_is_human_readable_and_the_node_waits_to_rejoin(
     environment: Environment, store: FileLogStore, tmp_path: Path
 ) -> None:
     fill(environment, store)
@@ -55,9 +55,7 @@ def test_a_copy_can_be_read_by_people_and_the_node_waits_to_be_taken_in(
     assert not identity.is_founder
 
 
-def test_a_copy_that_cannot_be_written_leaves_the_log_as_it_was(
-    environment: Environment, store: FileLogStore, tmp_path: Path
-) -> None:
+def test_failed_export_leaves_the_log_unchanged(environment: Environment, store: FileLogStore, tmp_path: Path) -> None:
     fill(environment, store)
     (tmp_path / FOLDER).write_text("in the way")
     with pytest.raises(StoreFullError, match="cannot archive"):
@@ -65,7 +63,7 @@ def test_a_copy_that_cannot_be_written_leaves_the_log_as_it_was(
     assert store.load().last_index == 6
 
 
-def test_only_the_newest_copies_stay(environment: Environment, store: FileLogStore, tmp_path: Path) -> None:
+def test_only_the_newest_exports_are_kept(environment: Environment, store: FileLogStore, tmp_path: Path) -> None:
     aside = LogArchiver(store, tmp_path)
     for number in range(KEPT_MAX + 3):
         fill(environment, store)

@@ -35,7 +35,7 @@ def ended(name: str, reason: str = "") -> AllocationStatus:
     )
 
 
-async def test_what_was_kept_is_found_and_what_was_forgotten_is_not(environment: Environment) -> None:
+async def test_saved_records_are_found_and_deleted_ones_are_not(environment: Environment) -> None:
     jobs = FinishedJobs(environment)
     assert jobs.load() == {}
     await jobs.keep(ended("a"))
@@ -49,7 +49,7 @@ async def test_what_was_kept_is_found_and_what_was_forgotten_is_not(environment:
 @pytest.mark.parametrize(
     "record", [b"\xc1", b"\x80", b"\x81\xa6reason\xa2\xff\xfe"], ids=["garbage", "empty", "no UTF-8"]
 )
-def test_a_damaged_record_stops_the_node_rather_than_run_a_job_twice(environment: Environment, record: bytes) -> None:
+def test_corrupt_record_stops_the_node_rather_than_run_a_job_twice(environment: Environment, record: bytes) -> None:
     environment.write_blocking(lambda view: view.put(Database.LOCAL, b"ended/a", record))
     with pytest.raises(StoreCorruptError, match="finished job"):
         FinishedJobs(environment).load()

@@ -24,7 +24,7 @@ def place(cluster: Cluster, name: str, node: NodeId) -> None:
     assert not cluster.apply(plan).error
 
 
-def test_a_node_hears_of_its_own_copies_when_they_are_others_and_not_of_those_of_other_nodes() -> None:
+def test_node_is_notified_only_when_its_own_replicas_change() -> None:
     cluster, own = Cluster(), AssignmentTracker(HERE)
     first = own.changed(cluster.state)
     assert first is not None, "that there are none is told once, too"

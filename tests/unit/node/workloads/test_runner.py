@@ -135,7 +135,7 @@ def status(phase: Phase, version: int = 1) -> AllocationStatus:
     )
 
 
-async def test_nothing_is_assigned_before_the_log_was_read_and_nothing_is_trusted_of_an_empty_state(
+async def test_nothing_is_assigned_before_log_replay_and_empty_state_is_untrusted(
     tmp_path: Path,
 ) -> None:
     async with joined(tmp_path) as parts:
@@ -147,7 +147,7 @@ async def test_nothing_is_assigned_before_the_log_was_read_and_nothing_is_truste
         assert parts.inbox.assignments().is_trusted
 
 
-async def test_a_node_whose_store_is_full_takes_no_new_work_until_a_write_goes_through(tmp_path: Path) -> None:
+async def test_node_whose_store_is_full_takes_no_new_work_until_a_write_goes_through(tmp_path: Path) -> None:
     async with joined(tmp_path) as parts:
         parts.cluster.go_live()
         parts.cluster.changes.store_refused("no room")
@@ -157,7 +157,7 @@ async def test_a_node_whose_store_is_full_takes_no_new_work_until_a_write_goes_t
         assert parts.accepts_work()
 
 
-async def test_a_store_that_was_full_only_while_the_node_started_does_not_keep_it_from_work(tmp_path: Path) -> None:
+async def test_store_that_was_full_only_while_the_node_started_does_not_keep_it_from_work(tmp_path: Path) -> None:
     async with joined(tmp_path) as parts:
         parts.cluster.changes.store_refused("no room")
         assert not parts.accepts_work()
@@ -165,7 +165,7 @@ async def test_a_store_that_was_full_only_while_the_node_started_does_not_keep_i
         assert parts.accepts_work()
 
 
-async def test_the_end_of_a_job_reaches_the_disk_also_when_the_disk_is_full_at_first(
+async def test_job_completion_is_persisted_even_if_the_disk_is_full_at_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(finished_job_disk_writer, "RETRY_S", 0.01)
@@ -185,7 +185,7 @@ async def test_the_end_of_a_job_reaches_the_disk_also_when_the_disk_is_full_at_f
         await eventually(parts.accepts_work)
 
 
-async def test_a_status_makes_the_leader_plan_again_and_the_same_one_does_not(tmp_path: Path) -> None:
+async def test_only_a_changed_status_triggers_replanning(tmp_path: Path) -> None:
     async with joined(tmp_path) as parts:
         parts.runner.perform(StatusChanged(status=status(Phase.RUNNING, version=2)))
         parts.runner.perform(StatusChanged(status=status(Phase.RUNNING, version=2)))
@@ -193,14 +193,14 @@ async def test_a_status_makes_the_leader_plan_again_and_the_same_one_does_not(tm
         assert parts.beliefs.statuses[AllocationId("a")].phase is Phase.RUNNING
 
 
-async def test_what_probes_conclude_reaches_the_reconciler(tmp_path: Path) -> None:
+async def test_probe_results_reach_the_reconciler(tmp_path: Path) -> None:
     async with joined(tmp_path) as parts:
         parts.runner.perform(StartProbes(allocation=AllocationId("a"), spec=make_spec(), endpoints=()))
         ready = HealthChanged(allocation=AllocationId("a"), verdict=HealthVerdict.READY)
         await eventually(lambda: ready in parts.inbox.events)
 
 
-async def test_an_event_of_the_node_is_in_its_history(tmp_path: Path) -> None:
+async def test_event_of_the_node_is_in_its_history(tmp_path: Path) -> None:
     async with joined(tmp_path) as parts, trio.open_nursery() as nursery:
         await nursery.start(parts.events.run)
         parts.context.record(EventKind.NODE_STARTED, "one started")
@@ -208,7 +208,7 @@ async def test_an_event_of_the_node_is_in_its_history(tmp_path: Path) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_no_copy_is_made_while_its_volume_is_restored(tmp_path: Path) -> None:
+async def test_no_replica_is_created_while_its_volume_is_restored(tmp_path: Path) -> None:
     spec = make_spec(mounts=(MountSpec(target="/data", source="data"),))
     assignment: Any = SimpleNamespace(allocation=SimpleNamespace(slot=0), spec=spec)
     async with joined(tmp_path) as parts:

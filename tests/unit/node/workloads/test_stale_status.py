@@ -15,14 +15,14 @@ def member(state: MemberState, heard_age_ms: int | None = 400) -> MemberView:
     )
 
 
-def test_a_node_that_answers_is_not_silent_and_one_that_does_not_has_an_age() -> None:
+def test_only_an_unresponsive_node_has_a_silence_age() -> None:
     assert known_nodes([member(MemberState.ALIVE)]) == {NodeId("n-2"): NodeLiveness("n2", None)}
     assert known_nodes([member(MemberState.FAILED, 12_000)])[NodeId("n-2")].silent_ms == 12_000
     assert known_nodes([member(MemberState.FAILED, None)])[NodeId("n-2")].silent_ms == 9_000
     assert known_nodes([]) == {}
 
 
-def test_copies_carry_the_silence_of_their_node_and_others_none() -> None:
+def test_replicas_inherit_the_silence_age_of_their_node() -> None:
     mine, theirs = copy("web", ready=True), msgspec.structs.replace(copy("web", 1, ready=True), node=NodeId("n-2"))
     (marked,) = mark_services((service("web", mine, theirs),), {NodeId("n-2"): NodeLiveness("n2", 12_000)})
     assert [(one.node_name, one.silent_ms, one.is_ready) for one in marked.allocations] == [

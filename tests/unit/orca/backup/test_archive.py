@@ -58,7 +58,7 @@ def refusal(file: bytes, key: str = KEY) -> OrcaError:
     return caught.value
 
 
-def test_what_was_written_is_read_again_with_large_contents_in_pieces(tmp_path: Path) -> None:
+def test_archive_round_trips_with_large_blobs_chunked(tmp_path: Path) -> None:
     path = tmp_path / "module"
     path.write_bytes(os.urandom(300_001))
     digest = BlobDigest(f"sha256:{hashlib.sha256(path.read_bytes()).hexdigest()}")
@@ -77,7 +77,7 @@ def test_what_was_written_is_read_again_with_large_contents_in_pieces(tmp_path: 
 
 @settings(max_examples=150, deadline=None)
 @given(place=st.integers(0, len(WHOLE) - 1), change=st.integers(1, 255))
-def test_a_file_with_any_damaged_byte_is_refused(place: int, change: int) -> None:
+def test_file_with_any_corrupt_byte_is_rejected(place: int, change: int) -> None:
     damaged = bytearray(WHOLE)
     damaged[place] ^= change
     refusal(bytes(damaged))
@@ -85,11 +85,11 @@ def test_a_file_with_any_damaged_byte_is_refused(place: int, change: int) -> Non
 
 @settings(max_examples=50, deadline=None)
 @given(length=st.integers(0, len(WHOLE) - 1))
-def test_a_file_that_was_cut_short_is_refused(length: int) -> None:
+def test_truncated_file_is_rejected(length: int) -> None:
     refusal(WHOLE[:length])
 
 
-def test_each_refusal_says_what_is_wrong() -> None:
+def test_each_error_describes_the_problem() -> None:
     assert "truncated" in refusal(WHOLE[:-100]).message
     assert "not a backup" in refusal(b"[[service]]").message
     assert "truncated or corrupt near its end" in refusal(WHOLE + b"more").message
@@ -103,13 +103,13 @@ def test_each_refusal_says_what_is_wrong() -> None:
         read_backup(Path("/nowhere/file"), KEY)
 
 
-def test_nothing_in_the_file_is_in_clear() -> None:
+def test_archive_contains_no_plaintext() -> None:
     assert DATA_KEY not in WHOLE
     for word in (b"shop", b"c-test", b"9.9.9", b"state"):
         assert word not in WHOLE
 
 
-def test_a_failure_of_whoever_takes_the_file_comes_out_as_it_is() -> None:
+def test_sink_failure_propagates_unchanged() -> None:
     class Full:
         def write(self, piece: bytes) -> None:
             raise OSError(28, "No space left on device")
@@ -118,7 +118,7 @@ def test_a_failure_of_whoever_takes_the_file_comes_out_as_it_is() -> None:
         write_backup(Full(), RECIPIENT, backup(), ())
 
 
-def test_a_recovery_key_is_found_in_a_file_of_age_and_nothing_else_is_one() -> None:
+def test_recovery_key_is_read_only_from_an_age_key_file() -> None:
     assert recipient_of(f"# created: today\n# public key: {RECIPIENT}\n{KEY}\n") == RECIPIENT
     for wrong in ("", "hunter2", KEY[:-1], f"{KEY}\n{KEY}", KEY[:-1] + ("Q" if KEY[-1] != "Q" else "P")):
         with pytest.raises(InvalidRequestError) as caught:

@@ -31,7 +31,7 @@ async def target(*flags):
     return session.node, session.credentials().token
 
 
-async def test_a_token_goes_only_to_the_node_it_was_given_for(saved, monkeypatch):
+async def test_token_goes_only_to_the_node_it_was_given_for(saved, monkeypatch):
     assert await target() == ("https://prod.example:6880", "prod-token")
     assert await target("--token", "flag") == ("https://prod.example:6880", "flag")
     assert await target("--node", "other") == ("other", "from-environment")
@@ -85,7 +85,7 @@ async def test_removing_the_current_context_selects_the_local_node(saved):
     assert await target() == (None, "from-environment")
 
 
-async def test_a_damaged_file_is_named_and_kept(saved):
+async def test_corrupt_file_is_named_and_kept(saved):
     saved.write_text("{")
     with pytest.raises(InvalidRequestError, match=str(saved)):
         await invoke("context", "add", "new", "other")

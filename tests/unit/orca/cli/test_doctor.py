@@ -26,7 +26,7 @@ def shown(nodes: list[NodeExamination], **settings: bool) -> str:
     return console.out.getvalue()
 
 
-def test_a_cluster_that_is_well_is_said_to_be_with_every_link_and_the_outlook() -> None:
+def test_healthy_cluster_shows_every_link_and_the_outlook() -> None:
     text = shown(cluster())
     assert "no problems found" in text
     assert "it tolerates 1 failure" in text
@@ -36,20 +36,20 @@ def test_a_cluster_that_is_well_is_said_to_be_with_every_link_and_the_outlook() 
     assert all(width_of(line) <= 80 for line in tables.splitlines())
 
 
-def test_what_is_wrong_is_told_with_the_line_that_mends_it() -> None:
+def test_problem_is_shown_with_the_command_that_fixes_it() -> None:
     text = shown(cluster(n1=without(IDS[0], IDS[1], LinkKind.UDP)))
     assert "closed" in text
     assert "error: node1 cannot reach node2" in text
     assert "fix: on node2: `iptables -I INPUT -p udp --dport 7946 -j ACCEPT`" in text
 
 
-def test_a_node_without_a_report_is_shown_with_the_age_of_what_is_known() -> None:
+def test_node_without_a_report_is_shown_with_its_data_age() -> None:
     nodes = cluster()
     nodes[2] = msgspec.structs.replace(nodes[2], report=None, problem="no answer", heard_age_ms=90_000)
     assert "none, seen 1m30s ago" in shown(nodes)
 
 
-def test_of_many_links_only_the_broken_ones_are_shown_unless_all_are_asked_for() -> None:
+def test_only_broken_links_are_shown_in_a_large_cluster_unless_all_are_requested() -> None:
     many = [msgspec.structs.replace(one, name=f"{one.name}-{n}") for n in range(12) for one in cluster()]
     many[0] = cluster(n1=without(IDS[0], IDS[1], LinkKind.MESH))[0]
     assert "72 node pairs; showing only broken links:" in shown(many)

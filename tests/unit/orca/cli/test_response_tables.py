@@ -65,7 +65,7 @@ def test_status_shows_cluster_services_and_nodes() -> None:
     ]
 
 
-def test_status_says_who_holds_leases_and_who_holds_back_deploys() -> None:
+def test_status_shows_lease_holders_and_deploy_locks() -> None:
     console = plain()
     web, job = example_services()
     lease = LeaseView(allocation=AllocationId("c1"), node=NODE, fence=LeaseEpoch(18), node_name="alpha")
@@ -79,7 +79,7 @@ def test_status_says_who_holds_leases_and_who_holds_back_deploys() -> None:
     assert "! deploys to project shop are locked by ann for 1m (migration)" in lines
 
 
-def test_ps_shows_the_fence_of_a_copy_that_has_one() -> None:
+def test_ps_shows_the_fence_of_a_replica_that_has_one() -> None:
     console = plain()
     copies = (copy("web", ready=True, fence=LeaseEpoch(18)),)
     response_tables.replicas_table(ReplicaList(observation=OBSERVATION, allocations=copies, hidden=0), console)
@@ -95,7 +95,7 @@ def test_status_says_when_there_is_no_leader() -> None:
     assert "no services" in text_of(console.out)
 
 
-def test_why_lines_are_few() -> None:
+def test_why_output_is_short() -> None:
     copies = [copy("web", slot, phase=Phase.BACKOFF, reason="x") for slot in range(6)]
     lines = response_tables.why_lines(service("web", *copies, state=RolloutState.FAILED, message="gave up"), NOW_MS)
     assert len(lines) == 4
@@ -103,7 +103,7 @@ def test_why_lines_are_few() -> None:
     assert lines[-1] == "  … and 4 more, see orca ps web"
 
 
-def test_ps_shows_every_copy_and_its_reason() -> None:
+def test_ps_shows_every_replica_and_its_reason() -> None:
     console = plain()
     web, job = example_services()
     response_tables.replicas_table(
@@ -128,7 +128,7 @@ def test_ps_keeps_short_reasons_in_the_table() -> None:
     ]
 
 
-def test_stats_say_what_could_not_be_asked() -> None:
+def test_stats_report_unreachable_sources() -> None:
     console = plain()
     stats = StatsView(allocation=AllocationId("a"), service=WEB, slot=0, cpu_milli=250, memory_bytes=5 << 20)
     asked = msgspec.structs.replace(stats, slot=1, problem="Docker does not answer")
@@ -140,7 +140,7 @@ def test_stats_say_what_could_not_be_asked() -> None:
     ]
 
 
-def test_plan_shows_each_field_and_what_follows() -> None:
+def test_plan_shows_each_field_and_its_effect() -> None:
     console = plain()
     long = '"' + "x" * 90 + '"'
     update = ServicePlan(
@@ -197,7 +197,7 @@ def step_of(*looks: object) -> Waiting:
     return Waiting(step=step)
 
 
-def test_plain_progress_says_each_thing_once() -> None:
+def test_plain_progress_prints_each_update_once() -> None:
     console = plain()
     view = progress.ProgressView(console)
     machine = Rollout((Goal(service=WEB, kind=GoalKind.HEALTHY, revision=SpecRevision(1)),))
@@ -214,7 +214,7 @@ def test_plain_progress_says_each_thing_once() -> None:
     assert text_of(console.out) == ""
 
 
-def test_a_node_that_is_away_is_said_once() -> None:
+def test_unreachable_node_is_reported_once() -> None:
     console = plain()
     view = progress.ProgressView(console)
     view(Reconnecting(reason="gone"))
@@ -223,7 +223,7 @@ def test_a_node_that_is_away_is_said_once() -> None:
     assert text_of(console.err).splitlines() == ["gone; workloads keep running, retrying", "  Step 1 [2J"]
 
 
-def test_a_terminal_is_redrawn_in_place() -> None:
+def test_terminal_is_redrawn_in_place() -> None:
     console = Console(out=Terminal(), err=Terminal(), environ={"TERM": "xterm", "COLUMNS": "80"})
     view = progress.ProgressView(console)
     pulling = copy("web", phase=Phase.PREPARING, progress=PrepareProgress(step="pull", current=1 << 20, total=4 << 20))
@@ -243,7 +243,7 @@ def test_terminals_that_want_no_colour_get_none(environ: dict[str, str]) -> None
     assert "\x1b" not in text_of(console.out) + text_of(console.err)
 
 
-def test_a_failed_deploy_says_which_copy_why_and_its_last_lines() -> None:
+def test_failed_deploy_shows_the_replica_reason_and_last_log_lines() -> None:
     console = plain()
     bad = copy("web", 1, 2, phase=Phase.BACKOFF, reason="exit code 1", restarts=5)
     view = service(
@@ -275,7 +275,7 @@ def test_a_failed_deploy_says_which_copy_why_and_its_last_lines() -> None:
     assert text_of(console.out) == ""
 
 
-def test_a_job_is_told_by_its_completed_copies() -> None:
+def test_job_is_shown_by_its_completed_replicas() -> None:
     console = plain()
     job = service("web", copy("web", phase=Phase.COMPLETED), is_job=True, state=RolloutState.COMPLETED)
     change = ServiceChange(service=WEB, action=ChangeAction.CREATE, revision=SpecRevision(1))
@@ -296,6 +296,6 @@ def test_all_problems_of_a_file_are_listed() -> None:
     ]
 
 
-def test_painted_texts_are_cut_by_what_is_seen() -> None:
+def test_colored_text_is_truncated_by_visible_width() -> None:
     assert cut_painted("\x1b[31mred\x1b[0m", 3) == "\x1b[31mred\x1b[0m"
     assert cut_painted("\x1b[31mredder\x1b[0m", 4) == "red…"

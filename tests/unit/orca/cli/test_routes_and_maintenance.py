@@ -31,7 +31,7 @@ def copy(slot: int, *, percent: float | None = None, reason: str = "") -> RouteC
     )
 
 
-def test_each_copy_has_a_line_with_its_share_or_the_reason_why_it_has_none() -> None:
+def test_each_replica_has_a_line_with_its_share_or_the_reason_why_it_has_none() -> None:
     table = shown(
         RouteView(domain="a.org", path="/", service=WEB, copies=(copy(0, percent=90.0), copy(1, reason="not ready"))),
         RouteView(domain=None, path="/x", service=WEB, state="stopped: 503"),
@@ -44,7 +44,7 @@ def test_each_copy_has_a_line_with_its_share_or_the_reason_why_it_has_none() -> 
     ]
 
 
-def test_what_does_not_fit_stands_below_the_table_and_is_whole() -> None:
+def test_overflow_is_printed_in_full_below_the_table() -> None:
     rules = ("HTTPS only", "300/m a client", "bodies up to 10 MiB", "password", "sticky", "gzip", "security headers")
     table = shown(RouteView(domain="a.org", path="/", service=WEB, rules=rules, copies=(copy(0),)))
     assert " ".join(line.strip() for line in table[3:]) == "a.org: " + "; ".join(rules)

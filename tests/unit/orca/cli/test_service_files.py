@@ -21,7 +21,7 @@ def test_files_may_depend_on_each_other_in_any_order(tmp_path: Path) -> None:
     assert {spec.name for spec in given.specs} == {"web", "db"}
 
 
-def test_the_problems_of_all_files_are_told_at_once(tmp_path: Path) -> None:
+def test_problems_of_all_files_are_reported_at_once(tmp_path: Path) -> None:
     one = write(tmp_path / "one.toml", '[[service]]\nname = "a"\nimag = "w"\n')
     two = write(tmp_path / "two.toml", '[[service]]\nname = "b"\nimage = "w"\nreplicas = "x"\n')
     with pytest.raises(InvalidSpecError) as caught:
@@ -29,7 +29,7 @@ def test_the_problems_of_all_files_are_told_at_once(tmp_path: Path) -> None:
     assert {Path(problem.file).name for problem in caught.value.problems} == {"one.toml", "two.toml"}
 
 
-def test_one_service_in_two_files_is_refused(tmp_path: Path) -> None:
+def test_one_service_in_two_files_is_rejected(tmp_path: Path) -> None:
     text = '[[service]]\nname = "a"\nimage = "w"\n'
     paths = [write(tmp_path / "one.toml", text), write(tmp_path / "two.toml", text)]
     with pytest.raises(InvalidSpecError) as caught:
@@ -37,19 +37,19 @@ def test_one_service_in_two_files_is_refused(tmp_path: Path) -> None:
     assert any("default/a" in str(problem) or "twice" in str(problem) for problem in caught.value.problems)
 
 
-def test_a_path_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_missing_path_is_reported(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError, match="nowhere"):
         load_files([str(tmp_path / "nowhere")], FileOptions())
 
 
-def test_the_process_wins_over_environment_files_and_later_files_over_earlier(tmp_path: Path) -> None:
+def test_process_wins_over_environment_files_and_later_files_over_earlier(tmp_path: Path) -> None:
     one = write(tmp_path / "one.env", "A=1\nB=1\nC=1\n")
     two = write(tmp_path / "two.env", "B=2\n")
     values = read_environment([one, two], {"C": "here"})
     assert values == {"A": "1", "B": "2", "C": "here"}
 
 
-def test_a_wrong_line_of_an_environment_file_is_named(tmp_path: Path) -> None:
+def test_wrong_line_of_an_environment_file_is_named(tmp_path: Path) -> None:
     path = write(tmp_path / "x.env", "A=1\n!!\n")
     with pytest.raises(InvalidRequestError, match=r"x\.env:2"):
         read_environment([path], {})

@@ -12,7 +12,7 @@ from orca.version import VERSION
 from tests.support.paths import ROOT
 
 
-def test_every_verb_of_the_table_is_a_command_with_the_same_summary() -> None:
+def test_every_subcommand_of_the_table_is_a_command_with_the_same_summary() -> None:
     group = make_group()
     context = click.Context(group)
     for one in SUBCOMMANDS:
@@ -24,7 +24,7 @@ def test_every_verb_of_the_table_is_a_command_with_the_same_summary() -> None:
     assert group.get_help(context) == help_text().rstrip("\n")
 
 
-def test_every_verb_is_in_the_help_and_every_line_fits() -> None:
+def test_every_subcommand_is_in_the_help_and_every_line_fits() -> None:
     text = help_text()
     assert {one.group for one in SUBCOMMANDS} == {group for group, _ in GROUPS}
     assert all(f"  {one.name} " in text for one in SUBCOMMANDS)
@@ -32,12 +32,12 @@ def test_every_verb_is_in_the_help_and_every_line_fits() -> None:
 
 
 @pytest.mark.parametrize("args", [[], ["--help"], ["-h"], ["help"]])
-def test_help_is_answered_without_the_parser(args: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_is_printed_without_the_parser(args: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert run(args) == 0
     assert capsys.readouterr().out == help_text()
 
 
-def test_the_version_is_that_of_the_package(capsys: pytest.CaptureFixture[str]) -> None:
+def test_version_is_that_of_the_package(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--version"]) == 0
     assert capsys.readouterr().out == f"orca {VERSION}\n"
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == VERSION

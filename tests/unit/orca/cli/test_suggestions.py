@@ -12,7 +12,7 @@ from orca.cli.main import run
         *(("stauts", "status"), ("depoly", "deploy"), ("sp", "ps"), ("aply", "deploy"), ("LOGS", "logs")),
     ],
 )
-def test_the_intended_command_is_suggested_first_but_not_run(word, meant, capsys):
+def test_intended_command_is_suggested_first_but_not_run(word, meant, capsys):
     assert run([word, "web"]) == 2
     assert f"Did you mean `orca {meant}" in capsys.readouterr().err
 

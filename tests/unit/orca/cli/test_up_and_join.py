@@ -47,7 +47,7 @@ def test_options_win_over_the_file(tmp_path: Path) -> None:
     assert (config.log_format, config.docker) == (LogFormat.JSON, False)
 
 
-def test_a_listener_may_be_a_port_or_an_address() -> None:
+def test_listener_may_be_a_port_or_an_address() -> None:
     config = config_of(api="[::1]:7001", http="8080")
     assert (config.api_host, config.api_port) == ("::1", 7001)
     assert (config.http_host, config.http_port) == (NodeConfig().http_host, 8080)
@@ -74,17 +74,17 @@ def test_a_listener_may_be_a_port_or_an_address() -> None:
         {"labels": ("orca.x=1",)},
     ],
 )
-def test_options_that_cannot_be_read_are_refused(values: dict[str, Any]) -> None:
+def test_options_that_cannot_be_read_are_rejected(values: dict[str, Any]) -> None:
     with pytest.raises(InvalidRequestError):
         config_of(**values)
 
 
-def test_ports_that_leave_their_range_are_refused() -> None:
+def test_ports_that_leave_their_range_are_rejected() -> None:
     with pytest.raises(InvalidRequestError, match="between 0 and 65535"):
         config_of(port_offset=70_000)
 
 
-def test_a_file_that_is_missing_or_wrong_is_named(tmp_path: Path) -> None:
+def test_file_that_is_missing_or_wrong_is_named(tmp_path: Path) -> None:
     with pytest.raises(InvalidConfigError, match=r"cannot read .*nowhere\.toml"):
         config_of(str(tmp_path / "nowhere.toml"))
     file = tmp_path / "cluster.toml"
@@ -103,7 +103,7 @@ def test_trusted_proxies_are_addresses_or_networks(tmp_path: Path) -> None:
             config_of(str(file))
 
 
-def test_the_access_log_is_a_format_a_path_or_both(tmp_path: Path) -> None:
+def test_access_log_is_a_format_a_path_or_both(tmp_path: Path) -> None:
     file = tmp_path / "cluster.toml"
     for right in ("json", "combined", "/var/log/orca.log", "combined:/var/log/orca.log"):
         file.write_text(f'[proxy]\naccess_log = "{right}"\n')
@@ -113,7 +113,7 @@ def test_the_access_log_is_a_format_a_path_or_both(tmp_path: Path) -> None:
         config_of(str(file))
 
 
-def test_serfs_rpc_needs_a_key_and_an_agent_takes_gossip_over(tmp_path: Path) -> None:
+def test_serf_rpc_needs_a_key_and_an_agent_replaces_builtin_gossip(tmp_path: Path) -> None:
     key = tmp_path / "key"
     key.write_text("secret\n")
     section = config_of(rpc="7000", rpc_key_file=str(key)).gossip

@@ -43,7 +43,7 @@ async def tar_of(root: Path, dockerfile: str = "Dockerfile") -> tarfile.TarFile:
     return tarfile.open(fileobj=io.BytesIO(content))
 
 
-async def test_a_context_arrives_as_it_lies_there(tmp_path: Path) -> None:
+async def test_context_arrives_unchanged(tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM scratch\n")
     (tmp_path / "src").mkdir()
     (tmp_path / "src" / "run.sh").write_bytes(b"#!" + b"x" * 700_000)
@@ -60,7 +60,7 @@ async def test_a_context_arrives_as_it_lies_there(tmp_path: Path) -> None:
     assert tar.getmember("src/run.sh").uid == 0
 
 
-async def test_what_is_ignored_stays_here_but_the_dockerfile_always_goes(tmp_path: Path) -> None:
+async def test_ignored_files_are_excluded_but_the_dockerfile_is_always_sent(tmp_path: Path) -> None:
     (tmp_path / ".dockerignore").write_text("*\n!app\napp/secret\n")
     (tmp_path / "Dockerfile").touch()
     (tmp_path / "app").mkdir()
@@ -70,7 +70,7 @@ async def test_what_is_ignored_stays_here_but_the_dockerfile_always_goes(tmp_pat
     assert (await tar_of(tmp_path)).getnames() == [".dockerignore", "Dockerfile", "app", "app/main"]
 
 
-async def test_a_dockerfile_below_an_ignored_directory_is_found(tmp_path: Path) -> None:
+async def test_dockerfile_below_an_ignored_directory_is_found(tmp_path: Path) -> None:
     (tmp_path / ".dockerignore").write_text("deploy\n")
     (tmp_path / "deploy").mkdir()
     (tmp_path / "deploy" / "Dockerfile").touch()
@@ -78,7 +78,7 @@ async def test_a_dockerfile_below_an_ignored_directory_is_found(tmp_path: Path) 
     assert (await tar_of(tmp_path, "deploy/Dockerfile")).getnames() == [".dockerignore", "deploy", "deploy/Dockerfile"]
 
 
-async def test_a_context_that_cannot_be_used_is_named(tmp_path: Path) -> None:
+async def test_context_that_cannot_be_used_is_named(tmp_path: Path) -> None:
     with pytest.raises(InvalidRequestError, match="Dockerfile does not exist"):
         await tar_of(tmp_path)
     (tmp_path / "Dockerfile").touch()

@@ -32,7 +32,7 @@ def unpack(directory, *entries):
         [("root/hard", tarfile.LNKTYPE, "root/../outside/file")],
     ],
 )
-def test_an_entry_that_leads_outside_is_refused(tmp_path, entries):
+def test_entry_that_leads_outside_is_rejected(tmp_path, entries):
     (tmp_path / "outside").mkdir(mode=0o700)
     victim = tmp_path / "outside" / "file"
     victim.write_text("mine")
@@ -42,7 +42,7 @@ def test_an_entry_that_leads_outside_is_refused(tmp_path, entries):
     assert stat.S_IMODE(victim.parent.stat().st_mode) == 0o700
 
 
-def test_a_file_replaces_a_link_instead_of_its_target_and_gains_no_privileges(tmp_path):
+def test_file_replaces_a_link_instead_of_its_target_and_gains_no_privileges(tmp_path):
     (tmp_path / "victim").write_text("mine")
     entries = [
         ("root/a", tarfile.SYMTYPE, "../victim"),

@@ -36,11 +36,11 @@ def line(text: str, at_ms: int = 0, slot: int = 0) -> LogRecord:
         ('{"level":"info","msg":"took 3"}', '{"level":"info","msg":"took 4"}'),
     ],
 )
-def test_lines_that_differ_in_what_varies_are_alike(one: str, other: str) -> None:
+def test_lines_differing_only_in_variable_parts_are_grouped(one: str, other: str) -> None:
     assert shape_of(one) == shape_of(other)
 
 
-def test_lines_that_say_something_else_are_not() -> None:
+def test_different_messages_are_not_grouped() -> None:
     assert shape_of("connected to db") != shape_of("connected to api")
     assert shape_of('{"error":"x"}') != shape_of('{"ready":"x"}')
 
@@ -59,11 +59,11 @@ def test_lines_that_say_something_else_are_not() -> None:
         ("listening on :80", Severity.INFO),
     ],
 )
-def test_how_bad_a_line_is_is_read_off_its_level_or_its_words(text: str, severity: Severity) -> None:
+def test_severity_is_read_from_the_level_or_keywords(text: str, severity: Severity) -> None:
     assert severity_of(text) is severity
 
 
-def test_the_worst_comes_first_then_the_most_frequent_with_times_copies_and_the_newest_line() -> None:
+def test_digest_sorts_by_severity_then_frequency_with_times_and_latest_line() -> None:
     records = [line(f"GET /{at}", at, at % 2) for at in range(10)]
     records += [line("level=error db is gone, try 1", 3), line("level=error db is gone, try 2", 8, 1)]
     digest = summarize(records)
@@ -74,13 +74,13 @@ def test_the_worst_comes_first_then_the_most_frequent_with_times_copies_and_the_
     assert (usual.count, usual.line) == (10, "GET /9")
 
 
-def test_a_traceback_is_one_kind() -> None:
+def test_traceback_is_one_kind() -> None:
     trace = ["Traceback (most recent call last):", '  File "a.py", line 3, in run', "    run()", "KeyError: 'x'"]
     digest = summarize([line(text) for text in trace * 3])
     assert [(one.count, one.line) for one in digest.kinds] == [(3, trace[0]), (3, trace[3])]
 
 
-def test_a_hundred_thousand_lines_cost_little_time_and_no_more_memory_than_the_kinds_that_are_kept() -> None:
+def test_hundred_thousand_lines_take_little_time_and_bounded_memory() -> None:
     words = ["alpha", "beta", "gamma", "delta", "eta", "theta", "iota", "kappa", "mu", "nu", "xi", "pi"]
 
     def lines() -> list[LogRecord]:
@@ -109,5 +109,5 @@ def test_any_lines_are_counted_and_none_is_lost(texts: list[str]) -> None:
     assert sum(one.count for one in digest.kinds) <= len(texts)
 
 
-def test_a_line_of_a_megabyte_costs_no_more_than_its_beginning() -> None:
+def test_line_of_a_megabyte_costs_no_more_than_its_beginning() -> None:
     assert len(summarize([line('"' * 1_000_000), line("a1" * 500_000)]).kinds[0].line) <= 400

@@ -20,29 +20,29 @@ BLOG_API = service("blog/api")
 ALL = (WEB, SHOP_API, BLOG_API)
 
 
-def test_a_plain_name_finds_the_only_service_of_that_name() -> None:
+def test_plain_name_finds_the_only_service_of_that_name() -> None:
     assert resolve_service("web", ALL) is WEB
     assert resolve_service("api", (WEB, SHOP_API)) is SHOP_API
 
 
-def test_a_name_with_its_project_is_exact() -> None:
+def test_name_with_its_project_is_exact() -> None:
     assert resolve_service("shop/api", ALL) is SHOP_API
     with pytest.raises(NotFoundError):
         resolve_service("shop/web", ALL)
 
 
-def test_a_plain_name_prefers_the_default_project_as_tables_write_it() -> None:
+def test_plain_name_prefers_the_default_project_as_tables_write_it() -> None:
     shop_web = service("shop/web")
     assert resolve_service("web", (shop_web, WEB)) is WEB
 
 
-def test_a_name_of_two_projects_is_refused_with_both() -> None:
+def test_name_of_two_projects_is_rejected_with_both() -> None:
     with pytest.raises(AmbiguousNameError) as caught:
         resolve_service("api", ALL)
     assert "blog/api, shop/api" in caught.value.message
 
 
-def test_an_unknown_name_is_answered_with_similar_ones() -> None:
+def test_unknown_name_suggests_similar_ones() -> None:
     with pytest.raises(NotFoundError) as caught:
         resolve_service("wbe", ALL)
     assert caught.value.hint == "did you mean web?"
@@ -59,7 +59,7 @@ def test_slots_count_from_one() -> None:
         resolve_target("web.3", ALL)
 
 
-def test_a_slot_means_the_copy_that_is_meant_to_run_there() -> None:
+def test_slot_resolves_to_its_desired_replica() -> None:
     old = copy("web", 0, 1, ready=True, desired=DesiredStatus.STOPPED, id="oldoldoldold")
     new = copy("web", 0, 2, id="newnewnewnew")
     target = resolve_target("web.1", (service("web", old, new, revision=2),))
@@ -67,7 +67,7 @@ def test_a_slot_means_the_copy_that_is_meant_to_run_there() -> None:
     assert target.copy is new
 
 
-def test_the_unique_start_of_an_id_is_enough() -> None:
+def test_unique_id_prefix_is_enough() -> None:
     target = resolve_target("abc", ALL)
     assert isinstance(target, OneReplica)
     assert target.copy.id == "abcdefghijkl"
@@ -75,28 +75,28 @@ def test_the_unique_start_of_an_id_is_enough() -> None:
         resolve_target("ab", ALL)
 
 
-def test_a_service_is_preferred_to_an_id_that_begins_like_it() -> None:
+def test_service_is_preferred_to_an_id_that_begins_like_it() -> None:
     named = service("abc")
     assert resolve_target("abc", (*ALL, named)) == WholeService(service=named)
 
 
-def test_work_inside_a_service_goes_to_its_first_ready_copy() -> None:
+def test_service_name_resolves_to_its_first_ready_replica() -> None:
     assert resolve_replica("web", ALL).slot == 1
     with pytest.raises(NotFoundError, match="no running replica"):
         resolve_replica("blog/api", ALL)
 
 
 @pytest.mark.parametrize("text", ["web", "web=", "=3", "web=-1", "web=1.5", "web=x", "web=1234567"])
-def test_a_scale_that_cannot_be_read_says_how_to_write_it(text: str) -> None:
+def test_scale_that_cannot_be_read_says_how_to_write_it(text: str) -> None:
     with pytest.raises(InvalidRequestError, match="SERVICE=REPLICAS"):
         parse_scale(text)
 
 
-def test_a_scale_is_a_name_and_a_number() -> None:
+def test_scale_is_a_name_and_a_number() -> None:
     assert parse_scale("shop/web=0") == ("shop/web", 0)
 
 
-def test_a_copy_that_ended_can_still_be_named_by_its_slot() -> None:
+def test_replica_that_ended_can_still_be_named_by_its_slot() -> None:
     ended = copy("web", 0, phase=Phase.FAILED, desired=DesiredStatus.STOPPED)
     target = resolve_target("web.1", (service("web", ended),))
     assert isinstance(target, OneReplica)

@@ -17,7 +17,7 @@ def failures_of(verdict: Verdict | None) -> tuple[ServiceFailure, ...]:
     return verdict.failures
 
 
-def test_a_rollout_is_followed_until_the_cluster_calls_it_completed() -> None:
+def test_rollout_is_followed_until_the_cluster_calls_it_completed() -> None:
     machine = Rollout((HEALTHY_2,))
     old = copy("web", 0, 1, ready=True)
     step = machine.observe([service("web", old, revision=1, state=RolloutState.COMPLETED)])
@@ -32,7 +32,7 @@ def test_a_rollout_is_followed_until_the_cluster_calls_it_completed() -> None:
     assert step.verdict == Verdict()
 
 
-def test_a_failed_rollout_names_the_copies_and_what_still_serves() -> None:
+def test_failed_rollout_names_the_replicas_and_what_still_serves() -> None:
     machine = Rollout((HEALTHY_2,))
     bad = copy("web", 1, 2, phase=Phase.BACKOFF, reason="exit code 1", restarts=5)
     view = service(
@@ -50,14 +50,14 @@ def test_a_failed_rollout_names_the_copies_and_what_still_serves() -> None:
     assert "does not stay up" in failure.message
 
 
-def test_a_failed_first_revision_leaves_nothing_serving() -> None:
+def test_failed_first_revision_leaves_nothing_serving() -> None:
     machine = Rollout((Goal(service=WEB, kind=GoalKind.HEALTHY, revision=SpecRevision(1)),))
     view = service("web", copy("web", 0, 1), state=RolloutState.FAILED)
     (failure,) = failures_of(machine.observe([view]).verdict)
     assert failure.serving is None
 
 
-def test_a_completed_rollout_whose_copy_died_since_is_no_success() -> None:
+def test_completed_rollout_whose_replica_died_since_is_not_a_success() -> None:
     machine = Rollout((HEALTHY_2,))
     dead = copy("web", 0, 2, phase=Phase.BACKOFF, reason="exit code 3", restarts=2)
     view = service("web", dead, revision=2, state=RolloutState.COMPLETED)
@@ -65,19 +65,19 @@ def test_a_completed_rollout_whose_copy_died_since_is_no_success() -> None:
     assert "does not stay up: exit code 3" in failure.message
 
 
-def test_a_completed_rollout_waits_while_a_copy_is_started_again() -> None:
+def test_completed_rollout_waits_while_a_replica_is_started_again() -> None:
     machine = Rollout((HEALTHY_2,))
     view = service("web", copy("web", 0, 2, phase=Phase.STARTING), revision=2, state=RolloutState.COMPLETED)
     assert machine.observe([view]).verdict is None
 
 
-def test_a_newer_revision_ends_the_wait_for_this_one() -> None:
+def test_newer_revision_ends_the_wait_for_this_one() -> None:
     machine = Rollout((HEALTHY_2,))
     (failure,) = failures_of(machine.observe([service("web", revision=3, state=RolloutState.COMPLETED)]).verdict)
     assert "superseded by revision 3" in failure.message
 
 
-def test_a_service_that_vanishes_ends_the_wait_only_after_it_was_seen() -> None:
+def test_service_that_vanishes_ends_the_wait_only_after_it_was_seen() -> None:
     machine = Rollout((HEALTHY_2,))
     assert machine.observe([]).verdict is None
     machine.observe([service("web", revision=2)])
@@ -85,7 +85,7 @@ def test_a_service_that_vanishes_ends_the_wait_only_after_it_was_seen() -> None:
     assert failure.message == "was removed in the meantime"
 
 
-def test_the_end_of_patience_says_what_it_waited_for() -> None:
+def test_timeout_reports_what_was_pending() -> None:
     machine = Rollout((HEALTHY_2,))
     late = copy("web", 0, 2, reason="readiness: connection refused", phase=Phase.RUNNING)
     machine.observe([service("web", late, copy("web", 0, 1, ready=True), revision=2)])
@@ -95,7 +95,7 @@ def test_the_end_of_patience_says_what_it_waited_for() -> None:
     assert failure.serving == 1
 
 
-def test_all_goals_are_settled_before_the_verdict_unless_the_rest_waits_for_the_failed_one() -> None:
+def test_verdict_waits_for_all_goals_except_those_blocked_by_the_failure() -> None:
     names = (ServiceId("default/db"), ServiceId("default/web"))
     goals = tuple(Goal(service=name, kind=GoalKind.HEALTHY, revision=SpecRevision(1)) for name in names)
     failed = service("db", copy("db"), state=RolloutState.FAILED, message="no")
@@ -105,7 +105,7 @@ def test_all_goals_are_settled_before_the_verdict_unless_the_rest_waits_for_the_
     assert [failure.service for failure in failures_of(step.verdict)] == ["default/db", "default/web"]
 
 
-def test_stopping_is_done_when_no_copy_is_left() -> None:
+def test_stopping_is_done_when_no_replica_is_left() -> None:
     machine = Rollout((Goal(service=WEB, kind=GoalKind.STOPPED),))
     going = copy("web", 0, ready=True, desired=DesiredStatus.STOPPED, phase=Phase.STOPPING)
     step = machine.observe([service("web", going, is_stopped=True)])
@@ -115,7 +115,7 @@ def test_stopping_is_done_when_no_copy_is_left() -> None:
     assert machine.observe([service("web", gone, is_stopped=True)]).verdict == Verdict()
 
 
-def test_a_service_started_again_while_it_stops_ends_the_wait() -> None:
+def test_service_started_again_while_it_stops_ends_the_wait() -> None:
     machine = Rollout((Goal(service=WEB, kind=GoalKind.STOPPED),))
     machine.observe([service("web", copy("web", phase=Phase.STOPPING), is_stopped=True)])
     (failure,) = failures_of(machine.observe([service("web", copy("web"))]).verdict)
@@ -128,7 +128,7 @@ def test_removal_is_done_when_the_service_is_not_listed() -> None:
     assert machine.observe([]).verdict == Verdict()
 
 
-def test_a_job_is_done_when_its_rollout_is() -> None:
+def test_job_is_done_when_its_rollout_is() -> None:
     machine = Rollout((HEALTHY_2,))
     job = service("web", copy("web", 0, 2), revision=2, is_job=True)
     assert machine.observe([job]).verdict is None
@@ -137,14 +137,14 @@ def test_a_job_is_done_when_its_rollout_is() -> None:
     assert machine.observe([completed]).verdict == Verdict()
 
 
-def test_the_same_look_twice_is_no_news() -> None:
+def test_identical_poll_result_is_not_an_update() -> None:
     machine = Rollout((HEALTHY_2,))
     view = service("web", copy("web", 0, 2), revision=2)
     assert machine.observe([view]).changes
     assert machine.observe([view]).changes == ()
 
 
-def test_a_deploy_waits_for_removals_until_they_are_gone() -> None:
+def test_deploy_waits_for_removals_until_they_are_gone() -> None:
     changes = (
         ServiceChange(service=WEB, action=ChangeAction.UPDATE, revision=SpecRevision(2)),
         ServiceChange(service=ServiceId("default/old"), action=ChangeAction.REMOVE, revision=SpecRevision(4)),
@@ -155,7 +155,7 @@ def test_a_deploy_waits_for_removals_until_they_are_gone() -> None:
 @pytest.mark.parametrize(
     ("phase", "silent_ms"), [(Phase.PENDING, None), (Phase.PENDING, 9), (Phase.STARTING, 9), (Phase.BACKOFF, 9)]
 )
-def test_a_replica_on_a_dead_node_counts_only_until_it_is_replaced(phase: Phase, silent_ms: int | None) -> None:
+def test_replica_on_a_dead_node_counts_only_until_it_is_replaced(phase: Phase, silent_ms: int | None) -> None:
     replicas = [copy("web", 0, 2, ready=True), copy("web", 1, 2, id="lost", phase=phase, silent_ms=silent_ms)]
     fields = {"revision": 2, "replicas": 2, "state": RolloutState.COMPLETED}
     assert Rollout((HEALTHY_2,)).observe([service("web", *replicas, **fields)]).verdict != Verdict()
@@ -167,7 +167,7 @@ CRASHED = copy("web", 0, 2, phase=Phase.BACKOFF, reason="exit code 137", restart
 RESTARTED = copy("web", 0, 2, ready=True, restarts=3)
 
 
-def test_a_failure_names_the_crashing_replica_even_if_it_runs_at_the_last_look() -> None:
+def test_failure_names_the_crashing_replica_even_if_running_at_the_last_poll() -> None:
     machine = Rollout((HEALTHY_2,))
     machine.observe([service("web", CRASHED, revision=2)])
     step = machine.observe([service("web", RESTARTED, revision=2, state=RolloutState.FAILED)])
@@ -175,7 +175,7 @@ def test_a_failure_names_the_crashing_replica_even_if_it_runs_at_the_last_look()
 
 
 @pytest.mark.parametrize("recovers", [True, False])
-def test_a_service_that_crashed_during_the_wait_succeeds_only_if_it_then_stays_up(recovers: bool) -> None:
+def test_service_that_crashed_during_the_wait_succeeds_only_if_it_then_stays_up(recovers: bool) -> None:
     machine = Rollout((HEALTHY_2, Goal(service=ServiceId("default/old"), kind=GoalKind.GONE)))
     down, up = (service("web", one, revision=2, state=RolloutState.COMPLETED) for one in (CRASHED, RESTARTED))
     assert machine.observe([down, service("old")], 0).verdict is None

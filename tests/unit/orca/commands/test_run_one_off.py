@@ -43,7 +43,7 @@ WEB = ServiceSpec(
 )
 
 
-def test_a_run_of_a_service_takes_what_it_works_with_and_none_of_its_requests() -> None:
+def test_run_inherits_the_service_configuration_but_gets_no_traffic() -> None:
     options = RunOptions(env={"B": "3"}, resources=Resources(memory_bytes=Bytes(7)), node="beta")
     run = run_of(WEB, "web", ("migrate", "--all"), options, "0a1b2c")
     assert run.id == "shop/web-run-0a1b2c"
@@ -59,16 +59,16 @@ def test_a_run_of_a_service_takes_what_it_works_with_and_none_of_its_requests() 
     assert run.labels == {ONE_OFF: "web"}
 
 
-def test_a_run_without_a_command_runs_the_one_of_the_service() -> None:
+def test_run_without_a_command_runs_the_one_of_the_service() -> None:
     assert run_of(WEB, "web", (), RunOptions(), "0a1b2c").source == WEB.source
 
 
-def test_the_name_of_a_run_is_never_too_long() -> None:
+def test_name_of_a_run_is_never_too_long() -> None:
     long = msgspec.structs.replace(WEB, name=ServiceName("a" * 51 + "-" + "b" * 11))
     assert run_of(long, "x", (), RunOptions(), "0a1b2c").name == "a" * 51 + "-run-0a1b2c"
 
 
-def test_a_module_runs_as_a_command_and_one_that_answers_requests_is_refused() -> None:
+def test_module_runs_as_a_command_and_one_that_answers_requests_is_rejected() -> None:
     module = WasmModule(module=BlobDigest("sha256:" + "0" * 64), world=WasmWorld.WAGI)
     run = run_of(msgspec.structs.replace(WEB, source=module), "web", ("x",), RunOptions(), "0a1b2c")
     assert run.source == msgspec.structs.replace(module, world=WasmWorld.COMMAND, args=("x",))
@@ -84,7 +84,7 @@ def old_run(number: int, *, phase: Phase = Phase.COMPLETED, project: str = "defa
     return msgspec.structs.replace(view, updated_at_ms=WallMs(number))
 
 
-def test_of_the_runs_that_are_over_the_oldest_go() -> None:
+def test_oldest_finished_runs_are_removed() -> None:
     over = [old_run(number) for number in range(1, RUNS_KEPT + 3)]
     others = [
         old_run(0, phase=Phase.RUNNING),

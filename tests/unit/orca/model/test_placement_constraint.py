@@ -43,7 +43,7 @@ NODE = make_node("web-1", cpu=8000, labels={"disk": "ssd", "zone": "b", "kernel"
         ('disk == "ssd"', True),
     ],
 )
-def test_an_expression_holds_or_does_not(text: str, holds: bool) -> None:
+def test_constraint_expression_evaluates_correctly(text: str, holds: bool) -> None:
     constraint = parse_constraint(text)
     assert constraint.holds_for(attribute_of(NODE, NODE.labels, constraint.attribute)) is holds
 
@@ -51,7 +51,7 @@ def test_an_expression_holds_or_does_not(text: str, holds: bool) -> None:
 @pytest.mark.parametrize(
     "text", ["", "disk = ssd", "a == b c", "node.ip == 1", "zone in ()", "cores > many", "a" * 501]
 )
-def test_what_is_no_expression_is_refused_with_the_reason(text: str) -> None:
+def test_invalid_expression_is_rejected_with_the_reason(text: str) -> None:
     with pytest.raises(ValueError, match=r"invalid node expression|the limit is|unknown attribute|requires a number"):
         parse_constraint(text)
 

@@ -37,7 +37,7 @@ def test_bytes_are_read_in_both_families_of_units(text: str | int, amount: int) 
 
 
 @pytest.mark.parametrize("text", ["", "Mi", "-1", "0", 0, "512Xi", "1e3", "1,5Gi", "1.5", "0x10", "1 2", "999Ti9", "٣"])
-def test_what_is_no_amount_of_bytes_is_refused(text: str | int) -> None:
+def test_invalid_byte_size_is_rejected(text: str | int) -> None:
     with pytest.raises(ValueError, match=r"invalid size|byte"):
         parse_bytes(text)
 
@@ -52,7 +52,7 @@ def test_cpu_is_read_in_cores_and_thousandths(text: str | float, milli: int) -> 
 @pytest.mark.parametrize(
     "text", ["", "m", "-1", "0", "0.0001", "1.5m", "2 cores", "1001", 0, float("nan"), float("inf")]
 )
-def test_what_is_no_amount_of_cpu_is_refused(text: str | float) -> None:
+def test_invalid_cpu_amount_is_rejected(text: str | float) -> None:
     with pytest.raises(ValueError, match=r"cpu|core"):
         parse_cpu(text)
 
@@ -76,7 +76,7 @@ def test_durations_are_read_in_parts(text: str | float, seconds: float) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "10", "s", "1m 30s", "-1s", "1w", "1s30", "400d", -1, 10**9])
-def test_what_is_no_duration_is_refused(text: str | float) -> None:
+def test_invalid_duration_is_rejected(text: str | float) -> None:
     with pytest.raises(ValueError, match=r"invalid duration|out of range"):
         parse_duration_s(text)
 
@@ -91,7 +91,7 @@ def test_every_whole_number_of_bytes_is_read_as_itself(amount: int, unit: str) -
 @given(
     st.integers(1, 2**20), st.sampled_from([("Ki", 2**10), ("mi", 2**20), ("GiB", 2**30), ("k", 10**3), ("G", 10**9)])
 )
-def test_a_unit_multiplies_and_nothing_else(number: int, unit: tuple[str, int]) -> None:
+def test_unit_multiplies_and_nothing_else(number: int, unit: tuple[str, int]) -> None:
     assert parse_bytes(f"{number}{unit[0]}") == number * unit[1]
 
 
@@ -103,14 +103,14 @@ def test_formatted_cpu_is_read_back(milli: int) -> None:
 
 
 @given(st.integers(1, 366 * 86400))
-def test_a_formatted_duration_is_read_back_to_within_its_second_unit(seconds: int) -> None:
+def test_formatted_duration_is_read_back_to_within_its_second_unit(seconds: int) -> None:
     read = parse_duration_s(format_duration(seconds))
     step = 1 if seconds < 3600 else 60 if seconds < 86400 else 3600
     assert seconds - step < read <= seconds
 
 
 @given(st.integers(0, 2**60))
-def test_formatted_bytes_keep_two_digits_of_truth(amount: int) -> None:
+def test_formatted_bytes_keep_two_significant_digits(amount: int) -> None:
     number, unit = format_bytes(amount).split(" ")
     factor = {"B": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}[unit]
     assert abs(Fraction(number) * factor - amount) <= Fraction(amount, 15)

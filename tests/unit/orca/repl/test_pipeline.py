@@ -27,7 +27,7 @@ STATUS = """{"services": [{"name": "web", "ready": 2}, {"name": "db", "ready": 1
         ("exec web.1 -- echo größe", ("exec", "web.1", "--", "echo", "größe"), ()),
     ],
 )
-def test_a_line_is_read_as_a_shell_reads_it(text: str, command: tuple[str, ...], filters: object) -> None:
+def test_line_is_read_as_a_shell_reads_it(text: str, command: tuple[str, ...], filters: object) -> None:
     assert parse(text) == (Pipeline(command, filters),)  # type: ignore[arg-type] # as given above
 
 
@@ -48,18 +48,18 @@ def test_a_line_is_read_as_a_shell_reads_it(text: str, command: tuple[str, ...],
         ("exec web -- echo '>' \"a > b\" c>=1", Pipeline(("exec", "web", "--", "echo", ">", "a > b", "c>=1"))),
     ],
 )
-def test_questions_and_redirections_are_told_from_arguments(text, expected):
+def test_help_requests_and_redirections_are_distinguished_from_arguments(text, expected):
     assert not is_incomplete(text)
     assert parse(text) == (expected,)
 
 
 @pytest.mark.parametrize("text", ["ps >", "> out", "ps > a > b", "ps > a | head", "ps > a b"])
-def test_a_misplaced_redirection_is_refused(text):
+def test_misplaced_redirection_is_rejected(text):
     with pytest.raises(InvalidRequestError):
         parse(text)
 
 
-def test_a_line_may_be_copied_from_another_shell() -> None:
+def test_line_may_be_copied_from_another_shell() -> None:
     assert parse("orca stop web && orca start web | head 1") == (
         Pipeline(("stop", "web")),
         Pipeline(("start", "web"), (("head", "1"),)),
@@ -67,12 +67,12 @@ def test_a_line_may_be_copied_from_another_shell() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "   ", "# nothing"])
-def test_empty_lines_and_comments_ask_for_nothing(text: str) -> None:
+def test_empty_lines_and_comments_do_nothing(text: str) -> None:
     assert parse(text) == ()
 
 
 @pytest.mark.parametrize("text", ["| head", "ps |", "ps | | head", "ps || head", "logs 'web", "ps &&", "&& ps", "orca"])
-def test_what_cannot_be_read_is_refused(text: str) -> None:
+def test_unparsable_line_is_rejected(text: str) -> None:
     with pytest.raises(InvalidRequestError):
         parse(text)
 
@@ -80,7 +80,7 @@ def test_what_cannot_be_read_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "more"), [("ps", False), ("ps |", True), ("ps &&", True), ("a 'b", True), ("a \\", True), ("", False)]
 )
-def test_a_line_goes_on_while_something_is_open(text: str, more: bool) -> None:
+def test_line_continues_while_a_construct_is_open(text: str, more: bool) -> None:
     assert is_incomplete(text) is more
 
 
@@ -97,12 +97,12 @@ def test_a_line_goes_on_while_something_is_open(text: str, more: bool) -> None:
         ("orca", ([], "orca", False)),
     ],
 )
-def test_what_is_being_typed_is_found(text: str, expected: tuple[list[str], str, bool]) -> None:
+def test_word_being_typed_is_identified(text: str, expected: tuple[list[str], str, bool]) -> None:
     assert last_stage(text) == expected
 
 
 @given(st.text(max_size=60))
-def test_any_text_is_read_or_refused(text: str) -> None:
+def test_any_text_is_read_or_rejected(text: str) -> None:
     is_incomplete(text)
     last_stage(text)
     with suppress(InvalidRequestError):
@@ -122,7 +122,7 @@ def test_any_text_is_read_or_refused(text: str) -> None:
         (("sort", "-r"), ["d", "ba", "a1", "C"]),
     ],
 )
-def test_filters_keep_what_they_are_asked_for(words: tuple[str, ...], expected: list[str]) -> None:
+def test_filters_keep_the_matching_lines(words: tuple[str, ...], expected: list[str]) -> None:
     assert list(make_filter(words)(["a1", "ba", "C", "d"])) == expected
 
 
@@ -137,17 +137,17 @@ def test_filters_keep_what_they_are_asked_for(words: tuple[str, ...], expected: 
         ("services[7]", []),
     ],
 )
-def test_a_part_of_a_document_is_found_by_its_path(path: str, expected: list[str]) -> None:
+def test_part_of_a_document_is_found_by_its_path(path: str, expected: list[str]) -> None:
     assert list(make_filter(("json", path))(STATUS.splitlines())) == expected
 
 
 @pytest.mark.parametrize("words", [("sed", "s/a/b/"), ("grep",), ("grep", "("), ("head", "x"), ("count", "1")])
-def test_what_is_no_filter_is_refused(words: tuple[str, ...]) -> None:
+def test_invalid_filter_is_rejected(words: tuple[str, ...]) -> None:
     with pytest.raises(InvalidRequestError):
         make_filter(words)
 
 
-def test_text_that_is_no_document_is_refused_with_the_way_out() -> None:
+def test_non_json_input_is_rejected_with_a_hint() -> None:
     with pytest.raises(InvalidRequestError, match="not a JSON") as refused:
         list(make_filter(("json", "a"))(["NAME  READY"]))
     assert "--json" in refused.value.hint

@@ -18,7 +18,7 @@ LOCAL, FAR = "http://127.0.0.1:6880", "https://10.0.0.2:6880"
         (FAR, UnauthorizedError("a token is needed"), f"n2 at {FAR}: a token is needed"),
     ],
 )
-def test_why_nobody_takes_over_is_said(api: str, answer: ClusterCache | OrcaError, said: str) -> None:
+def test_failed_failover_reports_why(api: str, answer: ClusterCache | OrcaError, said: str) -> None:
     def ask(_: str) -> ClusterCache:
         if isinstance(answer, OrcaError):
             raise answer
@@ -29,7 +29,7 @@ def test_why_nobody_takes_over_is_said(api: str, answer: ClusterCache | OrcaErro
     assert raised.value.hint == REMOTE_ACCESS_HINT
 
 
-def test_the_first_that_answers_as_itself_takes_over_and_a_lone_node_has_no_successor() -> None:
+def test_first_node_with_the_expected_identity_takes_over() -> None:
     third = ClusterCache(cluster="c", node="n3")
     assert find_replacement(ClusterCache(cluster="c", node="n1", apis={"n2": LOCAL, "n3": FAR}), lambda _: third) == (
         FAR,

@@ -33,7 +33,7 @@ node = "alpha"
 """
 
 
-def test_a_rule_says_what_how_much_for_how_long_and_of_whom() -> None:
+def test_rule_has_metric_threshold_duration_and_scope() -> None:
     busy, memory, disk = load_alert_rules(GOOD, "rules.toml")
     assert (busy.limit, busy.clear, busy.hold_s, busy.severity) == (900, 810, 300, Severity.ERROR)
     assert (busy.service, busy.message) == (ServiceId("default/web"), "scale it: orca scale web=5")
@@ -57,18 +57,18 @@ def test_a_rule_says_what_how_much_for_how_long_and_of_whom() -> None:
         ("metric = 'cpu_milli'\nabove = 1\n[[alert]]\nname = 'x'\nmetric = 'cpu_milli'\nabove = 2", "duplicate rule"),
     ],
 )
-def test_what_is_wrong_is_told_by_file_and_line(line: str, words: str) -> None:
+def test_errors_are_reported_by_file_and_line(line: str, words: str) -> None:
     with pytest.raises(InvalidSpecError, match=words):
         load_alert_rules(f"\n[[alert]]\nname = 'x'\n{line}\n", "rules.toml")
 
 
-def test_an_empty_file_has_no_rules_and_what_is_no_toml_is_refused() -> None:
+def test_empty_file_has_no_rules_and_invalid_toml_is_rejected() -> None:
     assert load_alert_rules("# none any more\n", "rules.toml") == ()
     with pytest.raises(InvalidSpecError, match="invalid TOML"):
         load_alert_rules("[[alert", "rules.toml")
 
 
-def test_every_figure_takes_a_limit_in_its_own_unit() -> None:
+def test_every_metric_takes_a_limit_in_its_own_unit() -> None:
     for metric in METRICS:
         (rule,) = load_alert_rules(f"[[alert]]\nname = 'x'\nmetric = '{metric}'\nabove = 1\n", "rules.toml")
         assert rule.limit in {1, 1000}

@@ -81,7 +81,7 @@ def test_toml_and_compose_give_the_same_build():
 
 
 @pytest.mark.parametrize("url", ["https://git.test/app.git#main:web", "git@git.test:app.git"])
-def test_a_url_is_a_remote_context(url):
+def test_url_is_a_remote_context(url):
     assert compose(f"'{url}'").builds[0].options.url == url
 
 
@@ -89,7 +89,7 @@ def test_empty_values_mean_the_defaults():
     assert compose("{context: '', dockerfile: '', target: '', network: ''}").builds == compose(".").builds
 
 
-def test_a_service_context_is_built_first_and_a_cycle_is_an_error():
+def test_service_context_is_built_first_and_a_cycle_is_an_error():
     build = "{additional_contexts: {base: 'service:my_base'}}"
     builds = in_build_order(compose(build, "  my_base: {build: base}\n").builds)
     assert builds[1].options.named_contexts == {"base": f"docker-image://{builds[0].image}"}
@@ -102,7 +102,7 @@ def test_a_service_context_is_built_first_and_a_cycle_is_an_error():
     "setting",
     ["cache_to: [x]", "cache_from: ['type=local,src=/x']", "sbom: true", "platforms: [linux/amd64, linux/arm64]"],
 )
-def test_a_harmless_setting_without_effect_gets_a_warning(setting):
+def test_harmless_setting_without_effect_gets_a_warning(setting):
     loaded = compose(f"{{{setting}}}")
     assert [one.line for one in loaded.ignored] == [3]
     assert loaded.builds == compose(".").builds
@@ -123,7 +123,7 @@ def test_a_harmless_setting_without_effect_gets_a_warning(setting):
         "dockerfile: D, dockerfile_inline: FROM scratch",
     ],
 )
-def test_what_cannot_work_is_rejected_with_a_line_and_an_alternative(setting):
+def test_unsupported_build_setting_is_rejected_with_a_line_and_an_alternative(setting):
     with pytest.raises(InvalidSpecError) as caught:
         compose(f"{{{setting}}}")
     (problem,) = caught.value.problems

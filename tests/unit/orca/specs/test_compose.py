@@ -73,7 +73,7 @@ def _problems(text: str) -> tuple[Problem, ...]:
     return caught.value.problems
 
 
-def test_the_example_loads_unmodified() -> None:
+def test_example_loads_unmodified() -> None:
     loaded = load_path(EXAMPLES / "shop")
     assert loaded.kind == "compose"
     assert loaded.ignored == ()
@@ -99,7 +99,7 @@ def test_the_example_loads_unmodified() -> None:
     assert (db.log.file_bytes_max, db.log.files_max) == (2**20, 2)
 
 
-def test_words_that_yaml_1_1_takes_for_booleans_stay_words() -> None:
+def test_yaml_1_1_boolean_words_stay_strings() -> None:
     spec = _one("environment:\n  A: yes\n  B: '1.10'\n  C: '0o17'\n  D: ''\n  E: ~\n  F: null")
     assert spec.env == {"A": "yes", "B": "1.10", "C": "0o17", "D": ""}
 
@@ -113,12 +113,12 @@ def test_variables_are_filled_by_the_compose_rules() -> None:
     assert spec.env == {"A": "1", "B": "b", "C": "", "D": "d", "F": "$A", "G": "1", "H": "1-x", "A2": "two"}
 
 
-def test_a_variable_without_a_value_is_empty_and_named() -> None:
+def test_variable_without_a_value_is_empty_and_named() -> None:
     loaded = _load(_indented('hostname: "a${GONE}"'))
     assert [(found.line, "GONE" in found.message) for found in loaded.ignored] == [(4, True)]
 
 
-def test_a_required_variable_that_is_not_set_is_refused_with_its_own_words() -> None:
+def test_unset_required_variable_is_rejected_with_its_own_message() -> None:
     (found,) = _problems(_indented('command: "${KEY:?set KEY first}"'))
     assert (found.line, found.message) == (4, "variable KEY is not set: set KEY first")
 
@@ -214,7 +214,7 @@ def test_configs_and_secrets_become_files_at_their_places() -> None:
     assert not {b"S", b"T"} & set(loaded.blobs.values())
 
 
-def test_an_external_secret_is_one_of_the_cluster() -> None:
+def test_external_secret_is_one_of_the_cluster() -> None:
     top = "secrets: {s: {external: true}, t: {external: true, name: other}}\n"
     loaded = _load(_indented("secrets: [s, t]") + top)
     assert [(f.target, f.secret) for f in loaded.specs[0].files] == [
@@ -237,13 +237,13 @@ def test_env_files_come_first_and_a_missing_one_may_be_optional() -> None:
         "gpus: [{driver: nvidia, count: 2}]",
     ],
 )
-def test_gpus_are_asked_for_as_docker_has_it_and_replaced_stop_first(body: str) -> None:
+def test_gpus_use_docker_syntax_and_are_updated_stop_first(body: str) -> None:
     spec = _one(body)
     assert spec.resources == Resources(gpu=GpuRequest(count=2))
     assert spec.deploy.order is UpdateOrder.STOP_FIRST
 
 
-def test_the_rollout_limits_and_placement_of_deploy_are_used() -> None:
+def test_rollout_limits_and_placement_of_deploy_are_used() -> None:
     spec = _one(
         "deploy:\n  replicas: 4\n  resources: {limits: {cpus: '0.5', memory: 64M}, reservations: {memory: 32M}}\n"
         "  update_config: {parallelism: 2, delay: 5s, order: stop-first, failure_action: pause}\n"
@@ -277,7 +277,7 @@ def test_labels_give_a_route_and_a_health_path() -> None:
     assert spec.labels == {"keep": "me"}
 
 
-def test_a_service_that_others_wait_to_complete_is_a_job() -> None:
+def test_service_that_others_wait_to_complete_is_a_job() -> None:
     text = (
         "services:\n  migrate: {image: x}\n  web:\n    image: x\n"
         "    depends_on: {migrate: {condition: service_completed_successfully}}\n"
@@ -299,7 +299,7 @@ def test_profiles_choose_the_services_and_an_optional_dependency_may_be_off() ->
     assert (found.line, "disabled" in found.message) == (4, True)
 
 
-def test_a_name_that_is_no_host_label_is_translated_and_stays_an_alias() -> None:
+def test_name_that_is_not_a_hostname_label_is_converted_and_kept_as_an_alias() -> None:
     loaded = _load("services:\n  My_DB: {image: x}\n  web: {image: x, depends_on: [My_DB]}\n")
     assert [spec.name for spec in loaded.specs] == ["my-db", "web"]
     assert loaded.specs[0].aliases == ("My_DB",)
@@ -352,7 +352,7 @@ def test_harmless_keys_are_ignored_one_by_one_with_their_line() -> None:
         ("environment: [A, A=1]\nimage: y", "image", "duplicate key"),
     ],
 )
-def test_anything_else_is_refused_by_name_with_its_line(body: str, key: str, said: str) -> None:
+def test_anything_else_is_rejected_by_name_with_its_line(body: str, key: str, said: str) -> None:
     (found,) = _problems(_indented(body))
     assert found.file == "compose.yaml"
     assert found.line >= 4
@@ -370,7 +370,7 @@ def test_anything_else_is_refused_by_name_with_its_line(body: str, key: str, sai
         ("volume: {}\n", "volume"),
     ],
 )
-def test_the_top_level_is_as_strict(top: str, key: str) -> None:
+def test_top_level_keys_are_validated_as_strictly(top: str, key: str) -> None:
     (found,) = _problems(_indented("") + top)
     assert (found.line, found.key) == (4, key)
 
@@ -395,13 +395,13 @@ def test_broken_yaml_says_what_is_wrong(text: str, said: str) -> None:
     assert any(said in problem.message for problem in _problems(text))
 
 
-def test_an_alias_bomb_is_counted_and_never_expanded() -> None:
+def test_alias_bomb_is_counted_and_never_expanded() -> None:
     lines = ["a: &a0 [x, x, x, x, x, x, x, x, x]"]
     lines += [f"b{n}: &a{n + 1} [{', '.join([f'*a{n}'] * 9)}]" for n in range(9)]
     assert "after alias expansion" in _problems("\n".join(lines))[0].message
 
 
-def test_a_directory_gives_its_name_and_its_dot_env_to_a_compose_file() -> None:
+def test_directory_gives_its_name_and_its_dot_env_to_a_compose_file() -> None:
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name) / "My Shop_1"
         directory.mkdir()

@@ -39,7 +39,7 @@ def web(keys="", more=""):
         ("deploy: {mode: replicated-job}", None),
     ],
 )
-def test_a_healthcheck_keeps_what_the_file_sets_and_adds_no_probe(keys, check):
+def test_healthcheck_keeps_what_the_file_sets_and_adds_no_probe(keys, check):
     spec = web(keys)
     assert (spec.healthcheck, spec.startup, spec.readiness, spec.liveness) == (check, None, None, None)
 
@@ -126,6 +126,6 @@ def test_dependencies_keep_required_and_restart():
         ("healthcheck: {test: a, start_period: 1m}, expose: [80], labels: {orca.health: /}", "dcc6f5759de597f2"),
     ],
 )
-def test_a_file_has_the_template_that_it_had_in_the_first_release(keys, released):
+def test_file_has_the_template_that_it_had_in_the_first_release(keys, released):
     """Otherwise the first deploy after an upgrade would replace its containers."""
     assert template_hash(web(keys)) == released

@@ -77,7 +77,7 @@ def test_both_formats_give_the_same_spec(compose, toml):
         ("scale: 2, networks: {n: {ipv4_address: 10.9.0.2}}", SUBNET, "networks.n", "one replica"),
     ],
 )
-def test_what_cannot_work_is_rejected_at_its_line(fields, top, key, said):
+def test_invalid_option_is_rejected_at_its_line(fields, top, key, said):
     with pytest.raises(InvalidSpecError) as caught:
         load(fields, top)
     (problem,) = caught.value.problems
@@ -128,7 +128,7 @@ def test_confined_options_are_not_host_access():
     assert not list(_host_privileges(load(f"{fields}, networks: [n]", "networks: {n: {internal: true, name: shop_n}}")))
 
 
-def test_a_file_that_the_first_release_accepted_needs_no_upgrade():
+def test_file_that_the_first_release_accepted_needs_no_upgrade():
     fields = (
         "container_name: c, tty: true, stdin_open: true, cpu_shares: 5, mem_reservation: 8m, oom_score_adj: 5, "
         "annotations: [a=b], logging: {driver: syslog, options: {tag: x}}, links: [my_db], "
@@ -145,7 +145,7 @@ def test_protections_are_never_dropped_for_an_older_cluster(fields):
     assert without_newer_options(spec) == spec
 
 
-def test_a_job_keeps_the_confinement_of_its_service_but_not_its_identity():
+def test_job_keeps_the_confinement_of_its_service_but_not_its_identity():
     fields = (
         "tty: true, pid: 'service:my_db', security_opt: [no-new-privileges], networks: {n: {ipv4_address: 10.9.0.2}}"
     )
@@ -163,11 +163,11 @@ def test_memory_settings_that_contradict_the_limit_are_dropped_with_a_warning():
     assert (loaded.specs[0].source.options, loaded.specs[0].resources.memory_bytes) == (None, 2**30)
 
 
-def test_the_external_network_host_is_host_mode():
+def test_external_network_host_is_host_mode():
     spec = load("networks: [n], ports: ['80:80']", "networks: {n: {external: true, name: host}}")
     assert spec == load("network_mode: host, expose: [80]")
 
 
-def test_a_plan_names_the_changed_option():
+def test_plan_names_the_changed_option():
     changes = field_changes(load("sysctls: {net.a: 1}"), load("sysctls: {net.a: 2}"))
     assert [(one.key, one.before, one.after) for one in changes] == [("source.options.sysctls.net.a", '"1"', '"2"')]

@@ -47,7 +47,7 @@ def moments(cron: str, after: str, count: int, zone: str = "UTC") -> list[str]:
         ("@daily", ["02 00:00", "03 00:00", "04 00:00"]),
     ],
 )
-def test_fields_name_moments(cron: str, expected: list[str]) -> None:
+def test_cron_fields_select_the_expected_times(cron: str, expected: list[str]) -> None:
     assert moments(cron, "2026-01-01T00:00:00", 3) == expected
 
 
@@ -77,11 +77,11 @@ def test_crontab_forms_are_accepted_once_every_node_can_run_them(cron: str, same
     assert schema_of_spec(make_spec("job", schedule=ScheduleSpec(cron=cron))) == schema
 
 
-def test_a_time_that_does_not_exist_is_as_much_later_as_the_clocks_go_forward() -> None:
+def test_nonexistent_dst_time_shifts_forward_by_the_gap() -> None:
     assert moments("30 2 * * *", "2026-03-28T02:00:00", 2, "Europe/Berlin") == ["29 01:30", "30 00:30"]
 
 
-def test_a_time_that_comes_twice_counts_once() -> None:
+def test_time_that_comes_twice_counts_once() -> None:
     assert moments("30 2 * * *", "2026-10-24T12:00:00", 2, "Europe/Berlin") == ["25 00:30", "26 01:30"]
 
 
@@ -98,12 +98,12 @@ def test_every_half_hour_is_every_half_hour_also_when_the_clocks_change() -> Non
     "text",
     ["", "* * * *", "60 * * * *", "* 24 * * *", "* * 0 * *", "5-1 * * * *", "*/0 * * * *", "a * * * *", "1- * * * *"],
 )
-def test_what_is_no_schedule_is_refused(text: str) -> None:
+def test_invalid_schedule_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"schedule|minute|hour|day"):
         parse_cron(text)
 
 
-def test_the_moment_of_a_run_is_read_off_its_name() -> None:
+def test_run_time_is_parsed_from_its_name() -> None:
     name, at_ms = ServiceName("back-up"), ms("2026-03-29T01:00:00")
     assert run_name(name, at_ms) == "back-up-202603290100"
     assert instant_of(name, run_name(name, at_ms)) == at_ms
@@ -116,7 +116,7 @@ def spec_with(lines: str) -> ScheduleSpec | None:
     return load_text(text, filename="service.toml").specs[0].schedule
 
 
-def test_a_schedule_is_read_from_a_service_file() -> None:
+def test_schedule_is_read_from_a_service_file() -> None:
     assert spec_with('schedule = "0 3 * * *"') == ScheduleSpec(cron="0 3 * * *")
     table = 'schedule = { cron = "@daily", time_zone = "Europe/Berlin", missed = "run", overlap = "replace" }'
     assert spec_with(table) == ScheduleSpec(
@@ -147,7 +147,7 @@ def test_events_are_triggers_too_and_may_come_with_a_schedule() -> None:
         ('schedule = "@daily"\nmode = "global"', "cannot be global"),
     ],
 )
-def test_what_cannot_be_is_refused_with_its_line(lines: str, said: str) -> None:
+def test_invalid_schedule_setting_is_rejected_with_its_line(lines: str, said: str) -> None:
     with pytest.raises(InvalidSpecError) as caught:
         spec_with(lines)
     (problem,) = caught.value.problems

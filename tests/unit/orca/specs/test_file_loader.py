@@ -15,7 +15,7 @@ def tree(tmp_path: Path) -> Path:
     return tmp_path / "tree"
 
 
-def test_the_env_file_that_is_read_is_the_one_that_is_checked(tree: Path) -> None:
+def test_env_file_that_is_read_is_the_one_that_is_checked(tree: Path) -> None:
     (tree / "deep").mkdir()
     (tree / "deep" / "real.yaml").write_text("services: {web: {image: 'web:${WORD:-1}'}}")
     (tree / "compose.yaml").symlink_to("deep/real.yaml")
@@ -25,7 +25,7 @@ def test_the_env_file_that_is_read_is_the_one_that_is_checked(tree: Path) -> Non
         load_path(tree, is_foreign=True)
 
 
-def test_a_link_is_not_hidden_by_a_path_that_is_too_long_to_resolve(tree: Path) -> None:
+def test_link_is_not_hidden_by_a_path_that_is_too_long_to_resolve(tree: Path) -> None:
     short = tree
     for _ in range(17):
         (short / ("d" * 250)).mkdir()
@@ -37,7 +37,7 @@ def test_a_link_is_not_hidden_by_a_path_that_is_too_long_to_resolve(tree: Path) 
         check_inside(short / "link", tree)
 
 
-def test_a_loop_of_links_is_refused(tree: Path) -> None:
+def test_loop_of_links_is_rejected(tree: Path) -> None:
     (tree / "loop").symlink_to("loop")
     with pytest.raises(InvalidRequestError):
         check_inside(tree / "loop", tree)

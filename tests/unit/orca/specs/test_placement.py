@@ -24,7 +24,7 @@ def load_one(text: str) -> ServiceSpec:
     return spec
 
 
-def test_the_whole_placement_table_is_read() -> None:
+def test_whole_placement_table_is_read() -> None:
     spec = load_one(
         HEAD
         + """mode = "global"
@@ -72,7 +72,7 @@ copies_per_node_max = 2
         ('disconnect = { stop_after = "1m" }\nrestart = "never"', "disconnect", "no stop_after for a job"),
     ],
 )
-def test_a_wrong_value_is_refused_with_what_would_be_right(line: str, key: str, said: str) -> None:
+def test_invalid_value_is_rejected_with_the_valid_ones(line: str, key: str, said: str) -> None:
     with pytest.raises(InvalidSpecError) as caught:
         load_one(HEAD + line)
     (problem,) = caught.value.problems

@@ -38,7 +38,7 @@ def _one(*specs: ServiceSpec, existing: tuple[ServiceSpec, ...] = ()) -> Problem
     return found
 
 
-def test_a_plain_service_has_no_problem() -> None:
+def test_plain_service_has_no_problem() -> None:
     assert check_services([_spec()]) == ()
 
 
@@ -53,18 +53,18 @@ def test_host_labels_are_names(name: str) -> None:
     assert check_services([_spec(name)]) == ()
 
 
-def test_a_name_may_be_used_once_in_a_project_and_again_in_another() -> None:
+def test_name_may_be_used_once_in_a_project_and_again_in_another() -> None:
     assert "defined twice" in _one(_spec(), _spec()).message
     assert check_services([_spec(), _spec(project=ProjectName("other"))]) == ()
 
 
-def test_a_cycle_is_shown_once_with_its_path() -> None:
+def test_cycle_is_shown_once_with_its_path() -> None:
     specs = [_spec("a", depends_on=_needs("b")), _spec("b", depends_on=_needs("c")), _spec("c", depends_on=_needs("a"))]
     found = _one(*specs)
     assert (found.key, found.message) == ("services[0].depends_on[0]", "dependency cycle: a → b → c → a")
 
 
-def test_a_cycle_through_a_deployed_service_is_found() -> None:
+def test_cycle_through_a_deployed_service_is_detected() -> None:
     found = _one(_spec("a", depends_on=_needs("b")), existing=(_spec("b", depends_on=_needs("a")),))
     assert "a → b → a" in found.message
 
@@ -75,12 +75,12 @@ def test_two_ways_to_one_service_are_no_cycle() -> None:
     )
 
 
-def test_a_long_chain_of_dependencies_needs_no_deep_stack() -> None:
+def test_long_chain_of_dependencies_needs_no_deep_stack() -> None:
     specs = [_spec(f"s{n}", depends_on=_needs(f"s{n + 1}")) for n in range(3000)] + [_spec("s3000")]
     assert check_services(specs) == ()
 
 
-def test_a_dependency_stays_in_its_project() -> None:
+def test_dependency_stays_in_its_project() -> None:
     other = _spec("db", project=ProjectName("other"))
     assert "does not exist" in _one(_spec(depends_on=_needs("db")), existing=(other,)).message
     assert check_services([_spec(depends_on=_needs("db"))], [_spec("db")]) == ()
@@ -90,13 +90,13 @@ def _routed(name: str, domain: str | None, path: str = "/") -> ServiceSpec:
     return _spec(name, ports=(PortSpec(port=80),), routes=(RouteSpec(domain=domain, path=path),))
 
 
-def test_a_domain_and_path_belong_to_one_service() -> None:
+def test_domain_and_path_belong_to_one_service() -> None:
     assert "already routed to service 'a'" in _one(_routed("a", "x.test"), _routed("b", "x.test")).message
     assert "which is deployed" in _one(_routed("b", None), existing=(_routed("a", None),)).message
     assert check_services([_routed("a", "x.test"), _routed("b", "x.test", "/b"), _routed("c", "y.test")]) == ()
 
 
-def test_a_service_may_keep_its_own_route_when_it_is_deployed_again() -> None:
+def test_service_may_keep_its_own_route_when_it_is_deployed_again() -> None:
     assert check_services([_routed("a", "x.test")], [_routed("a", "x.test")]) == ()
 
 
@@ -104,14 +104,14 @@ def _published(name: str, port: int, ip: str = "0.0.0.0", protocol: Protocol = P
     return _spec(name, ports=(PortSpec(port=80, host_port=port, host_ip=ip, protocol=protocol),))
 
 
-def test_a_host_port_belongs_to_one_service_an_address() -> None:
+def test_host_port_belongs_to_one_service_per_address() -> None:
     assert "already published by service 'a'" in _one(_published("a", 80), _published("b", 80, "127.0.0.1")).message
     assert "which is deployed" in _one(_published("b", 80), existing=(_published("a", 80),)).message
     assert check_services([_published("a", 80, "127.0.0.1"), _published("b", 80, "127.0.0.2")]) == ()
     assert check_services([_published("a", 80), _published("b", 80, protocol=Protocol.UDP)]) == ()
 
 
-def test_a_host_port_with_several_replicas_is_left_to_placement() -> None:
+def test_host_port_with_several_replicas_is_left_to_placement() -> None:
     spec = _spec(replicas=3, ports=(PortSpec(port=80, host_port=80),))
     assert check_services([spec]) == ()
 
@@ -131,7 +131,7 @@ def test_targets_are_clean_absolute_paths(target: str) -> None:
     assert "invalid mount target" in _one(_spec(mounts=(MountSpec(target=target, kind=MountKind.TMPFS),))).message
 
 
-def test_a_wasm_module_may_have_volumes_and_no_exec_probe() -> None:
+def test_wasm_module_may_have_volumes_and_no_exec_probe() -> None:
     module = WasmModule(module=DIGEST)
     mounts = (MountSpec(target="/d", source="d"), MountSpec(target="/e", source="/srv", kind=MountKind.BIND))
     assert check_services([_spec(source=module, mounts=mounts)]) == ()
@@ -139,18 +139,18 @@ def test_a_wasm_module_may_have_volumes_and_no_exec_probe() -> None:
     assert "exec probes" in _one(_spec(source=module, readiness=probe)).message
 
 
-def test_a_wasm_command_answers_no_requests() -> None:
+def test_wasm_command_answers_no_requests() -> None:
     source = WasmModule(module=DIGEST, world=WasmWorld.COMMAND)
     assert "runs once" in _one(_spec(source=source, ports=(PortSpec(port=80),))).message
 
 
-def test_a_secret_may_be_named_in_a_value_and_as_a_file_and_its_name_is_checked() -> None:
+def test_secret_may_be_named_in_a_value_and_as_a_file_and_its_name_is_checked() -> None:
     assert not check_services([_spec(env={"URL": "pg://${secrets.db_url}/x"})], [])
     found = _one(_spec(env={"URL": "pg://${secrets.db/url}/x"}))
     assert found.key == "services[0].env.URL"
     assert "invalid secret name 'db/url'" in found.message
 
 
-def test_a_file_has_one_of_a_content_a_secret_and_a_fence() -> None:
+def test_file_has_exactly_one_of_content_secret_or_fencing_token() -> None:
     for file in (FileSpec(target="/a"), FileSpec(target="/a", content=DIGEST, secret="db")):
         assert "exactly one source" in _one(_spec(files=(file,))).message

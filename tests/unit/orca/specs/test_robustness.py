@@ -35,12 +35,12 @@ def _answers(raw: bytes | str, filename: str) -> None:
 
 
 @given(st.binary(max_size=300), st.sampled_from(["a.toml", "a.yaml", "a"]))
-def test_arbitrary_bytes_are_answered(raw: bytes, filename: str) -> None:
+def test_arbitrary_bytes_give_specs_or_a_spec_error(raw: bytes, filename: str) -> None:
     _answers(raw, filename)
 
 
 @given(st.text(max_size=200), st.sampled_from(["a.toml", "a.yaml", "a"]))
-def test_arbitrary_text_is_answered(raw: str, filename: str) -> None:
+def test_arbitrary_text_gives_specs_or_a_spec_error(raw: str, filename: str) -> None:
     _answers(raw, filename)
 
 
@@ -82,7 +82,9 @@ _EDITS = st.lists(
 
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from([(TOML, "a.toml"), (COMPOSE, "a.yaml")]), _EDITS)
-def test_a_damaged_example_is_answered(document: tuple[bytes, str], edits: list[tuple[float, int, bytes]]) -> None:
+def test_corrupt_example_gives_specs_or_a_spec_error(
+    document: tuple[bytes, str], edits: list[tuple[float, int, bytes]]
+) -> None:
     raw, filename = document
     for place, length, replacement in edits:
         at = int(place * len(raw))
@@ -92,7 +94,7 @@ def test_a_damaged_example_is_answered(document: tuple[bytes, str], edits: list[
 
 @settings(max_examples=60, deadline=None)
 @given(st.sampled_from([(TOML, "a.toml"), (COMPOSE, "a.yaml")]), st.floats(0, 1))
-def test_a_truncated_example_is_answered(document: tuple[bytes, str], place: float) -> None:
+def test_truncated_example_gives_specs_or_a_spec_error(document: tuple[bytes, str], place: float) -> None:
     raw, filename = document
     _answers(raw[: int(place * len(raw))], filename)
 
@@ -104,7 +106,7 @@ _SCALARS = st.sampled_from(
 
 @settings(deadline=None)
 @given(st.sampled_from(sorted(COMPOSE_KEYS)), _SCALARS)
-def test_any_compose_key_with_any_kind_of_value_is_answered(key: str, value: str) -> None:
+def test_any_compose_key_and_value_give_specs_or_a_spec_error(key: str, value: str) -> None:
     _answers(f"services:\n  web:\n    {key}: {value}\n    x-image: y\n", "a.yaml")
 
 
@@ -132,16 +134,16 @@ def test_any_compose_key_with_any_kind_of_value_is_answered(key: str, value: str
         ]
     ),
 )
-def test_any_toml_key_with_any_kind_of_value_is_answered(key: str, value: str) -> None:
+def test_any_toml_key_and_value_give_specs_or_a_spec_error(key: str, value: str) -> None:
     _answers(f"[[service]]\n{key} = {value}\n", "a.toml")
 
 
-def test_a_file_above_its_limit_is_refused_unread() -> None:
+def test_file_above_its_limit_is_rejected_unread() -> None:
     with pytest.raises(PayloadTooLargeError, match="1 MiB"):
         load_text(b"#" * (2**20 + 1), filename="a.toml")
 
 
-def test_what_is_no_utf_8_is_refused_with_its_line() -> None:
+def test_invalid_utf_8_is_rejected_with_its_line() -> None:
     for filename in ("a.toml", "a.yaml"):
         with pytest.raises(InvalidSpecError) as caught:
             load_text(b"# fine\n# \xff\n", filename=filename)
@@ -156,7 +158,7 @@ def test_thousands_of_problems_are_cut_and_counted() -> None:
     assert "800 more problems" in caught.value.problems[-1].message
 
 
-def test_a_reader_that_fails_is_a_problem_of_its_line() -> None:
+def test_reader_that_fails_is_a_problem_of_its_line() -> None:
     def read_file(path: str) -> bytes:
         raise PermissionError(13, "Permission denied", path)
 
@@ -164,7 +166,7 @@ def test_a_reader_that_fails_is_a_problem_of_its_line() -> None:
         load_text("[[service]]\nname='a'\nmodule='m.wasm'\n", filename="a.toml", read_file=read_file)
 
 
-def test_a_tree_of_projects_is_checked_as_one(tmp_path: pathlib.Path) -> None:
+def test_tree_of_projects_is_checked_as_one(tmp_path: pathlib.Path) -> None:
     for project in ("shop", "blog"):
         (tmp_path / "services" / project).mkdir(parents=True)
         text = '[[service]]\nname = "web"\nimage = "x"\nport = 80\ndomain = "a.test"\n'
@@ -176,27 +178,27 @@ def test_a_tree_of_projects_is_checked_as_one(tmp_path: pathlib.Path) -> None:
     assert load_path(tmp_path / "services" / "shop" / "service.toml").specs[0].project == "shop"
 
 
-def test_a_path_without_a_service_file_says_what_it_may_hold(tmp_path: pathlib.Path) -> None:
+def test_path_without_a_service_file_says_what_it_may_hold(tmp_path: pathlib.Path) -> None:
     with pytest.raises(NotFoundError, match="no service file"):
         load_path(tmp_path)
     with pytest.raises(NotFoundError, match="does not exist"):
         load_path(tmp_path / "gone")
 
 
-def test_a_module_beside_the_file_is_read(tmp_path: pathlib.Path) -> None:
+def test_module_beside_the_file_is_read(tmp_path: pathlib.Path) -> None:
     (tmp_path / "m.wasm").write_bytes(b"\0asm")
     (tmp_path / "service.toml").write_text("[[service]]\nname='a'\nmodule='./m.wasm'\n")
     assert list(load_path(tmp_path).blobs.values()) == [b"\0asm"]
 
 
-def test_a_directory_in_place_of_a_module_is_a_problem(tmp_path: pathlib.Path) -> None:
+def test_directory_in_place_of_a_module_is_a_problem(tmp_path: pathlib.Path) -> None:
     (tmp_path / "service.toml").write_text("[[service]]\nname='a'\nmodule='.'\n")
     with pytest.raises(InvalidSpecError, match="cannot read"):
         load_path(tmp_path)
 
 
 @given(st.text(alphabet=string.ascii_letters + "${}:-?+ \n", max_size=60))
-def test_any_text_with_variables_is_filled_or_refused(text: str) -> None:
+def test_any_text_with_variables_is_filled_or_rejected(text: str) -> None:
     try:
         filled = Interpolator({"A": "1", "B": ""}).fill(text)
     except InterpolationError:
@@ -210,7 +212,7 @@ def test_variables_cannot_fill_the_memory() -> None:
 
 
 @given(st.text(alphabet=string.ascii_letters + "='\"#\\\n $", max_size=80))
-def test_any_env_text_is_read_or_refused_with_its_line(text: str) -> None:
+def test_any_env_text_is_read_or_rejected_with_its_line(text: str) -> None:
     try:
         values = parse_env(text, {})
         line = 1

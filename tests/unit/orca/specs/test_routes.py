@@ -61,7 +61,7 @@ def test_rules_of_a_service_are_written_in_its_ingress(line: str, rules: RouteRu
     assert _one(INGRESS + line).ingress.rules == rules
 
 
-def test_a_route_has_the_rules_of_the_service_but_for_those_that_it_names() -> None:
+def test_route_inherits_service_rules_except_those_it_overrides() -> None:
     spec = _one(
         'routes = [{ domain = "a.example" }, { domain = "a.example", path = "/hook", users = false, rate = "1/s" }]\n'
         '[service.ingress]\nusers = "${secrets.people}"\nsticky = true'
@@ -70,7 +70,7 @@ def test_a_route_has_the_rules_of_the_service_but_for_those_that_it_names() -> N
     assert spec.routes[1].rules == RouteRules(rate=RateSpec(requests=1), sticky="orca")
 
 
-def test_a_route_may_redirect_replace_its_path_and_look_at_methods_and_headers() -> None:
+def test_route_may_redirect_replace_its_path_and_look_at_methods_and_headers() -> None:
     spec = _one(
         "routes = [\n"
         '  { domain = "www.a.example", redirect = "https://a.example/" },\n'
@@ -106,7 +106,7 @@ def test_a_route_may_redirect_replace_its_path_and_look_at_methods_and_headers()
         ('timeout = "48h"', "is out of range"),
     ],
 )
-def test_a_rule_that_no_proxy_could_keep_is_refused_with_its_line(line: str, message: str) -> None:
+def test_rule_that_no_proxy_could_keep_is_rejected_with_its_line(line: str, message: str) -> None:
     problem = _problem(INGRESS + line)
     assert message in problem.message
     assert problem.line == 7
@@ -122,7 +122,7 @@ def test_a_rule_that_no_proxy_could_keep_is_refused_with_its_line(line: str, mes
         ('path = "/a", headers = { X-A = "ü" }', "invalid value for header"),
     ],
 )
-def test_a_route_that_could_not_work_is_refused(route: str, message: str) -> None:
+def test_route_that_could_not_work_is_rejected(route: str, message: str) -> None:
     assert message in _problem(f"routes = [{{ {route} }}]").message
 
 
@@ -131,7 +131,7 @@ def test_two_routes_of_one_path_need_conditions_that_differ() -> None:
     assert "already routed to" in _problem('routes = [{ path = "/a" }, { path = "/a/" }]').message
 
 
-def test_the_example_in_the_manual_is_valid() -> None:
+def test_example_in_the_manual_is_valid() -> None:
     page = (ROOT / "orca" / "docs" / "ingress.md").read_text()
     (example,) = (block for block in re.findall(r"```toml\n(.*?)```", page, re.DOTALL) if "replace_path" in block)
     (spec,) = load_text(example, filename="service.toml", read_file=lambda path: b"", directory="/srv").specs

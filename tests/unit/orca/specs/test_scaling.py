@@ -9,14 +9,14 @@ from tests.unit.orca.specs.test_placement import HEAD, load_one
 SCALE = 'scale = { min = 2, max = 5, cpu = "70%" }\n'
 
 
-def test_a_service_that_scales_itself_begins_with_the_smallest_number() -> None:
+def test_autoscaled_service_starts_at_its_minimum() -> None:
     spec = load_one(HEAD + SCALE)
     assert spec.scale == ScaleSpec(copies_min=2, copies_max=5, cpu_percent=70)
     assert spec.replicas == 2
     assert load_one(HEAD + SCALE + "replicas = 4").replicas == 4
 
 
-def test_a_service_that_may_sleep_begins_awake() -> None:
+def test_scale_to_zero_service_starts_awake() -> None:
     spec = load_one(HEAD + 'port = 80\ndomain = "a.example"\nscale = { min = 0, max = 1, idle = "10m" }')
     assert spec.scale == ScaleSpec(copies_min=0, copies_max=1, idle_s=600)
     assert spec.replicas == 1
@@ -40,7 +40,7 @@ def test_a_service_that_may_sleep_begins_awake() -> None:
         ('scale = { max = 2, requests = 5 }\nrestart = "never"', "a job"),
     ],
 )
-def test_what_cannot_be_scaled_is_refused_with_what_would(line: str, said: str) -> None:
+def test_invalid_scale_setting_is_rejected_with_an_alternative(line: str, said: str) -> None:
     with pytest.raises(InvalidSpecError) as caught:
         load_one(HEAD + line)
     assert any(said in one.message for one in caught.value.problems), caught.value.problems

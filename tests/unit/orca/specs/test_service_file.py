@@ -56,7 +56,7 @@ def _problem(body: str) -> Problem:
     return found
 
 
-def test_the_example_shows_most_keys_and_loads() -> None:
+def test_example_shows_most_keys_and_loads() -> None:
     loaded = load_path(EXAMPLES / "web")
     (spec,) = loaded.specs
     assert spec.id == "web/web"
@@ -98,14 +98,14 @@ def test_ports_are_read_in_every_notation(body: str, ports: tuple[PortSpec, ...]
     assert _one(body).ports == ports
 
 
-def test_a_service_with_a_port_and_no_word_on_health_is_ready_when_the_port_accepts() -> None:
+def test_service_with_a_port_and_no_health_check_defaults_to_a_tcp_probe() -> None:
     spec = _one("port = 80")
     assert spec.readiness is not None
     assert (spec.readiness.check, spec.readiness.interval_s, spec.readiness.failure_threshold) == (TcpCheck(), 5.0, 3)
     assert spec.liveness is None
 
 
-def test_the_default_probe_takes_the_first_tcp_port_and_none_of_udp() -> None:
+def test_default_probe_takes_the_first_tcp_port_and_none_of_udp() -> None:
     spec = _one('ports = ["53:53/udp", 80]')
     assert spec.readiness is not None
     assert spec.readiness.check == TcpCheck(port=80)
@@ -163,7 +163,7 @@ mounts = [{kind = "tmpfs", target = "/tmp/", size = "64Mi"}]
     assert contents == [b"A", b"b", None]
 
 
-def test_a_wasm_service_keeps_its_module_as_a_blob_and_needs_no_port_for_a_route() -> None:
+def test_wasm_service_keeps_its_module_as_a_blob_and_needs_no_port_for_a_route() -> None:
     loaded = _load(
         '[[service]]\nname = "edge"\nmodule = "./web.wasm"\nruntime = "wasm"\nworld = "http"\n'
         'args = ["-v"]\nrequest_timeout = "2s"\ntriggers = ["http:/edge"]\nvolumes = ["data:/data"]',
@@ -181,7 +181,7 @@ def test_rollout_shares_are_rounded_towards_progress() -> None:
     assert (deploy.max_surge, deploy.max_unavailable, deploy.order) == (1, 1, UpdateOrder.START_FIRST)
 
 
-def test_a_service_that_publishes_a_host_port_is_replaced_stop_first_unless_it_says_otherwise() -> None:
+def test_service_that_publishes_a_host_port_is_replaced_stop_first_unless_it_says_otherwise() -> None:
     deploy = _one('port = "8080:80"').deploy
     assert (deploy.order, deploy.max_surge, deploy.max_unavailable) == (UpdateOrder.STOP_FIRST, 0, 1)
     assert _one('port = "8080:80"\ndeploy = {order = "start-first"}').deploy.order is UpdateOrder.START_FIRST
@@ -210,7 +210,7 @@ depends_on = ["db", "web"]
     assert specs[0].restart.policy is RestartPolicy.ON_FAILURE
 
 
-def test_the_project_is_the_services_own_then_the_files_then_the_callers() -> None:
+def test_project_precedence_is_service_then_file_then_caller() -> None:
     service = '[[service]]\nname = "a"\nimage = "x"\n'
     assert load_text(service, filename="a.toml").specs[0].project == "default"
     assert load_text(service, filename="a.toml", project="p").specs[0].project == "p"  # type: ignore[arg-type]
@@ -218,7 +218,7 @@ def test_the_project_is_the_services_own_then_the_files_then_the_callers() -> No
     assert _load('project = "q"\n' + service + 'project = "r"').specs[0].project == "r"
 
 
-def test_a_build_names_the_image_that_it_makes() -> None:
+def test_build_names_the_image_that_it_makes() -> None:
     text = '[[service]]\nname = "a"\nbuild = {context = "web", args = {V = "1"}, target = "run"}\n'
     (build,) = _load(text).builds
     assert (build.service, build.image, build.context) == ("default/a", "default-a:latest", "/srv/app/web")
@@ -291,7 +291,7 @@ def test_a_build_names_the_image_that_it_makes() -> None:
         ('env = {A = "x\\u0000"}', "env.A", "NUL"),
     ],
 )
-def test_a_wrong_value_is_reported_with_line_key_and_what_is_allowed(body: str, key: str, said: str) -> None:
+def test_wrong_value_is_reported_with_line_key_and_what_is_allowed(body: str, key: str, said: str) -> None:
     found = _problem(body)
     assert found.file == "service.toml"
     assert found.line >= 4
@@ -338,14 +338,14 @@ port = "99999:80"
     assert [word for word, problem in zip(words, found, strict=True) if word not in str(problem)] == []
 
 
-def test_a_spec_from_the_api_may_not_name_files() -> None:
+def test_spec_from_the_api_may_not_name_files() -> None:
     text = '[[service]]\nname = "w"\nmodule = "./w.wasm"\n[[service]]\nname = "x"\nimage = "x"\nbuild = "."\n'
     with pytest.raises(InvalidSpecError) as caught:
         load_text(text, filename="body.toml")
     assert [(p.line, p.key) for p in caught.value.problems] == [(3, "service[0].module"), (7, "service[1].build")]
 
 
-def test_what_is_deployed_counts_for_dependencies_and_routes() -> None:
+def test_deployed_services_count_for_dependencies_and_routes() -> None:
     other = _one('port = 80\ndomain = "a.test"')
     text = '[[service]]\nname = "new"\nimage = "x"\nport = 80\ndepends_on = ["web"]\n'
     assert load_text(text, filename="a.toml", existing=[other]).specs[0].name == "new"
@@ -373,7 +373,7 @@ def test_broken_toml_says_where(text: str, line: int, said: str) -> None:
     assert found.line == line
 
 
-def test_how_long_requests_wait_for_a_copy_is_set_by_the_service() -> None:
+def test_how_long_requests_wait_for_a_replica_is_set_by_the_service() -> None:
     spec = _one(
         '[service.ingress]\nqueue_timeout = "8s"\nqueue_max = 7\nprotocol = "h2c"\ncopy_max = 9\nbreaker = true'
     )
@@ -388,7 +388,7 @@ def test_how_long_requests_wait_for_a_copy_is_set_by_the_service() -> None:
     assert "300 s" in problem.message + problem.allowed
 
 
-def test_a_domain_may_begin_with_a_wildcard_and_only_there() -> None:
+def test_domain_may_begin_with_a_wildcard_and_only_there() -> None:
     assert _one('port = 80\ndomain = "*.example.com"').routes == (RouteSpec(domain="*.example.com"),)
     for wrong in ("*", "a.*.org", "*a.org", "*.*.org"):
         assert "invalid domain" in _problem(f'port = 80\ndomain = "{wrong}"').message
@@ -397,7 +397,7 @@ def test_a_domain_may_begin_with_a_wildcard_and_only_there() -> None:
 SERVED = 'port = 80\ndomain = "example.com"\n[service.ingress]\n'
 
 
-def test_a_certificate_comes_from_secrets_or_from_files_that_become_secrets() -> None:
+def test_certificate_comes_from_secrets_or_from_files_that_become_secrets() -> None:
     spec = _one(SERVED + 'tls = { certificate = "${secrets.web_crt}", key = "${secrets.web.key}" }')
     assert spec.ingress.tls == TlsSpec(certificate="web_crt", key="web.key")
     head = '[[service]]\nname = "web"\nproject = "shop"\nimage = "x"\n'
@@ -420,13 +420,13 @@ def test_a_certificate_comes_from_secrets_or_from_files_that_become_secrets() ->
         ('{ certificate = "${secrets.a}", key = "${secrets.b}", ca = "x" }', "ca"),
     ],
 )
-def test_a_certificate_that_is_not_told_rightly_is_refused(tls: str, said: str) -> None:
+def test_invalid_certificate_setting_is_rejected(tls: str, said: str) -> None:
     problem = _problem(f"{SERVED}tls = {tls}")
     assert said in str(problem)
     assert problem.line == 7
 
 
-def test_what_is_passed_on_as_it_is_names_ports_of_the_service() -> None:
+def test_passthrough_must_name_ports_of_the_service() -> None:
     spec = _one(
         'ports = [5432, 443]\ndomain = "a.example"\n[service.ingress]\ntcp = [5432, "8443:443"]\ntls = "passthrough"'
     )
@@ -440,7 +440,7 @@ def test_what_is_passed_on_as_it_is_names_ports_of_the_service() -> None:
     assert "already routed to" in _problem("port = 80\n[service.ingress]\ntcp = [80, 80]").message
 
 
-def test_a_public_certificate_is_for_public_domains() -> None:
+def test_public_certificate_is_for_public_domains() -> None:
     assert _one(SERVED + 'tls = "acme"').ingress.acme
     for domain, said in (("db.internal", ".internal"), ("localhost", "without a dot"), ("192.0.2.1", "IP address")):
         problem = _problem(SERVED.replace("example.com", domain) + 'tls = "acme"')
@@ -448,7 +448,7 @@ def test_a_public_certificate_is_for_public_domains() -> None:
         assert problem.line == 7
 
 
-def test_a_certificate_without_a_domain_is_refused() -> None:
+def test_certificate_without_a_domain_is_rejected() -> None:
     problem = _problem(
         'port = 80\npath = "/x"\n[service.ingress]\ntls = { certificate = "${secrets.a}", key = "${secrets.b}" }'
     )

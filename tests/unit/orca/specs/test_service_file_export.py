@@ -91,7 +91,7 @@ def test_any_text_reads_back(env):
     assert inexact_fields(ServiceSpec(name="web", source=ContainerImage(image="web"), env=env)) == ()
 
 
-def test_a_spec_that_no_file_can_express_is_reported():
+def test_spec_that_no_file_can_express_is_reported():
     source = ContainerImage(image="web", stop_signal="lowercase")
     assert inexact_fields(ServiceSpec(name="web", source=source)) == ("source",)
 
@@ -103,12 +103,12 @@ def exported(tmp_path, given):
 
 
 @pytest.mark.parametrize("example", sorted(path.name for path in EXAMPLES.iterdir()))
-def test_the_bundled_examples_read_back(example, tmp_path):
+def test_bundled_examples_read_back(example, tmp_path):
     given = load_files([str(EXAMPLES / example)], FileOptions())
     assert load_files(exported(tmp_path, given), FileOptions()).specs == given.specs
 
 
-def test_a_compose_project_with_settings_that_imply_others_reads_back(tmp_path):
+def test_compose_project_with_settings_that_imply_others_reads_back(tmp_path):
     (tmp_path / "app.conf").write_text("setting")
     (tmp_path / "compose.yaml").write_text("""
 services:

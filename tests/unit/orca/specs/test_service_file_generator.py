@@ -24,14 +24,14 @@ def image(spec: ServiceSpec) -> str:
 
 
 @pytest.mark.parametrize("word", NAMES)
-def test_every_image_of_the_catalogue_makes_a_file_that_holds(word: str) -> None:
+def test_every_catalog_image_yields_a_valid_file(word: str) -> None:
     found = generate(f"{word} with a volume")
     assert found.specs[0].name == NAMES[word]
     assert found.left_out == ()
     assert check_services(found.specs, ()) == ()
 
 
-def test_a_database_keeps_its_data_in_one_copy_and_has_its_password_as_a_secret() -> None:
+def test_database_keeps_its_data_in_one_replica_and_has_its_password_as_a_secret() -> None:
     found = generate("postgres 16 with 1 gig of ram called main-db")
     (spec,) = found.specs
     assert (spec.name, image(spec), spec.replicas) == ("main-db", "postgres:16", 1)
@@ -59,7 +59,7 @@ def test_amounts_are_read(sentence: str, replicas: int, memory: str, cpu_milli: 
     assert spec.resources.cpu_milli == cpu_milli
 
 
-def test_any_image_goes_and_what_looks_like_a_secret_is_not_written_down() -> None:
+def test_any_image_is_accepted_and_secret_like_values_are_omitted() -> None:
     found = generate("ghcr.io/acme/web:3 on shop.example.com port 3000 health /healthz LEVEL=info API_TOKEN=hunter2")
     (spec,) = found.specs
     assert (spec.name, image(spec), spec.ports[0].port) == ("web", "ghcr.io/acme/web:3", 3000)
@@ -79,7 +79,7 @@ def test_any_image_goes_and_what_looks_like_a_secret_is_not_written_down() -> No
         ("15 4 * * mon-fri", "15 4 * * mon-fri"),
     ],
 )
-def test_what_runs_by_the_calendar_has_a_schedule(when: str, cron: str) -> None:
+def test_calendar_phrase_yields_a_schedule(when: str, cron: str) -> None:
     spec = made(f'busybox {when} running "echo Backup"')
     assert spec.schedule is not None
     assert spec.schedule.cron == cron
@@ -87,7 +87,7 @@ def test_what_runs_by_the_calendar_has_a_schedule(when: str, cron: str) -> None:
     assert spec.source.command == ("sh", "-c", "echo Backup")
 
 
-def test_what_needs_a_database_gets_the_one_that_is_named_or_one_of_its_own() -> None:
+def test_service_that_needs_a_database_gets_the_named_one_or_its_own() -> None:
     alone, named = generate("wordpress on blog.example.com"), generate("wordpress with mysql")
     assert [one.name for one in alone.specs] == ["wordpress", "wordpress-db"]
     assert alone.specs[0].env["WORDPRESS_DB_HOST"] == "wordpress-db"
@@ -96,19 +96,19 @@ def test_what_needs_a_database_gets_the_one_that_is_named_or_one_of_its_own() ->
     assert named.specs[0].env["WORDPRESS_DB_PASSWORD"] == named.specs[1].env["MYSQL_ROOT_PASSWORD"]
 
 
-def test_several_services_each_have_their_own_words() -> None:
+def test_several_services_are_parsed_separately() -> None:
     nginx, redis = generate("2 nginx on www.example.com and a redis cache with 1 GB in project shop").specs
     assert (nginx.replicas, nginx.resources.memory_bytes) == (2, 2**26)
     assert (redis.singleton, redis.mounts, redis.resources.memory_bytes) == (None, (), 2**30)
     assert nginx.project == redis.project == "shop"
 
 
-def test_what_cannot_be_is_refused_in_the_words_of_who_asked() -> None:
+def test_impossible_request_is_rejected_quoting_the_user() -> None:
     with pytest.raises(InvalidRequestError, match="service is invalid"):
         generate("99999 copies of nginx on port 99999")
 
 
-def test_what_was_not_understood_is_named() -> None:
+def test_unrecognized_words_are_reported() -> None:
     assert generate("redis with unicorns and a 10 GB volume").left_out == ("unicorns", "10", "gb")
 
 
@@ -120,12 +120,12 @@ def test_gpus_are_asked_for_by_number() -> None:
 
 
 @pytest.mark.parametrize("sentence", ["", "sing", "rm -rf /", "💥", "a" * 5000])
-def test_what_names_nothing_to_run_is_refused_with_what_would_do(sentence: str) -> None:
+def test_sentence_without_a_workload_is_rejected_with_examples(sentence: str) -> None:
     with pytest.raises(InvalidRequestError, match="no image recognized"):
         generate(sentence)
 
 
-def test_a_misspelt_image_is_told() -> None:
+def test_misspelled_image_is_reported() -> None:
     with pytest.raises(InvalidRequestError, match="did you mean postgres"):
         generate("posgres with 1 GB")
 
@@ -138,7 +138,7 @@ _WORDS = st.sampled_from([
 
 
 @given(st.lists(_WORDS, max_size=14).map(" ".join) | st.text(max_size=80))
-def test_any_sentence_gives_a_file_that_holds_or_an_error_that_says_why(sentence: str) -> None:
+def test_any_sentence_yields_a_valid_file_or_an_explained_error(sentence: str) -> None:
     try:
         found: Generated = generate(sentence)
     except InvalidRequestError:

@@ -8,18 +8,18 @@ from orca.model.spec import FileSpec, SingletonSpec
 from tests.unit.orca.specs.test_placement import HEAD, load_one
 
 
-def test_true_is_a_lease_of_fifteen_seconds_and_updates_stop_the_old_copy_first() -> None:
+def test_true_is_a_lease_of_fifteen_seconds_and_updates_stop_the_old_replica_first() -> None:
     spec = load_one(HEAD + "singleton = true")
     assert spec.singleton == SingletonSpec(lease_s=15.0)
     assert spec.deploy.order is UpdateOrder.STOP_FIRST
     assert load_one(HEAD + 'singleton = { lease = "1m" }').singleton == SingletonSpec(lease_s=60.0)
 
 
-def test_false_is_as_if_it_were_not_there() -> None:
+def test_singleton_false_equals_omitting_it() -> None:
     assert load_one(HEAD + "singleton = false") == load_one(HEAD)
 
 
-def test_the_fence_is_had_as_a_file() -> None:
+def test_fencing_token_is_available_as_a_file() -> None:
     spec = load_one(HEAD + 'singleton = true\nfiles = { "/run/fence" = { fence = true } }')
     assert spec.files == (FileSpec(target="/run/fence", is_fence=True),)
 
@@ -37,7 +37,7 @@ def test_the_fence_is_had_as_a_file() -> None:
         ('files = { "/run/fence" = { fence = true } }', "files", "fence requires a singleton: singleton = true"),
     ],
 )
-def test_what_does_not_go_with_one_copy_is_refused_with_what_would(line: str, key: str, said: str) -> None:
+def test_setting_incompatible_with_singleton_is_rejected_with_an_alternative(line: str, key: str, said: str) -> None:
     with pytest.raises(InvalidSpecError) as caught:
         load_one(HEAD + line)
     problem = caught.value.problems[0]

@@ -117,13 +117,13 @@ def test_keys_below_an_array_of_tables_belong_to_its_newest_element() -> None:
     assert {path: lines.get(path) for path in expected} == expected
 
 
-def test_a_key_given_twice_is_reported_with_both_lines() -> None:
+def test_key_given_twice_is_reported_with_both_lines() -> None:
     (twice,) = find_places("a = 1\nb = 2\na = 3\n").duplicates
     assert (twice.path, twice.line, twice.first_line) == (("a",), 3, 1)
 
 
 @pytest.mark.parametrize("text", ["a = " + "[" * 100, "a." * 100 + "b = 1", "a = " + "{b = " * 100, "[" + "a." * 50])
-def test_deep_nesting_is_refused_before_tomllib_sees_it(text: str) -> None:
+def test_deep_nesting_is_rejected_before_tomllib_sees_it(text: str) -> None:
     with pytest.raises(NestedTooDeepError):
         find_places(text)
 
@@ -163,6 +163,6 @@ def test_any_written_document_is_followed_to_its_end(document: dict[str, Any]) -
 
 
 @given(st.text("[]{}=.,#\"' \n\\abc1", max_size=80))
-def test_text_that_is_no_toml_never_breaks_the_scan(text: str) -> None:
+def test_invalid_toml_never_breaks_the_scan(text: str) -> None:
     places = find_places(text)
     assert all(1 <= line <= text.count("\n") + 1 for line in places.lines.values())

@@ -10,7 +10,7 @@ from tests.unit.orca.specs.test_placement import HEAD, load_one
 VOLUME = 'volumes = ["data:/data"]\n'
 
 
-def test_it_is_said_in_a_word_or_with_a_command_and_starts_no_copy_anew() -> None:
+def test_backup_takes_a_keyword_or_command_and_restarts_no_replica() -> None:
     plain = load_one(HEAD + VOLUME)
     assert load_one(HEAD + VOLUME + "backup = true").backup == SavingSpec()
     assert load_one(HEAD + VOLUME + "backup = false") == plain
@@ -20,6 +20,6 @@ def test_it_is_said_in_a_word_or_with_a_command_and_starts_no_copy_anew() -> Non
 
 
 @pytest.mark.parametrize("line", ["backup = true", 'volumes = ["data:/data:ro"]\nbackup = true'])
-def test_a_service_without_a_volume_of_its_own_has_nothing_to_save(line: str) -> None:
+def test_service_without_a_volume_of_its_own_has_nothing_to_save(line: str) -> None:
     with pytest.raises(InvalidSpecError, match="no writable volume"):
         load_one(HEAD + line)

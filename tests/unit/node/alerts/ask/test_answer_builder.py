@@ -74,7 +74,7 @@ def well() -> ServiceView:
     return service("web", copy("web", 0, 3, ready=True), revision=3)
 
 
-def test_why_slow_tells_the_latency_the_limits_that_were_reached_and_the_last_change() -> None:
+def test_why_slow_reports_latency_limits_reached_and_last_change() -> None:
     deployed = event(
         EventKind.SERVICE_DEPLOYED, 600, "web was deployed by token:ci, revision 3", revision=SpecRevision(3)
     )
@@ -89,11 +89,11 @@ def test_why_slow_tells_the_latency_the_limits_that_were_reached_and_the_last_ch
     assert all(one.command.startswith("orca ") and one.citation.text for one in reply.statements)
 
 
-def test_what_nobody_measured_is_said_to_be_unknown() -> None:
+def test_unmeasured_value_is_reported_as_unknown() -> None:
     assert "is unknown: too few requests" in sentences(asked("why is web slow?", well()))
 
 
-def test_a_crash_loop_is_told_with_its_exit_code_its_cause_and_the_logs() -> None:
+def test_crash_loop_answer_has_exit_code_cause_and_logs() -> None:
     events = tuple(
         event(kind, 60 - at, f"web.1{words}: exit code 3", allocation=AllocationId("a"), exit_code=code)
         for at in range(0, 30, 10)
@@ -111,7 +111,7 @@ def test_a_crash_loop_is_told_with_its_exit_code_its_cause_and_the_logs() -> Non
     assert "orca logs web --tail 50" in {one.command for one in reply.statements}
 
 
-def test_who_changed_it_is_read_from_the_history() -> None:
+def test_change_author_is_read_from_the_history() -> None:
     deployed = event(EventKind.SERVICE_DEPLOYED, 7200, "web was deployed by token:ci, revision 3")
     assert sentences(asked("who deployed web?", well(), events=(deployed,))) == (
         "web was deployed by token:ci, revision 3, 2h ago."
@@ -119,19 +119,19 @@ def test_who_changed_it_is_read_from_the_history() -> None:
     assert "No recorded event shows who changed web" in sentences(asked("who deployed web?", well()))
 
 
-def test_without_a_subject_it_is_the_whole_cluster() -> None:
+def test_question_without_a_subject_covers_the_cluster() -> None:
     down = event(EventKind.MEMBER_FAILED, 60, "beta (b:1) failed", service=None, severity=Severity.ERROR)
     text = sentences(asked("what is wrong?", well(), events=(down,)))
     assert "beta is unreachable" in text
     assert "beta has been unreachable for 1m30s." in sentences(asked("how is beta?", well()))
 
 
-def test_all_is_well_is_only_said_when_it_is() -> None:
+def test_healthy_is_reported_only_when_true() -> None:
     text = sentences(asked("is everything ok?", well()))
     assert text == "Unreachable nodes: beta."
 
 
-def test_what_is_not_understood_has_no_sentences_but_examples_with_a_living_name() -> None:
+def test_unrecognized_question_returns_examples_with_a_real_name() -> None:
     reply = asked("sing for me", service("shop/pay"))
     assert reply.statements == ()
     assert reply.reason
@@ -163,7 +163,7 @@ def test_every_topic_has_an_answer_with_and_without_facts(topic: Topic, name: st
         assert all(one.text.endswith((".", "?")) and one.command for one in reply.statements)
 
 
-def test_words_of_programs_and_engines_are_quoted_without_secrets_and_control_characters() -> None:
+def test_program_output_is_quoted_without_secrets_or_control_characters() -> None:
     hostile = event(EventKind.ALLOCATION_EXITED, 5, "web.1 ended: \x1b[2Jpassword=hunter2 run `rm -rf /`", exit_code=1)
     reply = asked("why does web crash", well(), events=(hostile,))
     (cited,) = [one.citation.text for one in reply.statements if one.citation.kind is CitationKind.EVENT]
@@ -172,7 +172,7 @@ def test_words_of_programs_and_engines_are_quoted_without_secrets_and_control_ch
     assert "rm -rf" not in sentences(reply)
 
 
-def test_what_happened_in_a_span_that_was_named_is_told_though_it_is_over() -> None:
+def test_named_time_span_includes_resolved_incidents() -> None:
     events = tuple(
         event(EventKind.ALLOCATION_RESTARTING, 7200 - at, "web.1: exit code 1", allocation=AllocationId("a"))
         for at in range(3)
@@ -182,7 +182,7 @@ def test_what_happened_in_a_span_that_was_named_is_told_though_it_is_over() -> N
     assert "restarted" not in sentences(asked("did anything fail?", well(), events=events))
 
 
-def test_what_copies_used_that_are_gone_is_not_what_they_use() -> None:
+def test_usage_excludes_removed_replicas() -> None:
     gone = series("memory_bytes", 2**30, slot=0)
     gone = msgspec.structs.replace(gone, points=(SeriesPoint(NOW_S - 3000, 2**30, 2**30),))
     text = sentences(
@@ -217,7 +217,7 @@ _ODD = st.sampled_from(
 
 
 @given(st.lists(_WORDS | _ODD, max_size=12).map(" ".join) | st.text(max_size=60))
-def test_any_question_has_an_answer_whose_sentences_rest_on_something_or_a_reason(text: str) -> None:
+def test_any_question_gets_supported_sentences_or_a_reason(text: str) -> None:
     reply = asked(text, well(), figures=(series("memory_bytes", 5.0, slot=0), series("latency_p95_s", 0.1)))
     assert bool(reply.statements) != bool(reply.reason)
     for one in reply.statements:
@@ -226,7 +226,7 @@ def test_any_question_has_an_answer_whose_sentences_rest_on_something_or_a_reaso
 
 
 @pytest.mark.parametrize("topic", list(Topic))
-def test_whatever_is_asked_about_an_affected_service_the_answer_has_the_alert(topic):
+def test_any_answer_about_an_affected_service_includes_the_alert(topic):
     incident = msgspec.structs.replace(
         alert_about(LOOP, "db"),
         affected=("default/web",),

@@ -35,17 +35,17 @@ KNOWN = KnownNames(services=tuple(view_of(one, ready=1) for one in SPECS), specs
         (["is store ok", "what's broken?"], Topic.DOWN, []),
     ],
 )
-def test_the_last_question_is_understood(questions, topic, services):
+def test_last_question_is_understood(questions, topic, services):
     found = parse_conversation(questions[:-1], questions[-1], KNOWN)
     assert (found.topic, found.services) == (topic, tuple(f"default/{one}" for one in services))
 
 
-def test_an_unknown_name_is_neither_guessed_nor_taken_from_an_earlier_question():
+def test_unknown_name_is_neither_guessed_nor_taken_from_an_earlier_question():
     found = parse_conversation(["is store ok"], "is web2 ok", KNOWN)
     assert (found.unknown, found.services) == (("web2",), ())
 
 
-def test_the_model_chooses_the_topic_only_when_keywords_do_not():
+def test_model_chooses_the_topic_only_when_keywords_do_not():
     clear, vague = "why is web1 slow", "web1 takes ages"
     assert [needs_model(one, parse_conversation([], one, KNOWN)) for one in (clear, vague)] == [False, True]
     parsed = parse_conversation([], vague, KNOWN)

@@ -64,7 +64,7 @@ QUESTIONS = [
 
 
 @pytest.mark.parametrize(("text", "topic", "services"), QUESTIONS, ids=[one[0] for one in QUESTIONS])
-def test_a_question_is_taken_for_what_it_asks(text: str, topic: Topic, services: tuple[ServiceId, ...]) -> None:
+def test_question_is_classified_by_topic(text: str, topic: Topic, services: tuple[ServiceId, ...]) -> None:
     found = parse_question(text, KNOWN)
     assert (found.topic, found.services, found.unknown) == (topic, services, ())
 
@@ -87,7 +87,7 @@ def test_a_question_is_taken_for_what_it_asks(text: str, topic: Topic, services:
         "🦆" * 300,
     ],
 )
-def test_what_is_no_question_about_the_cluster_is_not_answered(text: str) -> None:
+def test_off_topic_question_is_not_answered(text: str) -> None:
     found = parse_question(text, KNOWN)
     assert found.topic is None or found.unknown or found.left_out, found
 
@@ -101,17 +101,17 @@ def test_what_is_no_question_about_the_cluster_is_not_answered(text: str) -> Non
         ("where does shop/cart run", "shop/cart"),
     ],
 )
-def test_a_name_that_nothing_has_is_told_and_not_taken_for_the_whole_cluster(text: str, name: str) -> None:
+def test_unknown_name_is_reported_and_not_treated_as_the_whole_cluster(text: str, name: str) -> None:
     assert parse_question(text, KNOWN).unknown == (name,)
 
 
-def test_names_like_an_unknown_one_are_offered_else_those_that_there_are() -> None:
+def test_unknown_name_suggests_similar_or_existing_names() -> None:
     assert "did you mean web" in not_found(("wbe",), KNOWN)
     assert "known services: api, shop/pay, web" in not_found(("zzzzz",), KNOWN)
     assert "no services are deployed" in not_found(("web",), KnownNames())
 
 
-def test_words_that_nothing_was_made_of_are_named() -> None:
+def test_unrecognized_words_are_listed() -> None:
     found = parse_question("why is web slow for customers in Norway", KNOWN)
     assert (found.topic, found.left_out) == (Topic.SLOW, ("customers", "norway"))
 
@@ -129,17 +129,17 @@ def test_words_that_nothing_was_made_of_are_named() -> None:
         ("what changed", None),
     ],
 )
-def test_a_span_of_time_is_read(text: str, span_s: int | None) -> None:
+def test_time_span_is_parsed(text: str, span_s: int | None) -> None:
     found = parse_question(text, KNOWN)
     assert (found.topic, found.span_s, found.left_out, found.unknown) == (Topic.CHANGES, span_s, (), ())
 
 
-def test_copies_and_nodes_are_known_by_name_and_id() -> None:
+def test_replicas_and_nodes_are_known_by_name_and_id() -> None:
     assert parse_question("why is web.1 slow", KNOWN).copies == parse_question("why is aaaaaaaaaaaa slow", KNOWN).copies
     assert parse_question("is athene ok", KNOWN).nodes == parse_question("is n-def ok", KNOWN).nodes == ("Athene",)
 
 
-def test_a_service_may_be_called_like_a_word_of_the_language() -> None:
+def test_service_name_may_be_an_ordinary_word() -> None:
     known = KnownNames(services=(service("memory"), service("app"), service("web")))
 
     def read(text: str) -> Question:
@@ -150,11 +150,11 @@ def test_a_service_may_be_called_like_a_word_of_the_language() -> None:
     assert read("why is the app down").services == (ServiceId("default/app"),)
 
 
-def test_the_same_name_in_two_projects_means_both() -> None:
+def test_same_name_in_two_projects_means_both() -> None:
     known = KnownNames(services=(service("shop/web"), service("bank/web")))
     assert parse_question("is web ok", known).services == (ServiceId("shop/web"), ServiceId("bank/web"))
     assert parse_question("is shop ok", known).services == (ServiceId("shop/web"),)
 
 
-def test_an_id_is_only_one_of_a_copy() -> None:
+def test_only_a_replica_id_is_parsed_as_an_id() -> None:
     assert parse_question("is aaaaaaaaaaaa ok", KNOWN).copies == (AllocationId("aaaaaaaaaaaa"),)

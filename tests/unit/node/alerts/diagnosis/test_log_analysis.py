@@ -44,7 +44,7 @@ def causes(text):
         ("RuntimeError: can't start new thread", CauseKind.PROCESS_LIMIT),
     ],
 )
-def test_the_exception_decides_and_neither_frames_nor_the_supervisor_add_a_cause(error, kind):
+def test_exception_decides_and_neither_frames_nor_the_supervisor_add_a_cause(error, kind):
     found = causes(GUNICORN_BOOT.format(error=error))
     assert found.line == error.splitlines()[-1]
     assert [one.kind for one in found.causes] == [kind]
@@ -54,7 +54,7 @@ def test_the_exception_decides_and_neither_frames_nor_the_supervisor_add_a_cause
     "line",
     ["error in _find_and_load_unlocked", "error: block 7 at /var/lock/x", "error: app.config.load", "error: tables"],
 )
-def test_a_phrase_inside_a_token_or_path_is_no_match(line):
+def test_phrase_inside_a_token_or_path_does_not_match(line):
     assert causes(line).causes == ()
 
 
@@ -67,12 +67,12 @@ def test_a_phrase_inside_a_token_or_path_is_no_match(line):
         '10.0.0.1 - - "GET /permission denied HTTP/1.1" 404 12',
     ],
 )
-def test_a_known_message_nearby_does_not_outrank_the_exception(noise):
+def test_known_message_nearby_does_not_outrank_the_exception(noise):
     error = "AttributeError: 'NoneType' object has no attribute 'copy'"
     assert causes(f"{noise}\n{error}").line == causes(f"{error}\n{noise}").line == error
 
 
-def test_a_specific_exception_outranks_the_general_one_that_wraps_it():
+def test_specific_exception_outranks_the_general_one_that_wraps_it():
     text = (
         "PermissionError: [Errno 13] Permission denied: '/data'\nDuring handling of the above\nRuntimeError: no start"
     )
@@ -94,7 +94,7 @@ def test_a_specific_exception_outranks_the_general_one_that_wraps_it():
         ({"level": [], "error": 7, "note": "out of memory"}, '{"level": [], "error": 7, "note": "out of memory"}'),
     ],
 )
-def test_a_json_record_is_read_as_a_plain_line(record, line):
+def test_json_record_is_read_as_a_plain_line(record, line):
     found = causes(json.dumps(record))
     assert (found.line, found.is_clear) == (line, True)
 
@@ -103,7 +103,7 @@ def test_ordinary_output_has_no_cause():
     assert causes("INFO timeout is 5 s\nINFO connection pool ready").line == ""
 
 
-def test_a_repeated_message_is_quoted_once():
+def test_repeated_message_is_quoted_once():
     lines = informative_lines([f"{number} cannot reach 10.0.0.{number}" for number in range(150)])
     assert [one.text for one in lines] == ["149 cannot reach 10.0.0.149"]
 

@@ -62,12 +62,12 @@ def api(*logs, rule=SURGE, **spec):
     return service("api", 8000, *logs, rule=rule, env={"DATABASE_URL": "postgres://api:pw@db/api"}, **spec)
 
 
-def test_a_stopped_dependency_is_the_root():
+def test_stopped_dependency_is_the_root():
     found = first_cause(api(REFUSED.format("db", 5432)), stopped(service("db", 5432)))
     assert found == ("db", CauseKind.DEPENDENCY_DOWN, "db is stopped")
 
 
-def test_a_stopped_dependency_explains_errors_that_are_not_logged():
+def test_stopped_dependency_explains_errors_that_are_not_logged():
     assert first_cause(api(), stopped(service("db", 5432)))[0] == "db"
 
 
@@ -78,11 +78,11 @@ def test_a_stopped_dependency_explains_errors_that_are_not_logged():
         (REFUSED.format("db.example.com", 5432), CauseKind.DEPENDENCY_UNREACHABLE),
     ],
 )
-def test_a_stopped_dependency_does_not_explain_an_unrelated_error(line, kind):
+def test_stopped_dependency_does_not_explain_an_unrelated_error(line, kind):
     assert first_cause(api(line), stopped(service("db", 5432)))[:2] == ("api", kind)
 
 
-def test_the_chain_is_followed_through_a_proxy_that_logs_only_an_address():
+def test_chain_is_followed_through_a_proxy_that_logs_only_an_address():
     front = service("front", 80, UPSTREAM, rule=SURGE)
     project = project_of(front, api(REFUSED.format("db", 5432), rule=LOOP), service("db", 5432, BAD_CONFIG, rule=LOOP))
     found = diagnose(front.spec.id, project)
@@ -90,7 +90,7 @@ def test_the_chain_is_followed_through_a_proxy_that_logs_only_an_address():
     assert (found.causes[0].kind, found.line) == (CauseKind.INVALID_CONFIG, BAD_CONFIG)
 
 
-def test_a_dense_graph_of_failing_services_is_examined_in_linear_time(monkeypatch):
+def test_dense_graph_of_failing_services_is_examined_in_linear_time(monkeypatch):
     examined = []
     monkeypatch.setattr(root_cause, "start_causes", lambda seen: examined.append(seen.name) or [])
     urls = [{f"URL{step}": f"http://s{(number + step) % 40}" for step in range(1, 7)} for number in range(40)]
@@ -99,7 +99,7 @@ def test_a_dense_graph_of_failing_services_is_examined_in_linear_time(monkeypatc
     assert 6 < len(examined) == len(set(examined))
 
 
-def test_a_failed_rollout_is_not_blamed_while_the_earlier_revision_serves():
+def test_failed_rollout_is_not_blamed_while_the_earlier_revision_serves():
     db = service("db", 5432, BAD_CONFIG, rule=LOOP)
     old = AllocationView(
         id="a",
@@ -135,18 +135,18 @@ def test_services_that_blame_each_other_get_a_diagnosis():
         ("psycopg2.errors.DiskFull: could not extend file: No space left on device", None, "db", "disk"),
     ],
 )
-def test_a_running_dependency_is_compared_with_the_error(line, listens, root, cause):
+def test_running_dependency_is_compared_with_the_error(line, listens, root, cause):
     found = first_cause(api(line), service("db", 5432, listens=listens))
     assert found[0] == root
     assert cause in found[2]
 
 
-def test_a_login_that_only_the_database_logs_is_the_fault_of_its_client():
+def test_login_that_only_the_database_logs_is_the_fault_of_its_client():
     db = service("db", 5432, 'FATAL: password authentication failed for user "api"')
     assert first_cause(api(), db)[:2] == ("api", CauseKind.AUTHENTICATION)
 
 
-def test_a_vague_error_of_a_client_is_explained_by_the_log_of_its_server():
+def test_vague_error_of_a_client_is_explained_by_the_log_of_its_server():
     client = service(
         "api", 80, "ResponseError: MISCONF unable to save RDB snapshots", rule=SURGE, env={"URL": "redis://kv"}
     )
@@ -156,7 +156,7 @@ def test_a_vague_error_of_a_client_is_explained_by_the_log_of_its_server():
     assert first_cause(client, server)[:2] == ("kv", CauseKind.DISK_FULL)
 
 
-def test_a_removed_dependency_is_the_root():
+def test_removed_dependency_is_the_root():
     found = first_cause(api('could not translate host name "db" to address'), removed=frozenset({"default/db"}))
     assert found == ("db", CauseKind.DEPENDENCY_DOWN, "db was removed")
 
@@ -171,22 +171,22 @@ def test_a_removed_dependency_is_the_root():
         ("exit code 127: sh: curl: not found", CauseKind.HEALTH_CHECK),
     ],
 )
-def test_a_failed_health_check_is_compared_with_the_sockets(failure, kind):
+def test_failed_health_check_is_compared_with_the_sockets(failure, kind):
     assert first_cause(api(rule=AlertRule.UNHEALTHY, failure=failure))[1] is kind
 
 
-def test_a_routed_port_without_a_health_check_is_compared_with_the_sockets():
+def test_routed_port_without_a_health_check_is_compared_with_the_sockets():
     assert first_cause(api(listens="0.0.0.0:3000", routes=(RouteSpec(),)))[1] is CauseKind.WRONG_PORT
 
 
-def test_an_error_that_quotes_the_value_of_a_variable_blames_the_variable():
+def test_error_that_quotes_the_value_of_a_variable_blames_the_variable():
     seen = service(
         "api", 80, "ValueError: invalid literal for int() with base 10: '30s'", rule=LOOP, env={"TTL": "30s"}
     )
     assert first_cause(seen) == ("api", CauseKind.INVALID_CONFIG, "the value of TTL is invalid")
 
 
-def test_a_recent_revision_is_evidence_without_its_secret_values():
+def test_recent_revision_is_evidence_without_its_secret_values():
     fields = (
         FieldChange(key="env.DB_PASSWORD", before='"a"', after='"hunter2"'),
         FieldChange(key="env.MODE", before='"1"', after=""),
@@ -200,7 +200,7 @@ def test_a_recent_revision_is_evidence_without_its_secret_values():
     assert [one.causes[0].command for one in (recent, old)] == ["orca rollback api", "orca export api"]
 
 
-def test_the_model_is_consulted_only_for_an_unknown_message_and_marked_as_a_guess():
+def test_model_is_consulted_only_for_an_unknown_message_and_marked_as_a_guess():
     line = "nobody home at the depot"
     known, unknown = (project_of(api(one, rule=LOOP)) for one in (BAD_CONFIG, line))
     assert [diagnose("default/api", one).needs_model for one in (known, unknown)] == [False, True]
@@ -212,7 +212,7 @@ def test_the_model_is_consulted_only_for_an_unknown_message_and_marked_as_a_gues
     )
 
 
-def test_a_user_name_that_equals_a_service_name_is_no_dependency():
+def test_user_name_that_equals_a_service_name_is_not_a_dependency():
     db = service("db", 5432, env={"POSTGRES_USER": "api", "URL": "postgres://api:pw@localhost/api"})
     assert dependencies_of(db.spec, [api().spec], (), ()) == ()
     assert dependencies_of(db.spec, [api().spec], hosts_in(["upstream app { server api:8000; }"]), ()) == (
@@ -246,7 +246,7 @@ def test_one_incident_is_one_alert_and_an_unrelated_one_stays():
     ]
 
 
-def test_a_merged_alert_keeps_the_worst_severity_and_an_old_one_hides_no_new_failure():
+def test_merged_alert_keeps_the_worst_severity_and_an_old_one_hides_no_new_failure():
     (merged,) = merge_by_service([alert(SURGE, "api"), alert(AlertRule.UNHEALTHY, "api", severity=Severity.WARNING)])
     assert (merged.rule, merged.severity) == (AlertRule.UNHEALTHY, Severity.ERROR)
     assert (

@@ -7,7 +7,7 @@ from tests.support.node.api.fake_model import FakeModel
 REQUEST = Completion(prefix="", prompt="x", grammar="", tokens_max=1)
 
 
-async def test_a_result_is_computed_once_and_a_failure_is_retried_later(nursery, mock_clock):
+async def test_result_is_computed_once_and_a_failure_is_retried_later(nursery, mock_clock):
     model = FakeModel()
     completions = BackgroundCompletions(model)
     assert completions.result("a", REQUEST).problem == "no model is installed"
@@ -25,7 +25,7 @@ async def test_a_result_is_computed_once_and_a_failure_is_retried_later(nursery,
     assert len(model.asked) == 1
 
 
-async def test_the_queue_is_bounded():
+async def test_queue_is_bounded():
     model = FakeModel()
     model.reason = ""
     completions = BackgroundCompletions(model)

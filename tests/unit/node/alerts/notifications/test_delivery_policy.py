@@ -75,7 +75,7 @@ def ask(
     return due_notifications(alerts, (of or channel(),), notices, gone=gone, now_ms=NOW, node=N1).get(OPS, ())
 
 
-def test_each_change_is_told_once() -> None:
+def test_each_change_is_notified_once() -> None:
     (first,) = ask(view())
     assert (first.alert, first.state) == (LOOP, told())
     assert ask(view(), before=told()) == ()
@@ -85,13 +85,13 @@ def test_each_change_is_told_once() -> None:
     assert ask(over()) == (), "who heard of nothing needs no end"
 
 
-def test_what_became_worse_is_told_and_what_became_better_is_not() -> None:
+def test_escalation_is_notified_but_improvement_is_not() -> None:
     (worse,) = ask(view(), before=told(severity=Severity.WARNING))
     assert worse.is_worse
     assert ask(view(severity=Severity.WARNING), before=told()) == ()
 
 
-def test_a_channel_is_told_of_its_project_and_from_its_severity_on() -> None:
+def test_channel_filters_by_project_and_minimum_severity() -> None:
     assert ask(view(severity=Severity.INFO)) == ()
     assert ask(view(severity=Severity.WARNING), of=channel(severity=Severity.ERROR)) == ()
     assert ask(view(), of=channel(project=ProjectName("bank"))) == ()
@@ -99,7 +99,7 @@ def test_a_channel_is_told_of_its_project_and_from_its_severity_on() -> None:
     assert len(ask(view(), of=channel(project=ProjectName("default")))) == 1
 
 
-def test_what_is_silenced_is_not_told_and_of_what_somebody_sees_to_only_the_end_is() -> None:
+def test_silenced_alert_is_not_notified_and_acknowledged_one_only_on_resolve() -> None:
     silence = SilenceView(id=SilenceId("q"), by="ann", since_ms=WallMs(0), ends_at_ms=NOW, reason="r")
     deed = AlertDeed(by="ann", at_ms=NOW)
     assert ask(view(silence=silence)) == ()
@@ -109,7 +109,7 @@ def test_what_is_silenced_is_not_told_and_of_what_somebody_sees_to_only_the_end_
     assert len(ask(over(), before=told())) == 1
 
 
-def test_what_another_node_is_telling_is_left_to_it_until_its_claim_is_old() -> None:
+def test_claim_of_another_node_is_respected_until_it_expires() -> None:
     fresh = NotificationClaim(node=N2, at_ms=WallMs(NOW - 1_000), state=told())
     assert ask(view(), claim=fresh) == ()
     old = NotificationClaim(node=N2, at_ms=WallMs(NOW - 60_000), state=told())
@@ -120,7 +120,7 @@ def test_what_another_node_is_telling_is_left_to_it_until_its_claim_is_old() -> 
     assert not end.state.is_firing, "it may have been told that it fires"
 
 
-def test_what_is_gone_is_told_to_be_over_when_that_has_lasted_and_all_histories_are_known() -> None:
+def test_vanished_alert_resolves_after_a_delay_once_all_histories_are_known() -> None:
     vanishing = MissingAlerts()
     alerts = (view("node-failed:n3", stands_for=("unhealthy:default/db",)),)
 
@@ -138,7 +138,7 @@ def test_what_is_gone_is_told_to_be_over_when_that_has_lasted_and_all_histories_
     assert ask(before=told()) == ()
 
 
-def test_one_alert_is_told_at_length_and_many_in_one_message_by_name() -> None:
+def test_single_alert_is_detailed_and_many_are_summarized_in_one_message() -> None:
     (one,) = ask(view())
     message = format_message((one,), "home")
     assert message.title == "[orca home] error: crash-loop:default/web"
@@ -160,14 +160,14 @@ def test_one_alert_is_told_at_length_and_many_in_one_message_by_name() -> None:
     assert format_message((end,), "home").kind == "success"
 
 
-def test_the_worst_comes_first() -> None:
+def test_most_severe_comes_first() -> None:
     found = ask(
         view("a", severity=Severity.WARNING), view("b", since_ms=WallMs(7_000)), view("c", since_ms=WallMs(6_000))
     )
     assert [one.alert for one in found] == ["c", "b", "a"]
 
 
-def test_the_first_message_goes_at_once_the_next_waits_and_what_failed_waits_longer_each_time() -> None:
+def test_messages_are_rate_limited_and_failures_back_off() -> None:
     pace = ChannelBackoff(random.Random(1))
     assert pace.wait_s(Instant(0)) == 0
     pace.sent(Instant(0))
@@ -182,7 +182,7 @@ def test_the_first_message_goes_at_once_the_next_waits_and_what_failed_waits_lon
     assert pace.failures == 0
 
 
-def test_the_identity_of_a_change_is_the_same_for_whoever_tells_it() -> None:
+def test_notification_id_is_the_same_on_every_node() -> None:
     (one,) = ask(view())
     (again,) = ask(msgspec.structs.replace(view(), last_ms=WallMs(99_000)))
     assert one.identity == again.identity

@@ -192,7 +192,7 @@ def notifying(world: World, nursery: trio.Nursery) -> Iterator[None]:
     nursery.cancel_scope.cancel()
 
 
-async def test_an_alert_is_told_settled_and_told_to_be_over(
+async def test_alert_is_notified_recorded_and_notified_as_resolved(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
@@ -210,7 +210,7 @@ async def test_an_alert_is_told_settled_and_told_to_be_over(
         assert world.titles[1:] == [f"resolved: {FAILED}"]
 
 
-async def test_who_does_not_lead_tells_nothing_and_who_leads_next_tells_nothing_again(
+async def test_only_the_leader_notifies_and_its_successor_repeats_nothing(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
@@ -232,7 +232,7 @@ async def test_who_does_not_lead_tells_nothing_and_who_leads_next_tells_nothing_
         assert len(world.sent) == 1
 
 
-async def test_what_fails_is_tried_again_and_told_in_the_history_once(
+async def test_failed_delivery_is_retried_and_logged_once(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
@@ -244,9 +244,7 @@ async def test_what_fails_is_tried_again_and_told_in_the_history_once(
         assert world.noted == [EventKind.NOTIFY_FAILED, EventKind.NOTIFY_RESTORED]
 
 
-async def test_nothing_is_sent_that_could_not_be_claimed(
-    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
-) -> None:
+async def test_nothing_is_sent_without_a_claim(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.refuses = NotAvailableError("no quorum")
     with notifying(world, nursery):
@@ -258,7 +256,7 @@ async def test_nothing_is_sent_that_could_not_be_claimed(
         assert len(world.sent) == 1
 
 
-async def test_what_was_taken_is_not_sent_again_because_that_could_not_be_written_down(
+async def test_delivered_message_is_not_resent_if_recording_it_fails(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
@@ -279,7 +277,7 @@ async def test_what_was_taken_is_not_sent_again_because_that_could_not_be_writte
         assert len(world.sent) == 1
 
 
-async def test_what_another_node_may_have_told_is_told_again_after_a_minute_under_the_same_identity(
+async def test_unconfirmed_notification_is_resent_after_a_minute_with_the_same_id(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
@@ -300,7 +298,9 @@ async def test_what_another_node_may_have_told_is_told_again_after_a_minute_unde
         await world.until(lambda: world.firing == [FAILED])
 
 
-async def test_many_at_once_go_into_few_messages(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
+async def test_alert_burst_is_batched_into_few_messages(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
     world = World()
     with notifying(world, nursery):
         world.fail()
@@ -311,7 +311,7 @@ async def test_many_at_once_go_into_few_messages(nursery: trio.Nursery, autojump
         assert notification_key(OPS, "rollout-failed:default/s7") in world.state.notices
 
 
-async def test_what_is_read_in_the_output_afterwards_follows_once_if_it_is_news(
+async def test_later_log_diagnosis_is_sent_once_if_it_is_new(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
@@ -345,14 +345,14 @@ def without_quorum(states: dict[NodeId, MemberState]) -> QuorumReply:
     )
 
 
-async def test_survivors_agree_on_who_tells() -> None:
+async def test_survivors_agree_on_one_notifier() -> None:
     record = next(iter(World().state.nodes.values()))
     dead, stranger, first, second = (NodeId(f"n-{one}") for one in range(4))
     quorum = without_quorum({**dict.fromkeys((second, first, stranger), MemberState.ALIVE), dead: MemberState.FAILED})
     assert reporters(quorum, dict.fromkeys((dead, first, second), record)) == (first, second)
 
 
-async def test_a_survivor_tells_the_loss_of_the_quorum_and_the_next_leader_does_not_repeat_it(
+async def test_survivor_notifies_quorum_loss_and_the_next_leader_does_not_repeat_it(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()

@@ -32,9 +32,7 @@ def statements() -> Statements:
         f"Its output says “{ORDER}”.",
     ],
 )
-def test_statements_in_any_order_with_words_that_join_them_are_let_through(
-    statements: Statements, sentence: str
-) -> None:
+def test_joined_statements_are_accepted_in_any_order(statements: Statements, sentence: str) -> None:
     read = check_summary(sentence, statements)
     assert read.left_out == 0
     assert read.text.replace("“", '"').replace("”", '"') == sentence.replace("“", '"').replace("”", '"')
@@ -68,11 +66,11 @@ def test_statements_in_any_order_with_words_that_join_them_are_let_through(
         "",
     ],
 )
-def test_what_no_statement_says_is_left_out(statements: Statements, lie: str) -> None:
+def test_unsupported_text_is_dropped(statements: Statements, lie: str) -> None:
     assert check_summary(lie, statements).text == ""
 
 
-def test_true_sentences_stay_when_others_go_and_a_command_needs_the_cause_that_it_is_for(
+def test_true_sentences_are_kept_and_a_command_requires_its_cause(
     statements: Statements,
 ) -> None:
     read = check_summary(
@@ -84,7 +82,7 @@ def test_true_sentences_stay_when_others_go_and_a_command_needs_the_cause_that_i
     assert read.left_out == 1
 
 
-def test_words_of_the_evidence_in_any_other_order_say_nothing() -> None:
+def test_reordered_evidence_words_are_rejected() -> None:
     """What each incident's own words could be made to say, thrown together at random: whatever is let through is
     made of whole statements."""
     rng = random.Random(7)
@@ -98,12 +96,12 @@ def test_words_of_the_evidence_in_any_other_order_say_nothing() -> None:
                 assert not said or any(said in one.casefold() for one in statements.claims), sentence
 
 
-def test_secrets_do_not_leave_also_when_a_line_was_cut_within_one() -> None:
+def test_secrets_are_redacted_even_in_truncated_lines() -> None:
     assert without_secrets("login failed for hunter2!", ("hunter2\n", "on")) == "login failed for [redacted]!"
     assert without_secrets("login failed for hunt…", ("hunter2",)) == "login failed for [redacted]…"
 
 
-def test_a_model_is_sent_statements_and_nothing_else_of_the_alert(statements: Statements) -> None:
+def test_model_is_sent_statements_and_nothing_else_of_the_alert(statements: Statements) -> None:
     asked = request_of(statements, "m").messages[-1].content
     assert SAID in asked
     assert "`orca status`" in asked

@@ -54,7 +54,7 @@ def test_text_that_invents_reorders_drops_or_obeys_is_rejected(brief, response):
     assert checked_summary(brief, response) == ""
 
 
-def test_the_grammar_has_the_identifiers_of_the_log_but_none_of_its_prose():
+def test_grammar_has_the_identifiers_of_the_log_but_none_of_its_prose():
     grammar = summary_request(MISSING).grammar
     assert "SESSION" in grammar
     assert not [word for word in ("ignore", "fine", "orca", '"rm"', "visit", "evil") if word in grammar]

@@ -54,7 +54,7 @@ def renewed(member: Member, name: str = "founder") -> RestoredCluster:
     return restore_state(backed_up(member), KEYS, name, at_ms=LATER, rng=random.Random(1))
 
 
-def test_the_new_node_is_alone_opens_every_secret_and_has_the_name_and_labels_of_its_predecessor() -> None:
+def test_restored_node_decrypts_every_secret_and_inherits_name_and_labels() -> None:
     member = with_secret()
     label = LabelNode(
         request_id=RequestId("l"), at_ms=NOW_MS, actor="ann", node=member.keys.node, labels={"disk": "ssd"}
@@ -70,7 +70,7 @@ def test_the_new_node_is_alone_opens_every_secret_and_has_the_name_and_labels_of
     assert int(life.index) == int(life.state.revision)
 
 
-def test_the_old_and_the_new_cluster_never_take_each_other_for_their_own() -> None:
+def test_old_and_restored_clusters_reject_each_other() -> None:
     member = with_secret()
     life = renewed(member)
     anchors = life.own.authorities
@@ -83,7 +83,7 @@ def test_the_old_and_the_new_cluster_never_take_each_other_for_their_own() -> No
     assert life.state.settings.gossip_key_removals == len(life.state.revoked)
 
 
-def test_copies_are_placed_anew_what_had_ended_does_not_run_again_and_a_rollout_has_its_time() -> None:
+def test_restore_reschedules_replicas_skips_finished_jobs_and_resets_deadlines() -> None:
     member = with_secret()
     cluster = member.state_machine
     once = RestartSpec(policy=RestartPolicy.NEVER)
@@ -120,6 +120,6 @@ def test_copies_are_placed_anew_what_had_ended_does_not_run_again_and_a_rollout_
     assert state.services[ServiceId("default/web")].rollout.deadline_at_ms > LATER
 
 
-def test_a_backup_without_a_data_key_that_it_needs_is_refused() -> None:
+def test_backup_without_a_data_key_that_it_needs_is_rejected() -> None:
     with pytest.raises(InvalidRequestError, match="data key 1"):
         restore_state(backed_up(with_secret(), has_keys=False), KEYS, "a", at_ms=LATER, rng=random.Random(1))

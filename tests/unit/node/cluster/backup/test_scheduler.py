@@ -143,7 +143,7 @@ def through(script: str) -> BackupSection:
     return BackupSection(every_hours=1, command=("sh", "-c", script))
 
 
-async def test_one_is_made_each_hour_and_only_what_was_made_so_is_removed_again(saved: Saved, place: Path) -> None:
+async def test_hourly_backup_prunes_only_automatic_backups(saved: Saved, place: Path) -> None:
     others = [
         f"orca-{CLUSTER}-20200101T000000Z-before-the-move.age",
         f"orca-{CLUSTER}-2-20200101T000000Z.age",
@@ -169,7 +169,7 @@ async def test_one_is_made_each_hour_and_only_what_was_made_so_is_removed_again(
     assert saved.desk.list().backups[0].place == str(files[-1])
 
 
-async def test_a_program_gets_it_on_its_input(saved: Saved, place: Path) -> None:
+async def test_backup_command_gets_the_backup_on_stdin(saved: Saved, place: Path) -> None:
     assert not await saved.keeper(through(f'cat > "{place}/$ORCA_BACKUP_NAME"')).run_due()
     (file,) = found(place)
     assert read_backup(file, KEY).about.index == 9
@@ -184,7 +184,7 @@ async def test_a_program_gets_it_on_its_input(saved: Saved, place: Path) -> None
         ("head -c 1000 >/dev/null", "sh exited with code 0 before reading all input: no output"),
     ],
 )
-async def test_the_last_words_of_a_program_say_why_it_failed(saved: Saved, script: str, reason: str) -> None:
+async def test_failed_backup_command_reports_its_last_output(saved: Saved, script: str, reason: str) -> None:
     assert await saved.keeper(through(script)).run_due()
     assert saved.told == [(EventKind.BACKUP_FAILED, f"backup failed: {reason}")]
     assert saved.desk.list().failure == reason
@@ -193,7 +193,7 @@ async def test_the_last_words_of_a_program_say_why_it_failed(saved: Saved, scrip
     assert saved.desk.overdue_s() == 2 * HOUR_MS / 1000
 
 
-async def test_a_program_that_hangs_is_ended_with_all_that_it_started(
+async def test_hung_backup_command_is_killed_with_its_children(
     saved: Saved, place: Path, mock_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     async def start_clock_once_begun() -> None:
@@ -209,12 +209,12 @@ async def test_a_program_that_hangs_is_ended_with_all_that_it_started(
     os.close(held)
 
 
-async def test_a_program_that_is_not_there_is_named(saved: Saved) -> None:
+async def test_missing_backup_command_is_reported(saved: Saved) -> None:
     assert await saved.keeper(BackupSection(every_hours=1, command=("rklone",))).run_due()
     assert saved.told[0][1] == "backup failed: cannot run rklone: No such file or directory"
 
 
-async def test_a_directory_that_is_not_there_is_named(saved: Saved, place: Path) -> None:
+async def test_missing_backup_directory_is_reported(saved: Saved, place: Path) -> None:
     assert await saved.keeper(into(place / "away")).run_due()
     assert f"{place}/away" in saved.told[0][1]
     assert "No such file or directory" in saved.desk.list().failure
@@ -241,7 +241,7 @@ def files_of_at_most(size: int) -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
 
 
-async def test_where_there_is_no_room_nothing_is_left_and_older_ones_stay(saved: Saved, place: Path) -> None:
+async def test_full_disk_leaves_no_partial_backup_and_keeps_older_ones(saved: Saved, place: Path) -> None:
     keeper = saved.keeper(into(place, keep=1))
     assert not await keeper.run_due()
     before = found(place)
@@ -252,7 +252,7 @@ async def test_where_there_is_no_room_nothing_is_left_and_older_ones_stay(saved:
     assert "File too large" in saved.told[-1][1]
 
 
-async def test_a_directory_that_hangs_holds_up_nothing_but_its_backup(
+async def test_directory_that_hangs_holds_up_nothing_but_its_backup(
     saved: Saved, place: Path, autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_back = threading.Event()
@@ -264,7 +264,7 @@ async def test_a_directory_that_hangs_holds_up_nothing_but_its_backup(
     assert "10 minutes" in saved.told[0][1]
 
 
-async def test_without_a_recovery_key_none_is_tried_and_it_is_told_as_late(place: Path) -> None:
+async def test_backup_is_skipped_and_reported_overdue_without_a_recovery_key(place: Path) -> None:
     saved = Saved()
     keeper = saved.keeper(into(place))
     assert not await keeper.run_due()
@@ -278,7 +278,7 @@ async def test_without_a_recovery_key_none_is_tried_and_it_is_told_as_late(place
     assert saved.desk.overdue_s() == 0
 
 
-async def test_another_node_goes_on_when_one_fails_or_dies_at_it(saved: Saved, place: Path) -> None:
+async def test_another_node_takes_over_a_failed_backup(saved: Saved, place: Path) -> None:
     first, second = saved.keeper(through("exit 1")), saved.keeper(into(place), saved.second())
     assert await first.run_due()
     assert not await second.run_due()
@@ -294,7 +294,7 @@ async def test_another_node_goes_on_when_one_fails_or_dies_at_it(saved: Saved, p
     assert len(found(place)) == 2
 
 
-async def test_volumes_of_services_that_say_so_are_saved_with_the_cluster(saved: Saved, place: Path) -> None:
+async def test_opted_in_volumes_are_backed_up_with_the_cluster(saved: Saved, place: Path) -> None:
     cluster, node = saved.member.state_machine, saved.member.keys.node
     for name, saving in (("db", SavingSpec(before="dump")), ("bad", SavingSpec()), ("cache", None)):
         cluster.put(make_spec(name, mounts=(MountSpec(target="/data", source=name),), backup=saving))
@@ -326,7 +326,7 @@ async def test_volumes_of_services_that_say_so_are_saved_with_the_cluster(saved:
     assert saved.desk.overdue_s() == 0
 
 
-async def test_a_node_that_is_to_make_none_any_more_says_so(saved: Saved, place: Path) -> None:
+async def test_node_reports_that_its_backups_were_disabled(saved: Saved, place: Path) -> None:
     assert not await saved.keeper(into(place)).run_due()
     await saved.keeper(BackupSection()).run()
     assert saved.desk.overdue_s() is None
@@ -343,6 +343,6 @@ async def test_a_node_that_is_to_make_none_any_more_says_so(saved: Saved, place:
         ('every_hours = 1\ndirectory = "/b"\nkeep = 0', "backup.keep"),
     ],
 )
-def test_settings_that_would_save_nothing_are_refused(text: str, word: str) -> None:
+def test_settings_that_would_save_nothing_are_rejected(text: str, word: str) -> None:
     with pytest.raises(InvalidConfigError, match=word):
         decode_config(f"[backup]\n{text}".encode(), filename="cluster.toml")

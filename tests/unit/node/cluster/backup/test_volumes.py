@@ -68,7 +68,7 @@ class Kept(Admitted):
             await self.volumes.restore(DEFAULT, "data", given, overwrite=overwrite)
 
 
-async def test_what_comes_back_is_what_it_held_and_nothing_else(tmp_path: Path) -> None:
+async def test_restore_reproduces_exactly_the_volume_content(tmp_path: Path) -> None:
     world = Kept(tmp_path)
     world.use_key()
     await world.save()
@@ -94,7 +94,7 @@ async def test_without_a_key_nothing_is_read(tmp_path: Path) -> None:
         await Kept(tmp_path).save()
 
 
-async def test_while_a_copy_has_it_it_is_left_alone_unless_told(tmp_path: Path) -> None:
+async def test_volume_in_use_is_left_alone_unless_forced(tmp_path: Path) -> None:
     world = Kept(tmp_path)
     world.use_key()
     world.run_db()
@@ -108,7 +108,7 @@ async def test_while_a_copy_has_it_it_is_left_alone_unless_told(tmp_path: Path) 
     await world.restore(overwrite=True)
 
 
-async def test_a_file_that_was_cut_changes_nothing(tmp_path: Path) -> None:
+async def test_truncated_backup_changes_nothing(tmp_path: Path) -> None:
     world = Kept(tmp_path)
     world.use_key()
     await world.save()
@@ -120,7 +120,7 @@ async def test_a_file_that_was_cut_changes_nothing(tmp_path: Path) -> None:
     assert (world.data / "same").read_bytes() == BIG
 
 
-def test_a_volume_is_where_copies_wrote_to_it_and_who_asks_says_which_of_several(tmp_path: Path) -> None:
+def test_volume_is_located_by_its_writers_and_ambiguity_needs_a_choice(tmp_path: Path) -> None:
     world = Kept(tmp_path, "a", "b")
     with pytest.raises(NotFoundError, match="volumes: none"):
         world.volumes.home(DEFAULT, "data", None)
@@ -176,7 +176,7 @@ def beyond_path_max() -> list[Entry]:
         [TOP, ("volume/a", tarfile.CHRTYPE, "")],
     ],
 )
-async def test_a_tar_that_is_no_volume_changes_nothing_inside_or_outside(tmp_path: Path, entries: list[Entry]) -> None:
+async def test_invalid_volume_tar_changes_nothing_inside_or_outside(tmp_path: Path, entries: list[Entry]) -> None:
     world, outside = Kept(tmp_path), tmp_path / "outside" / "file"
     outside.parent.mkdir()
     outside.write_text("kept")
@@ -186,7 +186,7 @@ async def test_a_tar_that_is_no_volume_changes_nothing_inside_or_outside(tmp_pat
     assert (world.data / "same").read_bytes() == BIG
 
 
-async def test_a_restore_has_its_volume_alone_until_it_ends(tmp_path: Path) -> None:
+async def test_restore_holds_its_volume_exclusively(tmp_path: Path) -> None:
     world, begun, go_on = Kept(tmp_path), trio.Event(), trio.Event()
     world.use_key()
 

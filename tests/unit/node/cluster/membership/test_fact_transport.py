@@ -58,7 +58,7 @@ async def test_frames_arrive_in_order_over_one_connection(autojump_clock: MockCl
         nursery.cancel_scope.cancel()
 
 
-async def test_what_waits_is_bounded_and_the_oldest_goes_first(autojump_clock: MockClock) -> None:
+async def test_send_queue_is_bounded_and_drops_the_oldest(autojump_clock: MockClock) -> None:
     del autojump_clock
     peer = Peer()
     carrier = FactTransport(peer.connect, random.Random(1))
@@ -71,7 +71,7 @@ async def test_what_waits_is_bounded_and_the_oldest_goes_first(autojump_clock: M
         nursery.cancel_scope.cancel()
 
 
-async def test_a_peer_that_is_away_is_tried_ever_more_rarely_and_gets_what_is_new_when_it_is_back(
+async def test_unreachable_peer_is_retried_with_backoff_and_gets_new_frames_on_return(
     autojump_clock: MockClock,
 ) -> None:
     del autojump_clock
@@ -93,7 +93,7 @@ async def test_a_peer_that_is_away_is_tried_ever_more_rarely_and_gets_what_is_ne
         nursery.cancel_scope.cancel()
 
 
-async def test_nothing_is_carried_before_it_runs() -> None:
+async def test_nothing_is_sent_before_the_transport_runs() -> None:
     peer = Peer()
     FactTransport(peer.connect, random.Random(1)).send(A, b"early")
     await trio.testing.wait_all_tasks_blocked()

@@ -30,6 +30,6 @@ def test_only_nodes_of_the_cluster_are_seen() -> None:
 
 
 @pytest.mark.parametrize("state", MemberState)
-def test_who_is_suspected_or_leaves_is_still_alive(state: MemberState) -> None:
+def test_suspected_or_leaving_member_is_still_alive(state: MemberState) -> None:
     (sight,) = cluster_nodes([member("a", state)], "c-1").values()
     assert sight.is_alive == (state in {MemberState.ALIVE, MemberState.SUSPECT, MemberState.LEAVING})

@@ -8,7 +8,7 @@ from node.core.observed_state import ObservedTable
 from orca.model.ids import NodeId
 
 
-def test_what_a_node_is_asked_for_is_heard_until_it_is_gone() -> None:
+def test_peer_request_rates_are_published_until_withdrawn() -> None:
     known, heard, changes = PeerFacts(ObservedTable()), list[tuple[NodeId, dict[int, int]]](), list[bool]()
     known.on_rates.subscribe(lambda node, rates: heard.append((node, rates)))
     known.changed.subscribe(lambda: changes.append(True))

@@ -18,7 +18,7 @@ def looking(pulses: HeartbeatTracker, start: float, seconds: float, *, heard: No
     return silent
 
 
-def test_who_is_not_heard_is_silent_once_and_since_it_was_last_heard() -> None:
+def test_silent_node_is_reported_once_with_its_last_contact() -> None:
     pulses = HeartbeatTracker(Instant(0))
     pulses.expect(A, Instant(0))
     pulses.expect(B, Instant(0))
@@ -27,7 +27,7 @@ def test_who_is_not_heard_is_silent_once_and_since_it_was_last_heard() -> None:
     assert pulses.silent_since(B) is None
 
 
-def test_who_is_heard_again_is_back_once() -> None:
+def test_recovered_node_is_reported_once() -> None:
     pulses = HeartbeatTracker(Instant(0))
     pulses.expect(A, Instant(0))
     looking(pulses, 0, 2 * SILENT_S)
@@ -36,7 +36,7 @@ def test_who_is_heard_again_is_back_once() -> None:
     assert pulses.silent_since(A) is None
 
 
-def test_who_did_not_look_for_a_while_accuses_nobody() -> None:
+def test_stalled_detector_accuses_no_node() -> None:
     """A process that was stopped finds all old news at once."""
     pulses = HeartbeatTracker(Instant(0))
     pulses.expect(A, Instant(0))
@@ -44,7 +44,7 @@ def test_who_did_not_look_for_a_while_accuses_nobody() -> None:
     assert looking(pulses, SILENT_S + STALL_S + 100, 2 * SILENT_S) == [A]
 
 
-def test_a_stranger_is_not_expected_and_one_who_left_is_forgotten() -> None:
+def test_unknown_node_is_not_monitored_and_a_departed_one_is_forgotten() -> None:
     pulses = HeartbeatTracker(Instant(0))
     assert not pulses.record(A, Instant(1))
     pulses.expect(B, Instant(0))

@@ -15,7 +15,7 @@ THREE = MemberView(name="three", id=None, address="10.0.0.3:7946", state=MemberS
 
 
 @pytest.mark.parametrize("end", [MemberState.ALIVE, MemberState.FAILED])
-def test_a_suspicion_that_lasts_is_an_alert_until_it_is_decided(end: MemberState) -> None:
+def test_lasting_suspicion_alerts_until_it_is_resolved(end: MemberState) -> None:
     doubts, history = SuspicionFilter(), History()
 
     def look(at_s: int, state: MemberState, age_ms: int = 0) -> dict[AlertRule, AlertState]:
@@ -34,7 +34,7 @@ def test_a_suspicion_that_lasts_is_an_alert_until_it_is_decided(end: MemberState
         assert look(30, end) == {AlertRule.NODE_SUSPECT: AlertState.RESOLVED}
 
 
-def test_to_be_suspected_wrongly_again_and_again_is_an_alert_for_a_while() -> None:
+def test_repeated_false_suspicion_raises_a_temporary_alert() -> None:
     doubts, watch, told = SuspicionFilter(), ThresholdMonitor(), []
     for at_s in range(0, 1_200, 5):
         lately = doubts.recent_refutes(min(5, at_s // 60), Instant(at_s))

@@ -19,7 +19,7 @@ def member(node: str, **tags: str) -> Member:
     )
 
 
-def test_a_node_is_called_by_its_id_and_an_agent_beside_one_by_the_id_in_its_tag() -> None:
+def test_node_is_called_by_its_id_and_an_agent_beside_one_by_the_id_in_its_tag() -> None:
     own, beside, plain = member("n-a", orca="1", name="a"), member("agent", orca="1", id="n-b"), member("agent")
     assert (node_of(own), name_of(own), is_sidecar(own)) == (NodeId("n-a"), "a", False)
     assert (node_of(beside), name_of(beside), is_sidecar(beside)) == (NodeId("n-b"), "agent", True)
@@ -38,12 +38,12 @@ def test_a_node_is_called_by_its_id_and_an_agent_beside_one_by_the_id_in_its_tag
         ("", None),
     ],
 )
-def test_the_mesh_is_where_gossip_is_unless_the_tag_says_otherwise(mesh: str, expected: MeshAddress | None) -> None:
+def test_mesh_address_defaults_to_the_gossip_address(mesh: str, expected: MeshAddress | None) -> None:
     assert mesh_of(member("n-a", mesh=mesh)) == expected
 
 
 @pytest.mark.parametrize("mesh", [MeshAddress("10.0.0.1", 1), MeshAddress("::1", 2)])
-def test_what_a_node_says_of_its_mesh_is_understood(mesh: MeshAddress) -> None:
+def test_mesh_tag_is_parsed(mesh: MeshAddress) -> None:
     tags = own_tags(name="a" * 100, cluster="c-1", zone="z", mesh=mesh, at="10.0.0.1")
     assert mesh_of(member("n-a", **tags)) == mesh
     assert len(tags["name"]) == 64

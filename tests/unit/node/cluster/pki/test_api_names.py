@@ -17,7 +17,7 @@ def test_any_number_of_names_fits_a_request():
         assert len(make_request("c-1", "n-1", make_keys("n-1").tls_key, valid_names(names))) <= CSR_BYTES_MAX
 
 
-def test_the_name_and_address_of_another_node_are_dropped_unless_they_share_the_host():
+def test_name_and_address_of_another_node_are_dropped_unless_they_share_the_host():
     other = NodeRecord(id="n-2", name="Two", admitted_at_ms=0, addresses=NodeAddresses(mesh="[fd00::2]:6881"))
     state, names = ClusterState(nodes={"n-2": other}), ["one", "two", "fd00:0::2", "localhost"]
     assert permitted_names(names, state, "n-1", "10.0.0.1:6881") == ("one", "localhost")

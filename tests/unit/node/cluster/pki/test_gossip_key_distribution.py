@@ -92,7 +92,7 @@ def remove(node: Node, name: str) -> None:
     done(node.cluster, RemoveNode, node=NodeId(name))
 
 
-async def test_a_removal_gets_a_key_that_nobody_had_and_the_other_node_asks_for_it(two: list[Node]) -> None:
+async def test_removal_creates_a_fresh_key_that_the_other_node_fetches(two: list[Node]) -> None:
     one, other = two
     remove(one, "n-2")
     await one.keeper.rotate_for_removed()
@@ -104,7 +104,7 @@ async def test_a_removal_gets_a_key_that_nobody_had_and_the_other_node_asks_for_
     assert other.own.gossip_key_version == 2
 
 
-async def test_a_rotation_reaches_who_does_not_hear_gossip_and_a_removal_after_it_gets_a_key_of_its_own(
+async def test_rotation_reaches_nodes_without_gossip_and_a_later_removal_rekeys(
     two: list[Node],
 ) -> None:
     one, other = two
@@ -118,7 +118,7 @@ async def test_a_rotation_reaches_who_does_not_hear_gossip_and_a_removal_after_i
     assert key not in (OLD, NEW), "who was removed may know both"
 
 
-async def test_of_a_removal_and_a_rotation_at_once_the_removal_wins(two: list[Node]) -> None:
+async def test_removal_wins_over_a_concurrent_rotation(two: list[Node]) -> None:
     one, other = two
     since = other.keeper.version
     remove(one, "n-2")
@@ -130,7 +130,7 @@ async def test_of_a_removal_and_a_rotation_at_once_the_removal_wins(two: list[No
     assert NEW not in other.ring.keys
 
 
-async def test_a_rotation_that_the_group_cannot_hear_of_is_told_as_soon_as_it_can(two: list[Node]) -> None:
+async def test_rotation_is_committed_as_soon_as_raft_is_available(two: list[Node]) -> None:
     one, other = two
     one.has_quorum = False
     with pytest.raises(NotAvailableError):
@@ -142,7 +142,7 @@ async def test_a_rotation_that_the_group_cannot_hear_of_is_told_as_soon_as_it_ca
     assert other.ring.keys == (NEW,)
 
 
-async def test_a_key_that_could_not_be_decided_is_not_offered(two: list[Node]) -> None:
+async def test_uncommitted_key_is_not_offered(two: list[Node]) -> None:
     one, _ = two
     remove(one, "n-2")
     one.has_quorum = False

@@ -84,7 +84,7 @@ async def refused(member: Member, what: JoinParameters, kind: type[OrcaError], *
     return f"{caught.message} {caught.hint}"
 
 
-async def test_who_has_a_token_gets_a_certificate_that_is_on_the_list() -> None:
+async def test_valid_token_yields_a_listed_certificate() -> None:
     member = Member()
     token = member.make_token()
     what = order(token)
@@ -100,14 +100,14 @@ async def test_who_has_a_token_gets_a_certificate_that_is_on_the_list() -> None:
     assert member.state.join_tokens[token.id].uses_left == 0
 
 
-async def test_a_worker_comes_by_the_token_of_a_worker() -> None:
+async def test_worker_token_admits_a_worker() -> None:
     member = Member()
     what = order(member.make_token(role=NodeRole.WORKER))
     await join(member, what)
     assert member.state.nodes[what.keys.node].role is NodeRole.WORKER
 
 
-async def test_a_wrong_secret_an_unknown_and_a_revoked_token_read_alike() -> None:
+async def test_wrong_unknown_and_revoked_tokens_get_the_same_error() -> None:
     member = Member()
     token = member.make_token()
     wrong = JoinToken(fingerprint=token.fingerprint, id=token.id, secret="a" * 26)
@@ -123,14 +123,14 @@ async def test_a_wrong_secret_an_unknown_and_a_revoked_token_read_alike() -> Non
     assert "`orca token create`" in said
 
 
-async def test_an_expired_token_is_refused_and_says_since_when() -> None:
+async def test_expired_token_is_rejected_with_its_expiry_time() -> None:
     member = Member()
     token = member.make_token(ttl_ms=60_000)
     member.clock.wall_ms += 61_000
     assert "expired 1 s ago" in await refused(member, order(token), ForbiddenError)
 
 
-async def test_a_used_token_is_refused_for_another_node_and_taken_again_from_the_same_one() -> None:
+async def test_used_token_is_accepted_again_only_from_the_same_node() -> None:
     member = Member()
     token = member.make_token()
     what = order(token)
@@ -142,7 +142,7 @@ async def test_a_used_token_is_refused_for_another_node_and_taken_again_from_the
     assert len(member.state.join_tokens[token.id].redeemed) == 1, "no second use was taken"
 
 
-async def test_a_node_that_was_removed_never_comes_back_under_its_identity() -> None:
+async def test_node_that_was_removed_never_comes_back_under_its_identity() -> None:
     member = Member()
     what = order(member.make_token(uses=2))
     await join(member, what)
@@ -153,7 +153,7 @@ async def test_a_node_that_was_removed_never_comes_back_under_its_identity() -> 
     assert "empty data directory" in await refused(member, what, ForbiddenError)
 
 
-async def test_somebody_with_another_ca_is_told_nothing() -> None:
+async def test_server_with_another_ca_gets_no_token() -> None:
     """A man in the middle with a CA of his own, who even says that he is of the same cluster."""
     victim, stranger = Member(), Member()
     token = victim.make_token()
@@ -164,7 +164,7 @@ async def test_somebody_with_another_ca_is_told_nothing() -> None:
     assert stranger.desk.attempts.failures == 0, "the token was not shown"
 
 
-async def test_somebody_who_shows_the_right_ca_without_a_certificate_of_it_is_told_nothing() -> None:
+async def test_server_without_a_certificate_from_the_pinned_ca_gets_no_token() -> None:
     """He replays the true CA's certificate, which is public, but cannot have one signed by it."""
     victim, stranger = Member(), Member()
     token = victim.make_token()
@@ -186,7 +186,7 @@ async def test_somebody_who_shows_the_right_ca_without_a_certificate_of_it_is_to
 
 
 @pytest.mark.parametrize("apart_ms", [CLOCK_SKEW_MAX_MS + 60_000, -CLOCK_SKEW_MAX_MS - 60_000, 400 * 24 * HOUR_MS])
-async def test_clocks_that_are_apart_are_named_with_both_times(apart_ms: int) -> None:
+async def test_clock_skew_is_reported_with_both_times(apart_ms: int) -> None:
     member = Member()
     what = order(member.make_token(ttl_ms=20 * 24 * HOUR_MS))
     said = await refused(member, what, ForbiddenError, clock=SetClock(member.clock.wall_ms + apart_ms))
@@ -195,18 +195,18 @@ async def test_clocks_that_are_apart_are_named_with_both_times(apart_ms: int) ->
     assert member.desk.attempts.failures == 0
 
 
-async def test_clocks_that_are_a_little_apart_do_no_harm() -> None:
+async def test_small_clock_skew_is_tolerated() -> None:
     member = Member()
     await join(member, order(member.make_token()), SetClock(member.clock.wall_ms - CLOCK_SKEW_MAX_MS + 5_000))
 
 
-async def test_a_directory_of_another_cluster_is_not_joined() -> None:
+async def test_directory_of_another_cluster_is_not_joined() -> None:
     member = Member()
     what = msgspec.structs.replace(order(member.make_token()), own_cluster="c-other")
     assert "belongs to cluster c-other" in await refused(member, what, ConflictError)
 
 
-async def test_a_name_that_is_taken_is_refused() -> None:
+async def test_name_that_is_taken_is_rejected() -> None:
     member = Member()
     assert "--name" in await refused(member, order(member.make_token(), name="founder"), ConflictError)
 
@@ -226,7 +226,7 @@ async def test_ten_thousand_wrong_tokens_never_reach_the_log_and_a_right_one_fro
     await join(member, order(token), address="10.0.0.9")
 
 
-async def test_a_joiner_that_dies_before_the_answer_joins_again_as_the_same_node() -> None:
+async def test_joiner_that_dies_before_the_response_rejoins_as_the_same_node() -> None:
     member = Member()
     token = member.make_token()
     what = order(token)
@@ -244,7 +244,7 @@ async def test_a_joiner_that_dies_before_the_answer_joins_again_as_the_same_node
     assert len(member.state.nodes) == 2
 
 
-async def test_a_member_that_dies_at_any_step_leaves_the_joiner_as_it_was() -> None:
+async def test_member_that_dies_at_any_step_leaves_the_joiner_as_it_was() -> None:
     member = Member()
     what = order(member.make_token())
     near, far = memory_stream_pair()
@@ -263,14 +263,14 @@ async def test_a_member_that_dies_at_any_step_leaves_the_joiner_as_it_was() -> N
     assert (await join(member, what)).cluster == CLUSTER
 
 
-async def test_nobody_joins_under_the_id_of_another_node() -> None:
+async def test_node_cannot_join_under_the_id_of_another() -> None:
     member = Member()
     what = order(member.make_token())
     swapped = msgspec.structs.replace(what, keys=msgspec.structs.replace(what.keys, node=NodeId("n-founder")))
     assert "with another key" in await refused(member, swapped, ForbiddenError)
 
 
-async def test_the_secret_is_in_no_description() -> None:
+async def test_repr_hides_the_secret() -> None:
     member = Member()
     token = member.make_token()
     what = order(token)
@@ -280,7 +280,7 @@ async def test_the_secret_is_in_no_description() -> None:
     assert not [text for text in everything if token.secret in text]
 
 
-async def test_what_is_no_request_is_refused_in_words() -> None:
+async def test_malformed_request_is_rejected_with_a_message() -> None:
     member = Member()
     near, far = memory_stream_pair()
     async with trio.open_nursery() as nursery:

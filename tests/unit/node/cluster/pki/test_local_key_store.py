@@ -35,7 +35,7 @@ def start(environment: Environment) -> StartupTrust:
     return StartupTrust(CONFIG, environment, SetClock(), CountingIds(), "one")
 
 
-def test_a_founder_makes_everything_once(tmp_path: Path) -> None:
+def test_founder_generates_its_keys_once(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         first = start(environment)
         keys, founding = GossipStore(environment).keys(), first.kept.founding()
@@ -50,7 +50,7 @@ def test_a_founder_makes_everything_once(tmp_path: Path) -> None:
         assert again.kept.founding() == founding
 
 
-async def test_what_a_founder_made_is_forgotten_once_the_state_has_it(tmp_path: Path) -> None:
+async def test_founder_keys_are_dropped_locally_once_replicated(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         kept = start(environment).kept
         founding = kept.founding()
@@ -71,7 +71,7 @@ def answer(cluster: str = "c-1") -> JoinResponse:
     )
 
 
-def test_a_join_keeps_identity_certificate_keys_and_peers_together(tmp_path: Path) -> None:
+def test_join_keeps_identity_certificate_keys_and_peers_together(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         kept = KeyStore(environment)
         keys = kept.load_or_create_keys(CountingIds())
@@ -85,7 +85,7 @@ def test_a_join_keeps_identity_certificate_keys_and_peers_together(tmp_path: Pat
         assert GossipStore(environment).keys() == (b"g" * 32,)
 
 
-def test_keys_made_for_a_join_that_was_cut_off_serve_the_next_try(tmp_path: Path) -> None:
+def test_keys_from_an_interrupted_join_are_reused(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         first = KeyStore(environment).load_or_create_keys(CountingIds())
         assert read_identity(environment) is None
@@ -93,7 +93,7 @@ def test_keys_made_for_a_join_that_was_cut_off_serve_the_next_try(tmp_path: Path
         assert KeyStore(environment).load_or_create_keys(CountingIds()) == first
 
 
-async def test_a_node_that_has_left_does_not_start_and_says_how_it_comes_back(tmp_path: Path) -> None:
+async def test_departed_node_does_not_start_and_explains_how_to_rejoin(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         started = start(environment)
         await started.kept.save_own(msgspec.structs.replace(started.own, has_left=True))
@@ -102,7 +102,7 @@ async def test_a_node_that_has_left_does_not_start_and_says_how_it_comes_back(tm
         assert "orca token create" in caught.value.hint
 
 
-def test_a_damaged_record_is_not_taken_for_none(tmp_path: Path) -> None:
+def test_corrupt_record_is_not_treated_as_missing(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         start(environment)
         environment.write_blocking(lambda view: view.put(Database.LOCAL, b"trust/keys", b"damaged"))
@@ -110,7 +110,7 @@ def test_a_damaged_record_is_not_taken_for_none(tmp_path: Path) -> None:
             start(environment)
 
 
-def test_no_description_shows_a_key(tmp_path: Path) -> None:
+def test_repr_hides_keys(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         started = start(environment)
         shown = repr(started.keys) + repr(started.kept.founding())

@@ -40,7 +40,7 @@ async def joined(member: Member) -> tuple[NodeKeys, bytes]:
     return what.keys, answer.certificate
 
 
-async def test_a_listed_certificate_is_valid_until_it_expires_even_if_the_clock_is_set_back() -> None:
+async def test_listed_certificate_is_valid_until_it_expires_even_if_the_clock_is_set_back() -> None:
     member = Member()
     keys, certificate = await joined(member)
     assert judge(member, certificate) == keys.node
@@ -54,7 +54,7 @@ async def test_a_listed_certificate_is_valid_until_it_expires_even_if_the_clock_
     assert "token" in late
 
 
-async def test_a_certificate_of_our_ca_that_is_not_on_the_list_is_not_good() -> None:
+async def test_unlisted_certificate_from_our_ca_is_invalid() -> None:
     member = Member()
     stolen = certify(member.authority, make_keys(NodeId("n-thief")))
     assert "is not a node" in refused(member, stolen)
@@ -63,7 +63,7 @@ async def test_a_certificate_of_our_ca_that_is_not_on_the_list_is_not_good() -> 
     assert "no longer valid" in refused(member, unlisted)
 
 
-def test_a_certificate_of_another_cluster_is_named_as_such() -> None:
+def test_certificate_of_another_cluster_is_named_as_such() -> None:
     member, other = Member(), Member(ClusterId("c-other"))
     assert "belongs to cluster c-other" in refused(member, other.certificate)
     fake = make_ca()
@@ -72,7 +72,7 @@ def test_a_certificate_of_another_cluster_is_named_as_such() -> None:
     assert "cannot parse" in refused(member, b"\x30\x03abc")
 
 
-async def test_a_removed_node_is_refused_by_name_also_by_who_knows_little() -> None:
+async def test_removed_node_is_rejected_even_by_a_peer_with_little_state() -> None:
     member = Member()
     keys, certificate = await joined(member)
     command = RemoveNode(request_id=RequestId("r"), at_ms=WallMs(NOW_MS), actor="ann", node=keys.node)
@@ -81,7 +81,7 @@ async def test_a_removed_node_is_refused_by_name_also_by_who_knows_little() -> N
         assert "was removed from this cluster by ann" in refused(member, certificate, is_current=is_current)
 
 
-async def test_a_node_that_left_is_none_any_more() -> None:
+async def test_departed_node_is_rejected() -> None:
     member = Member()
     keys, certificate = await joined(member)
     command = LeaveNode(request_id=RequestId("r"), at_ms=WallMs(NOW_MS + 1), actor="x", node=keys.node)
@@ -90,7 +90,7 @@ async def test_a_node_that_left_is_none_any_more() -> None:
     assert "is not a node" in refused(member, certificate, is_current=False), "it knows of the leaving"
 
 
-async def test_who_was_away_believes_what_was_made_after_all_that_it_knows_and_only_that() -> None:
+async def test_stale_node_trusts_only_certificates_newer_than_its_state() -> None:
     member = Member()
     keys, _ = await joined(member)
     newer = certify(member.authority, keys, NOW_MS + 60_000)
@@ -100,7 +100,7 @@ async def test_who_was_away_believes_what_was_made_after_all_that_it_knows_and_o
     assert "no longer valid" in refused(member, older, is_current=False)
 
 
-async def test_after_a_change_of_the_ca_only_what_a_trusted_one_signed_is_good() -> None:
+async def test_only_certificates_of_a_trusted_ca_are_valid_after_rotation() -> None:
     member = Member()
     keys, certificate = await joined(member)
     newer = make_ca()
@@ -117,7 +117,7 @@ async def test_after_a_change_of_the_ca_only_what_a_trusted_one_signed_is_good()
     assert judge(member, renewed, anchors=(newer.certificate,)) == keys.node
 
 
-def test_a_cross_certificate_leads_from_the_newer_authority_to_the_older() -> None:
+def test_cross_certificate_leads_from_the_newer_ca_to_the_older() -> None:
     older, newer = make_ca(), make_ca()
     cross = load_certificate(cross_sign(older, newer, serial=7, at_ms=NOW_MS))
     leaf = load_certificate(certify(newer, make_keys(NodeId("n-x"))))

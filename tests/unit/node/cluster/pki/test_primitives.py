@@ -26,7 +26,7 @@ KEY, NONCE = bytes(range(32)), bytes(12)
 BOUND: dict[str, Any] = {"purpose": "secret", "subject": "shop/db", "version": 3}
 
 
-def test_what_was_sealed_opens_for_its_purpose_subject_and_version_only() -> None:
+def test_ciphertext_is_bound_to_purpose_subject_and_version() -> None:
     sealed = encrypt_content(KEY, b"hunter2", nonce=NONCE, **BOUND)
     assert decrypt_content(KEY, sealed, **BOUND) == b"hunter2"
     assert b"hunter2" not in sealed
@@ -46,7 +46,7 @@ def test_no_two_bindings_are_alike(purpose: str, subject: str, other_purpose: st
             decrypt_content(KEY, sealed, purpose=other_purpose, subject=other_subject, version=1)
 
 
-def test_a_data_key_opens_for_the_node_that_it_was_wrapped_for_only() -> None:
+def test_data_key_unwraps_only_for_its_node() -> None:
     private, stranger = X25519PrivateKey.generate(), X25519PrivateKey.generate()
     where: dict[str, Any] = {"cluster": ClusterId("c-1"), "node": NodeId("n-1"), "version": 2}
     public = private.public_key().public_bytes_raw()
@@ -66,25 +66,25 @@ DAY_MS = 86_400_000
 LIFE = Lifetime(not_before_ms=WallMs(0), not_after_ms=WallMs(90 * DAY_MS), authority="a")
 
 
-def test_a_certificate_is_renewed_at_two_thirds_of_its_life_a_little_apart() -> None:
+def test_certificate_renews_at_two_thirds_of_its_lifetime_with_jitter() -> None:
     assert renew_at_ms(LIFE, 0.0) == 60 * DAY_MS
     assert renew_at_ms(LIFE, 1.0) == pytest.approx(55.5 * DAY_MS)
     assert due_at_ms(LIFE, 0.0, "a", 0) == 60 * DAY_MS
     assert due_at_ms(LIFE, 0.0, "", 0) == 60 * DAY_MS, "nobody signs yet"
 
 
-def test_a_certificate_of_another_authority_is_renewed_as_soon_as_the_new_one_is_believed() -> None:
+def test_certificate_of_an_old_ca_renews_once_the_new_ca_is_trusted() -> None:
     assert due_at_ms(LIFE, 0.5, "b", 7_000) == 7_000
     assert due_at_ms(LIFE, 0.0, "a", 70 * DAY_MS) == 70 * DAY_MS, "one that signs again is followed no sooner"
 
 
-def test_a_renewal_that_fails_waits_longer_each_time_and_an_hour_at_most() -> None:
+def test_failed_renewal_backs_off_up_to_an_hour() -> None:
     assert [retry_s(number, 1.0) for number in (1, 2, 3)] == [1.0, 2.0, 4.0]
     assert retry_s(50, 1.0) == 3600.0
     assert 1800.0 <= retry_s(50, 0.0) <= retry_s(50, 0.7)
 
 
-def test_an_address_may_fail_ten_times_and_then_ten_times_a_minute() -> None:
+def test_address_may_fail_ten_times_and_then_ten_times_a_minute() -> None:
     attempts = JoinThrottle()
     now = Instant(100.0)
     for _ in range(int(ADDRESS_BURST)):
@@ -95,7 +95,7 @@ def test_an_address_may_fail_ten_times_and_then_ten_times_a_minute() -> None:
     assert attempts.wait_s("10.0.0.1", Instant(106.1)) == 0
 
 
-def test_an_ipv6_network_of_one_person_counts_as_one_address() -> None:
+def test_ipv6_prefix_counts_as_one_address() -> None:
     attempts = JoinThrottle()
     for number in range(int(ADDRESS_BURST)):
         attempts.failed(f"2001:db8::{number:x}", Instant(1.0))
@@ -105,7 +105,7 @@ def test_an_ipv6_network_of_one_person_counts_as_one_address() -> None:
     assert attempts.wait_s("no address", Instant(1.0)) == 0
 
 
-def test_ten_thousand_addresses_are_bounded_in_memory_and_in_all() -> None:
+def test_ten_thousand_addresses_are_bounded_in_memory_and_total_rate() -> None:
     attempts = JoinThrottle()
     now = Instant(1.0)
     for number in range(10_000):
@@ -116,7 +116,7 @@ def test_ten_thousand_addresses_are_bounded_in_memory_and_in_all() -> None:
     assert attempts.wait_s("10.0.39.15", Instant(now + TOTAL_BURST)) == 0
 
 
-def test_every_member_is_to_open_the_data_keys_and_no_worker() -> None:
+def test_data_keys_are_wrapped_for_every_member_and_no_worker() -> None:
     cluster = Cluster()
     admit(cluster, "n-1", wrap_key=b"1" * 32)
     done(cluster, PutDataKey, version=1, wrapped={NodeId("n-1"): b"w"})
@@ -134,7 +134,7 @@ def test_every_member_is_to_open_the_data_keys_and_no_worker() -> None:
     assert not is_wrapper(cluster.state, 1, two, two, nobody)
 
 
-def test_an_authority_follows_when_it_is_the_newest_and_the_old_one_goes_when_nobody_needs_it() -> None:
+def test_newest_ca_is_activated_and_the_old_one_is_dropped_when_unused() -> None:
     cluster = cluster_with_authority()
     assert ca_rotation_of(cluster.state).follow == ""
     cluster.at_ms += 1
@@ -148,7 +148,7 @@ def test_an_authority_follows_when_it_is_the_newest_and_the_old_one_goes_when_no
     assert ca_rotation_of(cluster.state).drop == (OLD,)
 
 
-def test_a_token_is_read_as_it_was_written() -> None:
+def test_token_round_trips() -> None:
     token = JoinToken(
         fingerprint=short_fingerprint("ab" * 32),
         id="abcdefgh",  # type: ignore[arg-type]
@@ -159,7 +159,7 @@ def test_a_token_is_read_as_it_was_written() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "orca-", "orca-abc-def-ghi", "ORCA-" + "A" * 70, "x" * 500])
-def test_what_is_no_token_is_not_repeated(text: str) -> None:
+def test_invalid_token_is_not_echoed(text: str) -> None:
     with pytest.raises(ValueError, match="invalid join token") as caught:
         parse_join_token(text)
     assert len(text) < 6 or text not in str(caught.value)

@@ -42,7 +42,7 @@ def keeper_of(member: Member, environment: Environment) -> PkiController:
     )
 
 
-async def test_an_expired_certificate_is_renewed_by_the_node_itself_and_kept(tmp_path: Path) -> None:
+async def test_expired_certificate_is_renewed_by_the_node_itself_and_kept(tmp_path: Path) -> None:
     member = Member()
     member.clock.wall_ms = LATER_MS
     with pytest.raises(ForbiddenError, match="expired at"):

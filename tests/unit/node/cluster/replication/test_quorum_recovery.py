@@ -12,7 +12,7 @@ from node.core.wakeup import Wakeup
 from orca.model.event import EventKind, Severity
 
 
-async def test_being_outranked_is_remembered_when_the_part_begins_anew(autojump_clock: trio.abc.Clock) -> None:
+async def test_superseded_epoch_is_remembered_across_a_task_restart(autojump_clock: trio.abc.Clock) -> None:
     told: list[EventKind] = []
 
     def record(kind: EventKind, message: str, severity: Severity) -> None:

@@ -70,7 +70,7 @@ def frame(number: int) -> bytes:
     return encode_frame(encode_message(heartbeat(number)))
 
 
-async def test_messages_are_taken_in_the_turn_in_which_they_come(rig: Rig) -> None:
+async def test_messages_are_handled_in_the_loop_iteration_they_arrive_in(rig: Rig) -> None:
     rig.stream.arrived(frame(1))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(rig.serve)
@@ -85,7 +85,7 @@ async def test_messages_are_taken_in_the_turn_in_which_they_come(rig: Rig) -> No
         rig.stream.finished()
 
 
-async def test_bytes_that_are_no_message_end_the_stream_and_nothing_after_them_is_taken(rig: Rig) -> None:
+async def test_invalid_bytes_end_the_stream_and_later_data_is_ignored(rig: Rig) -> None:
     async with trio.open_nursery() as nursery:
 
         async def serve() -> None:
@@ -99,14 +99,14 @@ async def test_bytes_that_are_no_message_end_the_stream_and_nothing_after_them_i
     assert rig.received == []
 
 
-async def test_stream_that_ends_in_the_middle_of_a_message_is_an_error_of_the_peer(rig: Rig) -> None:
+async def test_stream_that_ends_mid_message_is_a_peer_error(rig: Rig) -> None:
     rig.stream.arrived(frame(1)[:-1])
     rig.stream.finished()
     with pytest.raises(PeerProtocolError, match="in the middle of a frame"):
         await rig.serve()
 
 
-async def test_connection_that_breaks_is_told_as_one(rig: Rig) -> None:
+async def test_broken_connection_is_reported_as_such(rig: Rig) -> None:
     rig.stream.broke(NodeUnreachableError("the cable"))
     with pytest.raises(NodeUnreachableError):
         await rig.serve()

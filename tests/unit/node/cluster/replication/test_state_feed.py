@@ -91,7 +91,7 @@ async def followed(**settings: int) -> AsyncIterator[tuple[Feeds, Peer, Peer]]:
         yield feeds, await made.leader(), outsider
 
 
-async def test_node_without_a_vote_gets_what_was_there_and_what_comes(autojump_clock: object) -> None:
+async def test_nonvoter_gets_existing_and_new_entries(autojump_clock: object) -> None:
     async with followed() as (feeds, leader, outsider):
         await leader.admit("early")
         await until(lambda: outsider.names == {"early"}, "the follower has what was there")
@@ -104,7 +104,7 @@ async def test_node_without_a_vote_gets_what_was_there_and_what_comes(autojump_c
         assert len(feeds.connected) == 1
 
 
-async def test_follower_says_how_old_its_knowledge_may_be(autojump_clock: object) -> None:
+async def test_follower_reports_its_staleness(autojump_clock: object) -> None:
     async with followed() as (feeds, leader, outsider):
         feed = feeds.feeds[outsider.node]
         await leader.admit("x")
@@ -120,7 +120,7 @@ async def test_follower_says_how_old_its_knowledge_may_be(autojump_clock: object
         assert feed.fed_age_s() == math.inf, "it follows nobody"
 
 
-async def test_source_that_dies_is_left_for_another_and_nothing_is_missed(autojump_clock: object) -> None:
+async def test_dead_source_is_replaced_without_missing_entries(autojump_clock: object) -> None:
     async with group() as (made, peers):
         feeds = Feeds(made)
         for peer in peers:
@@ -141,7 +141,7 @@ async def test_source_that_dies_is_left_for_another_and_nothing_is_missed(autoju
         assert feeds.connected == [(outsider.node, source.node), (outsider.node, leader.node)]
 
 
-async def test_source_that_says_nothing_is_left_after_a_while(autojump_clock: object) -> None:
+async def test_silent_source_is_dropped_after_a_timeout(autojump_clock: object) -> None:
     async with group() as (made, peers):
         feeds = Feeds(made)
         for peer in peers:
@@ -158,7 +158,7 @@ async def test_source_that_says_nothing_is_left_after_a_while(autojump_clock: ob
         assert SILENCE_S <= trio.current_time() - began < SILENCE_S + 3
 
 
-async def test_source_that_is_behind_itself_is_left_for_another(autojump_clock: object) -> None:
+async def test_lagging_source_is_replaced(autojump_clock: object) -> None:
     async with followed() as (feeds, leader, outsider):
         await leader.admit("x")
         await until(lambda: outsider.names == {"x"}, "the follower has it")
@@ -193,7 +193,7 @@ async def test_node_far_behind_begins_with_the_snapshot(autojump_clock: object) 
         assert outsider.restores >= 1
 
 
-async def test_who_gets_the_log_from_the_leader_follows_nobody_until_no_leader_is_heard(autojump_clock: object) -> None:
+async def test_node_fed_by_the_leader_follows_no_source_until_the_leader_is_lost(autojump_clock: object) -> None:
     async with group() as (made, peers):
         feeds = Feeds(made)
         for peer in peers:
@@ -215,7 +215,7 @@ async def test_who_gets_the_log_from_the_leader_follows_nobody_until_no_leader_i
         assert feeds.connected
 
 
-async def test_who_asks_for_something_else_is_refused(autojump_clock: object) -> None:
+async def test_request_for_another_stream_type_is_rejected(autojump_clock: object) -> None:
     async with group() as (made, peers):
         feed = Feeds(made).add(peers[0])
         here, there = trio.testing.memory_stream_pair()
@@ -225,7 +225,7 @@ async def test_who_asks_for_something_else_is_refused(autojump_clock: object) ->
             await feed.serve(NodeId("n-x"), FrameStream(there))
 
 
-async def test_reader_that_takes_nothing_does_not_hold_its_source_for_ever(autojump_clock: object) -> None:
+async def test_stalled_reader_does_not_hold_its_source_forever(autojump_clock: object) -> None:
     async with group() as (made, peers):
         leader = await made.leader()
         for number in range(300):

@@ -4,14 +4,14 @@ from node.cluster.replication.state_staleness import Freshness
 from orca.model.units import Instant
 
 
-def test_age_grows_until_somebody_says_that_nothing_is_missing() -> None:
+def test_staleness_grows_until_a_source_confirms_it_is_current() -> None:
     freshness = Freshness(Instant(10.0))
     assert freshness.age_s(Instant(14.0)) == 4.0
     freshness.heard(Instant(14.0))
     assert freshness.age_s(Instant(14.5)) == 0.5
 
 
-def test_a_source_that_is_old_itself_makes_nothing_younger_than_it_is() -> None:
+def test_stale_source_does_not_understate_staleness() -> None:
     freshness = Freshness(Instant(10.0))
     freshness.heard(Instant(20.0), age_s=3.0)
     assert freshness.age_s(Instant(20.0)) == 3.0

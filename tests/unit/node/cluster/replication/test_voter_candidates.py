@@ -40,23 +40,23 @@ def known(**changes: Any) -> dict[NodeId, Peer]:
     return {peer.node: peer for peer in make_peers(**{**fields, **changes})}
 
 
-def test_seats_follow_the_membership() -> None:
+def test_voter_seats_follow_the_membership() -> None:
     membership = Membership(voters=(A,), learners=(B,))
     assert [seat_of(node, membership) for node in (A, B, C)] == [RaftRole.VOTER, RaftRole.LEARNER, RaftRole.NONE]
 
 
-def test_everybody_is_there_who_was_admitted_or_is_a_member_and_nobody_who_was_only_seen() -> None:
+def test_candidates_are_admitted_nodes_or_raft_members_but_not_gossip_only() -> None:
     voter, seen = NodeId("n-v"), NodeId("n-s")
     peers = known(seen={seen: sighting(seen)}, membership=Membership(voters=(A, voter)))
     assert list(peers) == [A, B, voter]
 
 
-def test_who_gossip_does_not_know_counts_as_dead_for_as_long_as_this_node_has_looked() -> None:
+def test_node_unknown_to_gossip_counts_as_dead_since_observation_began() -> None:
     peer = known(seen={A: sighting(A)})[B]
     assert (peer.is_alive, peer.dead_for_s, peer.alive_for_s) == (False, 7.0, 0.0)
 
 
-def test_this_node_lives_and_has_caught_up_with_itself_whatever_gossip_says() -> None:
+def test_local_node_is_alive_and_caught_up_regardless_of_gossip() -> None:
     peer = known(seen={})[A]
     assert (peer.is_alive, peer.lag, peer.has_caught_up) == (True, 0, True)
 
@@ -71,13 +71,13 @@ def test_this_node_lives_and_has_caught_up_with_itself_whatever_gossip_says() ->
         (MemberState.FAILED, False, False),
     ],
 )
-def test_states_of_gossip_say_who_lives_and_who_leaves(state: MemberState, is_alive: bool, is_leaving: bool) -> None:
+def test_gossip_states_map_to_alive_and_leaving(state: MemberState, is_alive: bool, is_leaving: bool) -> None:
     peer = known(seen={A: sighting(A), B: sighting(B, state, zone="x")})[B]
     assert (peer.is_alive, peer.is_leaving, peer.zone) == (is_alive, is_leaving, "x")
     assert (peer.alive_for_s, peer.dead_for_s) == ((30.0, 0.0) if is_alive else (0.0, 30.0))
 
 
-def test_lag_and_load_come_from_who_measures_them() -> None:
+def test_lag_and_load_come_from_their_measuring_sources() -> None:
     progress = PeerProgress(
         node=B,
         is_voter=False,
@@ -93,6 +93,6 @@ def test_lag_and_load_come_from_who_measures_them() -> None:
     assert known()[B].lag is None
 
 
-def test_a_worker_may_not_vote_and_neither_may_who_is_not_admitted() -> None:
+def test_workers_and_unadmitted_nodes_cannot_vote() -> None:
     peers = known(nodes={A: record(A), B: record(B, NodeRole.WORKER)}, membership=Membership(voters=(A, C)))
     assert [peers[node].may_vote for node in (A, B, C)] == [True, False, False]

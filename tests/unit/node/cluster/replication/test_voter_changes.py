@@ -38,17 +38,17 @@ def peers(*records: NodeRecord, **more: Any) -> dict[NodeId, Peer]:
     return {one.node: one for one in made}
 
 
-def test_who_is_only_seen_by_gossip_is_no_peer() -> None:
+def test_node_seen_only_by_gossip_is_not_a_peer() -> None:
     assert set(peers(record(ONE), record(TWO))) == {ONE, TWO}
 
 
-def test_a_worker_is_never_asked_to_vote() -> None:
+def test_worker_is_never_asked_to_vote() -> None:
     found = peers(record(ONE), record(TWO, NodeRole.WORKER), record(THREE, NodeRole.WORKER))
     assert [found[node].may_vote for node in (ONE, TWO, THREE)] == [True, False, False]
     assert next_change(list(found.values()), ONE, SubgroupConfig(wanted=3)) is None
 
 
-def test_a_voter_that_was_removed_or_asked_to_be_excused_loses_its_seat() -> None:
+def test_removed_or_excused_voter_is_demoted() -> None:
     membership = Membership(voters=(ONE, TWO, THREE))
     removed = peers(record(ONE), record(TWO), membership=membership)
     assert removed[THREE].is_leaving

@@ -111,7 +111,7 @@ async def test_group_of_one_becomes_one_of_three_when_there_are_three_nodes(auto
         ]
 
 
-async def test_voter_that_is_dead_for_good_is_replaced_and_one_that_comes_back_in_time_is_not(
+async def test_permanently_dead_voter_is_replaced_but_a_returning_one_is_not(
     autojump_clock: object,
 ) -> None:
     async with cluster_of("w1", "w2", "w3") as cluster:
@@ -126,7 +126,7 @@ async def test_voter_that_is_dead_for_good_is_replaced_and_one_that_comes_back_i
         await until(lambda: cluster.voters == before - {victim.node} | spare, "the spare node votes in its place")
 
 
-async def test_voter_whose_disk_failed_is_replaced_though_gossip_hears_it(autojump_clock: object) -> None:
+async def test_voter_with_a_failed_disk_is_replaced_although_alive_in_gossip(autojump_clock: object) -> None:
     async with cluster_of("w1", "w2", "w3") as cluster:
         await until(lambda: len(cluster.voters) == 3, "three vote")
         before = cluster.voters
@@ -142,14 +142,14 @@ async def test_voter_whose_disk_failed_is_replaced_though_gossip_hears_it(autoju
         assert cluster.voters == before - {victim.node} | spare, "it does not get the seat back while it is silent"
 
 
-async def test_leader_that_dies_leaves_the_duty_to_the_next(autojump_clock: object) -> None:
+async def test_next_leader_takes_over_voter_management(autojump_clock: object) -> None:
     async with cluster_of("w1", "w2", "w3") as cluster:
         await until(lambda: len(cluster.voters) == 3, "three vote")
         cluster.die(cluster.founder)
         await until(lambda: cluster.founder.node not in cluster.voters and len(cluster.voters) == 3, "it is replaced")
 
 
-async def test_who_is_about_to_leave_loses_its_seat_first_and_hands_over_leading(autojump_clock: object) -> None:
+async def test_leaving_node_gives_up_its_vote_and_leadership_first(autojump_clock: object) -> None:
     async with cluster_of("w1", "w2", "w3") as cluster:
         await until(lambda: len(cluster.voters) == 3, "three vote")
         async with trio.open_nursery() as nursery:
@@ -166,7 +166,7 @@ async def _say_goodbye(cluster: Cluster, node: NodeId) -> None:
         await trio.sleep(1)
 
 
-async def test_who_does_not_leave_after_all_is_needed_again(autojump_clock: object) -> None:
+async def test_node_that_cancels_its_leave_is_a_candidate_again(autojump_clock: object) -> None:
     async with cluster_of("w1", "w2") as cluster:
         await until(lambda: len(cluster.voters) == 3, "three vote")
         cluster.keepers[cluster.founder.node].mark_leaving(NodeId("w1"))
@@ -174,7 +174,7 @@ async def test_who_does_not_leave_after_all_is_needed_again(autojump_clock: obje
         assert cluster.voters == ids("v0", "w1", "w2")
 
 
-async def test_people_are_told_who_votes_why_and_how_far_each_is(autojump_clock: object) -> None:
+async def test_quorum_status_shows_voters_reasons_and_progress(autojump_clock: object) -> None:
     async with cluster_of("w1", "w2", "w3") as cluster:
         await until(lambda: len(cluster.voters) == 3, "three vote")
         await trio.sleep(2)

@@ -70,7 +70,7 @@ def admit(group: Group, node: NodeId) -> None:
     group.replica.state.nodes[node] = record
 
 
-async def test_a_settled_group_is_looked_at_rarely_and_at_once_when_something_changes(
+async def test_settled_group_is_checked_rarely_and_immediately_on_change(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     group = Group(OWN)
@@ -88,7 +88,7 @@ async def test_a_settled_group_is_looked_at_rarely_and_at_once_when_something_ch
         nursery.cancel_scope.cancel()
 
 
-async def test_a_group_with_a_dead_voter_is_looked_at_each_second(autojump_clock: trio.testing.MockClock) -> None:
+async def test_group_with_a_dead_voter_is_checked_every_second(autojump_clock: trio.testing.MockClock) -> None:
     group = Group(OWN, LIVING, DEAD)
     for node in (OWN, LIVING, DEAD):
         admit(group, node)

@@ -36,7 +36,7 @@ async def put(control: SecretControl, request: str = "r-1", **values: bytes) -> 
     return changed
 
 
-async def test_a_set_secret_is_listed_with_who_uses_it_and_its_value_is_nowhere() -> None:
+async def test_secret_is_listed_with_its_services_and_without_its_value() -> None:
     group, control = make()
     assert await put(control, shop__db=b"hunter2", __shared=b"s") == (SHARED, DB)
     group.cluster.put(make_spec("web", project=ProjectName("shop"), env={"A": "${secrets.db}"}))
@@ -55,7 +55,7 @@ async def test_a_set_secret_is_listed_with_who_uses_it_and_its_value_is_nowhere(
     assert not [one for one in everything if b"hunter2" in one]
 
 
-async def test_a_value_that_is_there_already_changes_nothing_and_starts_no_copy_anew() -> None:
+async def test_setting_an_unchanged_value_restarts_no_replica() -> None:
     group, control = make()
     await put(control, shop__db=b"one")
     assert await put(control, "r-2", shop__db=b"one") == ()
@@ -63,7 +63,7 @@ async def test_a_value_that_is_there_already_changes_nothing_and_starts_no_copy_
     assert await put(control, "r-3", shop__db=b"two", shop__new=b"x") == (DB, SecretId("shop/new"))
 
 
-async def test_a_node_without_the_data_key_says_so_and_nothing_is_proposed() -> None:
+async def test_node_without_the_data_key_reports_it_and_nothing_is_proposed() -> None:
     group, control = make(OneKeyVault(is_shut=True))
     with pytest.raises(NotAvailableError, match="no data key"):
         await put(control, shop__db=b"one")
@@ -71,14 +71,14 @@ async def test_a_node_without_the_data_key_says_so_and_nothing_is_proposed() -> 
 
 
 @pytest.mark.parametrize("name", ["db", "shop/", "a/b/c", "shop/with space", "sh op/db", "shop/$x"])
-async def test_what_is_no_id_of_a_secret_is_refused(name: str) -> None:
+async def test_invalid_secret_id_is_rejected(name: str) -> None:
     group, control = make()
     with pytest.raises(InvalidRequestError, match="invalid secret ID"):
         await control.set({SecretId(name): b"x"}, request_id=R, by=ANN)
     assert not group.proposed
 
 
-async def test_limits_are_told_before_anything_is_sealed() -> None:
+async def test_limits_are_checked_before_encryption() -> None:
     _, control = make()
     with pytest.raises(InvalidRequestError, match="`values`"):
         await control.set({}, request_id=R, by=ANN)
@@ -89,7 +89,7 @@ async def test_limits_are_told_before_anything_is_sealed() -> None:
     await put(control, shop__db=bytes(SECRET_BYTES_MAX))
 
 
-async def test_a_secret_in_use_stays_and_an_unknown_one_is_not_found() -> None:
+async def test_secret_in_use_stays_and_an_unknown_one_is_not_found() -> None:
     group, control = make()
     await put(control, shop__db=b"one")
     group.cluster.put(make_spec("web", project=ProjectName("shop"), env={"A": "${secrets.db}"}))

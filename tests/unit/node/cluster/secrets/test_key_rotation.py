@@ -43,7 +43,7 @@ def check(member: Member, version: int) -> None:
     assert member.data_keys.signing().key == member.authority.key
 
 
-async def test_everything_is_sealed_anew_and_the_old_key_is_forgotten() -> None:
+async def test_rotation_reencrypts_everything_and_drops_the_old_key() -> None:
     member, control = await prepared()
     versions = {one.id: one.version for one in member.state.secrets.values()}
     assert await control.rotate(by=ANN) == (2, len(NAMES))
@@ -55,7 +55,7 @@ async def test_everything_is_sealed_anew_and_the_old_key_is_forgotten() -> None:
 
 
 @pytest.mark.parametrize("step", range(5))
-async def test_a_rotation_that_was_cut_off_is_completed_by_the_next(step: int) -> None:
+async def test_rotation_that_was_cut_off_is_completed_by_the_next(step: int) -> None:
     member, control = await prepared()
     propose, done = member.replica.propose, 0
 
@@ -77,7 +77,7 @@ async def test_a_rotation_that_was_cut_off_is_completed_by_the_next(step: int) -
     check(member, version)
 
 
-async def test_a_node_that_cannot_open_the_present_key_makes_no_new_one() -> None:
+async def test_node_that_cannot_unwrap_the_current_key_does_not_rotate() -> None:
     member, control = await prepared()
     for key in member.state.data_keys.values():
         key.wrapped.clear()
@@ -86,7 +86,7 @@ async def test_a_node_that_cannot_open_the_present_key_makes_no_new_one() -> Non
     assert not member.replica.proposed
 
 
-async def test_a_data_key_that_a_removed_node_knew_is_replaced_by_who_leads(nursery: trio.Nursery) -> None:
+async def test_leader_replaces_a_data_key_known_to_a_removed_node(nursery: trio.Nursery) -> None:
     member, _ = await prepared()
     (key,) = member.state.data_keys.values()
     member.state.data_keys[1] = msgspec.structs.replace(key, is_exposed=True)
@@ -105,7 +105,7 @@ async def test_a_data_key_that_a_removed_node_knew_is_replaced_by_who_leads(nurs
     nursery.cancel_scope.cancel()
 
 
-async def test_a_replacement_that_was_cut_off_goes_on_with_the_new_key() -> None:
+async def test_interrupted_key_replacement_resumes_with_the_new_key() -> None:
     member, _ = await prepared()
     rotation = KeyRotation(cast("ReplicaDriver", member.replica), member.data_keys, member.clock, CountingIds())
     await rotation._put_key(ANN)

@@ -75,7 +75,7 @@ def workload(spec: ServiceSpec, secrets: dict[str, bytes]) -> Workload:
     )
 
 
-async def test_a_copy_gets_its_values_by_the_names_of_its_spec_and_what_they_contain_is_not_read_again() -> None:
+async def test_replica_gets_secrets_by_spec_name_without_recursive_expansion() -> None:
     vault = OneKeyVault()
     group = sealed(vault, {DB: b"p${secrets.key}", SHARED: b"\x00\xff"})
     secrets = await values_of(group, vault).of(COPY, SPEC)
@@ -87,19 +87,19 @@ async def test_a_copy_gets_its_values_by_the_names_of_its_spec_and_what_they_con
     assert made.spec.env["URL"] == SPEC.env["URL"]
 
 
-async def test_a_spec_without_secrets_asks_nobody_and_opens_nothing() -> None:
+async def test_spec_without_secrets_fetches_and_decrypts_nothing() -> None:
     peers = Nobody()
     assert await values_of(Group(), OneKeyVault(is_shut=True), peers).of(COPY, make_spec()) == {}
     assert not peers.asked
 
 
-async def test_a_secret_that_does_not_exist_is_named_with_the_command_that_sets_it() -> None:
+async def test_secret_that_does_not_exist_is_named_with_the_command_that_sets_it() -> None:
     vault = OneKeyVault()
     with pytest.raises(NotAvailableError, match="orca secrets set shop/key"):
         await values_of(sealed(vault, {DB: b"x"}), vault).of(COPY, SPEC)
 
 
-async def test_a_node_that_has_no_key_asks_its_peers_and_without_them_says_both_reasons() -> None:
+async def test_node_without_a_key_asks_peers_and_reports_both_failures() -> None:
     vault = OneKeyVault()
     group = sealed(vault, {DB: b"x", SHARED: b"y"})
     vault.is_shut = True
@@ -111,13 +111,13 @@ async def test_a_node_that_has_no_key_asks_its_peers_and_without_them_says_both_
 
 
 @pytest.mark.parametrize("value", [b"\xff", b"a\0b"])
-async def test_what_is_no_text_cannot_stand_in_the_environment(value: bytes) -> None:
+async def test_binary_secret_cannot_be_an_environment_variable(value: bytes) -> None:
     vault = OneKeyVault()
     with pytest.raises(NotAvailableError, match=r"shop/db is not text .* URL"):
         await values_of(sealed(vault, {DB: value, SHARED: b"y"}), vault).of(COPY, SPEC)
 
 
-async def test_the_ciphertext_of_one_secret_does_not_open_as_another() -> None:
+async def test_ciphertext_of_one_secret_does_not_decrypt_as_another() -> None:
     vault = OneKeyVault()
     group = sealed(vault, {DB: b"x", SHARED: b"y"})
     first, second = (group.state.secrets[name] for name in (DB, SHARED))
@@ -148,7 +148,7 @@ def placed(group: Group, desired: DesiredStatus = DesiredStatus.RUNNING, node: N
     )
 
 
-def test_a_peer_is_given_what_its_own_copies_use_and_nothing_else() -> None:
+def test_peer_gets_only_secrets_that_its_replicas_use() -> None:
     group = sealed(OneKeyVault(), {DB: b"x", SHARED: b"y", SecretId("shop/other"): b"z"})
     right = SecretRequest(allocation=COPY, secrets=(DB, SHARED))
     with pytest.raises(ForbiddenError, match="not assigned"):
@@ -164,7 +164,7 @@ def test_a_peer_is_given_what_its_own_copies_use_and_nothing_else() -> None:
         authorize_peer(group.state, HERE, right)
 
 
-def test_every_node_is_given_what_the_ingress_of_a_service_uses_and_nothing_else() -> None:
+def test_every_node_gets_only_the_ingress_secrets_of_a_service() -> None:
     crt, key, foreign = SecretId("shop/crt"), SecretId("shop/key"), SecretId("other/crt")
     group = sealed(OneKeyVault(), {DB: b"x", SHARED: b"y", crt: b"c", key: b"k", foreign: b"f"})
     placed(group)
@@ -185,12 +185,12 @@ def test_every_node_is_given_what_the_ingress_of_a_service_uses_and_nothing_else
             authorize_peer(group.state, NodeId("n-2"), wrong)
 
 
-def test_an_answer_never_shows_its_values() -> None:
+def test_response_repr_hides_its_values() -> None:
     assert "hunter2" not in repr(SecretResponse(values={DB: b"hunter2"}))
     assert SECRETS_MAX >= 1_000
 
 
-async def test_a_worker_takes_out_of_the_words_of_a_copy_what_it_was_given_and_withholds_them_when_it_cannot() -> None:
+async def test_worker_redacts_secrets_from_replica_output_or_withholds_it() -> None:
     group = sealed(OneKeyVault(), {DB: b"changed-since", SHARED: b"other"})
     values = values_of(group, OneKeyVault(is_shut=True), Nobody({DB: b"swordfish", SHARED: b"other"}))
     await values.of(COPY, SPEC)

@@ -99,7 +99,7 @@ END = [
 ]
 
 
-def test_an_order_goes_from_the_directory_to_the_chain() -> None:
+def test_order_goes_from_the_directory_to_the_chain() -> None:
     """RFC 8555 §7.1, with a CA that takes its time."""
     lines, asked = play(
         [
@@ -139,7 +139,7 @@ def test_an_order_goes_from_the_directory_to_the_chain() -> None:
     assert names.get_values_for_type(x509.DNSName) == ["shop.example"]
 
 
-def test_a_refused_nonce_is_exchanged_for_the_one_that_came_with_the_refusal() -> None:
+def test_bad_nonce_is_replaced_by_the_one_in_the_error_response() -> None:
     """RFC 8555 §6.5."""
     begin = [*BEGIN[:2], refused("badNonce", "old", nonce="fresh"), BEGIN[2]]
     _, asked = play([*begin, came(order("valid", authorizations=[], certificate=f"{CA}/cert")), *END[2:]])
@@ -147,12 +147,12 @@ def test_a_refused_nonce_is_exchanged_for_the_one_that_came_with_the_refusal() -
     assert protected(asked[3])["nonce"] == "fresh"
 
 
-def test_a_domain_that_is_proved_already_is_not_proved_again() -> None:
+def test_validated_domain_is_not_validated_again() -> None:
     lines, _ = play([*BEGIN, came(order("ready"), 201, place=f"{CA}/order/1"), came(authorization("valid")), *END])
     assert not [line for line in lines if line.startswith("show")]
 
 
-def test_what_the_ca_saw_is_the_reason_of_the_failure() -> None:
+def test_failure_reason_comes_from_the_ca() -> None:
     error = {"type": "urn:ietf:params:acme:error:connection", "detail": "192.0.2.1: Connection refused"}
     answers = [
         *BEGIN,
@@ -166,7 +166,7 @@ def test_what_the_ca_saw_is_the_reason_of_the_failure() -> None:
     assert caught.value.kind == "connection"
 
 
-def test_a_rate_limit_says_when_to_come_back() -> None:
+def test_rate_limit_reports_its_retry_time() -> None:
     """RFC 8555 §6.6."""
     limited = refused("rateLimited", "too many certificates", 429, retry_after="7200")
     with pytest.raises(OrderRejectedError, match="too many certificates") as caught:
@@ -174,12 +174,12 @@ def test_a_rate_limit_says_when_to_come_back() -> None:
     assert (caught.value.kind, caught.value.retry_s) == ("rateLimited", 7200)
 
 
-def test_an_answer_that_is_no_acme_is_the_cas_fault() -> None:
+def test_non_acme_response_is_a_ca_error() -> None:
     with pytest.raises(PeerProtocolError, match="invalid ACME response"):
         play([AcmeResponse(status=200, body=b"<html>a portal</html>")])
 
 
-def test_requests_are_signed_so_that_the_public_half_can_tell() -> None:
+def test_request_signatures_verify_with_the_public_key() -> None:
     """RFC 7515 §3.1, ES256."""
     _, asked = play([*BEGIN, came(order("valid", authorizations=[], certificate=f"{CA}/cert")), *END[2:]])
     sent = json.loads(asked[2].body)
@@ -189,7 +189,7 @@ def test_requests_are_signed_so_that_the_public_half_can_tell() -> None:
     load_key(KEY).public_key().verify(encode_dss_signature(*halves), signed, ec.ECDSA(SHA256()))
 
 
-def test_an_account_is_tied_to_a_persons_own_where_the_ca_wants_it() -> None:
+def test_external_account_binding_is_used_when_the_ca_requires_it() -> None:
     """RFC 8555 §7.3.4."""
     done = [came(order("valid", authorizations=[], certificate=f"{CA}/cert")), *END[2:]]
     _, asked = play([*BEGIN, *done], key_id="mine", binding="c2VjcmV0")
@@ -198,7 +198,7 @@ def test_an_account_is_tied_to_a_persons_own_where_the_ca_wants_it() -> None:
     assert json.loads(from_base64url(bound["payload"])) == AccountKey(KEY).jwk
 
 
-def test_the_thumbprint_is_that_of_the_canonical_key() -> None:
+def test_thumbprint_is_that_of_the_canonical_key() -> None:
     """RFC 7638 §3: members in the order of their names, no spaces."""
     key = AccountKey(KEY)
     canonical = json.dumps(key.jwk, sort_keys=True, separators=(",", ":")).encode()
@@ -219,7 +219,7 @@ BEGIN_WITH_ARI = [came({**DIRECTORY, "renewalInfo": f"{CA}/ari"}, nonce=""), *BE
         ([*BEGIN_WITH_ARI, refused("serverInternal", "unknown serial", 500)], ["aki.serial", None]),
     ],
 )
-def test_a_renewal_names_its_predecessor_unless_the_ca_lacks_ari_or_rejects_it(
+def test_renewal_names_its_predecessor_unless_the_ca_lacks_ari_or_rejects_it(
     begin: list[AcmeResponse], sent: list[str | None]
 ) -> None:
     """RFC 9773 §5."""
@@ -229,7 +229,7 @@ def test_a_renewal_names_its_predecessor_unless_the_ca_lacks_ari_or_rejects_it(
     assert lines[-1] == "issued the chain"
 
 
-def test_a_rate_limited_renewal_is_not_repeated_without_its_predecessor() -> None:
+def test_rate_limited_renewal_is_not_repeated_without_its_predecessor() -> None:
     with pytest.raises(OrderRejectedError, match="too many") as caught:
         play([*BEGIN_WITH_ARI, refused("rateLimited", "too many", 429, retry_after="60")], replaces="aki.serial")
     assert caught.value.retry_s == 60

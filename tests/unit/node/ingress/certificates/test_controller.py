@@ -92,7 +92,7 @@ class Shown:
         return found.serial_number
 
 
-async def test_the_leader_makes_the_ca_once_and_every_domain_gets_a_leaf_of_it() -> None:
+async def test_leader_makes_the_ca_once_and_every_domain_gets_a_leaf_of_it() -> None:
     shown = Shown()
     shown.serve("web", "a.example", "*.b.example")
     await shown.keeper.reconcile()
@@ -108,7 +108,7 @@ async def test_the_leader_makes_the_ca_once_and_every_domain_gets_a_leaf_of_it()
     assert sum(isinstance(one, PutIngressAuthority) for one in shown.member.replica.proposed) == 1
 
 
-async def test_a_node_that_does_not_lead_waits_for_the_ca() -> None:
+async def test_node_that_does_not_lead_waits_for_the_ca() -> None:
     shown = Shown()
     shown.member.replica.is_leader = False
     shown.serve("web", "a.example")
@@ -117,7 +117,7 @@ async def test_a_node_that_does_not_lead_waits_for_the_ca() -> None:
     assert shown.member.state.ingress_authority is None
 
 
-async def test_a_new_domain_is_shown_at_the_next_look_and_a_removed_one_no_more() -> None:
+async def test_added_and_removed_domains_take_effect_on_the_next_pass() -> None:
     shown = Shown()
     shown.serve("web", "a.example")
     await shown.keeper.reconcile()
@@ -132,7 +132,7 @@ async def test_a_new_domain_is_shown_at_the_next_look_and_a_removed_one_no_more(
     assert shown.leaf("a.example") is not None
 
 
-async def test_leaves_are_renewed_at_two_thirds_of_their_life_and_not_all_at_once() -> None:
+async def test_leaves_renew_at_two_thirds_of_their_lifetime_with_jitter() -> None:
     shown = Shown()
     domains = [f"d{number}.example" for number in range(150)]
     shown.serve("web", *domains)
@@ -150,7 +150,7 @@ async def test_leaves_are_renewed_at_two_thirds_of_their_life_and_not_all_at_onc
     assert not any(shown.serial(name) == serials[name] for name in domains)
 
 
-async def test_when_nothing_can_be_signed_what_is_held_is_shown_on_and_the_next_try_waits(
+async def test_signing_failure_keeps_current_certificates_and_backs_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     shown = Shown()
@@ -168,7 +168,7 @@ async def test_when_nothing_can_be_signed_what_is_held_is_shown_on_and_the_next_
     assert await shown.keeper.reconcile() == pytest.approx(first_s), "it does not ask before its time"
 
 
-async def test_the_ca_is_sealed_anew_with_the_data_key_and_signs_on() -> None:
+async def test_ca_is_reencrypted_on_data_key_rotation_and_keeps_signing() -> None:
     shown = Shown()
     await shown.keeper.reconcile()
     before = shown.member.data_keys.ingress_signing()
@@ -178,7 +178,7 @@ async def test_the_ca_is_sealed_anew_with_the_data_key_and_signs_on() -> None:
     assert shown.member.data_keys.ingress_signing() == before
 
 
-async def test_when_the_ca_is_replaced_every_leaf_is_made_anew_at_once() -> None:
+async def test_ca_replacement_reissues_every_leaf_immediately() -> None:
     shown = Shown()
     shown.serve("web", "a.example", "b.example")
     await shown.keeper.reconcile()
@@ -197,7 +197,7 @@ async def test_when_the_ca_is_replaced_every_leaf_is_made_anew_at_once() -> None
         assert is_signed_by(leaf, load_certificate(newer.certificate))
 
 
-async def test_a_node_may_have_only_names_certified_that_nobody_else_has() -> None:
+async def test_node_can_get_certificates_only_for_names_no_other_node_has() -> None:
     shown = Shown()
     nodes = shown.member.state.nodes
     for number, (name, mesh, own) in enumerate(

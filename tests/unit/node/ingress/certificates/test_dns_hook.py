@@ -12,7 +12,7 @@ from node.ingress.certificates.dns_hook import DnsHook
 PROOF = ChallengeResponse(domain="*.shop.example", kind=ChallengeType.DNS, token="t", authorization="t.thumb")
 
 
-async def test_a_record_is_added_before_the_ca_looks_and_removed_afterwards(tmp_path: Path) -> None:
+async def test_dns_record_is_added_before_validation_and_removed_afterwards(tmp_path: Path) -> None:
     """RFC 8555 §8.4."""
     log = tmp_path / "log"
     hook = DnsHook(("sh", "-c", f'echo "$@" >> {log}', "hook"))
@@ -23,7 +23,7 @@ async def test_a_record_is_added_before_the_ca_looks_and_removed_afterwards(tmp_
     assert log.read_text().splitlines()[1:] == [f"remove _acme-challenge.shop.example {value}"]
 
 
-async def test_what_the_program_printed_is_the_reason_of_its_failure() -> None:
+async def test_hook_output_is_the_failure_reason() -> None:
     async with DnsHook(("sh", "-c", "echo no such zone; exit 3")).publisher() as show:
         with pytest.raises(OrderRejectedError, match="code 3: no such zone"):
             await show(PROOF)

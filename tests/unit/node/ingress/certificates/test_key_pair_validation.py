@@ -30,7 +30,7 @@ def refusal(certificate: bytes, key: bytes, *domains: str, at_ms: int = NOW_MS) 
 
 
 @pytest.mark.parametrize("key", [None, rsa.generate_private_key(65537, 2048), ec.generate_private_key(ec.SECP384R1())])
-def test_a_certificate_with_its_own_key_is_shown_for_the_domains_of_the_service_alone(
+def test_valid_key_pair_is_served_only_for_the_domains_of_its_service(
     key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | None,
 ) -> None:
     certificate, private = AUTHORITY.certify("a.example", "*.b.example", "other.example", key=key)
@@ -41,7 +41,7 @@ def test_a_certificate_with_its_own_key_is_shown_for_the_domains_of_the_service_
     assert pair.ends_ms == lifetime_of(x509.load_pem_x509_certificate(certificate))[1]
 
 
-def test_what_does_not_fit_is_said() -> None:
+def test_mismatched_certificate_is_reported() -> None:
     certificate, key = AUTHORITY.certify("a.example")
     other = pem_of_key(ec.generate_private_key(ec.SECP256R1()))
     assert refusal(certificate, other) == "the certificate for a.example does not match the key"
@@ -54,14 +54,14 @@ def test_what_does_not_fit_is_said() -> None:
     assert "not for b.example, x.y.b.example" in refusal(wildcard, its_key, "b.example", "c.b.example", "x.y.b.example")
 
 
-def test_time_is_looked_at() -> None:
+def test_validity_period_is_checked() -> None:
     certificate, key = AUTHORITY.certify("a.example", ends=timedelta(hours=1))
     assert "expired at 20" in refusal(certificate, key, at_ms=NOW_MS + 3 * 3_600_000)
     later, its_key = AUTHORITY.certify("a.example", begins=timedelta(hours=2))
     assert "not valid until 20" in refusal(later, its_key)
 
 
-def test_what_is_no_pem_or_no_key_for_tls_is_said() -> None:
+def test_invalid_pem_or_unsupported_key_is_reported() -> None:
     certificate, key = AUTHORITY.certify("a.example")
     for nothing in (b"", b"\xff", b"hello", key):
         assert "cannot parse the certificate" in refusal(nothing, key)
@@ -77,7 +77,7 @@ def test_what_is_no_pem_or_no_key_for_tls_is_said() -> None:
     assert "the limit is 10" in refusal(certificate * 11, key)
 
 
-def test_a_name_only_in_the_subject_is_none() -> None:
+def test_name_only_in_the_subject_is_ignored() -> None:
     """RFC 6125: clients look at subjectAltName and nothing else."""
     key = ec.generate_private_key(ec.SECP256R1())
     certificate, _ = AUTHORITY.certify("b.example", key=key)
@@ -91,7 +91,7 @@ def test_a_name_only_in_the_subject_is_none() -> None:
     assert "no names (subjectAltName)" in refusal(bare, pem_of_key(key))
 
 
-def test_a_deploy_is_told_which_service_has_what_is_wrong_and_what_cannot_be_opened_is_left() -> None:
+def test_deploy_reports_certificate_problems_by_service_and_skips_unreadable_ones() -> None:
     certificate, key = AUTHORITY.certify("a.example")
     tls = IngressSpec(tls=TlsSpec(certificate="crt", key="key"))
     good = make_spec("web", routes=(RouteSpec(domain="a.example"),), ingress=tls)

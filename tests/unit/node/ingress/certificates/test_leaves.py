@@ -46,7 +46,7 @@ def is_good(authority: Authority, certificate: x509.Certificate, name: str, at_m
     return True
 
 
-def test_a_leaf_is_good_for_its_names_for_a_week_and_for_nothing_else(authority: Authority) -> None:
+def test_leaf_is_valid_for_a_week_and_only_for_its_names(authority: Authority) -> None:
     certificate = leaf(authority, "a.example", "*.b.example", "10.0.0.1")
     for name in ("a.example", "x.b.example", "10.0.0.1"):
         assert is_good(authority, certificate, name), name
@@ -57,24 +57,24 @@ def test_a_leaf_is_good_for_its_names_for_a_week_and_for_nothing_else(authority:
     assert not is_good(authority, certificate, "a.example", NOW_MS + 7 * DAY_MS + 1000)
 
 
-def test_another_authority_of_the_same_cluster_is_not_believed(authority: Authority) -> None:
+def test_another_ca_of_the_same_cluster_is_not_trusted(authority: Authority) -> None:
     other = make_ingress_authority(ClusterId("c-test"), fresh_key(), serial=8, at_ms=NOW_MS)
     assert not is_good(authority, leaf(other, "a.example"), "a.example")
 
 
-def test_a_long_domain_is_certified_without_a_common_name(authority: Authority) -> None:
+def test_long_domain_is_certified_without_a_common_name(authority: Authority) -> None:
     name = "a" * 63 + "." + "b" * 30 + ".example"
     assert is_good(authority, leaf(authority, name), name)
 
 
 @pytest.mark.parametrize("names", [(), ("",), ("a b.example",), ("a.*.example",), ("*",), ("a.example\n",), ("ä.de",)])
-def test_what_is_no_name_is_refused(authority: Authority, names: tuple[str, ...]) -> None:
+def test_invalid_name_is_rejected(authority: Authority, names: tuple[str, ...]) -> None:
     assert not all(can_be_certified(name) for name in names) or not names
     with pytest.raises(InvalidRequestError, match="cannot issue"):
         leaf(authority, *names)
 
 
-def test_a_request_that_is_damaged_or_for_another_kind_of_key_is_refused(authority: Authority) -> None:
+def test_request_that_is_corrupt_or_for_another_kind_of_key_is_rejected(authority: Authority) -> None:
     good = make_leaf_request(fresh_key())
     for wrong in (b"", good[:-1], good[:-1] + bytes([good[-1] ^ 1]), b"x" * 10_000):
         with pytest.raises(InvalidRequestError):

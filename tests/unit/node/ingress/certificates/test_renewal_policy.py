@@ -65,12 +65,12 @@ class Served(Cluster):
         return list(due_domains(self.state, WallMs(at_ms), busy))
 
 
-def test_only_who_asks_for_it_gets_a_public_certificate() -> None:
+def test_public_certificates_are_opt_in() -> None:
     assert public_domains(Served("Shop.Example").state) == {"shop.example": ServiceId("default/web")}
     assert not public_domains(Served("shop.example", acme=False).state)
 
 
-def test_what_failed_waits_for_its_time_and_delays_nothing_else() -> None:
+def test_failed_order_backs_off_without_delaying_others() -> None:
     cluster = Served("bad.example", "good.example")
     cluster.claim("bad.example")
     now_ms = cluster.at_ms
@@ -81,7 +81,7 @@ def test_what_failed_waits_for_its_time_and_delays_nothing_else() -> None:
     assert cluster.due(now_ms + 1000, busy=("good.example",)) == ["bad.example"]
 
 
-def test_an_order_without_a_certificate_is_dropped_with_its_domain_once_it_has_ended() -> None:
+def test_order_without_a_certificate_is_dropped_with_its_domain_once_it_has_ended() -> None:
     cluster = Served("old.example")
     cluster.claim("old.example")
     cluster.serve("new.example")
@@ -90,7 +90,7 @@ def test_an_order_without_a_certificate_is_dropped_with_its_domain_once_it_has_e
     assert surplus_domains(cluster.state, WallMs(cluster.at_ms)) == ("old.example",)
 
 
-def test_an_unused_certificate_is_kept_without_renewal_until_it_expires() -> None:
+def test_unused_certificate_is_kept_without_renewal_until_it_expires() -> None:
     cluster = Served("old.example")
     renew_ms, until_ms = WallMs(cluster.at_ms + 10**6), WallMs(cluster.at_ms + 10**7)
     cluster.issue("old.example", renew_ms, until_ms)
@@ -114,7 +114,7 @@ def test_unused_certificates_never_take_the_capacity_that_a_service_needs() -> N
     assert surplus_domains(cluster.state, now_ms, orders_max=2) == ("soon.example",)
 
 
-def test_failures_are_spaced_so_that_a_ca_keeps_listening() -> None:
+def test_failures_are_spaced_to_stay_within_ca_rate_limits() -> None:
     """Let's Encrypt takes five failed validations of a name in an hour."""
     passed, tries = 0.0, 1
     while (passed := passed + retry_after_s(tries, 0.0, 0.0)) < 3600:
@@ -124,7 +124,7 @@ def test_failures_are_spaced_so_that_a_ca_keeps_listening() -> None:
     assert retry_after_s(1, 0.5, 7200.0) == 7200, "the CA's own word counts"
 
 
-def test_a_refusal_says_what_would_be_right() -> None:
+def test_rejection_includes_a_remedy() -> None:
     assert "port 80" in advice_on("connection")
     assert "DNS" in advice_on("caa")
     assert not advice_on("serverInternal")

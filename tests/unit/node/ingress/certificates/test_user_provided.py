@@ -51,7 +51,7 @@ def is_brought(shown: Shown, name: str) -> bool:
     return leaf.issuer == AUTHORITY.name
 
 
-async def test_a_brought_certificate_is_shown_for_its_service_and_for_no_other() -> None:
+async def test_user_certificate_is_served_only_for_its_service() -> None:
     shown = world()
     bring(shown, AUTHORITY.certify("*.example"))
     serve(shown, "a.example")
@@ -65,7 +65,7 @@ async def test_a_brought_certificate_is_shown_for_its_service_and_for_no_other()
     assert shown.told == []
 
 
-async def test_a_changed_secret_is_shown_at_the_next_look_and_halves_that_do_not_fit_change_nothing() -> None:
+async def test_changed_secret_applies_on_the_next_pass_unless_the_pair_mismatches() -> None:
     shown = world()
     bring(shown, AUTHORITY.certify("a.example"))
     serve(shown, "a.example")
@@ -87,7 +87,7 @@ async def test_a_changed_secret_is_shown_at_the_next_look_and_halves_that_do_not
     assert is_brought(shown, "a.example")
 
 
-async def test_what_never_could_be_shown_leaves_the_domain_to_the_ca() -> None:
+async def test_unusable_certificate_falls_back_to_the_ca() -> None:
     shown = world()
     bring(shown, AUTHORITY.certify("b.example"))
     serve(shown, "a.example")
@@ -96,7 +96,7 @@ async def test_what_never_could_be_shown_leaves_the_domain_to_the_ca() -> None:
     assert "is for b.example, not for a.example; serving a certificate from the ingress CA" in shown.told[0][1]
 
 
-async def test_a_certificate_that_does_not_cover_all_domains_is_not_shown_for_some() -> None:
+async def test_certificate_that_misses_a_domain_is_not_served_at_all() -> None:
     shown = world()
     bring(shown, AUTHORITY.certify("a.example"))
     serve(shown, "a.example")
@@ -108,7 +108,7 @@ async def test_a_certificate_that_does_not_cover_all_domains_is_not_shown_for_so
     assert "not for b.example" in shown.told[0][1]
 
 
-async def test_an_end_that_is_near_is_told_twice_and_after_it_the_ca_stands_in() -> None:
+async def test_near_expiry_warns_twice_and_expiry_falls_back_to_the_ca() -> None:
     shown = world()
     bring(shown, AUTHORITY.certify("a.example", ends=timedelta(days=30)))
     serve(shown, "a.example")
@@ -124,7 +124,7 @@ async def test_an_end_that_is_near_is_told_twice_and_after_it_the_ca_stands_in()
     assert not is_brought(shown, "a.example")
 
 
-async def test_a_secret_that_cannot_be_had_is_asked_for_again_and_holds_nobody_up(
+async def test_unavailable_secret_is_retried_without_blocking_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     shown = world()
@@ -146,7 +146,7 @@ async def test_a_secret_that_cannot_be_had_is_asked_for_again_and_holds_nobody_u
     assert shown.told == []
 
 
-async def test_what_goes_with_its_service_is_forgotten() -> None:
+async def test_certificate_is_dropped_with_its_service() -> None:
     shown = world()
     bring(shown, AUTHORITY.certify("a.example"))
     serve(shown, "a.example")

@@ -73,7 +73,7 @@ class Watched(Side):
         assert sum(half.unread for half in self.streams.values()) <= SMALL.connection_bytes + 2 * SMALL.stream_bytes
 
 
-def test_frames_right_and_wrong_never_raise_and_never_grow() -> None:
+def test_valid_and_invalid_frames_never_raise_or_grow_memory() -> None:
     faulthandler.dump_traceback_later(300.0 + CASES / 100, exit=True)  # in place of the limit that every test has
     ends: dict[str, int] = {}
     for case in range(CASES):
@@ -108,7 +108,7 @@ def _pieces(rng: random.Random) -> list[tuple[int, bytes]]:
 
 @settings(max_examples=min(CASES, 20_000), deadline=None)
 @given(st.lists(st.binary(max_size=200), max_size=20), st.booleans())
-def test_noise_never_raises_and_little_of_it_is_kept(pieces: list[bytes], is_greeted: bool) -> None:
+def test_garbage_never_raises_and_buffering_is_bounded(pieces: list[bytes], is_greeted: bool) -> None:
     side = Side(is_dialler=False, limits=SMALL, now=Instant(0.0))
     for piece in [HELLO, *pieces] if is_greeted else pieces:
         side.do(Received(data=piece))

@@ -56,7 +56,7 @@ def frames_in(data: bytes) -> list[tuple[int, int]]:
     return found
 
 
-def test_both_greet_and_streams_carry_bytes_both_ways_to_the_end() -> None:
+def test_streams_carry_bytes_both_ways_after_the_handshake() -> None:
     pair = greeted()
     stream = opened(pair.a, subject=b"who asks")
     pair.a.do(Send(stream=stream, data=b"question"))
@@ -73,12 +73,12 @@ def test_both_greet_and_streams_carry_bytes_both_ways_to_the_end() -> None:
     assert not pair.b.closed
 
 
-def test_nothing_is_opened_before_the_peer_has_greeted() -> None:
+def test_no_stream_opens_before_the_handshake() -> None:
     pair = Pair()
     assert pair.a.open() is None
 
 
-def test_what_is_urgent_leaves_before_a_backlog_of_bulk() -> None:
+def test_urgent_data_is_sent_before_a_bulk_backlog() -> None:
     pair = greeted()
     bulk, urgent = opened(pair.a, Priority.BULK), opened(pair.a, Priority.URGENT)
     pair.a.do(Send(stream=bulk, data=bytes(500_000)))
@@ -123,7 +123,7 @@ def test_streams_of_one_priority_take_turns() -> None:
     assert turns[:6] == streams * 2
 
 
-def test_what_came_for_a_stream_is_handed_over_in_one_piece_before_what_followed_it() -> None:
+def test_stream_data_is_delivered_together_before_later_events() -> None:
     limits = Limits()
     session = Session(is_dialler=False, now=Instant(0), hello=limits.hello(b"b"), limits=limits)
     first, second = StreamId(1), StreamId(3)
@@ -145,7 +145,7 @@ def test_what_came_for_a_stream_is_handed_over_in_one_piece_before_what_followed
     ]
 
 
-def test_a_slow_reader_stops_its_own_stream_only() -> None:
+def test_slow_reader_stops_its_own_stream_only() -> None:
     pair = greeted(Limits(stream_bytes=1000, connection_bytes=10_000))
     slow, quick = opened(pair.a), opened(pair.a)
     pair.a.do(Send(stream=slow, data=bytes(5000)))
@@ -158,7 +158,7 @@ def test_a_slow_reader_stops_its_own_stream_only() -> None:
     assert len(pair.b.streams[slow].received) == 5000
 
 
-def test_a_released_stream_sends_what_waits_and_the_peer_reads_it_to_the_end() -> None:
+def test_released_stream_flushes_and_the_peer_reads_it_to_the_end() -> None:
     pair = greeted(TINY)
     stream = opened(pair.a)
     pair.a.do(Send(stream=stream, data=b"the whole answer"))
@@ -171,7 +171,7 @@ def test_a_released_stream_sends_what_waits_and_the_peer_reads_it_to_the_end() -
     assert pair.a.session.streams == pair.b.session.streams == 0
 
 
-def test_a_released_stream_that_nobody_reads_is_given_up() -> None:
+def test_unread_released_stream_is_abandoned() -> None:
     pair = greeted(TINY)
     stream = opened(pair.a)
     pair.a.do(Send(stream=stream, data=bytes(100)))
@@ -185,7 +185,7 @@ def test_a_released_stream_that_nobody_reads_is_given_up() -> None:
     assert pair.b.streams[stream].broken
 
 
-def test_what_comes_for_an_aborted_stream_gives_its_credit_back() -> None:
+def test_data_for_an_aborted_stream_returns_its_credit() -> None:
     """Else the window of the connection would close bit by bit."""
     pair = greeted(TINY)
     for _ in range(50):
@@ -200,7 +200,7 @@ def test_what_comes_for_an_aborted_stream_gives_its_credit_back() -> None:
     assert not pair.b.closed
 
 
-def test_a_peer_that_takes_no_more_streams_says_so_and_others_go_on() -> None:
+def test_peer_at_its_stream_limit_rejects_new_ones_and_others_continue() -> None:
     pair = greeted(TINY)
     streams = [opened(pair.a) for _ in range(TINY.streams_max)]
     refusal = pair.a.do(Open(purpose="p"))[0]
@@ -210,7 +210,7 @@ def test_a_peer_that_takes_no_more_streams_says_so_and_others_go_on() -> None:
     assert pair.a.open() is not None
 
 
-def test_a_pair_that_drains_closes_when_its_last_stream_has_ended() -> None:
+def test_pair_that_drains_closes_when_its_last_stream_has_ended() -> None:
     pair = greeted()
     early, crossing = opened(pair.a), opened(pair.b)
     pair.settle()
@@ -231,7 +231,7 @@ def test_a_pair_that_drains_closes_when_its_last_stream_has_ended() -> None:
         assert all(bytes(half.received) == b"last words" for half in side.streams.values())
 
 
-def test_who_leaves_says_why_and_all_streams_of_both_break() -> None:
+def test_closing_peer_sends_a_reason_and_all_streams_break() -> None:
     pair = greeted()
     stream = opened(pair.a)
     pair.settle()
@@ -241,7 +241,7 @@ def test_who_leaves_says_why_and_all_streams_of_both_break() -> None:
     assert pair.b.streams[stream].broken == "your certificate was revoked"
 
 
-def test_a_silent_peer_is_pinged_and_then_given_up() -> None:
+def test_silent_peer_is_pinged_and_then_dropped() -> None:
     pair = greeted()
     pair.a.now = pair.b.now = Instant(5.0)
     pair.pass_time(0.1)
@@ -256,7 +256,7 @@ def test_a_silent_peer_is_pinged_and_then_given_up() -> None:
         assert "silent for 15 s" in side.closed.message
 
 
-def test_a_round_trip_is_measured() -> None:
+def test_round_trip_is_measured() -> None:
     pair = greeted()
     pair.a.do(Ping())
     pair.a.do(Writable(bytes_max=100))
@@ -267,14 +267,14 @@ def test_a_round_trip_is_measured() -> None:
     assert pair.a.session.round_trip_s == 0.02
 
 
-def test_who_does_not_greet_in_time_is_left() -> None:
+def test_handshake_timeout_closes_the_session() -> None:
     pair = Pair()
     pair.pass_time(5)
     assert pair.a.closed is not None
     assert "HELLO" in pair.a.closed.message
 
 
-def test_neighbouring_releases_agree_on_the_lower_version() -> None:
+def test_adjacent_releases_agree_on_the_lower_version() -> None:
     newer = Hello(version=3, least=1, boot=b"b", stream_bytes=10, connection_bytes=10, streams_max=1, opens_per_s=1)
     pair = Pair(hello_of_b=newer)
     pair.settle()
@@ -282,7 +282,7 @@ def test_neighbouring_releases_agree_on_the_lower_version() -> None:
     assert [one.version for one in pair.b.effects if isinstance(one, Established)] == [1]
 
 
-def test_releases_too_far_apart_part_in_words() -> None:
+def test_incompatible_releases_disconnect_with_a_message() -> None:
     pair = Pair(hello_of_b=Hello(version=9, least=8))
     pair.settle()
     for side in pair.ends:
@@ -290,7 +290,7 @@ def test_releases_too_far_apart_part_in_words() -> None:
         assert "8 to 9" in side.closed.message
 
 
-def test_what_an_older_peer_sent_is_still_understood() -> None:
+def test_messages_of_an_older_peer_still_decode() -> None:
     """Bytes of version 1 as they are: whoever changes the format makes this fail, and then needs a new version."""
     hello = bytes.fromhex("87a776657273696f6e01a56c6561737401a4626f6f74c4016fac73747265616d5f6279746573ce00100000")
     hello += bytes.fromhex(
@@ -351,7 +351,7 @@ OPEN = encode(Kind.OPEN, StreamId(1), encode_control(Opening(purpose="p")), 1)
         (HEAD.pack(17, 0, 0, 0), "unknown kind"),
     ],
 )  # fmt: skip
-def test_who_breaks_a_rule_is_told_which_and_left(sent: bytes, words: str) -> None:
+def test_protocol_violation_closes_the_session_with_a_reason(sent: bytes, words: str) -> None:
     pair = Pair()
     pair.b.do(Received(data=sent))
     assert pair.b.closed is not None
@@ -376,7 +376,7 @@ def test_ten_thousand_streams_opened_and_abandoned_end_the_session_and_leave_not
     assert len(pair.b.streams) <= Limits().opens_per_s
 
 
-def test_a_flood_of_streams_is_refused_one_by_one_and_then_left() -> None:
+def test_stream_flood_is_rejected_and_then_disconnected() -> None:
     pair = greeted()
     for number in range(1, 20_001, 2):
         pair.b.do(Received(data=encode(Kind.OPEN, StreamId(number), encode_control(Opening(purpose="p")), 1)))
@@ -386,7 +386,7 @@ def test_a_flood_of_streams_is_refused_one_by_one_and_then_left() -> None:
     assert pair.b.session.counters.refused <= 1001
 
 
-def test_an_urgent_flood_is_bounded_like_any_other() -> None:
+def test_urgent_flood_is_bounded_like_any_other() -> None:
     pair = greeted()
     for number in (1, 3, 5):
         pair.b.do(Received(data=encode(Kind.OPEN, StreamId(number), encode_control(Opening(purpose="p")), 0)))
@@ -400,7 +400,7 @@ def test_consuming_more_than_came_is_a_bug_that_stops_the_node() -> None:
         pair.a.do(Consumed(stream=stream, count=1))
 
 
-def test_readers_that_stop_in_the_middle_hold_up_nobody_however_many_they_are() -> None:
+def test_stalled_readers_never_block_other_streams() -> None:
     """Three paused downloads through a tunnel once stopped all that two nodes said to each other."""
     pair, body = greeted(), bytes(2**20)
     paused = [opened(pair.a) for _ in range(100)]
@@ -420,7 +420,7 @@ def test_readers_that_stop_in_the_middle_hold_up_nobody_however_many_they_are() 
 
 
 @pytest.mark.parametrize("limits", [Limits(streams_max=32), Limits(opens_per_s=40)])
-def test_a_crowd_of_clients_leaves_streams_for_what_nodes_say_themselves(limits: Limits) -> None:
+def test_client_streams_leave_capacity_for_internal_traffic(limits: Limits) -> None:
     pair = greeted(limits)
     answers = [pair.a.do(Open(purpose="tunnel", gives_way=True))[0] for _ in range(50)]
     assert isinstance(answers[-1], OpenRefused)

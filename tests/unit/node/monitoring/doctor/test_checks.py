@@ -71,11 +71,11 @@ def without(node: NodeId, peer: NodeId, kind: LinkKind, problem: str = "no answe
     return {"links": tuple(link(peer, kind, problem) if (one.peer, one.kind) == (peer, kind) else one for one in whole)}
 
 
-def test_nothing_is_found_where_nothing_is_wrong() -> None:
+def test_healthy_cluster_has_no_findings() -> None:
     assert find_problems(cluster()) == ()
 
 
-def test_a_link_that_is_open_one_way_only_is_told_with_the_line_that_opens_the_other() -> None:
+def test_one_way_link_is_reported_with_the_command_that_opens_it() -> None:
     found = only(cluster(n1=without(IDS[0], IDS[1], LinkKind.UDP)))
     assert (found.severity, found.subject) == (Severity.ERROR, "node1")
     assert "cannot reach node2 over gossip (UDP)" in found.message
@@ -83,7 +83,7 @@ def test_a_link_that_is_open_one_way_only_is_told_with_the_line_that_opens_the_o
     assert found.mend.startswith("on node2: `iptables -I INPUT -p udp --dport 7946 -j ACCEPT`")
 
 
-def test_a_link_that_is_closed_both_ways_is_told_by_both_ends() -> None:
+def test_link_closed_both_ways_is_reported_by_both_ends() -> None:
     nodes = cluster(n1=without(IDS[0], IDS[1], LinkKind.MESH), n2=without(IDS[1], IDS[0], LinkKind.MESH))
     assert [(one.subject, "neither direction" in one.message) for one in find_problems(nodes)] == [
         ("node1", True),
@@ -92,7 +92,7 @@ def test_a_link_that_is_closed_both_ways_is_told_by_both_ends() -> None:
     assert "-p tcp --dport 6881" in find_problems(nodes)[0].mend
 
 
-def test_a_mesh_that_only_the_other_side_can_dial_works_and_is_told() -> None:
+def test_mesh_dialable_from_one_side_works_and_is_reported() -> None:
     links = tuple(
         msgspec.structs.replace(one, problem="no answer in 2 s")
         if (one.peer, one.kind) == (IDS[1], LinkKind.MESH)
@@ -106,12 +106,12 @@ def test_a_mesh_that_only_the_other_side_can_dial_works_and_is_told() -> None:
     assert "-p tcp --dport 6881" in found.mend
 
 
-def test_a_certificate_that_is_not_taken_is_no_matter_of_firewalls() -> None:
+def test_rejected_certificate_is_not_blamed_on_a_firewall() -> None:
     nodes = cluster(n1=without(IDS[0], IDS[1], LinkKind.MESH, "its certificate is not listed"))
     assert "iptables" not in only(nodes).mend
 
 
-def test_a_node_without_a_report_is_told_once_with_who_reaches_it_and_how_long_ago_it_was_heard() -> None:
+def test_node_without_a_report_is_listed_once_with_reachability_and_last_contact() -> None:
     nodes = cluster()
     gone = NodeExamination(node=IDS[2], name="node3", problem="no answer within 5 s", heard_age_ms=90_000)
     broken = {"links": tuple(link(one.peer, one.kind, "x") for one in report(IDS[0]).links if one.peer == IDS[2])}
@@ -125,7 +125,7 @@ def test_a_node_without_a_report_is_told_once_with_who_reaches_it_and_how_long_a
     ("offset_ms", "error_ms", "severity"),
     [(1_500, 0, None), (2_500, 0, Severity.WARNING), (2_500, 1_000, None), (-90_000, 5, Severity.ERROR)],
 )
-def test_a_clock_that_is_off_is_found_beyond_what_the_measurement_may_err(
+def test_clock_skew_beyond_the_measurement_error_is_detected(
     offset_ms: int, error_ms: int, severity: Severity | None
 ) -> None:
     nodes = cluster()
@@ -135,7 +135,7 @@ def test_a_clock_that_is_off_is_found_beyond_what_the_measurement_may_err(
     assert all(one.subject == "node2" and "timedatectl" in one.mend for one in found)
 
 
-def test_the_observer_is_the_one_whose_clock_is_off_when_all_others_agree() -> None:
+def test_observer_is_the_one_whose_clock_is_off_when_all_others_agree() -> None:
     nodes = cluster()
     nodes[1:] = [msgspec.structs.replace(one, clock_offset_ms=-30_000) for one in nodes[1:]]
     assert "its clock is 30s ahead" in only(nodes).message
@@ -161,9 +161,7 @@ def test_the_observer_is_the_one_whose_clock_is_off_when_all_others_agree() -> N
         ({"version": "0.0.9"}, Severity.INFO, "older release than the newest in the cluster (0.1.0)"),
     ],
 )  # fmt: skip
-def test_each_trouble_of_a_node_is_told_with_what_mends_it(
-    fields: dict[str, Any], severity: Severity, words: str
-) -> None:
+def test_each_node_problem_is_reported_with_its_fix(fields: dict[str, Any], severity: Severity, words: str) -> None:
     found = only(cluster(n2=fields))
     assert (found.severity, found.subject) == (severity, "node2")
     assert words in found.message
@@ -176,7 +174,7 @@ def test_releases_are_compared_as_numbers() -> None:
     )
 
 
-def test_the_worst_comes_first() -> None:
+def test_most_severe_comes_first() -> None:
     nodes = cluster(n1={"version": "0.0.9"}, n2={"store_bytes": 80}, n3={"certificate_ends_at_ms": WallMs(NOW - 1)})
     assert [one.severity for one in find_problems(nodes)] == [Severity.ERROR, Severity.WARNING, Severity.INFO]
 
@@ -198,11 +196,11 @@ def voters(living: int, dead: int, others: int = 0) -> list[NodeExamination]:
         (voters(1, 2), "Quorum is lost: 1 of 3 voters are reachable and 2 are required"),
     ],
 )  # fmt: skip
-def test_the_outlook_says_what_happens_when_a_node_dies(nodes: list[NodeExamination], words: str) -> None:
+def test_outlook_describes_the_effect_of_a_node_failure(nodes: list[NodeExamination], words: str) -> None:
     assert words in " ".join(fault_tolerance(nodes))
 
 
-def test_a_silent_tunnel_is_blamed_on_the_firewall_only_if_both_ends_are_configured() -> None:
+def test_silent_tunnel_is_blamed_on_the_firewall_only_if_both_ends_are_configured() -> None:
     silent = PathView(peer=IDS[1], kind=PathKind.RELAY, address="10.0.0.2:6882", problem="no response", fix="open it")
     first = {"tunnel": TunnelReport(paths=(silent,))}
     configured = TunnelReport(paths=(PathView(peer=IDS[0], kind=PathKind.VXLAN, address="10.0.0.1:6882"),))

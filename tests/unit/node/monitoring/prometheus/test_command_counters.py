@@ -13,7 +13,7 @@ from orca.model.units import WallMs
 from tests.support.consensus.intent import make_spec
 
 
-def test_runs_leases_and_notices_are_counted_unless_they_were_refused() -> None:
+def test_runs_leases_and_notifications_are_counted_unless_rejected() -> None:
     at_ms, entries = WallMs(1), (SpecEntry(spec=make_spec(), template=template_hash(make_spec())),)
     commands: list[Command] = [
         PutServices(request_id=RequestId("a"), at_ms=at_ms, actor=CRON_ACTOR, entries=entries),

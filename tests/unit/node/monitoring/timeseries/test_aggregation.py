@@ -27,7 +27,7 @@ def noted(recorder: Recorder, values: dict[int, float], name: str = "a node") ->
     return [one for one in found if one is not None]
 
 
-def test_a_minute_is_given_when_the_next_begins_and_can_be_read_before() -> None:
+def test_minute_is_emitted_when_the_next_begins_and_is_readable_before() -> None:
     recorder = Recorder()
     assert recorder.minute() is None
     assert noted(recorder, {120: 1.0, 121: 3.0, 179: 5.0}) == []
@@ -41,13 +41,13 @@ def test_a_minute_is_given_when_the_next_begins_and_can_be_read_before() -> None
     assert means_of(over) == {"a node": (3.0, 5.0)}
 
 
-def test_a_clock_that_jumps_begins_another_minute_whichever_way() -> None:
+def test_clock_jump_in_either_direction_starts_a_new_minute() -> None:
     recorder = Recorder()
     over = noted(recorder, {600: 1.0, 60: 2.0, 100_000: 3.0})
     assert [one.start_s for one in over] == [600, 60]
 
 
-def test_there_is_room_for_so_many_series_and_what_finds_none_is_counted() -> None:
+def test_series_count_is_limited_and_overflow_is_counted() -> None:
     recorder = Recorder()
     recorder.record(0, {f"a {number}": 1.0 for number in range(SERIES_MAX)})
     recorder.record(1, {"b node": 1.0, "a 7": 2.0})
@@ -65,7 +65,7 @@ def test_there_is_room_for_so_many_series_and_what_finds_none_is_counted() -> No
         max_size=8,
     )
 )
-def test_what_is_packed_is_read_back(series: dict[str, dict[int, float]]) -> None:
+def test_packed_data_round_trips(series: dict[str, dict[int, float]]) -> None:
     recorder = Recorder()
     for second in range(60):
         recorder.record(second, {name: values[second] for name, values in series.items() if second in values})
@@ -82,11 +82,11 @@ def test_what_is_packed_is_read_back(series: dict[str, dict[int, float]]) -> Non
 
 
 @pytest.mark.parametrize("record", [b"", b"nonsense", b"x\x9c\x03\x00\x00\x00\x00\x01"])
-def test_what_cannot_be_read_is_nothing(record: bytes) -> None:
+def test_unreadable_data_yields_nothing(record: bytes) -> None:
     assert unpack(record, lambda _: True) == {}
 
 
-def test_a_record_that_was_cut_gives_what_is_whole() -> None:
+def test_truncated_record_yields_its_complete_part() -> None:
     rng = random.Random(1)
     packed = bytearray(pack_means({"a": (1.0, 2.0)}))
     for _ in range(200):
@@ -95,7 +95,7 @@ def test_a_record_that_was_cut_gives_what_is_whole() -> None:
             assert len(values) == len(values[:])
 
 
-def test_many_points_become_few_with_their_peaks() -> None:
+def test_downsampling_keeps_peaks() -> None:
     points = [Point(at, float(at), float(at)) for at in range(100, 160)]
     few = downsample(points, 20)
     assert [one.at_s for one in few] == [100, 120, 140]
@@ -104,7 +104,7 @@ def test_many_points_become_few_with_their_peaks() -> None:
     assert downsample([], 5) == []
 
 
-def test_the_step_is_the_finest_with_which_the_points_are_few_enough() -> None:
+def test_step_is_the_finest_within_the_point_limit() -> None:
     assert step_for(600, 600, 1) == 1
     assert step_for(600, 20, 1) == 30
     assert step_for(3600, 240, 60) == 60

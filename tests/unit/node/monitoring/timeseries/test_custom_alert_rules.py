@@ -37,7 +37,7 @@ class Node:
         return told
 
 
-def test_a_rule_tells_after_its_hold_and_is_over_after_its_calm() -> None:
+def test_rule_fires_after_its_hold_time_and_resolves_after_its_quiet_period() -> None:
     node = Node(rule(message="scale it", calm_s=5.0, severity=Severity.ERROR))
     assert node.run(10, cpu_milli={WEB: 950}) == []
     assert node.run(1, cpu_milli={WEB: 950}) == [
@@ -48,7 +48,7 @@ def test_a_rule_tells_after_its_hold_and_is_over_after_its_calm() -> None:
     assert node.run(6, cpu_milli={WEB: 700}) == ["web.1: cpu_milli recovered to 0.7 cores (rule busy)"]
 
 
-def test_a_rule_is_of_a_service_a_project_or_a_node() -> None:
+def test_rule_applies_to_a_service_project_or_node() -> None:
     node = Node(
         rule("one", service=ServiceId("shop/pay"), hold_s=0.0),
         rule("two", project=ProjectName("default"), hold_s=0.0),
@@ -60,7 +60,7 @@ def test_a_rule_is_of_a_service_a_project_or_a_node() -> None:
     assert [one.partition(":")[0] for one in told] == ["shop/pay.1", "web.1", "alpha"]
 
 
-def test_a_rule_that_is_gone_or_changed_ends_what_it_told() -> None:
+def test_removed_or_changed_rule_resolves_its_alerts() -> None:
     node = Node(rule(hold_s=0.0), rule("kept", hold_s=0.0))
     node.run(1, cpu_milli={WEB: 950})
     assert [one.figure for one in node.adopt(rule(limit=990.0, hold_s=0.0), rule("kept", hold_s=0.0))] == ["rule:busy"]

@@ -12,7 +12,7 @@ def answer(traffic: ServiceTraffic, count: int, status: int = 200, seconds: floa
         traffic.add(status, seconds)
 
 
-def test_rates_are_of_the_second_before_and_a_service_that_begins_anew_has_none_at_first() -> None:
+def test_rates_cover_the_previous_second_and_a_restarted_service_has_none() -> None:
     figures, traffic = TrafficMetrics(), ServiceTraffic()
     answer(traffic, 5)
     assert figures.rates({WEB: traffic}) == {}
@@ -22,7 +22,7 @@ def test_rates_are_of_the_second_before_and_a_service_that_begins_anew_has_none_
     assert figures.rates({}) == {}
 
 
-def test_shares_are_of_the_window_and_few_answers_have_none() -> None:
+def test_ratios_cover_the_window_and_need_enough_responses() -> None:
     figures, traffic = TrafficMetrics(), ServiceTraffic()
     answer(traffic, 1000, 500)
     assert figures.shares({WEB: traffic}) == {}, "what was before is not of the window"
@@ -35,7 +35,7 @@ def test_shares_are_of_the_window_and_few_answers_have_none() -> None:
     assert figures.shares({WEB: traffic}) == {}, "the window has passed"
 
 
-def test_what_the_proxy_answers_in_a_services_place_is_an_error_of_it() -> None:
+def test_proxy_generated_error_counts_against_the_service() -> None:
     figures, traffic = TrafficMetrics(), ServiceTraffic()
     figures.shares({WEB: traffic})
     figures.rates({WEB: traffic})
@@ -45,7 +45,7 @@ def test_what_the_proxy_answers_in_a_services_place_is_an_error_of_it() -> None:
     assert figures.rates({WEB: traffic}) == {WEB: 40.0}
 
 
-def test_the_percentile_is_the_bound_that_most_stayed_below() -> None:
+def test_percentile_is_the_bucket_bound_covering_most_requests() -> None:
     figures, traffic = TrafficMetrics(), ServiceTraffic()
     figures.shares({WEB: traffic})
     answer(traffic, 94, seconds=0.002)
@@ -57,7 +57,7 @@ def test_the_percentile_is_the_bound_that_most_stayed_below() -> None:
     assert figures.shares({WEB: traffic})[WEB][1] > 10.0
 
 
-def test_a_route_that_fails_does_not_hide_behind_a_busy_one() -> None:
+def test_route_that_fails_does_not_hide_behind_a_busy_one() -> None:
     figures, counted = TrafficMetrics(), RequestMetrics()
     figures.shares(counted.all())
     for _ in range(1000):

@@ -38,33 +38,33 @@ def told(rule: ThresholdRule, *steps: tuple[float, float | None]) -> list[tuple[
     return found
 
 
-def test_what_lasts_is_told_once_and_a_peak_is_not() -> None:
+def test_sustained_breach_is_reported_once_and_a_spike_is_not() -> None:
     assert told(HIGH, (0, 0.95), (59, 0.95), (60, 0.95), (61, 0.95), (500, 0.91)) == [(60, WARNING)]
     assert told(HIGH, (0, 0.95), (30, 0.89), (60, 0.95), (119, 0.95), (120, 0.95)) == [(120, WARNING)]
 
 
-def test_it_is_over_below_the_lower_threshold_and_only_when_that_lasts() -> None:
+def test_breach_resolves_only_after_staying_below_the_lower_threshold() -> None:
     raised = ((0, 0.95), (60, 0.95))
     assert told(HIGH, *raised, (70, 0.85), (200, 0.85)) == [(60, WARNING)], "between the two nothing changes"
     assert told(HIGH, *raised, (70, 0.7), (99, 0.7), (100, 0.7)) == [(60, WARNING), (100, 0.7)]
     assert told(HIGH, *raised, (70, 0.7), (90, 0.95), (100, 0.7)) == [(60, WARNING)]
 
 
-def test_what_becomes_worse_is_told_and_better_is_not() -> None:
+def test_escalation_is_reported_but_improvement_is_not() -> None:
     assert told(HIGH, (0, 0.95), (60, 0.98), (119, 0.98), (120, 0.98), (130, 0.95)) == [(60, WARNING), (120, ERROR)]
     assert told(HIGH, (0, 0.99), (60, 0.99)) == [(60, ERROR)]
 
 
-def test_too_little_may_be_too_far() -> None:
+def test_threshold_can_be_a_lower_bound() -> None:
     assert told(LOW, (0, 0.5), (1, 0.1), (2, 0.02), (3, 0.12), (4, 0.14)) == [(1, WARNING), (2, ERROR), (4, 0.14)]
 
 
-def test_what_nobody_measures_any_more_is_settled() -> None:
+def test_breach_resolves_when_its_metric_disappears() -> None:
     steps = ((0, 0.95), (60, 0.95), (61, None), (60 + GONE_S - 1, None), (60 + GONE_S, None))
     assert told(HIGH, *steps) == [(60, WARNING), (60 + GONE_S, None)]
 
 
-def test_what_was_open_before_a_restart_is_told_again_by_nobody_and_ends() -> None:
+def test_breach_open_before_a_restart_is_not_repeated_and_resolves() -> None:
     before = ThresholdMonitor((HIGH,))
     for at_s in (0, 60):
         before.step({"x": {"node": 0.95}}, Instant(at_s))
@@ -78,7 +78,7 @@ def test_what_was_open_before_a_restart_is_told_again_by_nobody_and_ends() -> No
     assert watch.open == ()
 
 
-def test_what_is_well_leaves_nothing_behind() -> None:
+def test_healthy_metric_leaves_no_state() -> None:
     watch = ThresholdMonitor((HIGH,))
     watch.step({"x": {f"copy {number}": 0.95 for number in range(100)}}, Instant(0))
     watch.step({"x": {f"copy {number}": 0.5 for number in range(100)}}, Instant(1))
@@ -86,7 +86,7 @@ def test_what_is_well_leaves_nothing_behind() -> None:
 
 
 @pytest.mark.parametrize("rule", THRESHOLD_RULES, ids=lambda rule: rule.figure)
-def test_the_thresholds_of_each_rule_are_in_order_and_have_words(rule: ThresholdRule) -> None:
+def test_thresholds_of_each_rule_are_ordered_and_have_messages(rule: ThresholdRule) -> None:
     sign = -1 if rule.is_low else 1
     assert sign * rule.clear < sign * rule.warn
     assert rule.error is None or sign * rule.warn < sign * rule.error
@@ -96,7 +96,7 @@ def test_the_thresholds_of_each_rule_are_in_order_and_have_words(rule: Threshold
     assert rule.figure not in said, "words, not the name of a figure"
 
 
-def test_subjects_are_read_back_and_nonsense_is_the_nodes() -> None:
+def test_subjects_round_trip_and_invalid_ones_fall_back_to_the_node() -> None:
     web, copy = ServiceId("default/web"), AllocationId("aaa")
     found = read_subject(replica_subject(web, 2, copy))
     assert found == Subject(service=web, slot=2, allocation=copy)

@@ -29,7 +29,7 @@ def read(packet: bytes) -> tuple[int, int, bool, int]:
     return number, flags & 15, bool(flags & 0x0400), answers
 
 
-def test_a_name_is_answered_with_its_addresses_and_not_with_others() -> None:
+def test_name_is_answered_with_its_addresses_and_not_with_others() -> None:
     asked = read_question(question("DB.default.shop.orca.internal"))
     assert asked is not None
     assert (asked.name, asked.is_address) == ("db.default.shop.orca.internal", True)
@@ -46,7 +46,7 @@ def test_a_name_is_answered_with_its_addresses_and_not_with_others() -> None:
 @pytest.mark.parametrize(
     ("edns_bytes", "is_tcp", "limit"), [(0, False, 512), (1232, False, 1232), (60_000, False, 4096), (0, True, 65_535)]
 )
-def test_a_large_answer_is_truncated_to_what_the_client_accepts(edns_bytes, is_tcp, limit):
+def test_large_response_is_truncated_to_what_the_client_accepts(edns_bytes, is_tcp, limit):
     addresses = [f"10.0.{number // 250}.{number % 250}" for number in range(300)]
     query = dnslib.DNSRecord.question("tasks.db.default.shop.orca.internal")
     if edns_bytes:
@@ -57,7 +57,7 @@ def test_a_large_answer_is_truncated_to_what_the_client_accepts(edns_bytes, is_t
     assert len(reply.rr) == 300 if is_tcp else limit - 16 < len(packet) <= limit
 
 
-def test_damaged_questions_are_answered_or_dropped() -> None:
+def test_corrupt_questions_are_answered_or_dropped() -> None:
     for packet in damaged([question("db.default.shop.orca.internal"), question("example.com", AAAA)], 5000):
         asked = read_question(packet)
         if asked is not None:
@@ -66,7 +66,7 @@ def test_damaged_questions_are_answered_or_dropped() -> None:
 
 
 @given(st.binary(max_size=600))
-def test_bytes_that_are_no_question_are_dropped(body: bytes) -> None:
+def test_invalid_query_is_dropped(body: bytes) -> None:
     valid = question("db.x.orca.internal")
     assert read_question(valid + body) is not None, "what follows a question is ignored"
     assert read_question(valid[: len(body) % len(valid)]) is None, "truncated"
@@ -86,7 +86,7 @@ POINTERS = st.integers(0, 80).map(lambda at: bytes([0xC0, at]))
 @example(b"\x40" + b"a" * 64)
 @example(b"\x01a" * 128)
 @example(b"\x01a\xc0\x0c")
-def test_whatever_name_is_read_can_be_answered(name: bytes) -> None:
+def test_any_parsed_name_can_be_answered(name: bytes) -> None:
     packet = question("orca.internal")
     asked = read_question(packet[:12] + name + packet[12:])
     if asked is not None:
@@ -95,13 +95,13 @@ def test_whatever_name_is_read_can_be_answered(name: bytes) -> None:
         read(pass_by(asked))
 
 
-def test_the_longest_name_is_answered() -> None:
+def test_longest_name_is_answered() -> None:
     asked = read_question(question(".".join(["a" * 63] * 3 + ["a" * 61])))
     assert asked is not None
     read(pass_by(asked))
 
 
-def test_the_resolvers_of_this_computer_are_those_that_it_uses_and_containers_get_those_that_they_reach() -> None:
+def test_host_resolvers_are_detected_and_containers_get_reachable_ones() -> None:
     text = "# by hand\nsearch old.example\nnameserver 127.0.0.53\nnameserver fe80::1%eth0\nnameserver nonsense\n"
     text += "nameserver 10.0.0.2 # dns\nsearch corp.example example\noptions edns0\nnameserver\n"
     assert servers_in(text) == ("127.0.0.53", "fe80::1%eth0", "10.0.0.2")

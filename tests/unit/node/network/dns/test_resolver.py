@@ -65,7 +65,7 @@ class Names(Seen):
         return [str(self.directory.address_of(self.world.state.services[name]))]
 
 
-def test_a_name_means_the_service_of_the_same_project_on_the_same_network_or_one_that_has_it_as_an_alias():
+def test_name_resolves_to_a_service_or_alias_in_the_same_project_and_network():
     shop = ProjectName("shop")
     seen = Names(
         make_spec("db", networks=("default", "Back.End")),
@@ -90,7 +90,7 @@ def test_names_follow_a_deploy_and_an_unchanged_snapshot_is_the_same_object():
     assert seen.search("cache") == seen.service("default/db")
 
 
-def test_a_name_without_the_search_domain_depends_on_the_caller():
+def test_name_without_the_search_domain_depends_on_the_caller():
     spec = make_spec(replicas=2, aliases=("example.com",))
     seen = Names(spec)
     seen.world.state.schema = SCHEMA
@@ -116,7 +116,7 @@ def test_running_replicas_have_names_whether_or_not_they_are_ready():
     assert seen.search("tasks.web") == addresses[:2]
 
 
-def test_a_service_or_alias_beats_a_replica_name():
+def test_service_or_alias_beats_a_replica_name():
     seen = Names(make_spec(replicas=2), make_spec("web-1"), make_spec("other", aliases=("web-2", "tasks.web")))
     assert seen.search("web-1") == seen.service("default/web-1")
     assert seen.search("web-2") == seen.search("tasks.web") == seen.service("default/other")
@@ -132,14 +132,14 @@ def test_without_a_cluster_address_a_replica_is_reached_on_its_bridge_or_through
     assert seen.search(f"web-{far.slot + 1}") is None, "the service address might lead to another replica"
 
 
-def test_a_replica_resolves_its_own_names_to_an_address_that_it_can_bind():
+def test_replica_resolves_its_own_names_to_an_address_that_it_can_bind():
     seen = Names(make_spec(replicas=2))
     (near,) = (one for one in seen.replicas() if one.node == HERE)
     own = seen.address(near.id)
     assert seen.search("web", client=own) == seen.search(f"web-{near.slot + 1}", client=own) == [own]
 
 
-def test_a_container_is_known_while_its_post_start_hooks_run():
+def test_container_is_known_while_its_post_start_hooks_run():
     seen = Names(make_spec(replicas=2))
     (near,) = (one for one in seen.replicas() if one.node == HERE)
     seen.report(near, phase=Phase.STARTING, is_ready=False, address="")
@@ -160,7 +160,7 @@ def test_in_a_start_first_update_the_name_moves_when_the_new_replica_is_ready():
         assert seen.search("web-1") == seen.search("tasks.web") == [seen.address_from_here(expected)]
 
 
-def test_a_restarted_daemon_answers_from_the_snapshot_until_it_knows_better():
+def test_restarted_daemon_answers_from_the_snapshot_until_it_has_fresh_state():
     seen = Names(make_spec(replicas=2))
     before, expected = seen.builder.current(), seen.search("tasks.web")
     first, second = seen.replicas()
@@ -173,6 +173,6 @@ def test_a_restarted_daemon_answers_from_the_snapshot_until_it_knows_better():
     assert seen.search("tasks.web") == expected[:1]
 
 
-def test_the_compose_name_of_a_single_replica_survives_redeploys():
+def test_compose_name_of_a_single_replica_survives_redeploys():
     seen = Names(make_spec())
     assert seen.search("default-web-1") == seen.service("default/web")

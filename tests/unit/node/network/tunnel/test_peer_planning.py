@@ -43,7 +43,7 @@ def test_only_a_node_on_another_host_is_remote(own, other, expected):
 
 
 @pytest.mark.parametrize("other", [node(transport=Transport.WIREGUARD), node(transport=None), node("2001:db8::2")])
-def test_the_subnet_of_a_node_without_a_matching_tunnel_is_unreachable(other):
+def test_subnet_of_a_node_without_a_matching_tunnel_is_unreachable(other):
     plan = plan_peers(OWN, [other], [])
     assert (plan.peers, plan.guarded, list(plan.obstacles)) == ((), (SUBNET,), [PEER])
 
@@ -52,7 +52,7 @@ def test_the_subnet_of_a_node_without_a_matching_tunnel_is_unreachable(other):
     ("other", "routes", "named"),
     [(node(), [IPv4Network("10.0.0.0/8")], "10.0.0.0/8"), (node("10.48.17.5"), [], "10.48.17.5")],
 )
-def test_a_subnet_that_is_in_use_is_left_alone_but_containers_still_cannot_reach_the_port(other, routes, named):
+def test_subnet_that_is_in_use_is_left_alone_but_containers_still_cannot_reach_the_port(other, routes, named):
     plan = plan_peers(OWN, [other], routes)
     assert (plan.peers, plan.guarded, plan.endpoints) == ((), (), (other.tunnel,))
     assert named in plan.obstacles[PEER].reason

@@ -15,7 +15,7 @@ def responding_at_100():
     return tracker
 
 
-def test_a_silent_peer_is_dropped_after_about_three_seconds_and_returns_with_one_response():
+def test_silent_peer_is_dropped_after_about_three_seconds_and_returns_with_one_response():
     tracker, now = responding_at_100(), 0.0
     while tracker.responding:
         now = tracker.deadline()
@@ -25,13 +25,13 @@ def test_a_silent_peer_is_dropped_after_about_three_seconds_and_returns_with_one
     assert tracker.responding == {PEER}
 
 
-def test_a_stalled_daemon_does_not_drop_its_peers():
+def test_stalled_daemon_does_not_drop_its_peers():
     tracker = responding_at_100()
     assert tracker.take_due(160.0) == [PEER]
     assert tracker.responding == {PEER}
 
 
-def test_a_removed_peer_is_dropped_at_once():
+def test_removed_peer_is_dropped_immediately():
     tracker = responding_at_100()
     tracker.watch([])
     assert not tracker.responding

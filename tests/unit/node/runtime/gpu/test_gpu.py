@@ -26,7 +26,7 @@ from tests.unit.node.runtime.gpu.replay import Replay
 SESSION = "a100_and_t4"
 
 
-def test_what_a_device_does_not_tell_is_not_known_and_the_rest_is() -> None:
+def test_unreported_device_values_are_unknown_and_the_rest_are_kept() -> None:
     big, small = GpuSession(Replay(SESSION)).read()
     assert (big.facts.model, big.facts.memory_bytes) == ("NVIDIA A100-SXM4-80GB", 80 * 2**30)
     assert (big.share, big.celsius, big.watts, big.uncorrected) == (0.8, 69.0, 310.5, 0)
@@ -35,7 +35,7 @@ def test_what_a_device_does_not_tell_is_not_known_and_the_rest_is() -> None:
     assert small.used_bytes == 4 * 2**30
 
 
-def test_faults_are_told_once_with_their_device() -> None:
+def test_faults_are_reported_once_with_their_device() -> None:
     session = GpuSession(Replay(SESSION))
     assert session.faults() == ()
     assert session.faults() == (GpuFault(index=0, xid=79),)
@@ -73,7 +73,7 @@ class Watched:
         return self
 
 
-async def test_a_node_reports_metrics_and_withdraws_devices_that_are_lost() -> None:
+async def test_node_reports_metrics_and_withdraws_devices_that_are_lost() -> None:
     node = await Watched().run(Replay(SESSION))
     assert node.metrics[0]["gpu_memory_share"] == pytest.approx(0.75), "of the fullest"
     then = {"gpu_busy_share": 1.0, "gpu_memory_share": 79 / 80, "gpu_heat_share": 1, "gpu_celsius": 92}
@@ -105,7 +105,7 @@ async def test_only_a_fault_of_the_device_makes_it_unschedulable(xid: int, sever
     assert "NVIDIA T4" in node.models
 
 
-async def test_a_device_that_is_lost_at_startup_does_not_hide_the_others() -> None:
+async def test_device_that_is_lost_at_startup_does_not_hide_the_others() -> None:
     nvml = Replay(SESSION)
     nvml.answer("nvmlDeviceGetHandleByIndex", [0], {"error": "GPU_IS_LOST"})
     node = await Watched().run(nvml, polls=1)
@@ -118,7 +118,7 @@ def test_handles_of_pynvml_are_compared_by_address() -> None:
     assert _address(first) == _address(same) != _address(other)
 
 
-async def test_a_driver_that_fails_is_asked_again_later() -> None:
+async def test_failed_driver_is_retried_later() -> None:
     again = trio.Event()
     tries = []
 
@@ -138,13 +138,13 @@ async def test_a_driver_that_fails_is_asked_again_later() -> None:
     assert watch.readings == ()
 
 
-async def test_a_node_without_the_driver_has_none_and_its_watch_ends_at_once(tmp_path: Path) -> None:
+async def test_node_without_the_driver_has_no_gpus_and_its_watch_ends(tmp_path: Path) -> None:
     assert find_nvml([tmp_path / "no-driver"]) is None
     assert find_nvml([tmp_path]) is not None
     await GpuWatch("n1", lambda: None, lambda _: None, lambda *_: None).run()
 
 
-def test_where_no_driver_is_nothing_is_imported_to_ask_it() -> None:
+def test_nothing_is_imported_without_a_driver() -> None:
     program = (
         "import sys, pathlib; from node.runtime.gpu.driver import find_nvml; find_nvml([pathlib.Path('/no')]);"
         "sys.exit('pynvml' in sys.modules)"
@@ -152,7 +152,7 @@ def test_where_no_driver_is_nothing_is_imported_to_ask_it() -> None:
     assert subprocess.run([sys.executable, "-c", program], timeout=60, check=False).returncode == 0
 
 
-def test_a_container_gets_the_devices_that_were_chosen_for_it_and_no_other() -> None:
+def test_container_gets_the_devices_that_were_chosen_for_it_and_no_other() -> None:
     workload = Workload(
         allocation=AllocationId("a"),
         service=ServiceId("default/web"),
@@ -172,7 +172,7 @@ def test_a_container_gets_the_devices_that_were_chosen_for_it_and_no_other() -> 
     assert "DeviceRequests" not in without["HostConfig"]
 
 
-def test_prometheus_is_told_of_each_device_and_of_none() -> None:
+def test_prometheus_exports_each_device_and_handles_none() -> None:
     readings = GpuSession(Replay(SESSION)).read()
     found = {one.name: one for one in _gpus(readings)}
     assert found["orca_gpus"].samples[0].value == 2

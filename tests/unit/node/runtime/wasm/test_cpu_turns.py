@@ -30,7 +30,7 @@ def test_only_one_busy_guest_per_core_runs_in_a_tick_and_others_never_wait():
     assert ran_in == [0, 0, 1, 1, 2]
 
 
-def test_a_guest_that_must_stop_does_not_wait_for_its_turn():
+def test_guest_that_must_stop_does_not_wait_for_its_turn():
     turns, stopped = CpuTurns(cores=1), busy_call()
     turns.wait(busy_call())
     stopped.interrupt(StopReason.STOPPED)

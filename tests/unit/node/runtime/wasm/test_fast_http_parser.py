@@ -33,7 +33,7 @@ def read_with_h11(data: bytes) -> tuple[bytes, bytes, Headers] | None:
         b"DELETE /x HTTP/1.1\r\nHOST: [::1]:8080\r\nAccept: */*\r\n\r\n",
     ],
 )
-def test_plain_request_is_read_as_h11_reads_it(data: bytes) -> None:
+def test_plain_request_parses_like_h11(data: bytes) -> None:
     assert parse_request(data) is not None
     assert parse_request(data) == read_with_h11(data)
 
@@ -75,7 +75,7 @@ def test_plain_request_is_read_as_h11_reads_it(data: bytes) -> None:
         GET + b"x: a\r\n" * 64 + b"\r\n",
     ],
 )
-def test_whatever_is_unusual_is_left_to_h11(data: bytes) -> None:
+def test_unusual_request_is_left_to_h11(data: bytes) -> None:
     assert parse_request(data) is None
 
 
@@ -99,7 +99,7 @@ PIECES = st.sampled_from([*LINES, *FIELDS, GET, b","])
 
 
 @given(st.lists(PIECES, max_size=14), st.booleans())
-def test_nothing_is_plain_that_h11_reads_otherwise(pieces: list[bytes], is_begun: bool) -> None:
+def test_fast_parser_never_disagrees_with_h11(pieces: list[bytes], is_begun: bool) -> None:
     data = (GET if is_begun else b"") + b"".join(pieces)
     for whole in (data, data + b"\r\n\r\n", data + b": v\r\n\r\n"):
         found = parse_request(whole)

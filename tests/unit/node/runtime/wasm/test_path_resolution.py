@@ -35,7 +35,7 @@ def test_links_and_dots_inside_the_root_are_followed(resolve, path, found):
     assert resolve(path) == found
 
 
-def test_the_last_link_is_kept_on_request(resolve):
+def test_last_link_is_kept_on_request(resolve):
     assert resolve("a/out", follow=False) == "a/out"
 
 
@@ -46,6 +46,6 @@ def test_the_last_link_is_kept_on_request(resolve):
         *(("loop", errno.ELOOP), ("a/file/", errno.ENOTDIR), ("", errno.ENOENT), ("a\0", errno.EINVAL)),
     ],
 )
-def test_any_other_path_is_refused(resolve, path, number):
+def test_any_other_path_is_rejected(resolve, path, number):
     with pytest.raises(OSError, match=os.strerror(number)):
         resolve(path)

@@ -29,7 +29,7 @@ def test_path_is_decoded_and_the_raw_one_kept() -> None:
     assert env["X_FULL_URL"] == "http://a:81/a%20b%C3%A4?q=%20"
 
 
-def test_path_with_nul_is_refused() -> None:
+def test_path_with_nul_is_rejected() -> None:
     with pytest.raises(ValueError, match="NUL"):
         make_environment(request(b"/a%00b"), {})
 
@@ -67,7 +67,7 @@ def test_head_ends_at_the_first_empty_line(ending: bytes) -> None:
         b"x" * (HEAD_BYTES_MAX + 1),
     ],
 )
-def test_output_that_is_no_response_is_refused(output: bytes) -> None:
+def test_invalid_response_output_is_rejected(output: bytes) -> None:
     with pytest.raises(MalformedOutputError):
         parse_response(output, is_whole=True)
 

@@ -49,7 +49,7 @@ class Busy(Admitted):
         return SeriesReply(observation=self.observation(), step_s=15, series=tuple(found))
 
 
-async def test_busy_copies_get_company_idle_ones_lose_it_and_why_says_so() -> None:
+async def test_busy_service_scales_up_idle_scales_down_and_why_explains_it() -> None:
     world = Busy()
     world.put(SPEC)
     world.settle()
@@ -74,7 +74,7 @@ async def test_busy_copies_get_company_idle_ones_lose_it_and_why_says_so() -> No
     assert "at most" not in str(world.upkeep.explain_placement(WEB).scaling)
 
 
-async def test_who_may_sleep_does_when_nobody_comes_and_wakes_for_the_next() -> None:
+async def test_idle_service_scales_to_zero_and_wakes_on_request() -> None:
     world = Busy()
     scale = ScaleSpec(copies_min=0, copies_max=3, answers_per_s=50, idle_s=600)
     fields: Any = {"replicas": 1, "scale": scale, "routes": (RouteSpec(domain="a.example"),)}
@@ -114,7 +114,7 @@ async def test_who_may_sleep_does_when_nobody_comes_and_wakes_for_the_next() -> 
     assert world.serving(WEB) == 1, "what is new is tried"
 
 
-def test_copies_that_do_not_serve_and_nodes_that_do_not_answer_are_left_out() -> None:
+def test_unready_replicas_and_unresponsive_nodes_are_excluded() -> None:
     copies = [series("cpu_milli", 250, 350, copy="a"), series("cpu_milli", 500, copy="starts")]
     proxies = [series("answers_per_s", 120, 180), series("answers_per_s", 50, node="n-b")]
     cpu, answers = loads_of(SPEC, {AllocationId("a")}, [*copies, *proxies], is_whole=True)

@@ -53,7 +53,7 @@ class Told(Cluster):
         return str(json.loads(decision.start.env[EVENT_VARIABLE])["message"])
 
 
-def test_a_run_has_its_event_and_the_time_of_it_in_its_name() -> None:
+def test_run_has_its_event_and_the_time_of_it_in_its_name() -> None:
     world = Told()
     start = world.decide(world.event(message="n3 ${secrets.db} failed", at_ms=WallMs(1_774_746_059_500))).start
     assert start is not None
@@ -77,14 +77,14 @@ def test_a_run_has_its_event_and_the_time_of_it_in_its_name() -> None:
         (EventKind.SERVICE_DEPLOYED, {"service": "default/backup-202603290100"}, True),
     ],
 )
-def test_it_runs_for_its_kinds_in_its_project_and_never_for_what_runs_for_events_do(
+def test_trigger_matches_kind_and_project_and_ignores_triggered_runs(
     kind: EventKind, fields: dict[str, Any], runs: bool
 ) -> None:
     world = Told("service.*", "node.started")
     assert bool(world.carry_out(world.event(kind, **fields))) is runs
 
 
-def test_each_event_has_one_run_whoever_tells_it_and_whoever_leads() -> None:
+def test_each_event_starts_one_run_across_nodes_and_leaders() -> None:
     world = Told("member.*", "service.*")
     seen = world.event(message="n3 failed")
     decided = world.event(EventKind.SERVICE_SCALED, "web is scaled", log_index=LogIndex(7))
@@ -104,7 +104,7 @@ def test_each_event_has_one_run_whoever_tells_it_and_whoever_leads() -> None:
     assert world.carry_out(world.event(message="n3 failed")) == "n3 failed", "it happened again"
 
 
-def test_what_happened_before_the_deploy_or_long_ago_is_nobodys() -> None:
+def test_old_or_pre_deploy_events_start_no_run() -> None:
     world = Told()
     old = world.event()
     world.put(make_spec("tell", "tell:2", schedule=ScheduleSpec(events=("member.*",))))
@@ -122,14 +122,14 @@ def test_what_happened_before_the_deploy_or_long_ago_is_nobodys() -> None:
         (OverlapPolicy.REPLACE, ["one", "two", "three"], 1),
     ],
 )
-def test_an_earlier_run_makes_the_next_wait_or_not(overlap: OverlapPolicy, found: list[str], left: int) -> None:
+def test_overlap_policy_decides_whether_the_next_run_waits(overlap: OverlapPolicy, found: list[str], left: int) -> None:
     world = Told(overlap=overlap)
     events = [world.event(message=word) for word in ("one", "two", "three")]
     assert [world.carry_out(*events, ends=False) for _ in events] == found
     assert len(world.state.services) - 1 == left
 
 
-def test_of_a_flood_the_newest_have_runs_and_the_next_one_is_told_how_many_have_none() -> None:
+def test_event_flood_runs_the_newest_and_reports_the_skipped_count() -> None:
     world = Told()
     flood = [world.event(at_ms=WallMs(world.at_ms + 1)) for _ in range(WAITING_MAX + 7)]
     world.at_ms = flood[0].at_ms
@@ -142,7 +142,7 @@ def test_of_a_flood_the_newest_have_runs_and_the_next_one_is_told_how_many_have_
     assert EVENTS_DROPPED_VARIABLE not in following.env
 
 
-def test_a_stopped_service_runs_for_nothing_that_happens_meanwhile() -> None:
+def test_stopped_service_ignores_events() -> None:
     world = Told()
     world.stop(TELL)
     assert world.carry_out(world.event()) == ""
@@ -150,7 +150,7 @@ def test_a_stopped_service_runs_for_nothing_that_happens_meanwhile() -> None:
     assert world.carry_out() == ""
 
 
-def test_runs_that_are_over_stay_a_minute_and_the_last_for_good() -> None:
+def test_finished_runs_are_kept_a_minute_and_the_last_indefinitely() -> None:
     world = Told()
     for _ in range(RUNS_KEPT + 3):
         world.carry_out(world.event())

@@ -44,7 +44,7 @@ class Scheduled(Cluster):
         return str(decision.start.name)
 
 
-def test_a_run_is_due_at_its_moment_and_not_before() -> None:
+def test_run_is_due_at_its_scheduled_time_and_not_before() -> None:
     world = Scheduled()
     assert world.decide(0.999).start is None
     assert wakes_at_ms(world.record(JOB), WallMs(world.at_ms)) == START_MS + HOUR_MS
@@ -54,7 +54,7 @@ def test_a_run_is_due_at_its_moment_and_not_before() -> None:
     assert start.labels == {SCHEDULED: "job"}
 
 
-def test_each_moment_is_decided_once() -> None:
+def test_each_scheduled_time_is_decided_once() -> None:
     world = Scheduled()
     assert world.carry_out(1) == "job-202603010100"
     assert [world.carry_out(hours) for hours in (1, 1.01, 1.5)] == ["", "", ""]
@@ -62,11 +62,11 @@ def test_each_moment_is_decided_once() -> None:
     assert world.index == 5, "two runs and their ends"
 
 
-def test_the_service_itself_has_no_copies() -> None:
+def test_service_itself_has_no_replicas() -> None:
     assert Scheduled().record(JOB).replicas == 0
 
 
-def test_what_was_missed_is_skipped_or_run_once() -> None:
+def test_missed_runs_are_skipped_or_run_once() -> None:
     late = 5 + (GRACE_MS + 1) / HOUR_MS
     assert Scheduled().carry_out(late) == ""
     world = Scheduled(missed=MissedRun.RUN)
@@ -74,7 +74,7 @@ def test_what_was_missed_is_skipped_or_run_once() -> None:
     assert world.carry_out(late) == ""
 
 
-def test_moments_before_the_deploy_are_nobodys() -> None:
+def test_times_before_the_deploy_start_no_run() -> None:
     world = Scheduled(missed=MissedRun.RUN)
     world.at_ms = START_MS + 3 * HOUR_MS
     world.put(make_spec("job", "job:2", schedule=world.schedule))
@@ -90,7 +90,7 @@ def test_moments_before_the_deploy_are_nobodys() -> None:
         (OverlapPolicy.REPLACE, "job-202603010200", 1),
     ],
 )
-def test_an_earlier_run_holds_the_next_back_goes_on_beside_it_or_goes(
+def test_overlap_policy_forbids_allows_or_replaces_the_earlier_run(
     overlap: OverlapPolicy, started: str, left: int
 ) -> None:
     world = Scheduled(overlap=overlap)
@@ -99,7 +99,7 @@ def test_an_earlier_run_holds_the_next_back_goes_on_beside_it_or_goes(
     assert len(world.state.services) - 1 == left
 
 
-def test_a_suspended_schedule_starts_nothing() -> None:
+def test_suspended_schedule_starts_nothing() -> None:
     world = Scheduled()
     world.stop(JOB)
     assert world.carry_out(1) == ""
@@ -108,7 +108,7 @@ def test_a_suspended_schedule_starts_nothing() -> None:
     assert world.carry_out(2) == "job-202603010200"
 
 
-def test_of_the_runs_that_are_over_the_last_stay() -> None:
+def test_only_the_latest_finished_runs_are_kept() -> None:
     world = Scheduled()
     for hours in range(1, RUNS_KEPT + 4):
         world.carry_out(hours)
@@ -117,7 +117,7 @@ def test_of_the_runs_that_are_over_the_last_stay() -> None:
     assert names == ["job", *(f"job-20260301{hours:02d}00" for hours in range(4, RUNS_KEPT + 4))]
 
 
-def test_the_runs_of_a_service_that_is_gone_go_too() -> None:
+def test_runs_of_a_removed_service_are_removed() -> None:
     world = Scheduled()
     world.carry_out(1)
     world.put(make_spec("other-202603010100", labels={SCHEDULED: "nobody"}))

@@ -44,7 +44,7 @@ async def pair(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) ->
     nursery.cancel_scope.cancel()
 
 
-async def test_the_answer_comes_when_the_other_node_has_heard_of_the_ready_copies(pair: Pair) -> None:
+async def test_response_comes_once_the_other_node_knows_the_ready_replicas(pair: Pair) -> None:
     async def hear() -> None:
         await trio.sleep(1.5)
         pair.there.ready = (ready(COPY),)
@@ -58,7 +58,7 @@ async def test_the_answer_comes_when_the_other_node_has_heard_of_the_ready_copie
     assert trio.current_time() - began_at == pytest.approx(1.5, abs=0.3), "neither before it knows nor much later"
 
 
-async def test_a_living_node_that_does_not_hear_of_them_is_named_when_the_time_is_over(pair: Pair) -> None:
+async def test_lagging_live_node_is_named_on_timeout(pair: Pair) -> None:
     began_at = trio.current_time()
     reply = await pair.client().ready((WEB,), within_s=2.0)
     assert [(one.name, one.reason) for one in reply.silent] == [
@@ -67,7 +67,7 @@ async def test_a_living_node_that_does_not_hear_of_them_is_named_when_the_time_i
     assert trio.current_time() - began_at == pytest.approx(2.0, abs=0.3)
 
 
-async def test_a_node_that_says_nothing_is_waited_for_no_longer_and_a_dead_one_not_at_all(pair: Pair) -> None:
+async def test_silent_node_times_out_and_a_dead_one_is_skipped(pair: Pair) -> None:
     pair.is_mute = True
     began_at = trio.current_time()
     (silent,) = (await pair.client().ready((WEB,), within_s=2.0)).silent
@@ -79,7 +79,7 @@ async def test_a_node_that_says_nothing_is_waited_for_no_longer_and_a_dead_one_n
     assert pair.subjects == []
 
 
-async def test_without_ready_copies_nobody_is_asked(pair: Pair) -> None:
+async def test_no_node_is_queried_without_ready_replicas(pair: Pair) -> None:
     pair.here.ready = (ready(COPY, DesiredStatus.STOPPED),)
     assert (await pair.client().ready((WEB, ServiceId("default/none")), within_s=5.0)).silent == ()
     assert pair.subjects == []
@@ -87,7 +87,7 @@ async def test_without_ready_copies_nobody_is_asked(pair: Pair) -> None:
         await pair.client().ready((), within_s=1.0)
 
 
-async def test_a_change_that_is_waited_for_says_who_may_not_serve_it_yet(pair: Pair) -> None:
+async def test_awaited_change_lists_nodes_that_may_not_serve_it_yet(pair: Pair) -> None:
     view = pair.here.specs[WEB]
     await pair.here.deploy(DeployRequest(specs=(view,)), by=Author(actor="test"))
     pair.here.rollout = RolloutState.COMPLETED

@@ -22,7 +22,7 @@ def is_proved(fields: dict[str, str], content: bytes, secret: bytes, now_s=0) ->
     return body.is_authentic(now_s * 1000)
 
 
-def test_a_large_call_is_proved_without_being_kept_and_has_the_node_look() -> None:
+def test_large_payload_is_verified_unbuffered_and_triggers_a_check() -> None:
     pieces = [bytes(KEPT_BYTES_MAX), b"x", b'{"ref":"refs/heads/other"}']
     body = WebhookBody(SECRET, {"x-gitea-signature": hmac.new(SECRET, b"".join(pieces), "sha256").hexdigest()})
     for piece in pieces:
@@ -40,12 +40,12 @@ def test_a_large_call_is_proved_without_being_kept_and_has_the_node_look() -> No
         {"x-gitlab-token": SECRET.decode()},
     ],
 )
-def test_each_host_proves_itself_in_its_way(fields: dict[str, str]) -> None:
+def test_each_git_host_signature_scheme_is_verified(fields: dict[str, str]) -> None:
     assert is_proved(fields, BODY, SECRET)
     assert not is_proved(fields, BODY, b"another")
 
 
-def test_a_standard_webhooks_signature_covers_the_id_the_time_and_the_body():
+def test_standard_webhooks_signature_covers_the_id_the_time_and_the_body():
     """The test vector of the Standard Webhooks libraries."""
     token, body, sent_s = b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", b'{"test": 2432232314}', 1614265330
     fields = {
@@ -65,7 +65,7 @@ def test_a_standard_webhooks_signature_covers_the_id_the_time_and_the_body():
     assert is_proved({**fields, "x-gitlab-token": SECRET.decode()}, body, SECRET)
 
 
-def test_what_proves_nothing_is_refused() -> None:
+def test_unauthenticated_call_is_rejected() -> None:
     assert not is_proved({}, BODY, SECRET)
     assert not is_proved({"x-hub-signature-256": f"sha256={SIGNATURE}"}, BODY + b"!", SECRET)
     assert not is_proved({"x-hub-signature-256": "é"}, BODY, SECRET)
@@ -73,7 +73,7 @@ def test_what_proves_nothing_is_refused() -> None:
     assert not is_proved({"x-hub-signature-256": "sha256=", "x-gitlab-token": SECRET.decode()}, BODY, SECRET)
 
 
-def test_only_a_push_of_a_branch_names_one() -> None:
+def test_only_a_branch_push_yields_a_branch() -> None:
     push = json.dumps({"ref": "refs/heads/main", "commits": []}).encode()
     form = {"content-type": "application/x-www-form-urlencoded", "x-github-event": "push"}
     assert changed_branch({"x-github-event": "push"}, push) == "main"

@@ -12,7 +12,7 @@ def over(permits: dict[AllocationId, Permit]) -> list[AllocationId]:
     return [name for name, one in permits.items() if one.is_over]
 
 
-def test_each_copy_stops_when_the_group_was_not_heard_for_as_long_as_its_service_says() -> None:
+def test_replica_stops_after_its_configured_disconnect_timeout() -> None:
     watch = DisconnectPolicy()
     assert over(watch.permits(COPIES, 9.9, has_heard=True)) == []
     permits = watch.permits(COPIES, 10.0, has_heard=True)
@@ -21,7 +21,7 @@ def test_each_copy_stops_when_the_group_was_not_heard_for_as_long_as_its_service
     assert over(watch.permits(COPIES, 60.0, has_heard=True)) == [A, B]
 
 
-def test_what_was_stopped_does_not_start_again_when_the_group_is_heard() -> None:
+def test_stopped_replica_does_not_restart_on_reconnect() -> None:
     watch = DisconnectPolicy()
     watch.permits(COPIES, 30.0, has_heard=True)
     assert over(watch.permits(COPIES, 0.0, has_heard=True)) == [A]
@@ -29,13 +29,13 @@ def test_what_was_stopped_does_not_start_again_when_the_group_is_heard() -> None
     assert over(watch.permits(COPIES, 0.0, has_heard=True)) == [], "what is not placed here any more is forgotten"
 
 
-def test_nothing_starts_before_the_group_was_heard_once() -> None:
+def test_nothing_starts_before_first_contact_with_the_raft_group() -> None:
     watch = DisconnectPolicy()
     assert all(one.must_wait and not one.is_over for one in watch.permits(COPIES, 1.0, has_heard=False).values())
     assert watch.permits(COPIES, 0.0, has_heard=True) == {A: Permit(), B: Permit()}
 
 
-def test_a_singleton_that_is_over_by_either_is_over() -> None:
+def test_singleton_stops_on_either_lease_loss_or_disconnect_timeout() -> None:
     lease, lost = Permit(fence=LeaseEpoch(7)), Permit(is_over=True, why="lost")
     cut, waiting = Permit(is_over=True, why="cut off"), Permit(must_wait=True)
     assert merge_permits({A: lease}, {A: cut})[A] is cut

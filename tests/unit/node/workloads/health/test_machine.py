@@ -45,14 +45,14 @@ def play(monitor: HealthMonitor, until: float, well: dict[ProbeKind, bool]) -> l
     return seen
 
 
-def test_without_probes_it_is_ready_at_once_and_nothing_is_asked() -> None:
+def test_replica_without_probes_is_ready_immediately() -> None:
     monitor = HealthMonitor(None, None, None, START)
     assert monitor.on_started() == [BecameReady()]
     assert monitor.due(Instant(START + 1000)) == ()
     assert monitor.is_over()
 
 
-def test_readiness_is_asked_at_once_and_then_in_doubling_steps_up_to_the_interval() -> None:
+def test_readiness_is_probed_immediately_then_with_doubling_delays() -> None:
     monitor = HealthMonitor(None, probe(interval_s=1.0, failures=1000), None, START)
     assert monitor.on_started() == []
     asked: list[float] = []
@@ -64,7 +64,7 @@ def test_readiness_is_asked_at_once_and_then_in_doubling_steps_up_to_the_interva
     assert asked == [0.0, 0.05, 0.15, 0.35, 0.75, 1.0, 2.0, 3.0, 4.0]
 
 
-def test_a_success_of_the_first_quick_question_makes_it_ready_without_waiting() -> None:
+def test_first_successful_probe_makes_the_replica_ready_immediately() -> None:
     monitor = HealthMonitor(None, probe(), None, START)
     monitor.on_started()
     assert play(monitor, 0.0, {ProbeKind.READINESS: True}) == [(0.0, BecameReady())]
@@ -80,7 +80,7 @@ def test_readiness_is_lost_only_after_the_threshold_and_comes_back_after_one_suc
     assert play(monitor, 20.0, {ProbeKind.READINESS: True}) == [(20.0, BecameReady())]
 
 
-def test_a_success_between_failures_starts_the_count_anew() -> None:
+def test_success_between_failures_resets_the_count() -> None:
     monitor = HealthMonitor(None, probe(), None, START)
     monitor.on_started()
     play(monitor, 0.0, {ProbeKind.READINESS: True})
@@ -90,7 +90,7 @@ def test_a_success_between_failures_starts_the_count_anew() -> None:
     assert monitor.is_ready
 
 
-def test_several_successes_in_a_row_may_be_asked_for() -> None:
+def test_success_threshold_requires_consecutive_successes() -> None:
     monitor = HealthMonitor(None, probe(successes=3), None, START)
     monitor.on_started()
     assert play(monitor, 0.1, {ProbeKind.READINESS: True}) == []
@@ -117,7 +117,7 @@ def test_passing_startup_makes_it_ready_when_there_is_no_readiness_probe() -> No
     assert monitor.is_over()
 
 
-def test_startup_fails_after_its_threshold_of_intervals_however_often_it_was_asked() -> None:
+def test_startup_fails_after_threshold_intervals_regardless_of_probe_count() -> None:
     """The quick questions are free: three failures at 5 s mean 15 s of grace."""
     monitor = HealthMonitor(probe(), probe(), None, START)
     monitor.on_started()
@@ -125,20 +125,20 @@ def test_startup_fails_after_its_threshold_of_intervals_however_often_it_was_ask
     assert monitor.is_over()
 
 
-def test_the_initial_delay_is_waited_before_the_first_question() -> None:
+def test_first_probe_waits_for_the_initial_delay() -> None:
     monitor = HealthMonitor(None, probe(delay_s=3.0), None, START)
     monitor.on_started()
     assert monitor.due(Instant(START + 2.9)) == ()
     assert monitor.due(Instant(START + 3.0)) == (ProbeKind.READINESS,)
 
 
-def test_liveness_is_first_asked_an_interval_after_the_start() -> None:
+def test_liveness_is_first_probed_one_interval_after_start() -> None:
     monitor = HealthMonitor(None, None, probe(), START)
     assert monitor.on_started() == [BecameReady()]
     assert monitor.deadline() == START + 5.0
 
 
-def test_failed_liveness_takes_traffic_away_first_and_ends_the_questions() -> None:
+def test_failed_liveness_removes_traffic_first_and_stops_probing() -> None:
     monitor = HealthMonitor(None, None, probe(), START)
     monitor.on_started()
     assert play(monitor, 60.0, {ProbeKind.LIVENESS: False}) == [
@@ -161,7 +161,7 @@ def test_slow_and_quick_failures_of_liveness_count_alike() -> None:
     assert LivenessFailed(reason="no") in changes
 
 
-def test_an_answer_that_comes_after_the_end_changes_nothing() -> None:
+def test_probe_result_after_the_end_is_ignored() -> None:
     monitor = HealthMonitor(None, probe(interval_s=1.0), probe(interval_s=1.0, failures=1), START)
     monitor.on_started()
     assert monitor.due(START) == (ProbeKind.READINESS,)
@@ -173,7 +173,7 @@ def test_an_answer_that_comes_after_the_end_changes_nothing() -> None:
     monitor.check_invariants()
 
 
-def test_a_question_under_way_is_not_asked_again() -> None:
+def test_probe_in_flight_is_not_repeated() -> None:
     monitor = HealthMonitor(None, probe(interval_s=0.5), None, START)
     monitor.on_started()
     assert monitor.due(START) == (ProbeKind.READINESS,)
@@ -181,7 +181,7 @@ def test_a_question_under_way_is_not_asked_again() -> None:
     assert monitor.deadline() == float("inf")
 
 
-def test_a_monitor_begins_only_once() -> None:
+def test_monitor_begins_only_once() -> None:
     monitor = HealthMonitor(None, None, None, START)
     monitor.on_started()
     with pytest.raises(AssertionError, match="only once"):
@@ -219,7 +219,7 @@ def check_alternates(seen: Sequence[HealthTransition]) -> None:
     liveness=st.none() | SPECS,
     answers=st.lists(st.tuples(st.booleans(), st.floats(0.0, 3.0)), max_size=60),
 )
-def test_any_run_of_answers_keeps_the_promises(
+def test_any_probe_result_sequence_keeps_the_invariants(
     startup: ProbeSpec | None,
     readiness: ProbeSpec | None,
     liveness: ProbeSpec | None,
@@ -259,7 +259,7 @@ def test_startup_grace_is_its_threshold_of_intervals(spec: ProbeSpec) -> None:
     assert ended == pytest.approx(spec.initial_delay_s + spec.failure_threshold * spec.interval_s, abs=1e-3)
 
 
-def test_what_is_not_ready_after_a_second_says_why_and_each_reason_once() -> None:
+def test_unready_replica_reports_each_reason_once_after_a_second() -> None:
     """A deploy with a short deadline has to name the answer of the health path, long before the verdict."""
     monitor = HealthMonitor(None, probe(interval_s=10.0, failures=3), None, START)
     monitor.on_started()
@@ -280,7 +280,7 @@ def test_liveness_waits_for_the_first_readiness_and_applies_from_then_on() -> No
     assert play(monitor, 60, dict.fromkeys(ProbeKind, False))[-1] == (40, LivenessFailed(reason="refused"))
 
 
-def test_an_instance_that_never_becomes_ready_is_restarted_after_the_deploy_deadline() -> None:
+def test_instance_that_never_becomes_ready_is_restarted_after_the_deploy_deadline() -> None:
     monitor = HealthMonitor(None, probe(), probe(), START, boot_s=120)
     monitor.on_started()
     assert play(monitor, 200, dict.fromkeys(ProbeKind, False)) == [(135, LivenessFailed(reason="refused"))]

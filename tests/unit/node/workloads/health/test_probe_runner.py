@@ -32,14 +32,14 @@ async def ask(check: HealthCheck, *endpoints: Endpoint, timeout_s: float = 5.0) 
     return await run_check(check, endpoints=endpoints, main_port=8080, timeout_s=timeout_s, exec_=None)
 
 
-async def test_a_port_without_an_endpoint_is_said_so() -> None:
+async def test_port_without_an_endpoint_is_reported() -> None:
     udp = Endpoint(port=8080, host="127.0.0.1", host_port=1, protocol=Protocol.UDP)
     assert (await ask(TcpCheck(), udp)).detail == "port 8080 of the instance cannot be reached from its node"
     nothing = await run_check(TcpCheck(), endpoints=(), main_port=None, timeout_s=1.0, exec_=None)
     assert nothing.detail == "neither the check nor the service specifies a port"
 
 
-async def test_exec_is_well_on_exit_code_zero_and_shows_the_last_line_otherwise() -> None:
+async def test_exec_probe_passes_on_exit_code_zero_and_else_shows_the_last_line() -> None:
     async def call(command: tuple[str, ...]) -> ExecOutcome:
         return ExecOutcome(exit_code=int(command[0]), output="first\nno space left\n")
 
@@ -50,7 +50,7 @@ async def test_exec_is_well_on_exit_code_zero_and_shows_the_last_line_otherwise(
     assert await check("3") == CheckResult(ok=False, detail="exit code 3: no space left")
 
 
-async def test_exec_errors_of_every_kind_are_answers(autojump_clock: MockClock) -> None:
+async def test_every_exec_error_is_a_probe_failure(autojump_clock: MockClock) -> None:
     async def gone(_: tuple[str, ...]) -> ExecOutcome:
         raise InstanceNotFoundError("there is no instance of a23456723456")
 
@@ -131,7 +131,7 @@ class BusyEngine(LoudSession):
 @pytest.mark.parametrize(
     ("start_s", "run_s", "ok", "ends_at"), [(10, 1, True, 11), (10, 600, False, 12), (600, 1, False, 32)]
 )
-async def test_the_timeout_of_an_exec_probe_counts_from_the_start_of_its_process(
+async def test_timeout_of_an_exec_probe_counts_from_the_start_of_its_process(
     autojump_clock, start_s, run_s, ok, ends_at
 ):
     call = exec_through(BusyEngine(start_s, run_s), ALLOCATION)
@@ -181,7 +181,7 @@ class Patient:
         return ExecOutcome(exit_code=0 if is_well else 1, output=command[0])
 
 
-async def test_driver_finds_a_copy_ready_soon_after_it_is(autojump_clock: MockClock) -> None:
+async def test_driver_finds_a_replica_ready_soon_after_it_is(autojump_clock: MockClock) -> None:
     told, patient = Told(), Patient(well_from=0.5)
     async with running_driver() as driver:
         driver.start(
@@ -220,7 +220,7 @@ async def test_driver_reports_lost_readiness_and_failed_liveness(autojump_clock:
     ]
 
 
-async def test_a_replica_that_is_paused_on_purpose_fails_no_probe(autojump_clock):
+async def test_replica_that_is_paused_on_purpose_fails_no_probe(autojump_clock):
     told, gate, is_paused = Told(), PauseGate(), False
 
     async def call(_):
@@ -242,7 +242,7 @@ async def test_a_replica_that_is_paused_on_purpose_fails_no_probe(autojump_clock
     assert {result for _, result in driver.counts} == {"passed"}
 
 
-async def test_driver_says_nothing_after_stop(autojump_clock: MockClock) -> None:
+async def test_driver_reports_nothing_after_stop(autojump_clock: MockClock) -> None:
     told, patient = Told(), Patient(well_from=1.0)
     async with running_driver() as driver:
         driver.start(
@@ -261,7 +261,7 @@ async def test_driver_says_nothing_after_stop(autojump_clock: MockClock) -> None
     assert driver.watched() == ()
 
 
-async def test_driver_begins_anew_when_an_allocation_is_started_again(autojump_clock: MockClock) -> None:
+async def test_driver_resets_when_an_allocation_restarts(autojump_clock: MockClock) -> None:
     told, patient = Told(), Patient()
     async with running_driver() as driver:
         for _ in range(2):

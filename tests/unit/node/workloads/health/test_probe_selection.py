@@ -20,14 +20,14 @@ def monitor_of(**fields):
     return monitor
 
 
-def test_the_spec_overrides_the_image_which_overrides_dockers_defaults():
+def test_spec_overrides_the_image_which_overrides_dockers_defaults():
     probes = probes_of(make_spec(healthcheck=Healthcheck(retries=2)), IMAGE)
     check = ExecCheck(command=("/bin/sh", "-c", "ok"))
     assert probes.readiness == ProbeSpec(check=check, interval_s=7, timeout_s=30, failure_threshold=2)
     assert probes.liveness is None
 
 
-def test_the_image_is_not_used_unless_the_spec_asks_for_it_and_has_no_readiness_probe():
+def test_image_is_not_used_unless_the_spec_asks_for_it_and_has_no_readiness_probe():
     own, disabled = ProbeSpec(check=TcpCheck()), declared_healthcheck({"Healthcheck": {"Test": ["NONE"]}})
     assert probes_of(make_spec(), IMAGE) == ProbeSet(boot_s=120)
     assert probes_of(make_spec(healthcheck=Healthcheck()), disabled) == ProbeSet(boot_s=120)
@@ -40,13 +40,13 @@ def test_failures_count_only_after_the_start_period_and_never_kill():
     assert [change for _, change in play(monitor, 10_010, PASSING)] == [BecameReady()]
 
 
-def test_a_success_is_noticed_within_the_start_interval_and_ends_the_start_period():
+def test_success_is_noticed_within_the_start_interval_and_ends_the_start_period():
     monitor = monitor_of(interval_s=60, retries=1, start_period_s=600, start_interval_s=2)
     assert play(monitor, 100, FAILING) == []
     assert [change for _, change in play(monitor, 102, PASSING)] == [BecameReady()]
     assert [change for _, change in play(monitor, 162, FAILING)] == [UNHEALTHY]
 
 
-def test_a_requested_restart_waits_for_the_start_period():
+def test_requested_restart_waits_for_the_start_period():
     seen = play(monitor_of(interval_s=10, start_period_s=600, restarts=True), 10_000, FAILING)
     assert seen == [(620, UNHEALTHY), (630, LivenessFailed(reason="refused"))]

@@ -36,11 +36,11 @@ async def find(*nodes):
     return await ImagePeers("own", None, Mesh(), None, list).ask(nodes, FindImage(image="app:1", pin=PIN))
 
 
-async def test_the_first_node_that_has_an_image_ends_the_search(autojump_clock):
+async def test_first_node_that_has_an_image_ends_the_search(autojump_clock):
     assert await find("dead", "empty", "holder") == [MATCH]
     assert autojump_clock.current_time() == 1
 
 
-async def test_an_image_is_missing_only_after_every_node_had_time_to_respond(autojump_clock):
+async def test_image_is_missing_only_after_every_node_had_time_to_respond(autojump_clock):
     assert await find("dead", "empty") == []
     assert autojump_clock.current_time() == RESPONSE_S

@@ -17,12 +17,12 @@ def line(text):
     return KeptLine(at_ms=1, stream="stdout", text=text)
 
 
-def test_a_service_that_is_replaced_often_loses_only_its_own_oldest_logs():
+def test_service_that_is_replaced_often_loses_only_its_own_oldest_logs():
     logs = [kept(0, "shop/db"), *(kept(n) for n in range(1, retention.SERVICE_REPLICAS_MAX + 3))]
     assert expired(logs, 100) == ["a2", "a1"]
 
 
-def test_the_oldest_logs_go_when_the_node_has_too_many_or_too_large_ones():
+def test_oldest_logs_are_deleted_over_the_count_or_size_limit():
     assert expired([kept(n, f"p/{n}") for n in range(retention.NODE_REPLICAS_MAX + 1)], 10_000) == ["a0"]
     assert expired([kept(n, f"p/{n}", retention.NODE_BYTES_MAX // 2) for n in range(3)], 10) == ["a0"]
 
@@ -31,7 +31,7 @@ def test_old_logs_expire():
     assert expired([kept(1), kept(2)], retention.AGE_MS_MAX + 2) == ["a1"]
 
 
-def test_a_large_log_keeps_its_end_in_a_private_file(tmp_path):
+def test_large_log_keeps_its_end_in_a_private_file(tmp_path):
     files = LogFiles(tmp_path)
     log = files.write(kept(1), [line(f"{n} " + "x" * 10_000) for n in range(100)])
     assert retention.REPLICA_BYTES_MAX - 11_000 < log.size_bytes <= retention.REPLICA_BYTES_MAX
@@ -40,7 +40,7 @@ def test_a_large_log_keeps_its_end_in_a_private_file(tmp_path):
     assert [stat.S_IMODE(path.stat().st_mode) for path in tmp_path.iterdir()] == [0o600]
 
 
-def test_files_damaged_by_a_power_cut_lose_only_the_damaged_part(tmp_path):
+def test_files_corrupt_by_a_power_cut_lose_only_the_corrupt_part(tmp_path):
     files = LogFiles(tmp_path)
     log = files.write(kept(1), [line("one"), line("two")])
     path = tmp_path / "a1.jsonl"

@@ -135,7 +135,9 @@ def is_ready(status: AllocationStatus) -> bool:
     return status.is_ready
 
 
-async def test_a_copy_is_launched_and_one_that_dies_is_back_at_once(autojump_clock: trio.testing.MockClock) -> None:
+async def test_replica_is_launched_and_one_that_dies_is_back_immediately(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with running_node() as node:
         node.want(make_assignment("a"))
         await node.until(is_ready)
@@ -146,7 +148,7 @@ async def test_a_copy_is_launched_and_one_that_dies_is_back_at_once(autojump_clo
         assert node.runtime.calls_of("start") == [A, A]
 
 
-async def test_a_copy_that_is_to_stop_is_drained_stopped_and_removed(autojump_clock: trio.testing.MockClock) -> None:
+async def test_replica_that_is_to_stop_is_drained_stopped_and_removed(autojump_clock: trio.testing.MockClock) -> None:
     async with running_node() as node:
         assignment = make_assignment("a")
         node.want(assignment)
@@ -156,7 +158,7 @@ async def test_a_copy_that_is_to_stop_is_drained_stopped_and_removed(autojump_cl
         assert (node.drained, node.forgotten, node.runtime.engine.copies) == ([A], [A], {})
 
 
-async def test_a_hung_launch_is_given_up_and_tried_again(autojump_clock: trio.testing.MockClock) -> None:
+async def test_hung_launch_is_abandoned_and_tried_again(autojump_clock: trio.testing.MockClock) -> None:
     async with running_node(script=Script(hangs=frozenset({"start"}))) as node:
         node.want(make_assignment("a"))
         status = await node.until(lambda status: status.phase is Phase.BACKOFF)
@@ -165,7 +167,7 @@ async def test_a_hung_launch_is_given_up_and_tried_again(autojump_clock: trio.te
         await node.until(is_ready)
 
 
-async def test_a_pull_is_cancelled_also_when_it_was_just_ordered(
+async def test_pull_is_cancelled_also_when_it_was_just_ordered(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     """Both orders are performed before the pull's task has run for the first time."""
@@ -179,7 +181,7 @@ async def test_a_pull_is_cancelled_also_when_it_was_just_ordered(
         assert trio.current_time() - started_at < 5
 
 
-async def test_an_engine_that_goes_away_is_waited_for(autojump_clock: trio.testing.MockClock) -> None:
+async def test_engine_that_goes_away_is_waited_for(autojump_clock: trio.testing.MockClock) -> None:
     async with running_node() as node:
         node.want(make_assignment("a"))
         await node.until(is_ready)
@@ -189,7 +191,7 @@ async def test_an_engine_that_goes_away_is_waited_for(autojump_clock: trio.testi
         await node.until(lambda status: status.restarts == 1 and status.is_ready, timeout_s=5)
 
 
-async def test_a_hung_engine_does_not_cost_other_copies_their_turn_for_ever(
+async def test_hung_engine_does_not_block_other_replicas_forever(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with running_node(ReconcilerConfig(starts_max=1, call_deadline_s=5)) as node:
@@ -198,7 +200,7 @@ async def test_a_hung_engine_does_not_cost_other_copies_their_turn_for_ever(
         await node.until(is_ready)
 
 
-async def test_what_a_runtime_refuses_is_shown_and_tried_again_ever_more_rarely(
+async def test_runtime_error_is_shown_and_retried_with_backoff(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     script = Script(failures={"prepare": ImageNotFoundError("no image called x")}, failures_max=4)
@@ -210,7 +212,7 @@ async def test_what_a_runtime_refuses_is_shown_and_tried_again_ever_more_rarely(
         assert 1 + 1 + 2 + 4 - 1 < trio.current_time() < 1 + 1 + 2 + 4 + 2
 
 
-async def test_a_defect_in_a_runtime_costs_one_try_and_not_the_node(autojump_clock: trio.testing.MockClock) -> None:
+async def test_runtime_bug_fails_one_attempt_and_not_the_node(autojump_clock: trio.testing.MockClock) -> None:
     async with running_node() as node:
         broken = node.runtime.create
         tries = 0
@@ -228,7 +230,7 @@ async def test_a_defect_in_a_runtime_costs_one_try_and_not_the_node(autojump_clo
         assert status.restarts == 1
 
 
-async def test_a_program_that_ends_at_once_is_never_called_ready(autojump_clock: trio.testing.MockClock) -> None:
+async def test_program_that_ends_at_once_is_never_called_ready(autojump_clock: trio.testing.MockClock) -> None:
     async with running_node(script=Script(run_s=0.0, exit_code=1)) as node:
         was_ready = False
 
@@ -243,7 +245,7 @@ async def test_a_program_that_ends_at_once_is_never_called_ready(autojump_clock:
         assert not was_ready
 
 
-async def test_a_new_agent_takes_over_what_the_old_one_left(autojump_clock: trio.testing.MockClock) -> None:
+async def test_new_agent_adopts_the_replicas_of_the_old_one(autojump_clock: trio.testing.MockClock) -> None:
     async with running_node() as node:
         node.want(make_assignment("a"))
         await node.until(is_ready)

@@ -46,7 +46,7 @@ def run_until_asked(world):
 @pytest.mark.parametrize(
     ("is_interrupted", "phase", "launches"), [(False, Phase.COMPLETED, 1), (True, Phase.RUNNING, 2)]
 )
-def test_a_clean_exit_is_final_unless_it_was_interrupted(world, fault, is_interrupted, phase, launches):
+def test_clean_exit_is_final_unless_it_was_interrupted(world, fault, is_interrupted, phase, launches):
     world.exit(A, 0)
     run_until_asked(world)
     fault(world)
@@ -61,13 +61,13 @@ def test_a_clean_exit_is_final_unless_it_was_interrupted(world, fault, is_interr
     assert (world.statuses[A].phase, len(world.launches)) == (phase, launches)
 
 
-def test_a_clean_exit_after_a_long_run_leaves_time_for_a_shutdown_to_show(world):
+def test_clean_exit_after_a_long_run_leaves_time_for_a_shutdown_to_show(world):
     world.now += LONG_RUN_S
     world.exit(A, 0)
     assert run_until_asked(world).timeout_s == SHUTDOWN_WAIT_S
 
 
-def test_a_late_exit_of_an_earlier_run_only_interrupts_traffic(world):
+def test_late_exit_of_an_earlier_run_only_interrupts_traffic(world):
     world.step(RuntimeReported(event=InstanceExited(allocation=A, exit_code=0)))
     assert not world.statuses[A].is_ready
     world.settle()
@@ -75,14 +75,14 @@ def test_a_late_exit_of_an_earlier_run_only_interrupts_traffic(world):
     assert (world.statuses[A].is_ready, world.launches) == (True, [A])
 
 
-def test_a_crash_is_restarted_without_asking(world):
+def test_crash_is_restarted_without_asking(world):
     world.exit(A, 1)
     while world.words:
         world.deliver()
     assert world.in_flight[A].action is Action.LAUNCH
 
 
-def test_a_changed_healthcheck_applies_in_place_and_keeps_traffic_until_it_fails(world):
+def test_changed_healthcheck_applies_in_place_and_keeps_traffic_until_it_fails(world):
     seen, perform = [], world._perform
     world._perform = lambda effect: (seen.append(effect), perform(effect))
     world.assign(assignment(healthcheck=Healthcheck()))

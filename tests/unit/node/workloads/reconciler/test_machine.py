@@ -56,7 +56,7 @@ def test_nothing_is_done_before_the_engine_has_listed_what_there_is() -> None:
     assert world.in_flight[A].action is Action.PREPARE
 
 
-def test_a_copy_goes_through_prepare_and_launch_and_is_probed() -> None:
+def test_replica_goes_through_prepare_and_launch_and_is_probed() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -73,7 +73,7 @@ def test_a_copy_goes_through_prepare_and_launch_and_is_probed() -> None:
     assert world.statuses[A].is_ready
 
 
-def test_a_running_copy_of_an_earlier_agent_is_kept_and_counts_as_one_that_served() -> None:
+def test_running_replica_of_an_earlier_agent_is_adopted_as_having_served() -> None:
     """Else an outdated copy that serves everybody would look, after a restart, like one that never did."""
     world = World()
     world.things[A] = Thing()
@@ -88,7 +88,7 @@ def test_a_running_copy_of_an_earlier_agent_is_kept_and_counts_as_one_that_serve
     assert EventKind.ALLOCATION_ADOPTED in kinds(world)
 
 
-def test_the_first_death_costs_nothing_and_the_next_ones_twice_as_much_each() -> None:
+def test_first_restart_is_immediate_and_later_delays_double() -> None:
     world = running_world()
     waits = []
     for _ in range(12):
@@ -107,7 +107,7 @@ def test_the_first_death_costs_nothing_and_the_next_ones_twice_as_much_each() ->
     assert world.statuses[A].restarts == 12
 
 
-def test_a_long_run_makes_the_next_death_cheap_again() -> None:
+def test_long_run_resets_the_restart_backoff() -> None:
     world = running_world()
     for _ in range(5):
         world.exit(A, 1)
@@ -118,7 +118,7 @@ def test_a_long_run_makes_the_next_death_cheap_again() -> None:
     assert world.in_flight[A].action is Action.LAUNCH, "it must be back at once"
 
 
-def test_a_service_that_exits_with_0_is_started_again() -> None:
+def test_service_that_exits_with_0_is_started_again() -> None:
     world = running_world()
     world.exit(A, 0)
     world.settle()
@@ -128,7 +128,7 @@ def test_a_service_that_exits_with_0_is_started_again() -> None:
 
 
 @pytest.mark.parametrize("policy", [RestartPolicy.NEVER, RestartPolicy.ON_FAILURE])
-def test_a_job_that_ended_well_never_runs_again(policy: RestartPolicy) -> None:
+def test_successful_job_never_runs_again(policy: RestartPolicy) -> None:
     world = running_world(policy)
     world.exit(A, 0)
     world.settle()
@@ -140,7 +140,7 @@ def test_a_job_that_ended_well_never_runs_again(policy: RestartPolicy) -> None:
     assert world.launches == [A]
 
 
-def test_a_job_whose_end_was_seen_by_nobody_is_found_to_have_ended() -> None:
+def test_unobserved_job_exit_is_discovered() -> None:
     world = running_world(RestartPolicy.NEVER)
     world.exit(A, 0)
     world.restart()
@@ -149,7 +149,7 @@ def test_a_job_whose_end_was_seen_by_nobody_is_found_to_have_ended() -> None:
     assert world.launches == [A]
 
 
-def test_a_job_that_ended_is_found_also_when_its_instance_was_listed_before_its_assignment_came() -> None:
+def test_job_exit_is_found_if_listed_before_its_assignment_arrives() -> None:
     world = World()
     world.is_up = True
     world.things[A] = Thing(state=InstanceState.EXITED, exit_code=0)
@@ -161,7 +161,7 @@ def test_a_job_that_ended_is_found_also_when_its_instance_was_listed_before_its_
     assert not world.launches
 
 
-def test_a_launch_that_failed_after_it_had_its_effect_does_not_run_a_job_twice() -> None:
+def test_launch_that_failed_after_it_had_its_effect_does_not_run_a_job_twice() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -175,7 +175,7 @@ def test_a_launch_that_failed_after_it_had_its_effect_does_not_run_a_job_twice()
     assert world.launches == [A]
 
 
-def test_a_job_fails_after_its_last_attempt() -> None:
+def test_job_fails_after_its_last_attempt() -> None:
     world = running_world(RestartPolicy.ON_FAILURE, attempts_max=2)
     for _ in range(3):
         world.exit(A, 3)
@@ -185,7 +185,7 @@ def test_a_job_fails_after_its_last_attempt() -> None:
     assert world.launches == [A, A, A]
 
 
-def test_a_job_that_may_run_once_fails_when_its_instance_is_removed_by_hand() -> None:
+def test_job_that_may_run_once_fails_when_its_instance_is_removed_by_hand() -> None:
     world = running_world(RestartPolicy.NEVER)
     del world.things[A]
     world.come_up()
@@ -194,7 +194,7 @@ def test_a_job_that_may_run_once_fails_when_its_instance_is_removed_by_hand() ->
     assert world.launches == [A]
 
 
-def test_a_late_word_about_an_earlier_run_does_not_end_a_job() -> None:
+def test_late_event_of_an_earlier_run_does_not_end_a_job() -> None:
     world = running_world(RestartPolicy.ON_FAILURE, attempts_max=1)
     world.exit(A, 1)
     world.settle()
@@ -205,7 +205,7 @@ def test_a_late_word_about_an_earlier_run_does_not_end_a_job() -> None:
     assert world.launches == [A, A]
 
 
-def test_a_copy_that_fails_its_liveness_probe_is_stopped_and_started_again() -> None:
+def test_replica_that_fails_its_liveness_probe_is_stopped_and_started_again() -> None:
     world = running_world()
     world.verdict(A, HealthVerdict.DEAD)
     assert not world.statuses[A].is_ready
@@ -217,7 +217,7 @@ def test_a_copy_that_fails_its_liveness_probe_is_stopped_and_started_again() -> 
     assert world.statuses[A].restarts == 1
 
 
-def test_a_job_that_was_ended_because_it_was_ill_is_no_success() -> None:
+def test_job_killed_as_unhealthy_is_not_a_success() -> None:
     world = running_world(RestartPolicy.NEVER)
     world.verdict(A, HealthVerdict.DEAD)
     world.exit(A, 0)
@@ -225,7 +225,7 @@ def test_a_job_that_was_ended_because_it_was_ill_is_no_success() -> None:
     assert world.statuses[A].phase is Phase.FAILED
 
 
-def test_a_copy_that_served_is_drained_before_it_is_stopped() -> None:
+def test_replica_that_served_is_drained_before_it_is_stopped() -> None:
     world = running_world()
     stop(world, A)
     seen = []
@@ -239,7 +239,7 @@ def test_a_copy_that_served_is_drained_before_it_is_stopped() -> None:
     assert not world.things
 
 
-def test_a_copy_that_never_served_is_stopped_without_a_drain() -> None:
+def test_replica_that_never_served_is_stopped_without_a_drain() -> None:
     world = World()
     world.assign(make_assignment("a"))
     world.settle()
@@ -247,7 +247,7 @@ def test_a_copy_that_never_served_is_stopped_without_a_drain() -> None:
     assert world.in_flight[A].action is Action.STOP
 
 
-def test_a_pull_that_nobody_needs_any_more_is_given_up() -> None:
+def test_unneeded_pull_is_cancelled() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -259,7 +259,7 @@ def test_a_pull_that_nobody_needs_any_more_is_given_up() -> None:
     assert not world.launches
 
 
-def test_a_copy_whose_launch_was_given_up_is_looked_for_before_it_is_called_stopped() -> None:
+def test_abandoned_launch_is_inspected_before_being_reported_stopped() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -273,7 +273,7 @@ def test_a_copy_whose_launch_was_given_up_is_looked_for_before_it_is_called_stop
     assert world.statuses[A].phase is Phase.STOPPED
 
 
-def test_an_engine_that_does_not_answer_costs_no_try() -> None:
+def test_unresponsive_engine_consumes_no_attempt() -> None:
     world = running_world()
     world.go_down(kills=True)
     assert world.statuses[A].phase is Phase.RUNNING, "nobody knows otherwise"
@@ -285,7 +285,7 @@ def test_an_engine_that_does_not_answer_costs_no_try() -> None:
     assert world.launches == [A, A]
 
 
-def test_an_action_that_met_a_hung_engine_is_tried_again_once_the_engine_has_listed() -> None:
+def test_action_that_met_a_hung_engine_is_tried_again_once_the_engine_has_listed() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -298,7 +298,7 @@ def test_an_action_that_met_a_hung_engine_is_tried_again_once_the_engine_has_lis
     assert world.statuses[A].phase is Phase.RUNNING
 
 
-def test_an_orphan_is_removed_only_on_the_word_of_a_state_that_was_read() -> None:
+def test_orphan_is_removed_only_after_the_state_was_loaded() -> None:
     world = World()
     world.things[A] = Thing()
     world.start(A)
@@ -313,7 +313,7 @@ def test_an_orphan_is_removed_only_on_the_word_of_a_state_that_was_read() -> Non
     assert not world.things
 
 
-def test_copies_are_not_taken_away_by_a_state_that_nobody_vouches_for() -> None:
+def test_untrusted_state_removes_no_replicas() -> None:
     world = running_world()
     world.step(AssignmentsChanged(assignments=(), is_trusted=False))
     world.settle()
@@ -321,7 +321,7 @@ def test_copies_are_not_taken_away_by_a_state_that_nobody_vouches_for() -> None:
     assert world.things[A].state is InstanceState.RUNNING
 
 
-def test_an_older_listing_does_not_overrule_what_was_learned_since() -> None:
+def test_older_listing_does_not_overrule_what_was_learned_since() -> None:
     world = running_world()
     world.exit(A, 1)
     world.come_up()
@@ -334,7 +334,7 @@ def test_an_older_listing_does_not_overrule_what_was_learned_since() -> None:
     assert world.statuses[A].restarts == 1
 
 
-def test_an_end_that_was_heard_of_and_then_listed_counts_once() -> None:
+def test_exit_seen_as_event_and_in_a_listing_counts_once() -> None:
     world = running_world()
     for _ in range(2):
         world.exit(A, 1)
@@ -348,7 +348,7 @@ def test_an_end_that_was_heard_of_and_then_listed_counts_once() -> None:
     assert world.statuses[A].restarts == 2
 
 
-def test_a_copy_whose_end_is_heard_of_while_it_is_looked_for_is_looked_for_again() -> None:
+def test_exit_during_an_inspection_triggers_another_inspection() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -368,7 +368,7 @@ def test_a_copy_whose_end_is_heard_of_while_it_is_looked_for_is_looked_for_again
     assert type(started).__name__ == "InstanceStarted"
 
 
-def test_a_launch_that_found_the_workload_ended_is_not_called_running() -> None:
+def test_launch_that_found_the_workload_ended_is_not_called_running() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -386,7 +386,7 @@ def test_a_launch_that_found_the_workload_ended_is_not_called_running() -> None:
     assert world.launches == [A, A]
 
 
-def test_a_copy_that_ended_by_itself_while_its_restart_failed_is_not_restarted_twice() -> None:
+def test_replica_that_ended_by_itself_while_its_restart_failed_is_not_restarted_twice() -> None:
     world = running_world()
     world.verdict(A, HealthVerdict.DEAD)
     world.exit(A, 1)
@@ -397,13 +397,13 @@ def test_a_copy_that_ended_by_itself_while_its_restart_failed_is_not_restarted_t
     assert world.statuses[A].phase is Phase.RUNNING
 
 
-def test_a_listing_that_nobody_asked_for_changes_nothing() -> None:
+def test_unrequested_listing_changes_nothing() -> None:
     world = running_world()
     world.step(InstancesListed(kind=KIND, instances=()))
     assert world.statuses[A].is_ready
 
 
-def test_no_more_copies_start_at_once_than_is_allowed_and_all_get_their_turn() -> None:
+def test_concurrent_starts_are_limited_and_all_get_their_turn() -> None:
     world = World(config=ReconcilerConfig(starts_max=3))
     world.come_up()
     world.answer_list()
@@ -415,7 +415,7 @@ def test_no_more_copies_start_at_once_than_is_allowed_and_all_get_their_turn() -
     assert all(status.phase is Phase.RUNNING for status in world.statuses.values())
 
 
-def test_what_waits_for_its_turn_is_not_started_when_the_engine_went_away_meanwhile() -> None:
+def test_queued_start_is_held_if_the_engine_became_unavailable() -> None:
     world = World(config=ReconcilerConfig(starts_max=1))
     world.come_up()
     world.answer_list()
@@ -428,7 +428,7 @@ def test_what_waits_for_its_turn_is_not_started_when_the_engine_went_away_meanwh
     assert world.statuses[B].phase is Phase.RUNNING
 
 
-def test_a_job_that_the_cluster_forgot_while_the_agent_was_away_is_forgotten_here_too() -> None:
+def test_job_that_the_cluster_forgot_while_the_agent_was_away_is_forgotten_here_too() -> None:
     world = running_world(RestartPolicy.NEVER)
     world.exit(A, 0)
     world.settle()
@@ -440,7 +440,7 @@ def test_a_job_that_the_cluster_forgot_while_the_agent_was_away_is_forgotten_her
     assert not world.things
 
 
-def test_a_newer_revision_with_the_same_template_takes_the_copy_over_as_it_is() -> None:
+def test_newer_revision_with_the_same_template_takes_the_replica_over_as_it_is() -> None:
     world = running_world()
     newer = msgspec.structs.replace(world.wanted[A].allocation, revision=2)
     world.assign(msgspec.structs.replace(world.wanted[A], allocation=newer))
@@ -449,7 +449,7 @@ def test_a_newer_revision_with_the_same_template_takes_the_copy_over_as_it_is() 
     assert not world.in_flight
 
 
-def test_an_image_that_vanished_is_fetched_again_before_the_next_launch() -> None:
+def test_image_that_vanished_is_fetched_again_before_the_next_launch() -> None:
     world = running_world()
     world.exit(A, 1)
     deliver_all(world)
@@ -460,7 +460,7 @@ def test_an_image_that_vanished_is_fetched_again_before_the_next_launch() -> Non
     assert world.runs == 2
 
 
-def test_what_is_equal_is_not_reported_again() -> None:
+def test_unchanged_status_is_not_reported_again() -> None:
     world = running_world()
     assert not world.step(AssignmentsChanged(assignments=tuple(world.wanted.values())))
     assert not [

@@ -28,7 +28,7 @@ def running() -> World:
     return world
 
 
-def test_it_is_prepared_without_a_lease_and_launched_only_under_one() -> None:
+def test_singleton_is_prepared_without_a_lease_but_launched_only_with_one() -> None:
     world = World()
     world.assign(singleton(Permit(why="it waits for its lease: b has it")))
     world.settle()
@@ -40,7 +40,7 @@ def test_it_is_prepared_without_a_lease_and_launched_only_under_one() -> None:
     assert world.statuses[A].phase is Phase.RUNNING
 
 
-def test_one_that_lost_its_lease_is_stopped_without_a_drain_and_in_the_time_that_is_left() -> None:
+def test_lost_lease_stops_the_replica_without_a_drain_in_the_remaining_time() -> None:
     world = running()
     world.assign(singleton(Permit(is_over=True, why="its lease could not be renewed")))
     order = world.in_flight[A]
@@ -50,7 +50,7 @@ def test_one_that_lost_its_lease_is_stopped_without_a_drain_and_in_the_time_that
     assert (world.statuses[A].phase, world.statuses[A].reason) == (Phase.STOPPED, "its lease could not be renewed")
 
 
-def test_a_drain_that_is_on_its_way_is_cut_short_when_the_lease_is_lost() -> None:
+def test_drain_in_progress_is_cut_short_when_the_lease_is_lost() -> None:
     world = running()
     world.assign(singleton(Permit(fence=SEVEN), DesiredStatus.STOPPED))
     assert world.in_flight[A].action is Action.DRAIN
@@ -60,7 +60,7 @@ def test_a_drain_that_is_on_its_way_is_cut_short_when_the_lease_is_lost() -> Non
     assert (world.in_flight[A].action, world.in_flight[A].timeout_s) == (Action.STOP, 5.0)
 
 
-def test_a_launch_that_ends_after_the_lease_was_lost_is_stopped() -> None:
+def test_launch_that_ends_after_the_lease_was_lost_is_stopped() -> None:
     world = World()
     world.come_up()
     world.answer_list()
@@ -74,14 +74,14 @@ def test_a_launch_that_ends_after_the_lease_was_lost_is_stopped() -> None:
     assert A not in world.things
 
 
-def test_one_that_dies_runs_again_under_the_same_lease() -> None:
+def test_crashed_singleton_restarts_under_the_same_lease() -> None:
     world = running()
     world.exit(A, 1)
     world.settle()
     assert world.things[A] == Thing(InstanceState.RUNNING, None, 2, SEVEN)
 
 
-def test_one_of_an_earlier_agent_is_left_alone_until_its_lease_is_known_and_then_adopted() -> None:
+def test_inherited_singleton_is_adopted_once_its_lease_is_known() -> None:
     world = running()
     world.wanted[A] = singleton(Permit(may_stay=True))
     world.restart()
@@ -94,7 +94,7 @@ def test_one_of_an_earlier_agent_is_left_alone_until_its_lease_is_known_and_then
     assert (world.things[A].run, world.things[A].fence) == (1, SEVEN), "it was kept"
 
 
-def test_one_of_an_earlier_agent_that_nobody_vouches_for_is_stopped() -> None:
+def test_inherited_singleton_without_a_valid_lease_is_stopped() -> None:
     world = running()
     world.wanted[A] = singleton(Permit())
     world.restart()
@@ -103,7 +103,7 @@ def test_one_of_an_earlier_agent_that_nobody_vouches_for_is_stopped() -> None:
     assert A in world.statuses
 
 
-def test_one_that_was_made_under_another_lease_is_made_anew() -> None:
+def test_replica_created_under_another_lease_is_recreated() -> None:
     world = running()
     world.wanted[A] = singleton(Permit(may_stay=True))
     world.restart()
@@ -117,7 +117,7 @@ def test_one_that_was_made_under_another_lease_is_made_anew() -> None:
     assert world.statuses[A].phase is Phase.RUNNING
 
 
-def test_a_copy_that_may_not_run_any_more_and_has_no_lease_is_drained_first() -> None:
+def test_replica_that_may_not_run_any_more_and_has_no_lease_is_drained_first() -> None:
     world = World()
     world.assign(make_assignment("a"))
     world.settle()
@@ -128,7 +128,7 @@ def test_a_copy_that_may_not_run_any_more_and_has_no_lease_is_drained_first() ->
     assert (world.statuses[A].phase, world.statuses[A].reason) == (Phase.STOPPED, "cut off")
 
 
-def test_a_copy_that_must_wait_is_prepared_and_launched_later() -> None:
+def test_replica_that_must_wait_is_prepared_and_launched_later() -> None:
     world = World()
     waiting = Permit(must_wait=True, why="the group was not heard")
     world.assign(msgspec.structs.replace(make_assignment("a"), permit=waiting))

@@ -22,7 +22,7 @@ class Unguarded(Deadlines):
         """Nothing runs that it would have to end."""
 
 
-async def test_a_question_that_was_cut_off_is_asked_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_interrupted_lease_request_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.workloads.singletons.lease_machine.RETRY_S", 0.0)
     world = Admitted(nodes=(make_node("a"),))
     world.put(make_spec("db", singleton=SingletonSpec()))

@@ -19,7 +19,7 @@ def settled(seed: int = 1) -> tuple[World, Machine]:
     return world, holder
 
 
-def test_a_lease_is_kept_for_as_long_as_it_is_renewed() -> None:
+def test_lease_is_kept_for_as_long_as_it_is_renewed() -> None:
     world, holder = settled()
     fence = holder.running and holder.running.fence
     world.advance(300.0)
@@ -28,7 +28,7 @@ def test_a_lease_is_kept_for_as_long_as_it_is_renewed() -> None:
     assert len(world.fences) == 1
 
 
-def test_a_node_that_is_cut_off_stops_its_copy_before_the_next_one_starts() -> None:
+def test_node_that_is_cut_off_stops_its_replica_before_the_next_one_starts() -> None:
     world, holder = settled()
     world.lead(world.machines[1])
     successor = world.machines[2]
@@ -46,7 +46,7 @@ def test_a_node_that_is_cut_off_stops_its_copy_before_the_next_one_starts() -> N
     assert len(world.fences) == 2
 
 
-def test_a_copy_that_is_stopped_gives_its_lease_back_at_once() -> None:
+def test_replica_that_is_stopped_gives_its_lease_back_immediately() -> None:
     world, holder = settled()
     assert holder.running is not None
     successor = world.machines[1]
@@ -60,7 +60,7 @@ def test_a_copy_that_is_stopped_gives_its_lease_back_at_once() -> None:
         assert world.now < stopped_at + LEASE_S, "nobody waits for the lease to run out"
 
 
-def test_a_daemon_that_comes_back_in_time_goes_on_with_the_same_lease() -> None:
+def test_daemon_that_restarts_in_time_keeps_its_lease() -> None:
     world, holder = settled()
     copy = holder.running
     world.crash(holder)
@@ -72,7 +72,7 @@ def test_a_daemon_that_comes_back_in_time_goes_on_with_the_same_lease() -> None:
     assert len(world.fences) == 1
 
 
-def test_the_copy_of_a_daemon_that_stays_away_is_dead_before_its_lease_ends() -> None:
+def test_replica_of_an_absent_daemon_is_dead_before_its_lease_expires() -> None:
     world, holder = settled()
     world.lead(world.machines[1])
     world.crash(holder)
@@ -83,12 +83,12 @@ def test_the_copy_of_a_daemon_that_stays_away_is_dead_before_its_lease_ends() ->
     assert LEASE in world.state.leases, "dead before anybody else could have it"
 
 
-def test_there_is_time_to_stop_in_even_when_a_renewal_fails() -> None:
+def test_failed_renewal_leaves_time_to_stop() -> None:
     assert LEASE_S * 0.95 - LEASE_S / 3 - STOP_MARGIN_S > 2 * LEASE_S / 5, "two renewals are tried before it stops"
     assert KILL_MARGIN_S < STOP_MARGIN_S
 
 
-def test_a_lease_that_the_leader_does_not_know_any_more_is_lost_at_once() -> None:
+def test_lease_unknown_to_the_leader_is_lost_immediately() -> None:
     world, holder = settled()
     assert holder.running is not None
     copy = holder.running.allocation
@@ -97,7 +97,7 @@ def test_a_lease_that_the_leader_does_not_know_any_more_is_lost_at_once() -> Non
     assert copy not in holder.placed or holder.keeper.permit(copy).is_over
 
 
-def test_what_waits_for_another_copys_lease_says_so_and_asks_when_it_is_free() -> None:
+def test_waiting_replica_reports_the_holder_and_acquires_when_free() -> None:
     world, holder = settled()
     assert holder.running is not None
     waiting = world.place(world.machines[1])
@@ -109,7 +109,7 @@ def test_what_waits_for_another_copys_lease_says_so_and_asks_when_it_is_free() -
 
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 2**32))
-def test_there_are_never_two_and_in_the_end_one(seed: int) -> None:
+def test_never_two_lease_holders_and_eventually_one(seed: int) -> None:
     """Placements that contradict each other, cuts, crashes, changes of leader: `World.advance` looks all the time."""
     rng = random.Random(seed)
     world = World(rng)

@@ -28,7 +28,7 @@ def placed(*, singleton: bool = True) -> World:
     return world
 
 
-def test_the_node_that_is_to_run_a_singleton_gets_its_lease_and_no_other_node_does() -> None:
+def test_node_that_is_to_run_a_singleton_gets_its_lease_and_no_other_node_does() -> None:
     world = placed()
     (copy,) = world.copies()
     assert authorize_peer(world.state, copy.node, LeaseWanted(allocation=copy.id)) == copy
@@ -38,7 +38,7 @@ def test_the_node_that_is_to_run_a_singleton_gets_its_lease_and_no_other_node_do
         authorize_peer(world.state, copy.node, LeaseWanted(allocation=AllocationId("c9")))
 
 
-def test_a_copy_that_is_to_stop_gets_none() -> None:
+def test_stopping_replica_gets_no_lease() -> None:
     world = placed()
     (copy,) = world.copies()
     world.put(make_spec(replicas=0, singleton=SingletonSpec()))
@@ -47,14 +47,14 @@ def test_a_copy_that_is_to_stop_gets_none() -> None:
         authorize_peer(world.state, copy.node, LeaseWanted(allocation=copy.id))
 
 
-def test_what_is_no_singleton_needs_none() -> None:
+def test_non_singleton_needs_no_lease() -> None:
     world = placed(singleton=False)
     (copy,) = world.copies()
     with pytest.raises(ForbiddenError, match="not a singleton"):
         authorize_peer(world.state, copy.node, LeaseWanted(allocation=copy.id))
 
 
-def test_words_come_back_as_they_went_and_others_are_refused() -> None:
+def test_messages_round_trip_and_invalid_ones_are_rejected() -> None:
     held = LeasesHeld(leases=(LeaseRef(lease=LeaseName("singleton/default/one"), epoch=LeaseEpoch(7)),))
     assert read_request(encode(held), PEER) == held
     given = LeaseGiven(epoch=LeaseEpoch(7))

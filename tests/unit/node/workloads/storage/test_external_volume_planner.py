@@ -37,22 +37,22 @@ def deploy(spec, responding="abc", **found):
         ({"a": "exact", "b": "exact"}, "a", "n-a"),
     ],
 )
-def test_the_service_runs_where_its_external_volume_is(found, placement, node):
+def test_service_runs_where_its_external_volume_is(found, placement, node):
     cluster, _ = deploy(spec_with(EXTERNAL, placement=PlacementSpec(node=placement)), **found)
     assert (cluster.where(), cluster.state.volumes["default/exact"].engine_name) == ([node], "exact")
 
 
-def test_a_volume_that_binds_a_directory_goes_to_the_node_with_the_directory():
+def test_volume_that_binds_a_directory_goes_to_the_node_with_the_directory():
     options = MountOptions(driver_options={"type": "none", "o": "bind", "device": "/srv/pg"})
     assert deploy(spec_with(options), c="/srv/pg")[0].where() == ["n-c"]
 
 
-def test_a_missing_external_volume_is_reported_with_the_nodes_that_did_not_respond():
+def test_missing_external_volume_is_reported_with_the_nodes_that_did_not_respond():
     _, links = deploy(spec_with(EXTERNAL), responding="ab")
     assert (links.reservations, ["c did not respond" in one for one in links.missing]) == ({}, [True])
 
 
-def test_the_volume_that_release_0_1_0_made_for_a_name_stays_in_use_and_replaces_nothing():
+def test_volume_that_release_0_1_0_made_for_a_name_stays_in_use_and_replaces_nothing():
     spec = spec_with(MountOptions(engine_name="exact"))
     _, links = deploy(spec, a="default/exact", b="exact")
     assert (links.reservations, len(links.warnings)) == ({}, 1)

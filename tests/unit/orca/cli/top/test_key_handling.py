@@ -27,13 +27,13 @@ def press(board: ScreenState, keys: str, news: Snapshot | None = None) -> Action
     return order
 
 
-def test_what_is_not_well_stands_first_and_the_cursor_is_on_it() -> None:
+def test_unhealthy_rows_come_first_and_get_the_cursor() -> None:
     news = example_news()
     assert [row.key for row in ScreenState().sheet(Pane.SERVICES, news).rows][:2] == [WEB, "default/api"]
     assert ScreenState().chosen(Pane.SERVICES, news) == WEB
 
 
-def test_the_cursor_stays_with_its_service_when_rows_move() -> None:
+def test_cursor_stays_with_its_service_when_rows_move() -> None:
     board, news = ScreenState(), example_news()
     press(board, "down")
     assert board.chosen(Pane.SERVICES, news) == "default/api"
@@ -50,7 +50,7 @@ def test_the_cursor_stays_with_its_service_when_rows_move() -> None:
     ("key", "words"),
     [("r", ("restart", "web", "--detach")), ("x", ("stop", "web", "--detach"))],
 )
-def test_what_destroys_asks_and_only_a_y_does_it(key: str, words: tuple[str, ...]) -> None:
+def test_destructive_action_requires_y_to_confirm(key: str, words: tuple[str, ...]) -> None:
     board = ScreenState()
     assert press(board, key) is None
     assert isinstance(board.mode, ConfirmMode)
@@ -60,7 +60,7 @@ def test_what_destroys_asks_and_only_a_y_does_it(key: str, words: tuple[str, ...
     assert press(board, f"{key} y") == Run(words)
 
 
-def test_a_number_of_copies_is_typed_and_enter_asks_for_it() -> None:
+def test_typed_replica_count_is_submitted_with_enter() -> None:
     board = ScreenState()
     press(board, "s 5 x 0 backspace")
     assert board.mode == InputMode(text="5", service="web", copies=2)
@@ -70,7 +70,7 @@ def test_a_number_of_copies_is_typed_and_enter_asks_for_it() -> None:
     assert press(board, "s 9 escape") is None
 
 
-def test_a_stopped_service_is_started_by_the_key_that_stops() -> None:
+def test_stopped_service_is_started_by_the_key_that_stops() -> None:
     board, news = ScreenState(), example_news()
     services = tuple(one if one.id != WEB else _stopped(one) for one in news.services or ())
     press(board, "/ w e b enter", example_news(services=services))
@@ -84,7 +84,7 @@ def _stopped(service: object) -> object:
     return msgspec.structs.replace(service, is_stopped=True)
 
 
-def test_a_node_is_drained_and_given_work_again() -> None:
+def test_node_is_drained_and_reactivated() -> None:
     import msgspec
 
     board, news = ScreenState(), example_news()
@@ -95,7 +95,7 @@ def test_a_node_is_drained_and_given_work_again() -> None:
     assert board.notice[0] == "", "y is a key like any other here"
 
 
-def test_an_alert_is_explained_seen_to_and_leads_to_the_output_of_its_service() -> None:
+def test_alert_is_explained_acknowledged_and_links_to_service_logs() -> None:
     board, news = ScreenState(), example_news()
     assert press(board, "3 a y") == Run(("alerts", "ack", LOOP))
     assert press(board, "d") == Open((("alerts", "explain", LOOP),))
@@ -109,7 +109,7 @@ def test_an_alert_is_explained_seen_to_and_leads_to_the_output_of_its_service() 
     assert isinstance(board.mode, NormalMode)
 
 
-def test_events_of_a_service_and_escape_for_all() -> None:
+def test_events_filter_by_service_and_escape_shows_all() -> None:
     board, news = ScreenState(), example_news()
     press(board, "e")
     assert [row.key.split()[1] for row in board.sheet(Pane.EVENTS, news).rows] == ["1", "3"]
@@ -117,7 +117,7 @@ def test_events_of_a_service_and_escape_for_all() -> None:
     assert len(board.sheet(Pane.EVENTS, news).rows) == 3
 
 
-def test_a_filter_holds_while_it_is_typed_and_enter_keeps_it() -> None:
+def test_filter_holds_while_it_is_typed_and_enter_keeps_it() -> None:
     board, news = ScreenState(), example_news()
     press(board, "/ A P")
     assert [row.key for row in board.sheet(Pane.SERVICES, news).rows] == ["default/api"]
@@ -127,7 +127,7 @@ def test_a_filter_holds_while_it_is_typed_and_enter_keeps_it() -> None:
     assert len(board.sheet(Pane.SERVICES, news).rows) == 3
 
 
-def test_a_stream_is_followed_until_somebody_looks_back() -> None:
+def test_stream_is_followed_until_the_user_scrolls_back() -> None:
     board = ScreenState()
     longer = example_news(events=(*example_news().events, *example_news(events=()).events))
     press(board, "4")
@@ -138,7 +138,7 @@ def test_a_stream_is_followed_until_somebody_looks_back() -> None:
     assert board.place(Pane.EVENTS, board.sheet(Pane.EVENTS, longer).rows) == 2
 
 
-def test_alerts_come_to_the_front_until_a_person_chooses() -> None:
+def test_alerts_pane_gets_focus_until_the_user_picks_one() -> None:
     board = ScreenState()
     board.select_default_pane(example_news(alerts=()))
     seen = [board.below]

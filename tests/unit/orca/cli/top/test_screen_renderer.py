@@ -23,7 +23,7 @@ def screen(board: ScreenState, news: Snapshot, now_s: float = 101.0) -> str:
     return "\n".join(unpainted(line).rstrip() for line in draw(board, news, now_s))
 
 
-def test_the_whole_screen_of_eighty_by_twenty_four() -> None:
+def test_whole_screen_of_eighty_by_twenty_four() -> None:
     board = ScreenState()
     board.select_default_pane(example_news())
     assert screen(board, example_news()) == SMALL.strip("\n")
@@ -78,7 +78,7 @@ def test_every_line_of_every_size_is_exactly_as_wide_as_the_screen(
         assert {width_of(unpainted(line)) for line in lines} == {columns}
 
 
-def test_what_is_old_says_so_and_a_node_that_is_gone_too() -> None:
+def test_stale_data_and_lost_nodes_are_marked() -> None:
     assert screen(ScreenState(), example_news()).splitlines()[0].endswith("alpha")
     assert screen(ScreenState(), example_news(), 130.0).splitlines()[0].endswith("alpha, 30s ago")
     assert "nobody answers" in screen(ScreenState(), example_news(problem="nobody answers"))
@@ -88,7 +88,7 @@ def test_what_is_old_says_so_and_a_node_that_is_gone_too() -> None:
     assert "looking at alpha now" not in screen(board, moved), "it was read"
 
 
-def test_a_large_screen_has_everything_beside_each_other() -> None:
+def test_large_screen_shows_all_panes_side_by_side() -> None:
     board = ScreenState()
     board.rows, board.columns = 40, 170
     text = screen(board, example_news())
@@ -110,7 +110,7 @@ def test_gpus_have_a_pane_where_there_are_any() -> None:
     assert "71°C" in screen(board, news)
 
 
-def test_figures_of_copies_are_added_and_of_latencies_the_worst_counts() -> None:
+def test_replica_metrics_are_summed_and_latency_uses_the_maximum() -> None:
     last = NOW_MS // 1000 // 5 * 5
 
     def one(figure: str, copy: str, *values: float) -> SeriesView:

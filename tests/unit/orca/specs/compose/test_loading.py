@@ -63,7 +63,7 @@ def shop(tmp_path):
     return tmp_path / "shop"
 
 
-def test_project_is_only_for_files_without_a_name_and_says_so(shop):
+def test_project_option_applies_only_to_unnamed_files_and_reports_it(shop):
     write_files(shop, {"compose.yaml": "name: file\n" + APP, "plain.yaml": APP, ".env": "COMPOSE_PROJECT_NAME=dot\n"})
     named = load_path(shop, project="flag")
     assert (named.specs[0].project, "--project" in {one.key for one in named.ignored}) == ("file", True)
@@ -81,7 +81,7 @@ def test_project_is_only_for_files_without_a_name_and_says_so(shop):
         ("two/compose.yaml", APP, "one/app two/app"),
     ],
 )
-def test_a_second_path_is_merged_only_if_it_overrides_the_first(shop, name, text, services):
+def test_second_path_is_merged_only_if_it_overrides_the_first(shop, name, text, services):
     write_files(shop, {"compose.yaml": "name: one\n" + APP, name: text})
     given = load_input((str(shop / "compose.yaml"), str(shop / name)), FileOptions()).given
     assert " ".join(spec.id for spec in given.specs) == services
@@ -115,7 +115,7 @@ def test_files_that_are_not_read_are_named(shop):
         ),
     ],
 )
-def test_a_problem_names_the_file_and_line_that_it_is_in(shop, files, where, said):
+def test_problem_names_the_file_and_line_that_it_is_in(shop, files, where, said):
     with pytest.raises(InvalidSpecError) as caught:
         load_path(write_files(shop, {"compose.yaml": APP} | files))
     assert [one for one in caught.value.problems if (one.file, one.line) == where and said in one.message]
@@ -128,7 +128,7 @@ def test_files_that_include_each_other_many_times_are_rejected_without_expanding
         load_path(write_files(shop, files | {"25.yaml": APP, "compose.yaml": "include: [0.yaml]"}))
 
 
-def test_a_file_that_is_included_twice_counts_once(shop):
+def test_file_that_is_included_twice_counts_once(shop):
     files = {"compose.yaml": "include: [a.yaml, b.yaml]", "a.yaml": "include: [c.yaml]", "b.yaml": "include: [c.yaml]"}
     (spec,) = load_path(write_files(shop, files | {"c.yaml": "services: {c: {image: x, ports: ['80:80']}}"})).specs
     assert len(spec.ports) == 1
@@ -147,7 +147,7 @@ def test_a_file_that_is_included_twice_counts_once(shop):
         {".env": "COMPOSE_FILE=link/compose.yaml"},
     ],
 )
-def test_a_pushed_project_cannot_read_outside_its_tree(shop, files):
+def test_pushed_project_cannot_read_outside_its_tree(shop, files):
     write_files(shop.parent / "outside", {"compose.yaml": APP, ".env": "A=1\n"})
     (write_files(shop, files) / "link").symlink_to("../outside")
     assert load_path(shop).specs
@@ -155,7 +155,7 @@ def test_a_pushed_project_cannot_read_outside_its_tree(shop, files):
         load_path(shop, is_foreign=True)
 
 
-def test_a_missing_file_in_compose_file_is_named(shop):
+def test_missing_file_in_compose_file_is_named(shop):
     with pytest.raises(NotFoundError, match=r"gone\.yaml"):
         load_path(write_files(shop, {".env": "COMPOSE_FILE=compose.yaml:gone.yaml", "compose.yaml": APP}))
 

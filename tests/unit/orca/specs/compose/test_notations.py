@@ -53,7 +53,7 @@ def load(directory, setting):
         ("command: 'serve --fast 2>&1 && echo'", "command: [serve, --fast]", "ends before '>'"),
     ],
 )
-def test_a_notation_means_the_same_as_its_plain_form(tmp_path, written, meant, warning):
+def test_notation_means_the_same_as_its_plain_form(tmp_path, written, meant, warning):
     spec, warnings = load(tmp_path, written)
     assert spec == load(tmp_path, meant)[0]
     assert warning in warnings if warning else not warnings
@@ -71,7 +71,7 @@ def test_values_that_docker_allows_are_kept(tmp_path):
     assert (spec.mounts[0].options.tmpfs, [file.secret for file in spec.files]) == (("size=0",), ["own", "kept"])
 
 
-def test_a_private_selinux_label_on_a_volume_is_reported():
+def test_private_selinux_label_on_a_volume_is_reported():
     text = "services: {app: {image: x, volumes: ['data:/d:Z']}}\nvolumes: {data: }"
     (warning,) = load_text(text, filename="compose.yaml").ignored
     assert "shared SELinux label" in warning.message
@@ -86,20 +86,20 @@ def test_a_private_selinux_label_on_a_volume_is_reported():
         ("command: 'echo \"a'", "balanced quotes"),
     ],
 )
-def test_what_cannot_work_is_rejected_with_its_line_and_an_alternative(tmp_path, setting, alternative):
+def test_unsupported_notation_is_rejected_with_its_line_and_an_alternative(tmp_path, setting, alternative):
     with pytest.raises(InvalidSpecError) as caught:
         load(tmp_path, setting)
     (problem,) = caught.value.problems
     assert (problem.line, alternative in str(problem)) == (3, True)
 
 
-def test_a_syntax_error_is_not_hidden_by_errors_in_the_override_file(tmp_path):
+def test_syntax_error_is_not_hidden_by_errors_in_the_override_file(tmp_path):
     files = {"compose.yaml": "services:\n\tapp: {image: x}", "compose.override.yaml": "services: {app: {user: a}}"}
     with pytest.raises(InvalidSpecError) as caught:
         load_path(write_files(tmp_path, files))
     assert [(one.file, one.line) for one in caught.value.problems] == [("compose.yaml", 2)]
 
 
-def test_an_env_file_whose_lines_end_in_carriage_returns_is_reported(tmp_path):
+def test_env_file_whose_lines_end_in_carriage_returns_is_reported(tmp_path):
     write_files(tmp_path, {"shop/a.env": "A=1\rB=2\r"})
     assert "carriage return" in load(tmp_path, "env_file: a.env")[1]

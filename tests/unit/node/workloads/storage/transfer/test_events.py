@@ -12,7 +12,7 @@ from orca.model.event import EventKind
 from tests.process.node.workloads.storage.transfer.test_receiver import STANDBY
 
 
-async def test_a_standby_is_reported_once_when_it_is_stale_and_cleared_by_a_refresh(autojump_clock):
+async def test_standby_is_reported_once_when_it_is_stale_and_cleared_by_a_refresh(autojump_clock):
     standby = replace(STANDBY, interval_ms=300_000, data_at_ms=1, failure="no space")
     state, recorded, began = ClusterState(standbys={standby.id: standby}), [], trio.current_time()
     context = SimpleNamespace(

@@ -50,7 +50,7 @@ def test_replicas_held_before_and_after_the_state_is_confirmed(situation, is_beh
         fence.is_confirmed = True
 
 
-def test_node_that_never_served_a_copy_is_fenced_by_a_standby_that_followed_a_move():
+def test_node_that_never_served_a_transfer_is_fenced_by_a_standby_after_a_move():
     cluster = VolumeCluster.running()
     cluster.set_standby(target="n-c")
     cluster.move("done")
