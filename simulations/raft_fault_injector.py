@@ -119,11 +119,11 @@ class Nemesis:
         for sender, to in ways:
             self._network.cut(sender, to)
 
-        def mend() -> None:
+        def heal() -> None:
             for sender, to in ways:
                 self._network.restore(sender, to)
 
-        self._world.after(pause_s, mend)
+        self._world.after(pause_s, heal)
 
     def _clog(self) -> None:
         names = list(self._processes)

@@ -1,8 +1,8 @@
 """Measure how often an error message gets the right first cause: `python -m simulations.bench causes`.
 
 Every recorded incident in `simulations.bench.incidents` is diagnosed without and with the language model, which needs
-the `ai` extra and `orca model get`. The incidents are model-labelled. `simulations.bench.system.incidents` measures the whole
-diagnosis on live services.
+the `ai` extra and `orca model get`. The incidents are model-labelled. `simulations.bench.system.incidents` measures
+the whole diagnosis on live services.
 """
 
 import random

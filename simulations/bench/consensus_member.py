@@ -98,7 +98,7 @@ class Member:
         folder: Path,
         ports: dict[str, int],
         kept: int,
-        beliefs: Callable[[], ObservedState] = ObservedState,
+        observed: Callable[[], ObservedState] = ObservedState,
     ) -> None:
         self.node = NodeId(name)
         self._ports = ports
@@ -117,7 +117,7 @@ class Member:
             self._clock,
             write=store.save,
             load=store.load,
-            beliefs=beliefs,
+            beliefs=observed,
             listener=NullListener(),
             transport=transport,
         )

@@ -87,9 +87,9 @@ def _partition_and_heal(nodes: Sequence[NodeProcess]) -> list[Measurement]:
     time.sleep(max(0.0, CUT_S - lost_s))
     _show(f"partitioned for {time.monotonic() - cut_at:.0f} s", here, there)
     subprocess.run(["iptables", "-F", "OUTPUT"], check=True)
-    mended_at = time.monotonic()
+    healed_at = time.monotonic()
     _wait(nodes, (len(nodes), 0))
-    healed_s = time.monotonic() - mended_at
+    healed_s = time.monotonic() - healed_at
     _show(f"healed {healed_s:.1f} s ago", here, there)
     return [
         Measurement(bench="partition", what="partition to other half marked failed", unit="s", result=lost_s),

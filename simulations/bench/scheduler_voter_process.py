@@ -38,12 +38,12 @@ def make_facts(name: str, number: int) -> NodeFacts:
     )
 
 
-def make_spec(number: int, copies: int) -> ServiceSpec:
+def make_spec(number: int, replicas: int) -> ServiceSpec:
     """Build a service that needs 0.1 cores and 128 MiB per replica."""
     return ServiceSpec(
         name=ServiceName(f"s{number}"),
         source=ContainerImage(image=f"bench/{number}:1"),
-        replicas=copies,
+        replicas=replicas,
         resources=Resources(cpu_milli=MilliCpu(100), memory_bytes=Bytes(128 * 2**20)),
         deploy=DeploySpec(deadline_s=3600.0),
     )
@@ -54,8 +54,8 @@ class Planner(Member):
 
     def __init__(self, name: str, folder: Path, ports: dict[str, int], kept: int) -> None:
         self._nodes = {NodeId(one): make_facts(one, 0) for one in ports}
-        self._beliefs = ObservedState(nodes=self._nodes, status_versions={})
-        super().__init__(name, folder, ports, kept, lambda: self._beliefs)
+        self._observed = ObservedState(nodes=self._nodes, status_versions={})
+        super().__init__(name, folder, ports, kept, lambda: self._observed)
 
     async def _handle_command(self, words: list[str]) -> dict[str, Any]:
         match words:
@@ -70,8 +70,8 @@ class Planner(Member):
                 for start in range(0, len(commands), 512):
                     await self.driver.propose_all(commands[start : start + 512])
                 return {"nodes": len(self.driver.state.nodes)}
-            case ["deploy", services, copies]:
-                await self._deploy(int(services), int(copies))
+            case ["deploy", services, replicas]:
+                await self._deploy(int(services), int(replicas))
                 return {}
             case ["count"]:
                 return {"copies": len(self.driver.state.allocations), "rss": psutil.Process().memory_info().rss}

@@ -10,15 +10,15 @@ class Capacity(NodeChecker):
 
     name = "capacity"
 
-    def container(self, computer: Host, word: str, container: Container) -> None:
+    def container(self, host: Host, word: str, container: Container) -> None:
         """Check the host's total when a container starts."""
         if word != "started":
             return
-        specs = [one.assignment.spec for one in computer.engine.containers.values() if one.is_running]
+        specs = [one.assignment.spec for one in host.engine.containers.values() if one.is_running]
         cpu = sum(spec.resources.cpu_milli or 0 for spec in specs)
         memory = sum(spec.resources.memory_bytes or 0 for spec in specs)
-        if cpu > computer.facts.cpu_milli or memory > computer.facts.memory_bytes:
+        if cpu > host.facts.cpu_milli or memory > host.facts.memory_bytes:
             self.fail(
-                f"{computer.node} runs {len(specs)} containers with {cpu} milli-cpu and {memory} bytes; "
-                f"it has {computer.facts.cpu_milli} and {computer.facts.memory_bytes}"
+                f"{host.node} runs {len(specs)} containers with {cpu} milli-cpu and {memory} bytes; "
+                f"it has {host.facts.cpu_milli} and {host.facts.memory_bytes}"
             )

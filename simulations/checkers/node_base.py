@@ -18,11 +18,11 @@ class NodeChecker(Checker):
     cluster: Cluster
     is_quiet = False
 
-    def container(self, computer: Host, word: str, container: Container) -> None:
+    def container(self, host: Host, word: str, container: Container) -> None:
         """Handle a container event. `word` is `started`, `stopped` or `died`."""
 
-    def planned(self, computer: Host, command: Command, beliefs: ObservedState) -> None:
-        """Handle the leader on `computer` proposing a plan based on the observed state `beliefs`."""
+    def planned(self, host: Host, command: Command, observed: ObservedState) -> None:
+        """Handle the leader on `host` proposing a plan based on the observed state."""
 
     def requested(self, session: Daemon, service: ServiceId, target: Target | None, is_answered: bool) -> None:
         """Handle a request that `session` received and routed to `target`."""

@@ -18,7 +18,7 @@ class Preemption(NodeChecker):
         super().__init__()
         self.evictions = 0
 
-    def planned(self, computer: Host, command: Command, beliefs: ObservedState) -> None:
+    def planned(self, host: Host, command: Command, observed: ObservedState) -> None:
         """Count evictions."""
         self.evictions += len(command.evictions) if isinstance(command, CommitPlan) else 0
 
@@ -30,8 +30,8 @@ class Preemption(NodeChecker):
         for service, record in leader.replica.state.services.items():
             running = sum(
                 one.is_running and one.assignment.allocation.service == service
-                for computer in self.cluster.hosts.values()
-                for one in computer.engine.containers.values()
+                for host in self.cluster.hosts.values()
+                for one in host.engine.containers.values()
             )
             if not record.spec.preempts or running >= record.replicas:
                 continue
@@ -42,14 +42,14 @@ class Preemption(NodeChecker):
         return ""
 
 
-def _has_capacity(leader: Host, computer: Host, record: ServiceRecord) -> bool:
+def _has_capacity(leader: Host, host: Host, record: ServiceRecord) -> bool:
     """Return whether a replica fits on the host next to the replicas that it may not evict."""
     state = leader.replica.state
     staying = 0
-    for one in state.allocation_table.of_node(computer.node).values():
+    for one in state.allocation_table.of_node(host.node).values():
         other = state.services.get(one.service)
         if other is None or one.desired is not DesiredStatus.RUNNING:
             continue
         if other.spec.priority + PREEMPTION_DISTANCE > record.spec.priority:
             staying += state.spec_of(one).resources.cpu_milli or 0
-    return staying + (record.spec.resources.cpu_milli or 0) <= computer.facts.cpu_milli
+    return staying + (record.spec.resources.cpu_milli or 0) <= host.facts.cpu_milli

@@ -21,23 +21,23 @@ class Replacement(NodeChecker):
 
     name = "replacement"
 
-    def planned(self, computer: Host, command: Command, beliefs: ObservedState) -> None:
+    def planned(self, host: Host, command: Command, observed: ObservedState) -> None:
         """Check the replicas that the plan stops, per service."""
         if not isinstance(command, CommitPlan):
             return
-        state = computer.replica.state
+        state = host.replica.state
         touched: dict[ServiceId, list[AllocationId]] = {}
         for name in command.stops:
             touched.setdefault(state.allocations[name].service, []).append(name)
         for service, stops in touched.items():
             record = state.services.get(service)
             if record is not None:
-                self._check_service(state, record, beliefs, frozenset(stops))
+                self._check_service(state, record, observed, frozenset(stops))
 
     def _check_service(
-        self, state: ClusterState, record: ServiceRecord, beliefs: ObservedState, stops: frozenset[AllocationId]
+        self, state: ClusterState, record: ServiceRecord, observed: ObservedState, stops: frozenset[AllocationId]
     ) -> None:
-        serving = [one for one in state.allocation_table.of_service(record.id).values() if _serves(one, beliefs)]
+        serving = [one for one in state.allocation_table.of_service(record.id).values() if _serves(one, observed)]
         left = [one for one in serving if one.id not in stops]
         deploy = record.spec.deploy
         is_stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
@@ -64,8 +64,8 @@ def _is_draining(one: Allocation, state: ClusterState) -> bool:
     return node is not None and node.availability is NodeAvailability.DRAINING
 
 
-def _serves(one: Allocation, beliefs: ObservedState) -> bool:
+def _serves(one: Allocation, observed: ObservedState) -> bool:
     """Return whether the leader can count on the replica. One on an unreachable node is not known to be serving."""
-    status = beliefs.statuses.get(one.id)
+    status = observed.statuses.get(one.id)
     is_wanted = one.desired is DesiredStatus.RUNNING and status is not None and status.is_ready
-    return is_wanted and one.node in beliefs.nodes
+    return is_wanted and one.node in observed.nodes

@@ -20,10 +20,10 @@ class Routes(NodeChecker):
             where = "nowhere" if target is None else f"to {target.allocation} on {target.node or session.node}"
             self.fail(f"a request for {service} arrived at {session.node} and went {where}: no response")
 
-    def container(self, computer: Host, word: str, container: Container) -> None:
+    def container(self, host: Host, word: str, container: Container) -> None:
         """Check that, without faults, no request is in flight to a replica when it stops."""
         if word != "stopped" or not self.is_quiet:
             return
         busy = [one.node for one in self.cluster.sessions if one.ingress.in_flight.count(container.allocation)]
         if busy:
-            self.fail(f"{container.allocation} on {computer.node} stops while {', '.join(busy)} waits for its response")
+            self.fail(f"{container.allocation} on {host.node} stops while {', '.join(busy)} waits for its response")

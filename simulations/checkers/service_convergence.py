@@ -62,20 +62,20 @@ def unsettled(cluster: Cluster) -> str:
 
 def _behind(cluster: Cluster, leader: Host) -> str:
     """Describe a node that is down or has not applied everything."""
-    for computer in cluster.hosts.values():
-        if not computer.is_up:
-            return f"{computer.node} is down"
-        if computer.replica.applied != leader.replica.applied:
-            return f"{computer.node} has applied {computer.replica.applied}, the leader {leader.replica.applied}"
+    for host in cluster.hosts.values():
+        if not host.is_up:
+            return f"{host.node} is down"
+        if host.replica.applied != leader.replica.applied:
+            return f"{host.node} has applied {host.replica.applied}, the leader {leader.replica.applied}"
     return ""
 
 
 def _differs(cluster: Cluster, leader: Host) -> str:
     """Describe a node whose state differs at the same applied index. Slow, so it is checked last."""
     state = encode_snapshot(leader.replica.state)
-    for computer in _sample(list(cluster.hosts.values())):
-        if encode_snapshot(computer.replica.state) != state:
-            return f"{computer.node} and {leader.node} have applied the same entries but have different states"
+    for host in _sample(list(cluster.hosts.values())):
+        if encode_snapshot(host.replica.state) != state:
+            return f"{host.node} and {leader.node} have applied the same entries but have different states"
     return ""
 
 
@@ -83,13 +83,13 @@ def _unwanted(cluster: Cluster, leader: Host) -> str:
     """Describe a container that should not be running."""
     state = leader.replica.state
     slots: dict[tuple[str, int], AllocationId] = {}
-    for computer in cluster.hosts.values():
-        for name, container in computer.engine.containers.items():
+    for host in cluster.hosts.values():
+        for name, container in host.engine.containers.items():
             one = state.allocations.get(name)
             if not container.is_running:
                 continue
-            if one is None or one.node != computer.node or one.desired is not DesiredStatus.RUNNING:
-                return f"{name} runs on {computer.node} but is not assigned there"
+            if one is None or one.node != host.node or one.desired is not DesiredStatus.RUNNING:
+                return f"{name} runs on {host.node} but is not assigned there"
             record = state.services.get(one.service)
             is_current = record is not None and record.current.template == one.template
             other = slots.setdefault((one.service, one.slot), name) if is_current else name

@@ -16,7 +16,7 @@ class Singletons(NodeChecker):
         self.starts = 0
         self._fences: dict[ServiceId, LeaseEpoch] = {}
 
-    def container(self, computer: Host, word: str, container: Container) -> None:
+    def container(self, host: Host, word: str, container: Container) -> None:
         """Check that a starting replica is the only one running, and that its fencing token has not decreased."""
         assignment = container.assignment
         service, fence = assignment.allocation.service, assignment.permit.fence
@@ -30,9 +30,9 @@ class Singletons(NodeChecker):
             if one.is_running and one is not container and one.assignment.allocation.service == service
         ]
         if others:
-            self.fail(f"{container.allocation} of {service} starts on {computer.node} while {', '.join(others)} runs")
+            self.fail(f"{container.allocation} of {service} starts on {host.node} while {', '.join(others)} runs")
         if fence is None:
-            self.fail(f"{container.allocation} of {service} starts on {computer.node} without a lease")
+            self.fail(f"{container.allocation} of {service} starts on {host.node} without a lease")
         elif fence < self._fences.get(service, 0):
             self.fail(f"{container.allocation} has fencing token {fence}, but {self._fences[service]} was used before")
         else:

@@ -87,9 +87,9 @@ class VolumeOwnership(NodeChecker):
             if len(owners(record)) != 1:
                 self.fail(f"{volume} is owned by {owners(record)}")
 
-    def container(self, computer: Host, word: str, container: Container) -> None:
+    def container(self, machine: Host, word: str, container: Container) -> None:
         """Check the node and the files that a replica starts on."""
-        host = self._hosts[computer.node]
+        host = self._hosts[machine.node]
         for volume in volumes_written_by(container) if word == "started" else ():
             if len(host.databases.users((volume,))) > 1:
                 self.fail(f"two replicas use {volume} on {host.node}")

@@ -115,11 +115,11 @@ class Nemesis:
         self._group.cut(ways)
         self._trouble(ways)
 
-        def mend() -> None:
+        def heal() -> None:
             self._group.restore(ways)
             self._trouble(ways)
 
-        self._world.after(pause_s, mend)
+        self._world.after(pause_s, heal)
 
     def _trouble(self, ways: list[tuple[Address, Address]]) -> None:
         for address in {end: None for way in ways for end in way}:

@@ -114,7 +114,7 @@ class SaysGoodbyeAtOnce:
     """Acknowledges a drain immediately, while still routing to the replica."""
 
     @staticmethod
-    def put(_self: ingress.Ingress, _farewell: DrainRequest) -> bool:
+    def put(_self: ingress.Ingress, _request: DrainRequest) -> bool:
         """Never wait."""
         return False
 

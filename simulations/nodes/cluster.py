@@ -49,15 +49,15 @@ class Listeners:
         self.containers: list[Callable[[Host, str, Container], None]] = []
         self.plans: list[Callable[[Host, Command, ObservedState], None]] = []
 
-    def publish_container(self, computer: Host, word: str, container: Container) -> None:
+    def publish_container(self, host: Host, word: str, container: Container) -> None:
         """Publish a container event."""
         for hear in self.containers:
-            hear(computer, word, container)
+            hear(host, word, container)
 
-    def publish_plan(self, computer: Host, command: Command, beliefs: ObservedState) -> None:
+    def publish_plan(self, host: Host, command: Command, observed: ObservedState) -> None:
         """Publish a plan."""
         for hear in self.plans:
-            hear(computer, command, beliefs)
+            hear(host, command, observed)
 
 
 class Cluster:
@@ -70,7 +70,7 @@ class Cluster:
         judge: CheckerSet,
         tuning: NodeTuning,
         *,
-        computer_type: type[Host] = Host,
+        host_type: type[Host] = Host,
         replica_type: type[ReplicaHost] = ReplicaHost,
         schema: int = 1,
     ) -> None:
@@ -89,7 +89,7 @@ class Cluster:
             ids = Ids(world.random_stream(f"{name}/ids"))
             replica = replica_type(name, frozenset(), world, self.network, judge, tuning, ids)
             replica.disk.write(first)
-            self.hosts[name] = computer_type(
+            self.hosts[name] = host_type(
                 _facts(name),
                 world,
                 member,
@@ -104,15 +104,15 @@ class Cluster:
         if session is not None:
             session.lifetime.do(lambda: session.on_gossip_event(news))
 
-    def start(self, computer: Host) -> None:
+    def start(self, host: Host) -> None:
         """Start the host's daemon, with all other nodes as gossip seeds."""
-        others = (one for one in self.hosts.values() if one is not computer)
-        computer.start({one.node: one.member.address for one in others})
+        others = (one for one in self.hosts.values() if one is not host)
+        host.start({one.node: one.member.address for one in others})
 
     def start_all(self) -> None:
         """Start every host that is not permanently down."""
-        for computer in self.hosts.values():
-            self.start(computer)
+        for host in self.hosts.values():
+            self.start(host)
 
     @property
     def sessions(self) -> list[Daemon]:

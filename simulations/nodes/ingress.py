@@ -50,7 +50,7 @@ class Ingress:
         node: NodeId,
         life: ProcessLifetime,
         wires: SimulatedMesh,
-        beliefs: ObservedTable,
+        observed: ObservedTable,
         replica: ReplicaHost,
         chance: RandomStream,
         others: Callable[[], Iterable[NodeId]],
@@ -60,7 +60,7 @@ class Ingress:
         self._node = node
         self._lifetime = life
         self._mesh = wires
-        self._observed = beliefs
+        self._observed = observed
         self._rng = chance
         self._replica = replica
         self._others = others
@@ -72,11 +72,11 @@ class Ingress:
 
     def table(self, service: ServiceId) -> RouteTable:
         """Build the route table of one service."""
-        state, beliefs = self._replica.state, self._observed
+        state, observed = self._replica.state, self._observed
         record = state.services.get(service)
         if record is None or not record.spec.routes:
             return build_route_table(())
-        return build_route_table((routed_service(state, record, beliefs.statuses, self._node, beliefs.nodes),))
+        return build_route_table((routed_service(state, record, observed.statuses, self._node, observed.nodes),))
 
     def choose(self, service: ServiceId, domain: str, then: Callable[[Target | None], None]) -> None:
         """Call `then` with the target of a request for `domain`, or with None if the queue timeout expires first."""
@@ -157,8 +157,8 @@ class Ingress:
 
         self._drain_here(allocation, timeout_s, lambda: done(None))
         for node in sorted(one for one in waits if one is not None):
-            farewell = DrainRequest(allocation=allocation, timeout_s=timeout_s, after=self._replica.applied)
-            _DrainCall(self._lifetime, self._mesh, self._node, node, farewell, done)
+            drain_request = DrainRequest(allocation=allocation, timeout_s=timeout_s, after=self._replica.applied)
+            _DrainCall(self._lifetime, self._mesh, self._node, node, drain_request, done)
 
     def _drain_here(self, allocation: AllocationId, timeout_s: float, then: Callable[[], None]) -> None:
         """Wait for this node's requests to finish."""
@@ -179,13 +179,13 @@ class Ingress:
         self._drains.setdefault(allocation, []).append(end)
         self._lifetime.after(timeout_s, end)
 
-    def _must_wait(self, farewell: DrainRequest) -> bool:
+    def _must_wait(self, drain_request: DrainRequest) -> bool:
         """Return whether this node has not applied the stop yet, or still routes to the replica."""
-        return self._replica.applied < farewell.after or self.routes_to(farewell.allocation)
+        return self._replica.applied < drain_request.after or self.routes_to(drain_request.allocation)
 
     def serve(self, wire: Connection, peer: NodeId, payload: bytes) -> None:
         """Handle a peer's request to drain a replica."""
-        farewell = read_drain_request(payload, peer)
+        drain_request = read_drain_request(payload, peer)
         is_late = False
 
         def late() -> None:
@@ -194,15 +194,17 @@ class Ingress:
 
         def unrouted() -> None:
             if not is_late and wire.is_open:
-                self.acknowledged[farewell.allocation] = None
+                self.acknowledged[drain_request.allocation] = None
                 wire.send(self._node, UNROUTED)
-                self._drain_here(farewell.allocation, farewell.allowed_s, lambda: wire.send(self._node, DRAINED))
+                self._drain_here(
+                    drain_request.allocation, drain_request.allowed_s, lambda: wire.send(self._node, DRAINED)
+                )
 
-        if self._must_wait(farewell):
+        if self._must_wait(drain_request):
             self._lifetime.after(UNROUTED_S, late)
-            waiting = self._unrouted.setdefault(farewell.allocation, _Waiting(then=[]))
+            waiting = self._unrouted.setdefault(drain_request.allocation, _Waiting(then=[]))
             waiting.then.append(unrouted)
-            waiting.after = max(waiting.after, farewell.after)
+            waiting.after = max(waiting.after, drain_request.after)
         else:
             unrouted()
 
@@ -216,17 +218,17 @@ class _DrainCall:
         wires: SimulatedMesh,
         own: NodeId,
         node: NodeId,
-        farewell: DrainRequest,
+        drain_request: DrainRequest,
         done: Callable[[NodeId], None],
     ) -> None:
         self._lifetime = life
         self._node = node
-        self._request = farewell
+        self._request = drain_request
         self._done = done
         self._wire = wires.open(own, node, Purpose.FAREWELL)
         self._wire.on_payload[own] = lambda payload: life.do(lambda: self._receive(payload))
         self._wire.on_broken[own] = lambda: life.do(self._end)
-        self._wire.send(own, encode_drain_request(farewell))
+        self._wire.send(own, encode_drain_request(drain_request))
         self._began = life.world.now
         self._timer: Timer = life.after(UNROUTED_S, self._end)
 

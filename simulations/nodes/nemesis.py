@@ -48,21 +48,21 @@ class NodeNemesis:
         for knob, action in actions.items():
             if mood.has(knob):
                 self._repeat(mood[knob], action)
-        for computer in self._cluster.hosts.values():
-            self._degrade(computer)
+        for host in self._cluster.hosts.values():
+            self._degrade(host)
         self._watch()
 
-    def _degrade(self, computer: Host) -> None:
+    def _degrade(self, host: Host) -> None:
         """Apply the faults that affect a host continuously."""
-        mood, tuning = self._mood, computer.replica.tuning
+        mood, tuning = self._mood, host.replica.tuning
         tuning.crash_chance = mood["crash_between"]
         tuning.sync_s = mood["slow_disk"] or SYNC_S
         if mood.has("drift"):
             rate = 1 + self._rng.uniform(-1, 1) * mood["drift"]
-            computer.replica.clock.set(self._world.now, rate=rate)
+            host.replica.clock.set(self._world.now, rate=rate)
             self.done["drift"] += 1
         if mood.has("slow_node") and self._rng.happens(0.3):
-            computer.member.slow_s = mood["slow_node"]
+            host.member.slow_s = mood["slow_node"]
             self.done["slow_node"] += 1
 
     def stop(self) -> None:
@@ -73,15 +73,15 @@ class NodeNemesis:
             network.heal()
         cluster.network.conditions = Conditions()
         cluster.group.network.conditions = Conditions()
-        for computer in cluster.hosts.values():
-            computer.replica.tuning.crash_chance = 0.0
-            computer.replica.tuning.sync_s = SYNC_S
-            computer.replica.disk.is_full = False
-            computer.replica.clock.set(self._world.now, rate=1.0)
-            computer.wall_skew_ms = 0
-            computer.member.recover()
-            computer.engine.set_available(is_available=True)
-            cluster.start(computer)
+        for host in cluster.hosts.values():
+            host.replica.tuning.crash_chance = 0.0
+            host.replica.tuning.sync_s = SYNC_S
+            host.replica.disk.is_full = False
+            host.replica.clock.set(self._world.now, rate=1.0)
+            host.wall_skew_ms = 0
+            host.member.recover()
+            host.engine.set_available(is_available=True)
+            cluster.start(host)
 
     def _repeat(self, mean_s: float, action: Callable[[], None]) -> None:
         def again() -> None:
@@ -95,15 +95,15 @@ class NodeNemesis:
         """Restart crashed daemons, as a service manager would."""
         if self.is_over:
             return
-        for computer in self._cluster.hosts.values():
-            if not computer.is_up and computer not in self._away:
-                self._away[computer] = None
-                self._world.after(self._rng.pause_s(RESTART_S), lambda one=computer: self._return(one))  # type: ignore[misc]
+        for host in self._cluster.hosts.values():
+            if not host.is_up and host not in self._away:
+                self._away[host] = None
+                self._world.after(self._rng.pause_s(RESTART_S), lambda one=host: self._return(one))  # type: ignore[misc]
         self._world.after(0.5, self._watch)
 
-    def _return(self, computer: Host) -> None:
-        self._away.pop(computer, None)
-        self._cluster.start(computer)
+    def _return(self, host: Host) -> None:
+        self._away.pop(host, None)
+        self._cluster.start(host)
 
     def _pick(self) -> Host | None:
         """Pick a running node, favoring the leader."""
@@ -123,12 +123,12 @@ class NodeNemesis:
 
     def _partition(self) -> None:
         """Partition the cluster in two, often isolating one node."""
-        computers = list(self._cluster.hosts)
+        hosts = list(self._cluster.hosts)
         victim = self._pick()
-        side = [one for one in computers if self._rng.happens(0.4)]
-        if victim is not None and (self._rng.happens(0.4) or len(side) in (0, len(computers))):
+        side = [one for one in hosts if self._rng.happens(0.4)]
+        if victim is not None and (self._rng.happens(0.4) or len(side) in (0, len(hosts))):
             side = [victim.node]
-        self._cut_for([way for a in side for b in computers if b not in side for way in ((a, b), (b, a))])
+        self._cut_for([way for a in side for b in hosts if b not in side for way in ((a, b), (b, a))])
 
     def _one_way(self) -> None:
         """Drop one node's inbound or outbound traffic, with one peer or all."""
@@ -174,9 +174,9 @@ class NodeNemesis:
         self._world.note(f"the clock of {victim.node} jumps to {victim.wall_skew_ms} ms")
 
     def _kill_container(self) -> None:
-        computers = [one for one in self._cluster.hosts.values() if one.engine.containers]
-        if computers:
-            engine = self._rng.pick(computers).engine
+        hosts = [one for one in self._cluster.hosts.values() if one.engine.containers]
+        if hosts:
+            engine = self._rng.pick(hosts).engine
             running = [name for name, one in engine.containers.items() if one.is_running]
             if running:
                 self.done["death"] += 1

@@ -141,38 +141,36 @@ class Host:
 class Daemon:
     """One incarnation of the daemon. It routes events between the Raft replica, the reconciler and gossip."""
 
-    def __init__(self, computer: Host) -> None:
-        self.host = computer
-        self.node = computer.node
-        self.world = computer.world
-        self.replica = computer.replica
+    def __init__(self, host: Host) -> None:
+        self.host = host
+        self.node = host.node
+        self.world = host.world
+        self.replica = host.replica
         self.lifetime = ProcessLifetime(self.world)
         self.observed = ObservedTable(self.wall)
         self.is_live = False
         self._own = AssignmentTracker(self.node)
-        self._facts = computer.facts
+        self._facts = host.facts
         self._is_store_full = False
         self._members: dict[NodeId, MemberStatus] = {}
         self._published_facts: dict[str, bytes] = {}
-        name = f"{self.node}/{computer.incarnations}"
+        name = f"{self.node}/{host.incarnations}"
         chance = self.world.random_stream(f"{name}/parts")
         config = ReconcilerConfig()
-        machine = computer.reconciler_type(
-            self.node, config, self.world.random_stream(f"{name}/reconciler"), computer.ended
-        )
-        self.reconciler = ReconcilerDriver(self.lifetime, machine, computer.engine, self, config, chance, self)
-        self.prober = Prober(self.lifetime, computer.engine, chance, self, self._health_changed)
+        machine = host.reconciler_type(self.node, config, self.world.random_stream(f"{name}/reconciler"), host.ended)
+        self.reconciler = ReconcilerDriver(self.lifetime, machine, host.engine, self, config, chance, self)
+        self.prober = Prober(self.lifetime, host.engine, chance, self, self._health_changed)
         self.ingress = Ingress(
-            self.node, self.lifetime, computer.mesh, self.observed, self.replica, chance, others=self.others
+            self.node, self.lifetime, host.mesh, self.observed, self.replica, chance, others=self.others
         )
-        self.feed = Feed(self.node, self.lifetime, computer.mesh, self.replica, chance, self._feed_sources)
+        self.feed = Feed(self.node, self.lifetime, host.mesh, self.replica, chance, self._feed_sources)
         self.voter_controller = VoterController(self.lifetime, self.replica, self.observed, self.sightings)
         self.leases = LeaseDriver(
-            self.node, self.lifetime, computer.mesh, self.replica, computer.watchdog, self.wall, self._permits_changed
+            self.node, self.lifetime, host.mesh, self.replica, host.watchdog, self.wall, self._permits_changed
         )
         self._known = PeerFacts(self.observed)
         self._known.changed.subscribe(self.peers_changed)
-        for status in computer.ended.values():
+        for status in host.ended.values():
             self.observed.put_status(status)
         self.observed.put_node(self._facts)
 
@@ -294,9 +292,9 @@ class Daemon:
         """Return the observed state for the scheduler."""
         return self.observed.view()
 
-    def planned(self, command: Command, beliefs: ObservedState) -> None:
+    def planned(self, command: Command, observed: ObservedState) -> None:
         """Publish a plan that this node proposes as leader."""
-        self.host.planned(self.host, command, beliefs)
+        self.host.planned(self.host, command, observed)
 
     def applied(self, commands: list[AppliedCommand]) -> None:
         """Handle the state changes made by `commands`."""

@@ -149,7 +149,7 @@ class Operator(OperatorBase):
             deploy=DeploySpec(order=UpdateOrder.STOP_FIRST),
         )
 
-    def deploy_preempting(self, count: int, copies: int, cpu_milli: int) -> None:
+    def deploy_preempting(self, count: int, replicas: int, cpu_milli: int) -> None:
         """Deploy `count` preempting services of increasing priority."""
         self._versions += 1
         specs = [
@@ -157,7 +157,7 @@ class Operator(OperatorBase):
                 name=ServiceName(f"vip{number}"),
                 project=PREEMPTING_PROJECT,
                 source=ContainerImage(image=f"{Image.GOOD.value}:{self._versions}"),
-                replicas=copies,
+                replicas=replicas,
                 priority=DEFAULT_PRIORITY + 2 * PREEMPTION_DISTANCE * number,
                 preempts=True,
                 resources=Resources(cpu_milli=MilliCpu(cpu_milli)),

@@ -59,8 +59,8 @@ class NodeListener(Listener, Protocol):
         """Return the host's wall clock time."""
         ...
 
-    def planned(self, command: Command, beliefs: ObservedState) -> None:
-        """Handle a plan that the leader proposes, based on the observed state `beliefs`."""
+    def planned(self, command: Command, observed: ObservedState) -> None:
+        """Handle a plan that the leader proposes, based on the observed state."""
         ...
 
 
@@ -219,10 +219,10 @@ class ReplicaHost(RaftHost):
         if self.replica.is_plan_due(self._wall()):
             self.plans += 1
             self._plan_after = now + self._node_tuning.plan_s
-        beliefs = self.outside.observed_state()
-        proposal = self.replica.plan(beliefs, self._wall())
+        observed = self.outside.observed_state()
+        proposal = self.replica.plan(observed, self._wall())
         if proposal is not None:
-            self.outside.planned(decode_command(proposal.payload), beliefs)
+            self.outside.planned(decode_command(proposal.payload), observed)
         wake_at_ms = self.replica.plan_wake_at_ms()
         if wake_at_ms is not None:
             self._wake_at(now + max(0.0, (wake_at_ms - self._wall()) / 1000) + 0.001)

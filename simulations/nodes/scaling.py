@@ -68,10 +68,10 @@ class Scaling:
         """Stop changing the load."""
         self._is_over = True
 
-    def set_load(self, service: ServiceId, copies: float) -> None:
-        """Set the load so that the service needs `copies` replicas."""
-        self._world.note(f"{service} has work for {copies:.2f} copies")
-        self.work[service] = copies * TARGET_PERCENT / 100
+    def set_load(self, service: ServiceId, replicas: float) -> None:
+        """Set the load so that the service needs `replicas` replicas."""
+        self._world.note(f"{service} has work for {replicas:.2f} replicas")
+        self.work[service] = replicas * TARGET_PERCENT / 100
         self.changed_at[service] = self._world.now
 
     def _change(self, every_s: float) -> None:
@@ -82,12 +82,12 @@ class Scaling:
     # The leader's autoscaler.
 
     def _evaluate(self) -> None:
-        for computer in self._cluster.hosts.values():
-            session = computer.session
-            if session is None or not computer.replica.is_leader:
-                self._scalers.pop(computer.node, None)  # a re-elected leader starts without history
+        for host in self._cluster.hosts.values():
+            session = host.session
+            if session is None or not host.replica.is_leader:
+                self._scalers.pop(host.node, None)  # a re-elected leader starts without history
             elif not session.lifetime.is_paused:
-                self._evaluate_on_leader(session, self._scalers.setdefault(computer.node, Scaler()))
+                self._evaluate_on_leader(session, self._scalers.setdefault(host.node, Scaler()))
         self._world.after(INTERVAL_S, self._evaluate)
 
     def _evaluate_on_leader(self, session: Daemon, scaler: Scaler) -> None:
@@ -119,12 +119,12 @@ class Scaling:
         """Return the CPU usage of each replica, by reporting node."""
         network = self._cluster.network
         replicas = {
-            computer.node: [
+            host.node: [
                 name
-                for name, one in computer.engine.containers.items()
-                if one.assignment.allocation.service == service and computer.engine.responds(name)
+                for name, one in host.engine.containers.items()
+                if one.assignment.allocation.service == service and host.engine.responds(name)
             ]
-            for computer in self._cluster.hosts.values()
+            for host in self._cluster.hosts.values()
         }
         share = min(1.0, self.work[service] / max(1, sum(map(len, replicas.values()))))
         found = {}

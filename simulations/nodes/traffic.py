@@ -62,5 +62,5 @@ class Traffic:
         network = self._cluster.network
         if to != session.node and (network.is_cut(session.node, to) or network.is_cut(to, session.node)):
             return False
-        computer = self._cluster.hosts[to]
-        return (to == session.node or computer.is_up) and computer.engine.responds(target.allocation)
+        host = self._cluster.hosts[to]
+        return (to == session.node or host.is_up) and host.engine.responds(target.allocation)

@@ -22,12 +22,12 @@ class VoterController:
         self,
         life: ProcessLifetime,
         replica: ReplicaHost,
-        beliefs: ObservedTable,
+        observed: ObservedTable,
         seen: Callable[[], Mapping[NodeId, GossipNode]],
     ) -> None:
         self._lifetime = life
         self._replica = replica
-        self._observed = beliefs
+        self._observed = observed
         self._seen = seen
         self._policy = VoterPolicy(replica.node, SubgroupConfig(), life.world.now)
 

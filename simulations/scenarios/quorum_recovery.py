@@ -240,7 +240,7 @@ class RecoveryChaos(RaftChaos):
         chosen.crash()
         disk = chosen.disk.open()
         disk.write(recovery_write(chosen.node, term, position, self._epoch))
-        self.world.note(f"{chosen.node} is to begin anew, epoch {self._epoch}")
+        self.world.note(f"{chosen.node} is to force a new quorum, epoch {self._epoch}")
         chosen.start()
 
     def _has_all(self, chosen: RegisterNode) -> bool:

@@ -74,7 +74,7 @@ class Services(NodeScenario):
         plan: ServicesPlan,
         trace: Callable[[str], None] | None = None,
         *,
-        computer_type: type[Host] = Host,
+        host_type: type[Host] = Host,
         replica_type: type[ReplicaHost] = ReplicaHost,
     ) -> None:
         self.world = World(seed, trace)
@@ -96,7 +96,7 @@ class Services(NodeScenario):
             plan_s=max(0.02 + services * PLAN_S, 2 * services * PLAN_S),
         )
         self.cluster = Cluster(
-            self.world, nodes, self.checker_set, tuning, computer_type=computer_type, replica_type=replica_type
+            self.world, nodes, self.checker_set, tuning, host_type=host_type, replica_type=replica_type
         )
         connect(self.cluster, self.checkers)
         self.scaling = self.swings.scaling = Scaling(self.world, self.cluster, 2 if self.faults.has("surge") else 0)
@@ -194,7 +194,7 @@ class Services(NodeScenario):
         """Put one autoscaled service under high load and require it to scale up."""
         for service in list(self.scaling.work)[:1]:
             self.scaling.set_load(service, MAX_REPLICAS)
-            what = f"more copies of {service}"
+            what = f"more replicas of {service}"
             if not self._wait_for(what, lambda: self._records()[service].replicas == MAX_REPLICAS, GROWN_WITHIN_S):  # noqa: B023
                 return False
         return not self.scaling.work or self.settled.require("a surge", self._run)
@@ -224,8 +224,8 @@ class Services(NodeScenario):
             checker.is_quiet = is_quiet
 
     def _check_final_state(self) -> None:
-        for computer in self.cluster.hosts.values():
-            computer.replica.replica.check_invariants()
+        for host in self.cluster.hosts.values():
+            host.replica.replica.check_invariants()
         for line in list(
             operator_change_durability.find_lost_changes(self.operator.commands, self._leader().replica.state)
         )[:3]:

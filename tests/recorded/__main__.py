@@ -77,7 +77,7 @@ from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 from orca.version import VERSION
-from tests.recorded.pieces import PEERS, READERS, Piece, load, meaning, save
+from tests.recorded.recordings import PEERS, READERS, Piece, load, meaning, save
 from tests.support.consensus.intent import Cluster, make_spec
 from tests.support.node.cluster.pki.cluster import Member, order
 from tests.support.orca.commands.views import copy, service
@@ -286,7 +286,7 @@ class Recording(Pair):
 
 
 def of_mesh() -> Iterator[Piece]:
-    """A stream in each direction, one of each is ended, one is reset; a ping; and a farewell."""
+    """A stream in each direction, one of each is ended, one is reset; a ping; and a goodbye."""
     pair = Recording()
     pair.settle()
     for side, other in ((pair.a, pair.b), (pair.b, pair.a)):
@@ -315,9 +315,9 @@ async def of_join() -> list[Piece]:
     token = member.make_token()
     what = order(token)
     near, far = memory_stream_pair()
-    joiner, desk = Tap(near), Tap(far)
+    joiner, server = Tap(near), Tap(far)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(member.desk.serve, desk, "10.0.0.9")
+        nursery.start_soon(member.desk.serve, server, "10.0.0.9")
         await request_join(joiner, member.certificate, what, NodeAddresses(mesh="a:1"), peer="it", clock=member.clock)
     later: tuple[trust.Message, ...] = (
         trust.ErrorResponse(code="forbidden", message="no", hint="ask"),
@@ -339,7 +339,7 @@ async def of_join() -> list[Piece]:
     }
     return [
         Piece(kind="join", name="joiner", data=joiner.sent.hex(), means=setting),
-        Piece(kind="join", name="member", data=desk.sent.hex()),
+        Piece(kind="join", name="member", data=server.sent.hex()),
         *(piece("trust", type(one).__name__, trust.encode_message(one)) for one in later),
     ]
 

@@ -1,5 +1,7 @@
-"""Whatever a peer says where it may say something: it is understood or refused, never an exception of another kind, and
-nothing of it stays. `ORCA_FUZZ_CASES` is how many cases each reader gets, `ORCA_FUZZ_SEED` gives others."""
+"""Arbitrary peer input is decoded or rejected, and never raises an unexpected exception or leaks memory.
+
+`ORCA_FUZZ_CASES` sets the number of cases per decoder, and `ORCA_FUZZ_SEED` selects other cases.
+"""
 
 import faulthandler
 import os
@@ -14,14 +16,14 @@ import pytest
 from consensus.state.snapshot import decode_snapshot
 from gossip.facts.frames import FrameError
 from orca.errors import UNREADABLE, OrcaError
-from tests.recorded.pieces import PEERS, READERS, load
+from tests.recorded.recordings import PEERS, READERS, load
 from tests.support.gossip.fuzz import GROWN_BYTES_MAX, damaged, resident_bytes
 from tests.support.replicated import unpacked
 from tests.unit.consensus.state.test_snapshot import framed
 
 CASES: Final = int(os.environ.get("ORCA_FUZZ_CASES", "3000"))
 BARE: Final = {"node_fact", "status_fact", *(kind for kind in READERS if kind.endswith("Reply"))}
-"""Read by msgspec alone; whoever asks catches what it raises."""
+"""Read by msgspec alone; the caller catches what it raises."""
 DEEP: Final = 3000
 """More than any reader follows; some have no end of their own."""
 

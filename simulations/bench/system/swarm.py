@@ -1,9 +1,11 @@
-"""Compare Orca with Docker Swarm on three hosts: `python -m simulations.bench.system.swarm [--only PART]... [--rounds N]`.
+"""Compare Orca with Docker Swarm on three hosts.
+
+Usage: `python -m simulations.bench.system.swarm [--only PART]... [--rounds N]`.
 
 The hosts are namespaces on this machine, each with its own engine. For each part, an Orca cluster is created, measured
 and removed, then a Swarm cluster on the same engines. They run minutes apart, never together. See
-`simulations.bench.system.swarm_clusters` for how each is configured. All hosts share this machine's cores, and container starts are
-CPU-heavy, so the control plane matters less in the first four parts than in the last two.
+`simulations.bench.system.swarm_clusters` for how each is configured. All hosts share this machine's cores, and
+container starts are CPU-heavy, so the control plane matters less in the first four parts than in the last two.
 
 - `create`: request 10, then 50 replicas, until each has responded to a client. A second baseline times the engines
   alone starting the same containers as Orca.
@@ -95,9 +97,9 @@ def _wait_all_respond(cluster: Cluster, wanted: int) -> None:
     until(look, f"{wanted} replicas respond", timeout_s=TIMEOUT_S, pause_s=0.05)
 
 
-def _wait_all_running(machines: Sequence[Machine], version: int, copies: int = REPLICAS) -> None:
+def _wait_all_running(machines: Sequence[Machine], version: int, replicas: int = REPLICAS) -> None:
     what = f"only replicas of version {version} run"
-    until(lambda: versions(machines) == {version: copies}, what, timeout_s=TIMEOUT_S, pause_s=0.1)
+    until(lambda: versions(machines) == {version: replicas}, what, timeout_s=TIMEOUT_S, pause_s=0.1)
 
 
 def create(cluster: Cluster, machines: Sequence[Machine], _users: Users, sizes: Sequence[int] = SIZES) -> Results:
@@ -239,28 +241,28 @@ def _is_count(what: str) -> bool:
 def _measure(parts: Sequence[str], rate: float, rounds: int) -> dict[str, dict[str, Results]]:
     """Run the parts and return the results by part and cluster."""
     found: dict[str, dict[str, Results]] = {part: {} for part in parts}
-    with machines(HOSTS) as (computers, host):
+    with machines(HOSTS) as (hosts, host):
         _enter(host)
         for part in parts:
             repeats = rounds if part == "rollouts" else 1
             for kind in (OrcaCluster, SwarmCluster):
-                clean(computers)
-                cluster: Cluster = kind(computers)
-                run = partial(PARTS[part], cluster, computers, Users(host, rate))
+                clean(hosts)
+                cluster: Cluster = kind(hosts)
+                run = partial(PARTS[part], cluster, hosts, Users(host, rate))
                 try:
                     found[part][cluster.name] = _repeat(cluster.name, repeats, run)
                 except TimeoutError as error:  # continue with the remaining measurements
                     print_progress(f"swarm: {part}, {cluster.name}: {error}")
             if sizes := {"create": SIZES, "rollouts": SIZES[-1:]}.get(part):
-                found[part][ENGINES] = _repeat("engines alone", repeats, partial(_bare, computers, sizes))
+                found[part][ENGINES] = _repeat("engines alone", repeats, partial(_bare, hosts, sizes))
     return found
 
 
-def _bare(computers: Sequence[Machine], sizes: Sequence[int]) -> Results:
+def _bare(hosts: Sequence[Machine], sizes: Sequence[int]) -> Results:
     found = {}
     for replicas in sizes:
-        clean(computers)
-        found[f"create {replicas}"] = start_bare(computers, replicas)
+        clean(hosts)
+        found[f"create {replicas}"] = start_bare(hosts, replicas)
     return found
 
 

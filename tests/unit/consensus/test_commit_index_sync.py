@@ -1,4 +1,4 @@
-"""Who is told what is committed, and when."""
+"""Timing and coalescing of commit index notifications."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""The replica's driver with a store in memory: who waits gets one honest answer."""
+"""The Raft driver with an in-memory store: every caller gets exactly one accurate outcome."""
 
 import random
 import threading
@@ -55,7 +55,7 @@ class Rig:
 
     def __init__(self, store: MemoryLogStore | None = None, ids: IdSource | None = None, **limits: int) -> None:
         self.store = store or MemoryLogStore()
-        self.beliefs = ObservedState(nodes={NODE: make_node("a")})
+        self.observed = ObservedState(nodes={NODE: make_node("a")})
         self.commands: list[AppliedCommand] = []
         self.notes: list[str] = []
         self.refusals: list[str] = []
@@ -66,7 +66,7 @@ class Rig:
         self.tries = 0
         self.gate: threading.Event | None = None
         replica = Replica(NODE, frozenset({NODE}), self.store.load(), random.Random(1), ids or CountingIds(), **limits)
-        self.driver = ReplicaDriver(replica, Clock(), write=self.write, beliefs=lambda: self.beliefs, listener=self)
+        self.driver = ReplicaDriver(replica, Clock(), write=self.write, beliefs=lambda: self.observed, listener=self)
 
     async def write(self, batch: LogWrite) -> None:
         await trio.to_thread.run_sync(self._write, batch)
@@ -220,11 +220,11 @@ async def test_full_store_rejects_changes_definitively_and_cheaply(monkeypatch: 
 async def test_plan_is_retried_after_a_full_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consensus.driver, "RETRY_S", 0.05)
     async with running(Rig()) as rig:
-        rig.beliefs = ObservedState()
+        rig.observed = ObservedState()
         await rig.put()
         await trio.testing.wait_all_tasks_blocked(0.02)
         rig.store.bytes_max = 0
-        rig.beliefs = ObservedState(nodes={NODE: make_node("a")})
+        rig.observed = ObservedState(nodes={NODE: make_node("a")})
         rig.driver.observed_state_changed()
         await eventually(lambda: bool(rig.refusals))
         tries = rig.tries

@@ -1,4 +1,4 @@
-"""Several drivers on one virtual clock: what they answer while leaders, links and members come and go."""
+"""Several Raft drivers on a virtual clock, under leader, link and membership changes."""
 
 import re
 

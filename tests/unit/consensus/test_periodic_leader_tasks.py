@@ -1,4 +1,4 @@
-"""What a leader does of itself: leases end, the schema rises."""
+"""Periodic leader tasks: lease expiry and schema upgrades."""
 
 import math
 import random

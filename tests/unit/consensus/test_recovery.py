@@ -1,4 +1,4 @@
-"""What speaks against starting a group anew, and what the new life begins with."""
+"""Quorum recovery: safety checks, and the initial state of the new epoch."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""The replica as a pure machine: what is planned, when, and what a restart finds."""
+"""The Raft replica as a pure state machine: planning, compaction and restarts."""
 
 import random
 
@@ -17,7 +17,7 @@ from tests.support.consensus.intent import CountingIds, make_spec, template
 from tests.support.consensus.scheduler.fake_world import make_node
 
 NODE = NodeId("n-a")
-BELIEFS = ObservedState(nodes={NODE: make_node("a")})
+OBSERVED = ObservedState(nodes={NODE: make_node("a")})
 
 
 class Bench:
@@ -46,7 +46,7 @@ class Bench:
         self.step(self.replica.propose(command))
 
     def plan(self, now_ms: int = 1000) -> Proposed | None:
-        return self.replica.plan(BELIEFS, WallMs(now_ms))
+        return self.replica.plan(OBSERVED, WallMs(now_ms))
 
 
 def test_one_plan_is_in_flight_at_a_time_and_the_next_sees_what_it_did() -> None:
@@ -79,7 +79,7 @@ def test_replanning_waits_for_a_change_or_a_timer() -> None:
 
 def test_replica_that_does_not_lead_plans_nothing() -> None:
     replica = Replica(NODE, frozenset({NODE}), LoadedLog(), random.Random(1), CountingIds())
-    assert replica.plan(BELIEFS, WallMs(0)) is None
+    assert replica.plan(OBSERVED, WallMs(0)) is None
 
 
 def test_rollout_deadline_restarts_after_an_hour_of_downtime() -> None:

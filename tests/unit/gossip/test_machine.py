@@ -1,4 +1,4 @@
-"""Whole members on a network that loses nothing: what only the machine of all layers can get right."""
+"""Complete members on a lossless network: behavior that spans the gossip layers."""
 
 import random
 from typing import Any

@@ -32,7 +32,7 @@ def test_script_is_executable_and_valid_bash(name):
     [(DEMO, ".ci/constraints-node.txt", "orca demo"), (TEST, ".ci/constraints.txt", "python -m tests")],
 )
 def test_script_installs_pinned_packages_then_runs_its_command(tmp_path, name, requirements, command):
-    """Run a copy of the scripts with stubs that print their command lines."""
+    """Run a replica of the scripts with stubs that print their command lines."""
     stubs = tmp_path / ".venv" / "bin"
     files = {stubs / stub: f'#!/bin/sh\necho {stub} "$@"\n' for stub in ("python3", "python", "pip", "orca")}
     files |= {tmp_path / script: (ROOT / script).read_text() for script in (".ci/install", name)}

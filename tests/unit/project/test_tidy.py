@@ -1,4 +1,4 @@
-"""The repository keeps its house rules, and each rule finds what it is there to find."""
+"""The repository follows its own lint rules, and each rule detects its violation."""
 
 import importlib
 import tomllib

@@ -1,6 +1,6 @@
 """House rules that no linter knows, as functions from source text to findings.
 
-Each finding is one line: where, what, and how to mend it. `test_tidy.py` runs them
+Each finding is one line: where, what, and how to fix it. `test_tidy.py` runs them
 over the repository, and over small breaches that each of them has to find.
 """
 

@@ -1,4 +1,4 @@
-"""The simulated gossip cluster: many seeds, the same trace for the same seed, and stories with one kind of trouble."""
+"""The simulated gossip cluster: many seeds, determinism, and single-fault scenarios."""
 
 import os
 import subprocess

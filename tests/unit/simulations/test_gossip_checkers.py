@@ -1,4 +1,4 @@
-"""Each judge of a gossip cluster finds what it is there to find, and nothing else."""
+"""Each gossip checker detects its own violation and nothing else."""
 
 from gossip.machine import config_of
 from gossip.serf import EventRequested, UserEventReceived

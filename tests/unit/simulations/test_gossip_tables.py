@@ -1,4 +1,4 @@
-"""The tables of gossip, small: what Lifeguard prevents, what `orca` promises, how news spreads."""
+"""Small versions of the gossip experiments: Lifeguard, the `orca` profile, and dissemination time."""
 
 import math
 

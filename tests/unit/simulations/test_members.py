@@ -1,4 +1,4 @@
-"""What a simulated member of a gossip cluster does in trouble, and what its connections do."""
+"""A simulated gossip member and its connections under faults."""
 
 from gossip.effects import OpenStream
 from gossip.events import StreamFailed

@@ -1,4 +1,4 @@
-"""A group that lost its quorum is started anew: many seeds, and a check that the checks can fail."""
+"""Quorum recovery over many seeds, with a negative control for the checkers."""
 
 import os
 
@@ -11,7 +11,7 @@ SEEDS_SHARE = 2
 
 
 class Careless(quorum_recovery.RecoveryChaos):
-    """Whoever recovers takes the survivor that knows least."""
+    """The recovery picks the least up-to-date survivor."""
 
     def _choose(self) -> RegisterNode:
         known = super()._choose()

@@ -1,4 +1,4 @@
-"""Clients against nodes that do as they are told."""
+"""Simulated clients against scripted nodes."""
 
 from collections.abc import Callable
 

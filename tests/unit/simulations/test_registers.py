@@ -33,8 +33,8 @@ def test_request_is_carried_out_once() -> None:
 def test_snapshot_holds_values_requests_and_digest() -> None:
     registers = Registers()
     registers.apply(encode_operation(operation(Kind.APPEND)))
-    copy = Registers.decode(registers.encode())
-    assert (copy.values, copy.answers, copy.digest) == (registers.values, registers.answers, registers.digest)
+    decoded = Registers.decode(registers.encode())
+    assert (decoded.values, decoded.answers, decoded.digest) == (registers.values, registers.answers, registers.digest)
 
 
 def test_digest_depends_on_the_order() -> None:

@@ -1,4 +1,4 @@
-"""Whole nodes that run services: some seeds, the same trace for the same seed, and stories with one kind of trouble."""
+"""Complete nodes that run services: several seeds, determinism, and single-fault scenarios."""
 
 import os
 import subprocess

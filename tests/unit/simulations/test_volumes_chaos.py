@@ -1,4 +1,4 @@
-"""Databases whose volumes move and are promoted under faults: some seeds, and stories with one kind of trouble."""
+"""Volume moves and promotions under faults: several seeds, and single-fault scenarios."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""The checker of the bed's histories finds what it is for."""
+"""The deploy history checker detects lost, overwritten and duplicated deploys."""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""Benchmark of alert diagnosis: `python -m simulations.bench.system.incidents`. It needs root, Docker and `docker-registry`.
+"""Benchmark of alert diagnosis: `python -m simulations.bench.system.incidents`.
+
+It needs root, Docker and `docker-registry`.
 
 Each incident deploys a working project on a real node, breaks it, waits for an alert and scores the public API's
 output against a label. The incidents and their labels are model-labelled: a language model wrote them and compared

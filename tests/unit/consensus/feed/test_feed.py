@@ -1,4 +1,4 @@
-"""A reader gets the committed log whole, from whichever source, however often it is cut off."""
+"""The log feed delivers the complete committed log across source changes and disconnects."""
 
 import random
 from typing import Any
@@ -32,8 +32,8 @@ def entry(index: int, term: int = 1, payload: bytes = b"x") -> Entry:
     return Entry(term=Term(term), index=LogIndex(index), payload=payload)
 
 
-class Copy:
-    """A node's copy: a list of entries, of which the first `base` live in a snapshot."""
+class LogReplica:
+    """A node's log: a list of entries, of which the first `base` live in a snapshot."""
 
     def __init__(self, entries: list[Entry], base: int = 0, *, epoch: int = 0, filler: int = 0) -> None:
         self.epoch = epoch
@@ -69,7 +69,7 @@ class Pupil:
         self.reader = FeedReader(0, LogIndex(0), Term(0))
         self.entries: list[Entry] = []
 
-    def listen(self, source: Copy, *, pieces_max: int = 10_000) -> int:
+    def listen(self, source: LogReplica, *, pieces_max: int = 10_000) -> int:
         """Follow `source` until it has nothing more, or the line is cut after `pieces_max`."""
         follow = decode_feed(encode_feed(self.reader.follow()))
         assert isinstance(follow, Follow)
@@ -90,20 +90,20 @@ class Pupil:
 
 
 def test_new_node_gets_every_entry() -> None:
-    source, pupil = Copy([entry(index) for index in range(1, 2001)]), Pupil()
+    source, pupil = LogReplica([entry(index) for index in range(1, 2001)]), Pupil()
     pupil.listen(source)
     assert pupil.entries == source.entries
     assert pupil.listen(source) == 0
 
 
 def test_node_far_behind_gets_the_snapshot_and_what_follows() -> None:
-    source, pupil = Copy([entry(index) for index in range(1, 2001)], base=1500), Pupil()
+    source, pupil = LogReplica([entry(index) for index in range(1, 2001)], base=1500), Pupil()
     pupil.listen(source)
     assert pupil.entries == source.entries
 
 
 def test_snapshot_transfer_resumes_after_a_disconnect() -> None:
-    source = Copy([entry(index) for index in range(1, 51)], base=40, filler=5 * BATCH_BYTES)
+    source = LogReplica([entry(index) for index in range(1, 51)], base=40, filler=5 * BATCH_BYTES)
     pupil = Pupil()
     pupil.listen(source, pieces_max=3)
     follow = pupil.reader.follow()
@@ -117,34 +117,34 @@ def test_snapshot_transfer_resumes_after_a_disconnect() -> None:
 def test_different_snapshot_restarts_the_transfer() -> None:
     entries = [entry(index) for index in range(1, 51)]
     pupil = Pupil()
-    pupil.listen(Copy(entries, base=40, filler=3 * BATCH_BYTES), pieces_max=2)
-    pupil.listen(Copy(entries, base=45, filler=3 * BATCH_BYTES))
+    pupil.listen(LogReplica(entries, base=40, filler=3 * BATCH_BYTES), pieces_max=2)
+    pupil.listen(LogReplica(entries, base=45, filler=3 * BATCH_BYTES))
     assert pupil.reader.index == 50
 
 
 def test_source_that_is_behind_sends_nothing() -> None:
     entries = [entry(index) for index in range(1, 51)]
     pupil = Pupil()
-    pupil.listen(Copy(entries))
-    assert pupil.listen(Copy(entries[:30])) == 0
-    assert pupil.listen(Copy(entries[:30], base=20)) == 0
+    pupil.listen(LogReplica(entries))
+    assert pupil.listen(LogReplica(entries[:30])) == 0
+    assert pupil.listen(LogReplica(entries[:30], base=20)) == 0
 
 
 def test_new_epoch_comes_with_its_snapshot() -> None:
     """After a recovery the log may have another past: entries alone would be appended to a lie."""
     pupil = Pupil()
-    pupil.listen(Copy([entry(index) for index in range(1, 31)]))
-    recovered = Copy([entry(index, 1 if index < 20 else 5) for index in range(1, 26)], base=22, epoch=1)
+    pupil.listen(LogReplica([entry(index) for index in range(1, 31)]))
+    recovered = LogReplica([entry(index, 1 if index < 20 else 5) for index in range(1, 26)], base=22, epoch=1)
     pupil.listen(recovered)
     assert pupil.entries == recovered.entries
     assert pupil.reader.epoch == 1
-    pupil.listen(Copy([entry(index) for index in range(1, 31)]))
+    pupil.listen(LogReplica([entry(index) for index in range(1, 31)]))
     assert pupil.entries == recovered.entries
 
 
 def test_empty_node_accepts_entries_of_any_epoch() -> None:
-    """The group was started anew and nothing was compacted since: there is no snapshot to begin with."""
-    recovered, pupil = Copy([entry(index) for index in range(1, 31)], epoch=3), Pupil()
+    """The quorum was recovered and nothing was compacted since: there is no snapshot to begin with."""
+    recovered, pupil = LogReplica([entry(index) for index in range(1, 31)], epoch=3), Pupil()
     pupil.listen(recovered)
     assert pupil.entries == recovered.entries
     assert pupil.reader.epoch == 3
@@ -154,7 +154,7 @@ def test_source_with_an_abandoned_epoch_is_dropped() -> None:
     reader = FeedReader(2, LogIndex(0), Term(0))
     with pytest.raises(PeerProtocolError, match=r"epoch 1.*epoch 2"):
         reader.read(Current(epoch=1, commit_index=LogIndex(9), age_ms=0, term=Term(7)))
-    old = Copy([entry(index) for index in range(1, 31)], base=20, epoch=1)
+    old = LogReplica([entry(index) for index in range(1, 31)], base=20, epoch=1)
     assert Cursor(reader.follow()).next(old) is None
 
 
@@ -195,10 +195,10 @@ def test_any_source_order_and_disconnects_converge_on_the_same_log(seed: int, le
     pupil = Pupil()
     for _ in range(12):
         known = rng.randint(0, length)
-        source = Copy(entries[:known], base=rng.randint(0, known))
+        source = LogReplica(entries[:known], base=rng.randint(0, known))
         pupil.listen(source, pieces_max=rng.randint(1, 3))
         assert pupil.entries == entries[: pupil.reader.index]
-    pupil.listen(Copy(entries, base=rng.randint(0, length)))
+    pupil.listen(LogReplica(entries, base=rng.randint(0, length)))
     assert pupil.entries == entries
 
 

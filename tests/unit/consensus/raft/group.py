@@ -93,7 +93,7 @@ class Safety:
 
 
 class Member:
-    """One node: its store, its machine while it runs, and its copy of the state."""
+    """One node: its store, its machine while it runs, and its state."""
 
     def __init__(self, node: NodeId, voters: frozenset[NodeId], config: RaftConfig, seed: int) -> None:
         self.node = node

@@ -1,4 +1,4 @@
-"""A node without a vote takes in what others say is committed."""
+"""A non-voter catches up from committed entries in the log feed."""
 
 import random
 from typing import Any
@@ -121,7 +121,7 @@ def test_blank_node_adopts_the_epoch_and_one_with_a_log_is_superseded() -> None:
 
 
 def test_node_with_only_a_term_still_adopts_the_epoch() -> None:
-    """It heard of a term from somebody who did not know yet that the group was started anew."""
+    """It learned a term from a peer that did not yet know of the quorum recovery."""
     machine = make()
     learn(machine, term=4, leader=NodeId("old"))
     assert (machine.term, machine.leader, machine.epoch) == (4, NodeId("old"), 0)

@@ -1,4 +1,4 @@
-"""Long random lives of groups, one a seed; each draws which faults it knows at all.
+"""Long randomized runs of Raft groups. Each seed selects its own set of faults.
 
 Many more, for a machine that was changed: `python -m tests.unit.consensus.raft.test_group_seeds FIRST LAST`.
 """
@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.unit.consensus.raft.fault_actions import POST_MAX, Moves
 from tests.unit.consensus.raft.group import Group
-from tests.unit.consensus.raft.moves import POST_MAX, Moves
 
 NAMES = [f"n{number}" for number in range(1, 6)]
 

@@ -6,8 +6,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from tests.unit.consensus.raft.fault_actions import POST_MAX, Moves
 from tests.unit.consensus.raft.group import Group
-from tests.unit.consensus.raft.moves import POST_MAX, Moves
 
 NODES = 5
 name = st.integers(1, NODES).map(lambda number: f"n{number}")

@@ -41,7 +41,7 @@ from consensus.raft.messages import HeartbeatReply
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 from tests.support.contracts.log_store import entries_from, snapshot_at
-from tests.unit.consensus.raft.bench import B, Bench, C
+from tests.unit.consensus.raft.machine_harness import B, Bench, C
 
 NODE = NodeId("n-a")
 NOW = Instant(100.0)

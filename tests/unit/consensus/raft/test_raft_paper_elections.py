@@ -1,4 +1,4 @@
-"""What Ongaro's thesis asks of one node: terms and elections, rule by rule; the section stands in the docstring."""
+"""Terms and elections, rule by rule from Ongaro's thesis. Each docstring cites the section."""
 
 import random
 
@@ -26,7 +26,20 @@ from consensus.raft.messages import (
 )
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
-from tests.unit.consensus.raft.bench import START, A, B, Bench, C, D, E, T, append, heartbeat, sent, vote_request
+from tests.unit.consensus.raft.machine_harness import (
+    START,
+    A,
+    B,
+    Bench,
+    C,
+    D,
+    E,
+    T,
+    append,
+    heartbeat,
+    sent,
+    vote_request,
+)
 
 # Terms (§3.3).
 

@@ -1,4 +1,4 @@
-"""What Ongaro's thesis asks of one node: log replication and commit; the section stands in the docstring."""
+"""Log replication and commit, rule by rule from Ongaro's thesis. Each docstring cites the section."""
 
 import pytest
 
@@ -20,7 +20,7 @@ from consensus.raft.messages import (
     VoteReply,
 )
 from orca.model.ids import LogIndex, NodeId, Term
-from tests.unit.consensus.raft.bench import A, B, Bench, C, D, E, append, heartbeat, sent
+from tests.unit.consensus.raft.machine_harness import A, B, Bench, C, D, E, append, heartbeat, sent
 
 # Replication (§3.5, §3.6).
 

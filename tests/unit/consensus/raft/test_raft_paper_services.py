@@ -1,4 +1,4 @@
-"""What Ongaro's thesis asks of one node: reads, membership and hand-over.
+"""Reads, membership changes and leadership transfer, following Ongaro's thesis.
 
 And what it leaves open: failed saves, epochs, bounds.
 """
@@ -41,7 +41,7 @@ from consensus.raft.messages import (
 )
 from orca.model.ids import LogIndex, Term
 from orca.model.units import Instant
-from tests.unit.consensus.raft.bench import START, A, B, Bench, C, D, append, heartbeat, sent, vote_request
+from tests.unit.consensus.raft.machine_harness import START, A, B, Bench, C, D, append, heartbeat, sent, vote_request
 
 # Reads (§6.4).
 

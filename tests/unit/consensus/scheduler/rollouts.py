@@ -1,4 +1,4 @@
-"""Services on their way: what several tests of the scheduler begin with."""
+"""Rollout setups shared by the scheduler tests."""
 
 from typing import Any
 
@@ -21,9 +21,9 @@ NEVER = RestartSpec(policy=RestartPolicy.NEVER)
 
 
 def wanted(world: World, service: str = "default/web") -> list[tuple[int, str]]:
-    """Slot and template of the copies that are to run."""
-    copies = world.copies(service)
-    return [(one.slot, one.template) for one in copies if one.desired is DesiredStatus.RUNNING]
+    """Slot and template of the replicas that are to run."""
+    allocations = world.copies(service)
+    return [(one.slot, one.template) for one in allocations if one.desired is DesiredStatus.RUNNING]
 
 
 def rolled_out(**fields: Any) -> World:

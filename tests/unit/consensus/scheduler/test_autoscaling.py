@@ -1,4 +1,4 @@
-"""How many copies a service gets for what it has to do: soon enough, never too many, and no to and fro."""
+"""Autoscaling responds to load in time, stays within its limits and does not flap."""
 
 import itertools
 import math
@@ -19,23 +19,23 @@ LOOK_S = 15.0
 
 
 class Service:
-    """Copies that are there at once, and share what there is to do."""
+    """Replicas that start instantly and share the load."""
 
-    def __init__(self, copies: int = 2, scale: ScaleSpec = SCALE) -> None:
+    def __init__(self, replicas: int = 2, scale: ScaleSpec = SCALE) -> None:
         self.scaler, self.scale = Scaler(), scale
         self.now = Instant(0.0)
-        self.copies = copies
-        self.seen = [copies]
+        self.replicas = replicas
+        self.seen = [replicas]
 
     def look(self, *totals: float, measured: int | None = None) -> int:
-        """A look for each of `totals`, which are in copies that are as busy as they should be."""
+        """Take one sample for each of `totals`, which are loads in units of one replica at its target."""
         for total in totals:
             self.now = Instant(self.now + LOOK_S)
-            known = self.copies if measured is None else measured
+            known = self.replicas if measured is None else measured
             loads = [Load(what="cpu", total=total, measured=known)]
-            self.copies = self.scaler.step(WEB, self.scale, self.copies, loads, self.now).replicas
-            self.seen.append(self.copies)
-        return self.copies
+            self.replicas = self.scaler.step(WEB, self.scale, self.replicas, loads, self.now).replicas
+            self.seen.append(self.replicas)
+        return self.replicas
 
     @property
     def turns(self) -> int:
@@ -60,10 +60,10 @@ def test_single_sample_spike_changes_nothing() -> None:
 def test_manual_scale_holds_for_the_cooldown_unless_load_rises() -> None:
     web = Service(3)
     web.look(*[3.0] * 5)
-    web.copies = 8
+    web.replicas = 8
     assert web.look(*[3.0] * int(DOWN_S / LOOK_S)) == 8
     assert web.look(*[3.0] * 40) == 3
-    web.copies = 8
+    web.replicas = 8
     assert web.look(*[12.0] * int(UP_S / LOOK_S + 1)) == 12
 
 
@@ -98,5 +98,5 @@ def test_noisy_load_does_not_flap_and_ends_with_enough_replicas(noise: float) ->
         web = Service()
         web.look(*(load * (1 + noise * rng.uniform(-1, 1)) for _ in range(240)))
         assert web.turns <= 3, load
-        assert web.copies * (1 + TOLERANCE) >= load * (1 - noise)
-        assert web.copies <= max(2, math.ceil(load * (1 + noise)) + 1)
+        assert web.replicas * (1 + TOLERANCE) >= load * (1 - noise)
+        assert web.replicas <= max(2, math.ceil(load * (1 + noise)) + 1)

@@ -1,4 +1,4 @@
-"""Jobs before and after a rollout: what they hold back, once a revision, and what becomes of it when they fail."""
+"""Pre-deploy and post-deploy jobs: ordering, once per revision, and failure handling."""
 
 from typing import Any
 
@@ -24,23 +24,25 @@ BEFORE, AFTER = "default/web-before", "default/web-after"
 
 
 def end(world: World, job: str, phase: Phase = Phase.COMPLETED, **fields: Any) -> None:
-    """The copy of `job` that is to run ends."""
+    """The replica of `job` that is to run ends."""
     world.think_all()
-    (copy,) = (one for one in world.copies(job) if one.desired is DesiredStatus.RUNNING and not world.is_over(one))
-    world.report(copy.id, phase, **fields)
+    (allocation,) = (
+        one for one in world.copies(job) if one.desired is DesiredStatus.RUNNING and not world.is_over(one)
+    )
+    world.report(allocation.id, phase, **fields)
     world.think_all()
 
 
 def why(world: World) -> str:
-    """Why the first copy is where it is."""
+    """Why the first replica is where it is."""
     situation = build_context(world.state, world.beliefs, WallMs(world.at_ms))
     return explain_allocation(situation, world.fleet(), world.copies()[0])
 
 
 def images(world: World) -> set[str]:
-    """What the copies run that are to run."""
-    copies = (one for one in world.copies() if one.desired is DesiredStatus.RUNNING)
-    return {getattr(world.state.spec_of(one).source, "image", "") for one in copies}
+    """What the desired replicas run."""
+    allocations = (one for one in world.copies() if one.desired is DesiredStatus.RUNNING)
+    return {getattr(world.state.spec_of(one).source, "image", "") for one in allocations}
 
 
 def test_rollout_waits_for_the_pre_deploy_job_and_keeps_the_old_revision() -> None:
@@ -169,8 +171,8 @@ def test_job_that_hangs_fails_the_rollout_in_time_and_is_left_alone() -> None:
     world = rolled_out()
     world.put(make_spec(image="web:2", deploy=MIGRATE | {"before_timeout_s": 600.0, "auto_rollback": True}))
     world.think_all()
-    (copy,) = world.copies(BEFORE)
-    world.report(copy.id, Phase.RUNNING)
+    (allocation,) = world.copies(BEFORE)
+    world.report(allocation.id, Phase.RUNNING)
     world.think_all()
     assert world.plan is not None
     world.at_ms += 600_000
@@ -178,7 +180,7 @@ def test_job_that_hangs_fails_the_rollout_in_time_and_is_left_alone() -> None:
     assert "did not finish within 10m" in world.record().rollout.message
     assert world.record().rollout.is_way_back
     assert world.copies(BEFORE)[0].desired is DesiredStatus.RUNNING
-    world.report(copy.id, Phase.COMPLETED)
+    world.report(allocation.id, Phase.COMPLETED)
     world.settle()
     assert images(world) == {"web:1"}, "too late is not in time"
 

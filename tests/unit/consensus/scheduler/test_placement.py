@@ -1,4 +1,4 @@
-"""Which node takes a copy, and why others do not."""
+"""Replica placement, and the reasons for rejecting a node."""
 
 from typing import Any
 

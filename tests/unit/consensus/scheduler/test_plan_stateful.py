@@ -116,7 +116,7 @@ class Planning(RuleBasedStateMachine):
 
     @precondition(lambda self: self.world.state.allocations)
     @rule(data=st.data(), phase=st.sampled_from([*Phase, Phase.RUNNING, Phase.RUNNING]), ready=st.booleans())
-    def a_copy_reports(self, data: st.DataObject, phase: Phase, ready: bool) -> None:
+    def a_replica_reports(self, data: st.DataObject, phase: Phase, ready: bool) -> None:
         one: AllocationId = data.draw(st.sampled_from(sorted(self.world.state.allocations)))
         allocation = self.world.state.allocations[one]
         if self._may_report(allocation, phase):
@@ -131,7 +131,7 @@ class Planning(RuleBasedStateMachine):
         return phase not in TERMINAL_PHASES or self.world.state.spec_of(allocation).is_job
 
     @rule()
-    def the_leader_is_restarted_and_knows_of_no_copy_how_it_is(self) -> None:
+    def the_leader_restarts_without_statuses(self) -> None:
         ended = {one: status for one, status in self.world.statuses.items() if status.phase in TERMINAL_PHASES}
         self.world.statuses = ended
 
@@ -155,10 +155,10 @@ class Planning(RuleBasedStateMachine):
             world.settle()
             record = world.record()
         assert record.rollout.state is RolloutState.COMPLETED, record.rollout
-        copies = world.copies()
-        assert all(one.template == record.current.template for one in copies), copies
-        assert len(copies) == record.replicas
-        assert all(one.desired is DesiredStatus.RUNNING for one in copies)
+        allocations = world.copies()
+        assert all(one.template == record.current.template for one in allocations), allocations
+        assert len(allocations) == record.replicas
+        assert all(one.desired is DesiredStatus.RUNNING for one in allocations)
         if not record.spec.is_job:
             assert world.serving(WEB) == record.replicas
         assert not world.think()

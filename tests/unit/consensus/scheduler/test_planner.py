@@ -1,4 +1,4 @@
-"""What the scheduler does, one rule each."""
+"""Scheduler rules, one per test."""
 
 from typing import Any
 
@@ -75,12 +75,12 @@ def test_command_that_ends_at_once_fails_its_rollout_although_it_was_ready_for_a
     world = World()
     world.put(make_spec())
     world.think_all()
-    (copy,) = world.state.allocations
+    (allocation,) = world.state.allocations
     for restarts in range(1, CRASH_LOOP_RESTARTS + 1):
-        world.make_ready(copy)
+        world.make_ready(allocation)
         world.think_all()
         world.at_ms += 200
-        world.report(copy, Phase.BACKOFF, restarts=restarts, reason="exit code 127")
+        world.report(allocation, Phase.BACKOFF, restarts=restarts, reason="exit code 127")
         world.think_all()
     assert world.record().rollout.state is RolloutState.FAILED
     assert world.record().rollout.message == "web.1 keeps crashing: exit code 127"
@@ -90,10 +90,10 @@ def test_command_that_was_ready_only_in_its_first_run_fails_its_rollout():
     world = World()
     world.put(make_spec())
     world.think_all()
-    (copy,) = world.state.allocations
-    world.make_ready(copy)
+    (allocation,) = world.state.allocations
+    world.make_ready(allocation)
     for restarts in range(1, CRASH_LOOP_RESTARTS + 1):
-        world.report(copy, Phase.BACKOFF, restarts=restarts, reason="exit code 3")
+        world.report(allocation, Phase.BACKOFF, restarts=restarts, reason="exit code 3")
         world.think_all()
         world.at_ms += 2_000
     assert world.record().rollout.message == "web.1 keeps crashing: exit code 3"
@@ -101,9 +101,9 @@ def test_command_that_was_ready_only_in_its_first_run_fails_its_rollout():
 
 def test_long_running_service_is_not_failed_after_a_few_restarts() -> None:
     world = rolled_out()
-    (copy,) = world.state.allocations
+    (allocation,) = world.state.allocations
     world.at_ms += 3_600_000
-    world.report(copy, Phase.BACKOFF, restarts=50)
+    world.report(allocation, Phase.BACKOFF, restarts=50)
     world.scale("default/web", 2)
     world.think_all()
     assert world.record().rollout.state is RolloutState.PROGRESSING
@@ -161,7 +161,7 @@ def test_rollback_reuses_the_old_replicas() -> None:
 
 @pytest.mark.parametrize("forgotten", ["unknown", "pending"])
 def test_replicas_of_unknown_status_are_not_treated_as_failed(forgotten: str) -> None:
-    """After a restart in the middle of a rollout the leader knows of no copy how it is."""
+    """After a restart in the middle of a rollout the leader has no status for any replica."""
     world = rolled_out(replicas=3)
     world.put(make_spec(image="web:2", replicas=3, **PROBED))
     world.think_all()
@@ -314,8 +314,8 @@ def test_pull_extends_the_deadline() -> None:
     world = World()
     world.put(make_spec(deploy={"deadline_s": 10}, **PROBED))
     world.think_all()
-    (copy,) = world.state.allocations
-    world.report(copy, Phase.PREPARING)
+    (allocation,) = world.state.allocations
+    world.report(allocation, Phase.PREPARING)
     for _ in range(5):
         world.at_ms += 10_000
         world.think_all()
@@ -329,8 +329,8 @@ def test_replica_ready_at_the_deadline_gets_its_minimum_ready_time() -> None:
     world.put(make_spec(deploy={"deadline_s": 10, "min_healthy_time_s": 8}, **PROBED))
     world.think_all()
     world.at_ms += 6000
-    (copy,) = world.state.allocations
-    world.make_ready(copy)
+    (allocation,) = world.state.allocations
+    world.make_ready(allocation)
     world.settle()
     assert world.record().rollout.state is RolloutState.COMPLETED
     assert world.at_ms == 1_000_000 + 14_000
@@ -345,14 +345,14 @@ def test_first_replica_waits_for_its_dependencies(condition: DependencyCondition
     assert not wanted(world)
     assert world.plan is not None
     assert world.plan.blocked == {"default/web": f"waiting for db to be {condition.value}"}
-    (copy,) = world.copies("default/db")
-    world.report(copy.id, Phase.RUNNING)
+    (allocation,) = world.copies("default/db")
+    world.report(allocation.id, Phase.RUNNING)
     world.think_all()
     assert bool(wanted(world)) == (condition is DependencyCondition.STARTED)
-    world.make_ready(copy.id)
+    world.make_ready(allocation.id)
     world.think_all()
     assert bool(wanted(world)) == (condition is not DependencyCondition.COMPLETED)
-    world.report(copy.id, Phase.COMPLETED)
+    world.report(allocation.id, Phase.COMPLETED)
     world.think_all()
     assert wanted(world)
 
@@ -362,13 +362,13 @@ def test_pending_dependency_extends_the_deadline_but_a_failed_one_does_not() -> 
     slow = {"deploy": {"deadline_s": 10}, **PROBED}
     world.put(make_spec("web", **depends(DependencyCondition.HEALTHY), **slow), make_spec("db", **slow))
     world.think_all()
-    (copy,) = world.copies("default/db")
-    world.report(copy.id, Phase.PREPARING)
+    (allocation,) = world.copies("default/db")
+    world.report(allocation.id, Phase.PREPARING)
     for _ in range(3):
         world.at_ms += 10_000
         world.think_all()
         assert world.record().rollout.state is RolloutState.PROGRESSING
-    world.report(copy.id, Phase.BACKOFF, restarts=CRASH_LOOP_RESTARTS, reason="no")
+    world.report(allocation.id, Phase.BACKOFF, restarts=CRASH_LOOP_RESTARTS, reason="no")
     world.think_all()
     world.at_ms += 10_000
     world.think_all()
@@ -392,13 +392,13 @@ def test_job_completes_on_success_and_has_no_deadline() -> None:
     world = World()
     world.put(make_spec(restart=NEVER, deploy={"deadline_s": 10}))
     world.think_all()
-    (copy,) = world.state.allocations
-    world.make_ready(copy)
+    (allocation,) = world.state.allocations
+    world.make_ready(allocation)
     for _ in range(5):
         world.at_ms += 10_000
         world.think_all()
         assert world.record().rollout.state is RolloutState.PROGRESSING
-    world.report(copy, Phase.COMPLETED)
+    world.report(allocation, Phase.COMPLETED)
     world.think_all()
     assert world.record().rollout.state is RolloutState.COMPLETED
     assert not world.think()
@@ -408,11 +408,11 @@ def test_failing_job_fails_its_rollout_even_after_a_good_start() -> None:
     world = World()
     world.put(make_spec(restart=NEVER, ports=(PortSpec(port=80),), **PROBED))
     world.think_all()
-    (copy,) = world.state.allocations
-    world.make_ready(copy)
+    (allocation,) = world.state.allocations
+    world.make_ready(allocation)
     world.think_all()
     assert world.record().rollout.state is RolloutState.COMPLETED
-    world.report(copy, Phase.FAILED, reason="exit code 3")
+    world.report(allocation, Phase.FAILED, reason="exit code 3")
     world.think_all()
     assert world.record().rollout.state is RolloutState.FAILED
     assert world.record().rollout.message == "web.1 failed: exit code 3"
@@ -444,7 +444,7 @@ def test_preview_shows_placements_and_reasons_for_blocked_replicas() -> None:
 
 
 def test_planning_a_thousand_services_does_not_scan_all_replicas_for_each() -> None:
-    """Counts work instead of time: the copies are passed over a fixed number of times a plan."""
+    """Counts work instead of time: the replicas are passed over a fixed number of times a plan."""
     world = World(nodes=(make_node("a"),))
     world.put(*(make_spec(f"s{number}", replicas=2) for number in range(300)))
     world.think_all()

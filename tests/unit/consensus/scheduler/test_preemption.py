@@ -1,4 +1,4 @@
-"""Copies of higher priority take the place of lower ones: the fewest, the lowest, never in a circle."""
+"""Preemption evicts the fewest, lowest-priority replicas and never cycles."""
 
 from typing import Any
 
@@ -36,9 +36,9 @@ class Crowded(World):
         return [f"{display_name(one.service)}.{one.slot + 1}" for one, _ in self.evicted]
 
 
-def sized(name: str, priority: int, cpu: int = 1000, copies: int = 1, **fields: Any) -> ServiceSpec:
+def sized(name: str, priority: int, cpu: int = 1000, replicas: int = 1, **fields: Any) -> ServiceSpec:
     resources = Resources(cpu_milli=MilliCpu(cpu))
-    return make_spec(name, priority=priority, replicas=copies, resources=resources, **fields)
+    return make_spec(name, priority=priority, replicas=replicas, resources=resources, **fields)
 
 
 def crowded(*specs: ServiceSpec, nodes: int = 1, cpu: int = 4000) -> Crowded:
@@ -50,7 +50,7 @@ def crowded(*specs: ServiceSpec, nodes: int = 1, cpu: int = 4000) -> Crowded:
 
 
 def test_preemption_evicts_the_fewest_lowest_priority_replicas_with_a_reason() -> None:
-    world = crowded(sized("low", 10, copies=2), sized("lower", 5), sized("even", 55))
+    world = crowded(sized("low", 10, replicas=2), sized("lower", 5), sized("even", 55))
     world.put(sized("high", 60, 2000, preempts=True))
     world.think()
     assert world.plan is not None
@@ -62,7 +62,7 @@ def test_preemption_evicts_the_fewest_lowest_priority_replicas_with_a_reason() -
 
 
 def test_evicted_replicas_start_elsewhere_if_there_is_capacity() -> None:
-    world = crowded(sized("low", 10, copies=4))
+    world = crowded(sized("low", 10, replicas=4))
     world.nodes = (*world.nodes, make_node("b", cpu=1000))
     world.put(sized("high", 60, 2000, preempts=True))
     world.settle()
@@ -76,7 +76,7 @@ def test_evicted_replicas_start_elsewhere_if_there_is_capacity() -> None:
     [{}, {"preempts": True, "priority": 50 + PREEMPTION_DISTANCE - 1}, {"preempts": True, "cpu": 9000}],
 )
 def test_no_preemption_without_opt_in_priority_gap_or_possible_fit(fields: dict[str, Any]) -> None:
-    world = crowded(sized("web", 50, copies=4))
+    world = crowded(sized("web", 50, replicas=4))
     world.put(sized("high", **{"priority": 90, **fields}))
     world.settle()
     assert not world.evicted
@@ -93,7 +93,7 @@ def test_run_once_job_is_not_preempted() -> None:
 
 
 def test_surge_replicas_preempt_nothing() -> None:
-    world = crowded(sized("high", 90, 2000, preempts=True), sized("low", 10, copies=2))
+    world = crowded(sized("high", 90, 2000, preempts=True), sized("low", 10, replicas=2))
     world.put(sized("high", 90, 2000, preempts=True, image="web:2"))
     world.settle()
     assert not world.evicted
@@ -105,7 +105,7 @@ def test_surge_replicas_preempt_nothing() -> None:
 
 
 def test_global_service_preempts_on_every_node() -> None:
-    world = crowded(sized("low", 10, copies=8), nodes=2)
+    world = crowded(sized("low", 10, replicas=8), nodes=2)
     world.put(sized("agent", 90, mode=ServiceMode.GLOBAL, preempts=True))
     world.settle()
     assert sorted(one.node for one, _ in world.evicted) == ["n-a", "n-b"]
@@ -113,7 +113,7 @@ def test_global_service_preempts_on_every_node() -> None:
 
 
 def test_plan_lists_replicas_that_would_be_preempted() -> None:
-    world = crowded(sized("low", 10, copies=4))
+    world = crowded(sized("low", 10, replicas=4))
     spec = sized("high", 90, 2000, 3, preempts=True)
     first, second, rest = preview(world.state, world.fleet(), spec, 3, world.statuses)
     assert (first.node_name, first.reason) == ("a", "preempting low.3, low.4")
@@ -127,7 +127,7 @@ SPECS = st.builds(
     st.sampled_from(["a", "b", "c", "d"]),
     priority=st.sampled_from([0, 5, 20, 45, 50, 90]),
     cpu=st.sampled_from([300, 1000, 1700, 2500]),
-    copies=st.integers(0, 3),
+    replicas=st.integers(0, 3),
     preempts=st.booleans(),
 )
 

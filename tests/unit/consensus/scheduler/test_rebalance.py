@@ -1,4 +1,4 @@
-"""Copies move to a node that joined: a few at a time, start-first, and never back and forth."""
+"""Rebalancing moves replicas to a new node a few at a time, start-first, without flapping."""
 
 from typing import Any
 
@@ -18,7 +18,7 @@ from tests.support.consensus.state.asking import done
 
 
 def spread(world: World, service: str = "default/web") -> list[int]:
-    """Copies by node."""
+    """Replicas by node."""
     wanted = [one for one in world.copies(service) if one.desired is DesiredStatus.RUNNING]
     return [sum(one.node == node.id for one in wanted) for node in world.nodes]
 
@@ -79,7 +79,7 @@ def test_single_replica_services_are_spread_and_always_mode_covers_later_joins()
 
 
 def obey_all(world: World) -> None:
-    """Nodes do what they are told, in less time than copies stay where they are."""
+    """Nodes do what they are told, in less time than replicas stay where they are."""
     for _ in range(200):
         world.think_all()
         wake_at_ms = None if world.plan is None else world.plan.wake_at_ms
@@ -138,7 +138,7 @@ def test_imbalance_of_one_replica_moves_nothing() -> None:
         world.settle()
         assert not world.state.settings.is_moving
         assert world.state.settings.moved_at_ms is not None
-        assert world.state.settings.moved_at_ms < world.at_ms - HOLD_MS, f"{replicas} copies made others move"
+        assert world.state.settings.moved_at_ms < world.at_ms - HOLD_MS, f"{replicas} replicas made others move"
 
 
 def test_nothing_moves_while_a_rollout_is_under_way() -> None:
@@ -157,13 +157,13 @@ def test_nothing_moves_while_a_rollout_is_under_way() -> None:
 )
 def test_rebalance_terminates_on_any_cluster(services: list[tuple[int, int]], sizes: list[int]) -> None:
     world = World(nodes=(make_node("a"),))
-    for number, (copies, cpu) in enumerate(services):
+    for number, (allocations, cpu) in enumerate(services):
         resources = Resources(cpu_milli=MilliCpu(cpu) if cpu else None)
-        world.put(make_spec(f"s{number}", replicas=copies, resources=resources))
+        world.put(make_spec(f"s{number}", replicas=allocations, resources=resources))
     world.settle()
     done(world, ChangeSettings, rebalancing=Rebalancing.ALWAYS)
     for name, size in zip("bcd", sizes, strict=False):
         world.nodes = (*world.nodes, make_node(name, cpu=size))
         world.settle()
-    for number, (copies, _) in enumerate(services):
-        assert sum(spread(world, f"default/s{number}")) <= copies
+    for number, (allocations, _) in enumerate(services):
+        assert sum(spread(world, f"default/s{number}")) <= allocations

@@ -1,4 +1,4 @@
-"""Copies on nodes that are lost, come back, are drained or do not fit any more."""
+"""Rescheduling when nodes are lost, return, are drained or no longer satisfy constraints."""
 
 from typing import Any
 
@@ -36,7 +36,7 @@ def running(world: Admitted, service: str = "default/web") -> list[Allocation]:
 
 
 def where(world: Admitted, service: str = "default/web") -> list[str]:
-    """The nodes of the wanted copies, by slot."""
+    """The nodes of the wanted replicas, by slot."""
     return [str(one.node) for one in running(world, service)]
 
 
@@ -118,7 +118,7 @@ def test_returning_replica_that_serves_is_kept_while_its_replacement_does_not() 
     world.think_all()
     world.nodes, world.departed = ABC, {}
     world.think_all()
-    assert where(world) == ["n-a", "n-b", "n-c"], "the new copy had not started"
+    assert where(world) == ["n-a", "n-b", "n-c"], "the new replica had not started"
 
 
 def test_duplicate_replicas_stay_while_one_covers_for_a_lost_replica() -> None:
@@ -136,7 +136,9 @@ def test_duplicate_replicas_stay_while_one_covers_for_a_lost_replica() -> None:
     world.at_ms += 3_000
     world.settle()
     there = [one for one in running(world) if one.node != "n-c"]
-    assert sorted(one.slot for one in there) == [0, 1, 2], "the new copy is healthy, so the second in a slot has gone"
+    assert sorted(one.slot for one in there) == [0, 1, 2], (
+        "the new replica is healthy, so the second in a slot has gone"
+    )
 
 
 def test_service_that_disables_rescheduling_waits_for_its_node() -> None:
@@ -271,7 +273,7 @@ def test_global_service_runs_once_on_each_node_that_may_take_it() -> None:
     assert sorted(where(world)) == ["n-b", "n-c"]
     world.nodes = (*ABC, make_node("d"))
     world.settle()
-    assert sorted(where(world)) == ["n-b", "n-c", "n-d"], "a node that joins gets its copy"
+    assert sorted(where(world)) == ["n-b", "n-c", "n-d"], "a node that joins gets its replica"
     order(world, DrainNode, "c")
     world.settle()
     assert sorted(where(world)) == ["n-b", "n-d"]

@@ -1,4 +1,4 @@
-"""What no plan may ever do, on any drawn cluster; and that columns and scalars choose the same nodes."""
+"""Plan invariants on generated clusters, and agreement of vectorized and scalar placement."""
 
 import random
 from typing import Any
@@ -88,10 +88,10 @@ def test_vectorized_and_scalar_placement_choose_the_same_nodes(
 ) -> None:
     cluster, rng = Cluster(), random.Random(seed)
     admit(cluster.state, facts, rng)
-    beliefs = ObservedState(nodes={one.id: one for one in facts})
+    observed = ObservedState(nodes={one.id: one for one in facts})
     one_by_one, in_columns = NodeTable(columns_from=10**9), NodeTable(columns_from=0)
     for fleet in (one_by_one, in_columns):
-        fleet.refresh(cluster.state, beliefs)
+        fleet.refresh(cluster.state, observed)
     for name in ("db", "web", "api", "web"):
         spec = data.draw(specs(name))
         bounds = data.draw(
@@ -149,9 +149,9 @@ def test_plan_is_independent_of_input_order(data: st.DataObject, facts: tuple[No
         nodes=shuffled(world.state.nodes),
         allocations=AllocationTable(shuffled(world.state.allocations)),
     )
-    beliefs = ObservedState(nodes=shuffled(world.beliefs.nodes), statuses=shuffled(world.statuses))
+    observed = ObservedState(nodes=shuffled(world.beliefs.nodes), statuses=shuffled(world.statuses))
     now = WallMs(world.at_ms)
-    assert make_plan(state, beliefs, now, CountingIds()) == make_plan(world.state, world.beliefs, now, CountingIds())
+    assert make_plan(state, observed, now, CountingIds()) == make_plan(world.state, world.beliefs, now, CountingIds())
 
 
 def roomy(name: str, labels: dict[str, str]) -> NodeFacts:
@@ -171,14 +171,14 @@ def at_rest(data: st.DataObject, facts: tuple[NodeFacts, ...]) -> World:
 
 
 def running(world: World) -> dict[AllocationId, tuple[ServiceId, NodeId]]:
-    """The copies that are to run on the nodes that are there."""
+    """The replicas that are to run on the nodes that are there."""
     there = {node.id for node in world.nodes}
     wanted = (one for one in world.state.allocations.values() if one.desired is DesiredStatus.RUNNING)
     return {one.id: (one.service, one.node) for one in wanted if one.node in there}
 
 
 def missing(world: World, service: ServiceId) -> int:
-    """How many copies it has too few; asserts that no node could take one of them, and that none is too many."""
+    """How many replicas it has too few; asserts that no node could take one of them, and that none is too many."""
     record, fleet = world.state.services[service], world.fleet()
     count = record.replicas - sum(of == service for of, _ in running(world).values())
     assert count >= 0
@@ -244,13 +244,13 @@ def test_stale_plan_is_rejected_as_a_whole() -> None:
 def test_spread_balances_zones_then_nodes_and_packing_fills_one_node_first() -> None:
     zones = {"a": "x", "b": "x", "c": "y", "d": "y"}
     facts = tuple(make_node(name, labels={"zone": zone}) for name, zone in zones.items())
-    state, beliefs = ClusterState(), ObservedState(nodes={one.id: one for one in facts})
+    state, observed = ClusterState(), ObservedState(nodes={one.id: one for one in facts})
     for columns_from in (0, 100):
         fleet = NodeTable(columns_from)
-        fleet.refresh(state, beliefs)
+        fleet.refresh(state, observed)
         spread = make_spec(placement=PlacementSpec(spread="zone"), resources=Resources(cpu_milli=MilliCpu(1000)))
         assert choose_nodes(spread, fleet, 5) == ["n-a", "n-c", "n-b", "n-d", "n-a"]
-        fleet.refresh(state, beliefs)
+        fleet.refresh(state, observed)
         packed = make_spec(
             placement=PlacementSpec(strategy=PlacementStrategy.BIN_PACK),
             resources=Resources(cpu_milli=MilliCpu(2000)),

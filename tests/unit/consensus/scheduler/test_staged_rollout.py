@@ -1,4 +1,4 @@
-"""Revisions that stand beside the one before: canaries, blue and green, the way back, and pauses."""
+"""Canary and blue-green rollouts, rollbacks and pauses."""
 
 from collections import Counter
 from typing import Any
@@ -20,12 +20,12 @@ BLUE_GREEN: dict[str, Any] = {"strategy": DeployStrategy.BLUE_GREEN}
 
 
 def of_revision(world: World, revision: int) -> list[Allocation]:
-    """The copies of a revision that are to run."""
+    """The replicas of a revision that are to run."""
     return [one for one in world.copies() if one.revision == revision and one.desired is DesiredStatus.RUNNING]
 
 
 def weights(world: World) -> dict[int, int]:
-    """Percent of the requests by revision, as the copies are that serve."""
+    """Percent of the requests by revision, as the replicas are that serve."""
     serving = [one for one in world.copies() if one.desired is DesiredStatus.RUNNING]
     ready = Counter(one.revision for one in serving if one.id in world.statuses and world.statuses[one.id].is_ready)
     return {int(one): percent for one, percent in staged_rollout.traffic_weights(world.record(), ready).items()}
@@ -73,7 +73,7 @@ def test_unhealthy_canary_gets_no_traffic_and_stops_no_old_replica() -> None:
     world.roll_back("default/web", 1)
     world.settle()
     assert world.record().rollout.state is RolloutState.COMPLETED
-    assert [one.revision for one in world.copies()] == [3, 3, 3], "the copies that served belong to the way back"
+    assert [one.revision for one in world.copies()] == [3, 3, 3], "the replicas that served belong to the way back"
 
 
 @pytest.mark.parametrize("goes_back", [False, True])
@@ -366,8 +366,8 @@ def test_finished_rollout_cannot_be_paused() -> None:
 
 def test_canary_steps_run_in_order_with_replicas_matching_their_share() -> None:
     world = staged(CANARY | {"canary_steps": (5, 50, 75)}, replicas=4)
-    for step, copies, percent in ((1, 1, 5), (2, 2, 50), (3, 3, 75)):
-        assert (len(of_revision(world, 1)), len(of_revision(world, 2))) == (4, copies)
+    for step, allocations, percent in ((1, 1, 5), (2, 2, 50), (3, 3, 75)):
+        assert (len(of_revision(world, 1)), len(of_revision(world, 2))) == (4, allocations)
         assert weights(world) == {1: 100 - percent, 2: percent}
         assert f"{percent} % of requests (step {step} of 3)" in world.record().rollout.message
         assert not world.promote().error

@@ -1,4 +1,4 @@
-"""Certificates from a public CA: ordered by one node at a time, kept with what they are for, forgotten with it."""
+"""ACME orders in the cluster state: claimed by one node at a time, stored and removed with their certificate."""
 
 from typing import Any
 

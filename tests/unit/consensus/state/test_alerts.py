@@ -1,4 +1,4 @@
-"""What people say about alerts: kept, replaced, ended, bounded."""
+"""Alert acknowledgements and silences in the cluster state: storage, expiry and limits."""
 
 from typing import Any
 
@@ -17,7 +17,7 @@ WEB = ServiceId("default/web")
 
 
 class Handled(Cluster):
-    """A cluster whose people see to alerts."""
+    """A cluster whose users acknowledge alerts."""
 
     def acknowledge(self, *alerts: str, **fields: Any) -> Outcome:
         return self.apply(AcknowledgeAlerts(alerts=alerts, **{**self._stamp(), **fields}))
@@ -33,9 +33,9 @@ class Handled(Cluster):
 def test_alert_acknowledgement_is_stored_and_audited() -> None:
     cluster = Handled()
     assert not cluster.acknowledge(LOOP, actor="ann", reason="on it").error
-    deed = cluster.state.alert_marks[LOOP].acknowledged
-    assert deed is not None
-    assert (deed.actor, deed.reason, deed.at_ms) == ("ann", "on it", cluster.at_ms)
+    action = cluster.state.alert_marks[LOOP].acknowledged
+    assert action is not None
+    assert (action.actor, action.reason, action.at_ms) == ("ann", "on it", cluster.at_ms)
     noted = list(cluster.state.audit.values())[-1]
     assert (noted.action, noted.subject, noted.actor) == ("acknowledge_alerts", LOOP, "ann")
     assert decode_snapshot(encode_snapshot(cluster.state)).alert_marks == cluster.state.alert_marks

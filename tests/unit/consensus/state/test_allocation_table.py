@@ -1,4 +1,4 @@
-"""The table of allocations knows those of a service and of a node, whatever was done to it."""
+"""The allocation table keeps its per-service and per-node indexes consistent."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""What each command does to the state, and what refuses it."""
+"""The effect of each command on the state, and when it is rejected."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ WEB = ServiceId("default/web")
 
 
 def place(cluster: Cluster, *slots: int, service: str = "default/web") -> list[AllocationId]:
-    """Place copies of the newest revision and give their ids."""
+    """Place replicas of the newest revision and give their ids."""
     record = cluster.record(service)
     made = [
         Allocation(
@@ -137,13 +137,13 @@ def test_spec_with_unusable_values_is_rejected(fields: dict[str, Any]) -> None:
 def test_replicas_whose_template_is_the_same_belong_to_the_new_revision() -> None:
     cluster = Cluster()
     cluster.put(make_spec(replicas=1))
-    (copy,) = place(cluster, 0)
+    (allocation,) = place(cluster, 0)
     cluster.scale("default/web", 3)
-    assert cluster.state.allocations[copy].revision == 2
+    assert cluster.state.allocations[allocation].revision == 2
     cluster.put(make_spec(image="web:2", replicas=3))
-    assert cluster.state.allocations[copy].revision == 2, "another template: it stays what it is"
+    assert cluster.state.allocations[allocation].revision == 2, "another template: it stays what it is"
     cluster.roll_back("default/web", 2)
-    assert cluster.state.allocations[copy].revision == 4
+    assert cluster.state.allocations[allocation].revision == 4
 
 
 def test_restart_replaces_replicas_and_redeploying_the_same_spec_keeps_them() -> None:
@@ -219,12 +219,12 @@ def test_negative_replica_count_is_rejected() -> None:
 def test_only_the_last_revisions_and_those_in_use_are_kept() -> None:
     cluster = Cluster()
     cluster.put(make_spec(image="web:0"))
-    (copy,) = place(cluster, 0)
+    (allocation,) = place(cluster, 0)
     for number in range(1, REVISIONS_KEPT + 10):
         cluster.put(make_spec(image=f"web:{number}"))
     kept = [int(one.revision) for one in cluster.record().revisions]
     assert kept == [1, *range(11, REVISIONS_KEPT + 11)]
-    assert cluster.state.spec_of(cluster.state.allocations[copy]).source == make_spec(image="web:0").source
+    assert cluster.state.spec_of(cluster.state.allocations[allocation]).source == make_spec(image="web:0").source
 
 
 def test_recreated_service_never_adopts_a_stopping_replica() -> None:
@@ -292,8 +292,8 @@ def test_plan_that_does_not_fit_changes_nothing(wrong: str) -> None:
 def test_plan_may_forget_an_allocation_twice() -> None:
     cluster = Cluster()
     cluster.put(make_spec())
-    (copy,) = place(cluster, 0)
-    assert not cluster.apply(plan(cluster, stops=(copy,), forgets=(copy, copy))).error
+    (allocation,) = place(cluster, 0)
+    assert not cluster.apply(plan(cluster, stops=(allocation,), forgets=(allocation, allocation))).error
     assert not cluster.state.allocations
 
 

@@ -1,4 +1,4 @@
-"""apply is total and deterministic, whatever comes: also plans that no scheduler would make."""
+"""`apply` is total and deterministic for any command, including plans that no scheduler would make."""
 
 import functools
 import hashlib
@@ -35,8 +35,8 @@ from orca.errors import error_classes
 from orca.model.ids import LogIndex, ProjectName
 from tests.support.consensus.intent import image
 from tests.support.paths import ROOT
-from tests.unit.consensus.state.drawn_commands import COMMANDS, COPYING, logs, transfer_logs
-from tests.unit.consensus.state.fitting import on_present_state
+from tests.unit.consensus.state.command_adapter import on_present_state
+from tests.unit.consensus.state.command_strategies import COMMANDS, COPYING, logs, transfer_logs
 
 GATED = (PutServices, ScaleService, StartService, RestartService, RollbackService)
 

@@ -1,4 +1,4 @@
-"""Each change leaves who, what, from where and what came of it; the ring has an end."""
+"""The audit log records the actor, action, origin and result of each change, and is bounded."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The cluster's authorities: one signs, others are believed, and none goes while it is needed."""
+"""Cluster CAs: one signs, others are trusted, and none is dropped while in use."""
 
 import hashlib
 from typing import Any

@@ -1,4 +1,4 @@
-"""Backups that are made by themselves: one node at a time, when one is due."""
+"""Scheduled backups in the cluster state: one node at a time, when one is due."""
 
 from consensus.state.commands import AdmitNode, ClaimBackup, PlanBackups, RemoveNode, SettleBackup
 from consensus.state.handlers.backups import CLAIM_MS, MADE_KEPT

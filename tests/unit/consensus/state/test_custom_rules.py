@@ -1,4 +1,4 @@
-"""Alert rules of people in the replicated state: all of them at once, or one away."""
+"""Custom alert rules in the cluster state: replace all, or remove one."""
 
 import math
 from typing import Any

@@ -1,4 +1,4 @@
-"""One holder at a time, by a clock that cannot jump; each new holder has a larger number."""
+"""Leases have one holder at a time, a monotonic clock and increasing fencing tokens."""
 
 from typing import Any
 
@@ -37,7 +37,7 @@ def two_nodes() -> Cluster:
 
 
 def acquire(cluster: Cluster, clock_ms: int, node: NodeId = ONE, holder: str = "", **fields: Any) -> Outcome:
-    plain = {"lease": NAME, "node": node, "holder": holder or f"copy on {node}", "ttl_ms": TTL_MS}
+    plain = {"lease": NAME, "node": node, "holder": holder or f"replica on {node}", "ttl_ms": TTL_MS}
     return cluster.apply(AcquireLease(at_ms=WallMs(1), clock_ms=clock_ms, **{**plain, **fields}))
 
 
@@ -66,7 +66,7 @@ def test_lease_has_one_holder_until_it_is_released() -> None:
     assert acquire(cluster, 100).leases == (held(cluster),)
     refused = acquire(cluster, 5_100, TWO)
     assert refused.error == "conflict"
-    assert "copy on n-1 on n-1 holds" in refused.message
+    assert "replica on n-1 on n-1 holds" in refused.message
     assert "10.0 s" in refused.message
     release(cluster, (ref(cluster),))
     first = cluster.index
@@ -90,7 +90,7 @@ def test_renewal_names_what_is_still_held_and_moves_no_revision() -> None:
     outcome = renew(cluster, (lost, ref(cluster), other), 900)
     assert outcome.leases == (held(cluster),)
     assert held(cluster).renewed_clock_ms == 900
-    assert cluster.state.revision == before, "a plan would be made anew each time"
+    assert cluster.state.revision == before, "it would cause replanning each time"
     assert renew(cluster, (ref(cluster),), 950, TWO).leases == (), "another node's lease"
 
 

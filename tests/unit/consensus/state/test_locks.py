@@ -1,4 +1,4 @@
-"""Deploy locks: one holder a project, who is told to everybody else, and nothing but deploys is held back."""
+"""Deploy locks have one holder per project and block only deploys."""
 
 from typing import Any
 
@@ -13,7 +13,7 @@ SHOP = ProjectName("shop")
 
 
 class Locked(Cluster):
-    """A cluster whose people lock and release."""
+    """A cluster whose users lock and release."""
 
     def acquire(self, *projects: ProjectName, actor: str = "ann", **fields: Any) -> tuple[str, str]:
         """The id of the lock, and why it was refused."""
@@ -111,5 +111,5 @@ def test_locks_are_in_the_snapshot_and_in_the_audit() -> None:
     cluster = Locked()
     cluster.acquire(note="x")
     assert decode_snapshot(encode_snapshot(cluster.state)).locks == cluster.state.locks
-    (deed,) = cluster.state.audit.values()
-    assert (deed.action, deed.subject, deed.actor) == ("acquire_lock", "project default", "ann")
+    (action,) = cluster.state.audit.values()
+    assert (action.action, action.subject, action.actor) == ("acquire_lock", "project default", "ann")

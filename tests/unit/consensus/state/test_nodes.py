@@ -1,4 +1,4 @@
-"""Who belongs to the cluster: admission by token, certificates, labels, drains, removal."""
+"""Node membership: admission by token, certificates, labels, drains and removal."""
 
 from typing import Any
 
@@ -44,10 +44,10 @@ def node(cluster: Cluster) -> NodeRecord:
     return cluster.state.nodes[NODE]
 
 
-def run_a_copy(cluster: Cluster) -> AllocationId:
+def run_replica(cluster: Cluster) -> AllocationId:
     cluster.put(make_spec())
     record = cluster.record()
-    copy = Allocation(
+    allocation = Allocation(
         id=AllocationId("c1"),
         service=ServiceId("default/web"),
         revision=record.current.revision,
@@ -56,8 +56,8 @@ def run_a_copy(cluster: Cluster) -> AllocationId:
         node=NODE,
     )
     base = StateRevision(cluster.state.revision)
-    assert not cluster.apply(CommitPlan(base=base, at_ms=WallMs(1), placements=(copy,))).error
-    return copy.id
+    assert not cluster.apply(CommitPlan(base=base, at_ms=WallMs(1), placements=(allocation,))).error
+    return allocation.id
 
 
 def test_identical_node_registration_changes_nothing() -> None:
@@ -230,14 +230,14 @@ def test_node_that_left_comes_back_with_a_new_token_and_no_old_certificate() -> 
 def test_node_with_replicas_is_removed_only_by_force_along_with_them() -> None:
     cluster = Cluster()
     admit(cluster)
-    copy = run_a_copy(cluster)
+    allocation = run_replica(cluster)
     for kind in (LeaveNode, RemoveNode):
         assert "drain it first" in refused(cluster, "conflict", kind, node=NODE)
     done(cluster, RemoveNode, node=NODE, is_forced=True)
-    assert copy not in cluster.state.allocations
+    assert allocation not in cluster.state.allocations
     record = cluster.record()
     again = Allocation(
-        id=copy,
+        id=allocation,
         service=record.id,
         revision=record.current.revision,
         template=record.current.template,
@@ -251,7 +251,7 @@ def test_node_with_replicas_is_removed_only_by_force_along_with_them() -> None:
 def test_removing_a_node_cleans_up_replicas_of_removed_services() -> None:
     cluster = Cluster()
     admit(cluster)
-    run_a_copy(cluster)
+    run_replica(cluster)
     cluster.remove("default/web")
     done(cluster, LeaveNode, node=NODE)
     assert not cluster.state.removed

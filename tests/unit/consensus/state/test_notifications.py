@@ -1,4 +1,4 @@
-"""Channels and what they were told: claimed by one node at a time, settled, and gone with what is over."""
+"""Notification channels and delivery state: claimed by one node at a time, settled and cleaned up."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Quotas: what is refused, what never is, and what people are told."""
+"""Quota enforcement and its error messages."""
 
 from typing import Any
 
@@ -18,9 +18,9 @@ from tests.support.consensus.state.asking import admit, ask, done, refused
 SHOP = ProjectName("shop")
 
 
-def sized(name: str = "web", copies: int = 1, cpu: int = 1000, memory: int = 2**30, **fields: Any) -> ServiceSpec:
+def sized(name: str = "web", replicas: int = 1, cpu: int = 1000, memory: int = 2**30, **fields: Any) -> ServiceSpec:
     resources = Resources(cpu_milli=MilliCpu(cpu) if cpu else None, memory_bytes=Bytes(memory) if memory else None)
-    return make_spec(name, project=SHOP, replicas=copies, resources=resources, **fields)
+    return make_spec(name, project=SHOP, replicas=replicas, resources=resources, **fields)
 
 
 def limited(**limits: int) -> Cluster:
@@ -45,7 +45,7 @@ def test_deploy_over_quota_is_rejected_with_usage_and_what_would_fit() -> None:
 @pytest.mark.parametrize(
     ("limits", "spec"),
     [
-        ({"copies": 2}, sized(copies=3)),
+        ({"copies": 2}, sized(replicas=3)),
         ({"cpu_milli": 500}, sized()),
         ({"memory_bytes": 2**29}, sized()),
         ({"cpu_milli": 9000}, sized(cpu=0)),
@@ -80,10 +80,10 @@ def test_quota_restricts_increases_but_never_decreases() -> None:
     assert cluster.start("shop/web").error == "quota_exceeded"
     assert cluster.restart("shop/web").error == "quota_exceeded", "a restart starts what is stopped"
     done(cluster, SetQuota, project=SHOP, copies=1)
-    assert not cluster.put(sized("api", 4, image="web:2")).error, "what there is may be deployed anew"
+    assert not cluster.put(sized("api", 4, image="web:2")).error, "an existing service may be redeployed"
     assert not cluster.scale("shop/api", 3).error
     assert not cluster.restart("shop/api").error
-    assert cluster.roll_back("shop/api", 1).error == "", "that one had a single copy"
+    assert cluster.roll_back("shop/api", 1).error == "", "that one had a single replica"
     assert cluster.roll_back("shop/api", 2).error == "quota_exceeded"
 
 

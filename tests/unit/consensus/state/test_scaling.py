@@ -1,4 +1,4 @@
-"""A service that scales itself: what keeps its number of copies, and what may change it."""
+"""The replica count of an autoscaled service: which commands keep it and which change it."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""An older release stops at what it does not know; a newer one waits until all know it."""
+"""Schema versions: an older release stops at unknown commands, and a newer one waits for all nodes."""
 
 from typing import Any, ClassVar
 

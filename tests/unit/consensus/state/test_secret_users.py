@@ -1,4 +1,4 @@
-"""Services that name secrets: none without its secrets, and all get new copies when a value changes."""
+"""Services require their secrets, and their replicas are replaced when a value changes."""
 
 from consensus.state.commands import DeleteSecrets, EncryptedEntry, PutDataKey, PutSecrets
 from orca.model.ids import NodeId, ProjectName, SecretId
@@ -22,7 +22,7 @@ def cluster_with(*secrets: SecretId) -> Cluster:
 
 
 def set_secrets(cluster: Cluster, *secrets: SecretId) -> list[str]:
-    """Which services get new copies."""
+    """Which services get new replicas."""
     entries = tuple(EncryptedEntry(secret=one, key_version=1, ciphertext=bytes(40)) for one in secrets)
     return [change.service for change in done(cluster, PutSecrets, entries=entries).changes]
 

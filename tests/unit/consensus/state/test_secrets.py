@@ -1,4 +1,4 @@
-"""Secrets come sealed, stay sealed, and can be opened by those nodes that are let."""
+"""Secrets stay encrypted in the state, and only authorized nodes can decrypt them."""
 
 import os
 from typing import Any

@@ -1,4 +1,4 @@
-"""Bytes that are damaged, foreign or too new are refused and never guessed at."""
+"""Snapshot encoding: corrupt, foreign or too new data is rejected."""
 
 import hashlib
 import zlib

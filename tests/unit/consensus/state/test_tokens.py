@@ -1,4 +1,4 @@
-"""Tokens are kept as hashes, end, and are revoked."""
+"""Tokens are stored as hashes, expire and can be revoked."""
 
 from typing import Any
 

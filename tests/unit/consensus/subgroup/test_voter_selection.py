@@ -1,4 +1,4 @@
-"""Which peers vote, and in which steps the group gets there."""
+"""Voter selection, and the membership changes that reach the selected set."""
 
 import msgspec
 import pytest
@@ -125,7 +125,7 @@ def test_dead_voters_are_removed_unreplaced_if_that_improves_fault_tolerance() -
     assert voters(peers) == ["a", "b", "c"]
     peers += [peer("h"), peer("i")]
     settle(peers, "a")
-    assert voters(peers) == ["a", "b", "c", "h", "i"], "seats that are free go to whoever comes"
+    assert voters(peers) == ["a", "b", "c", "h", "i"], "free voter seats go to any new node"
 
 
 def test_voter_can_leave_even_if_only_dead_nodes_remain() -> None:

@@ -1,4 +1,4 @@
-"""Write all transcripts anew, or those named: `python -m tests.unit.consensus.transcripts [NAME ...]`."""
+"""Regenerate all transcripts, or the named ones: `python -m tests.unit.consensus.transcripts [NAME ...]`."""
 
 import sys
 from pathlib import Path

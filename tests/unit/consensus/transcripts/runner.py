@@ -1,4 +1,4 @@
-"""Plays a transcript: commands in, the conversation of the nodes out.
+"""Run a transcript's commands and print the messages between the nodes.
 
 A transcript is paragraphs. A paragraph is one command, a line `----`, and what came of it: effects that say something
 (`n1: leads term 1`), letters as they are delivered (`n1 -> n2 AppendEntries t1 ...`), and answers. Lines that begin
@@ -6,7 +6,7 @@ with `#` tell the story. The conversation is compared as a whole, so a letter mo
 
 Commands, one a paragraph:
 
-    group NODES [voters=N] [snapshot=BYTES]   begin anew; n1, n2, ... of which the first N vote
+    group NODES [voters=N] [snapshot=BYTES]   start over; n1, n2, ... of which the first N vote
     elect NODE                the election timeout passes and NODE's timer ends first
     run SECONDS               timers and letters work as they should; nobody is quoted
     tick NODE                 the deadline of NODE comes

@@ -1,6 +1,6 @@
-"""Stories of several nodes, each told whole: who says what to whom, and what comes of it.
+"""Golden transcripts of the messages between several Raft nodes.
 
-After a change that is meant, `python -m tests.unit.consensus.transcripts` writes them anew; read the difference.
+After a change that is meant, `python -m tests.unit.consensus.transcripts` regenerates them; review the diff.
 """
 
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Messages come out as they went in, and what is no message is dropped with a cause."""
+"""Messages round-trip, and invalid data is dropped with a cause."""
 
 import contextlib
 import random

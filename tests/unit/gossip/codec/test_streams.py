@@ -1,4 +1,4 @@
-"""What reading a stream leaves behind."""
+"""Stream buffers are freed with their reader."""
 
 import gc
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""Whatever the network does to the exchange, in the end all know what each owner says, and never anything else."""
+"""Facts converge to their owners' values under any network behavior."""
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -97,7 +97,7 @@ def test_idle_cluster_sends_one_short_message_every_eight_seconds() -> None:
 
 
 def test_update_resets_the_sync_interval_to_one_second_then_it_backs_off() -> None:
-    """RFC 6206: the wait starts anew at an inconsistency, and doubles while all is consistent."""
+    """RFC 6206: the wait resets at an inconsistency, and doubles while all is consistent."""
     cluster = Cluster(8)
     cluster.run(60.0)
     cluster.write("n0", "health", b"well")

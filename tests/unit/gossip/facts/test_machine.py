@@ -1,4 +1,4 @@
-"""One facts machine: its limits, its owner, those who go, the kill switch, and whatever comes off the wire."""
+"""One facts machine: limits, ownership, departed nodes, the kill switch and malformed input."""
 
 import random
 

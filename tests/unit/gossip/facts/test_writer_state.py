@@ -1,4 +1,4 @@
-"""When a delta connects: the state always says what the writer said (package docstring of `writer`)."""
+"""Delta merging: the state always matches the writer (see the package docstring of `writer`)."""
 
 import pytest
 from hypothesis import given, settings

@@ -1,4 +1,4 @@
-"""What clients may ask and what may happen, for the property tests."""
+"""Hypothesis strategies for RPC requests and events."""
 
 from hypothesis import strategies as st
 

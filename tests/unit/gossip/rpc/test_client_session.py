@@ -1,4 +1,4 @@
-"""The client's half of a connection: what belongs to which request, and what no agent may send."""
+"""The client side of an RPC session: matching replies to requests, and protocol violations."""
 
 import contextlib
 

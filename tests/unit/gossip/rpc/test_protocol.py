@@ -1,4 +1,4 @@
-"""Values on the wire: cut anywhere, written in either dialect, bounded, and never anything but a CodecError."""
+"""RPC encoding: split input, both encodings and size limits. Invalid input raises only CodecError."""
 
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,4 +1,4 @@
-"""The server's half of a connection: who may ask what, and which streams a client has."""
+"""The server side of an RPC session: authentication and streams."""
 
 import pytest
 from hypothesis import given, settings

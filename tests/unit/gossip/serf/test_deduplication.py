@@ -1,4 +1,4 @@
-"""Rings and clocks: what was seen."""
+"""Lamport clocks and the rings that deduplicate events."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Keys of the whole cluster: what `serf keys` does to us, and a rotation that cuts nobody off."""
+"""Cluster-wide key management: `serf keys` commands, and rotation that locks no member out."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Lost peers are dialled for ever, by about eight members, within half a minute of a repair."""
+"""Lost peers are redialed indefinitely by about eight members, and found within 30 s of a repair."""
 
 import itertools
 import random

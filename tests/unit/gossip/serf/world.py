@@ -1,4 +1,4 @@
-"""A few Serf layers that hear each other's broadcasts, with a SWIM that always tells the truth at once."""
+"""Several Serf layers that exchange broadcasts, over an instant and accurate fake SWIM."""
 
 import random
 

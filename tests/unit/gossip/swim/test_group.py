@@ -1,4 +1,4 @@
-"""Groups of members on a virtual clock: what they come to believe of each other, and when."""
+"""SWIM groups on a virtual clock: membership convergence and detection times."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a member does when somebody does not answer, step by step: the test plays all others (Lifeguard)."""
+"""Lifeguard, step by step: one member probes unresponsive peers that the test simulates."""
 
 import random
 from typing import Any

@@ -1,4 +1,4 @@
-"""What people said about alerts, in the answer."""
+"""Acknowledgements, manual resolution and silences in the alert list."""
 
 import msgspec
 import pytest
@@ -18,7 +18,7 @@ K = EventKind
 LOOP = "crash-loop:default/web"
 
 
-def deed(at_s: float, ends_s: float | None = None) -> AlertActionRecord:
+def action(at_s: float, ends_s: float | None = None) -> AlertActionRecord:
     ends_at_ms = None if ends_s is None else WallMs(int(ends_s * 1000))
     return AlertActionRecord(at_ms=WallMs(int(at_s * 1000)), actor="ann", reason="why", ends_at_ms=ends_at_ms)
 
@@ -38,7 +38,7 @@ def looping(*at_s: float) -> History:
 
 def test_acknowledgement_lasts_until_the_alert_resolves() -> None:
     history = looping(10, 20, 30)
-    mark = AlertMarkRecord(alert=LOOP, acknowledged=deed(40))
+    mark = AlertMarkRecord(alert=LOOP, acknowledged=action(40))
     first = looked(history, 50, mark)[LOOP].acknowledged
     assert first is not None
     assert (first.by, first.reason) == ("ann", "why")
@@ -51,14 +51,14 @@ def test_acknowledgement_lasts_until_the_alert_resolves() -> None:
 
 
 def test_timed_acknowledgement_expires() -> None:
-    mark = AlertMarkRecord(alert=LOOP, acknowledged=deed(40, 60))
+    mark = AlertMarkRecord(alert=LOOP, acknowledged=action(40, 60))
     assert looked(looping(10, 20, 30), 59, mark)[LOOP].acknowledged is not None
     assert looked(looping(10, 20, 30), 60, mark)[LOOP].acknowledged is None
 
 
 def test_manual_resolve_ends_the_alert_and_later_events_count_again() -> None:
     history = looping(10, 20, 30)
-    mark = AlertMarkRecord(alert=LOOP, resolved=deed(40))
+    mark = AlertMarkRecord(alert=LOOP, resolved=action(40))
     alert = looked(history, 50, mark)[LOOP]
     assert (alert.state, alert.resolved_at_ms) == (AlertState.RESOLVED, 40_000)
     assert alert.resolved_by is not None
@@ -74,7 +74,7 @@ def test_manual_resolve_ends_the_alert_and_later_events_count_again() -> None:
 def test_auto_resolved_alert_has_no_resolver() -> None:
     history = looping(10, 20, 30)
     history.tell(35, K.SERVICE_REMOVED)
-    assert looked(history, 50, AlertMarkRecord(alert=LOOP, resolved=deed(40)))[LOOP].resolved_by is None
+    assert looked(history, 50, AlertMarkRecord(alert=LOOP, resolved=action(40)))[LOOP].resolved_by is None
 
 
 def silence(**fields: object) -> SilenceView:
@@ -125,7 +125,7 @@ def test_dead_node_alert_suppresses_alerts_local_to_it() -> None:
     history = looping(10, 20, 30)
     history.tell(12, K.RUNTIME_UP, "docker is up", service=None)
     history.tell(13, K.RUNTIME_DOWN, "docker is down", service=None)
-    history.tell(14, K.ALLOCATION_UNHEALTHY, copy="z", service=ServiceId("default/db"), node=N2)
+    history.tell(14, K.ALLOCATION_UNHEALTHY, allocation="z", service=ServiceId("default/db"), node=N2)
     assert set(looked(history, 60, AlertMarkRecord(alert=LOOP))) == {
         LOOP,
         "runtime-down:n-1/docker",

@@ -1,4 +1,4 @@
-"""What is kept of a history makes the same alerts fire as all of it."""
+"""Retained events fire the same alerts as the full history."""
 
 import random
 
@@ -11,7 +11,7 @@ from orca.model.ids import ServiceId
 from tests.support.node.scheduling import Admitted
 from tests.unit.node.alerts.test_rule_engine import N1, N2, History, K
 
-OF_COPIES = (K.ALLOCATION_UNHEALTHY, K.ALLOCATION_READY, K.ALLOCATION_START_FAILED, K.ALLOCATION_FAILED)
+ALLOCATION_KINDS = (K.ALLOCATION_UNHEALTHY, K.ALLOCATION_READY, K.ALLOCATION_START_FAILED, K.ALLOCATION_FAILED)
 
 
 def kept(history: History, bytes_max: int = 2**20) -> History:
@@ -42,7 +42,7 @@ def test_same_alerts_fire_also_after_a_restart(seed: int) -> None:
             case 3:
                 history.crash(at_s, why=rng.choice(("", "", "", "out of memory")))
             case _:
-                history.tell(at_s, rng.choice(OF_COPIES), copy=rng.choice("abc"))
+                history.tell(at_s, rng.choice(ALLOCATION_KINDS), allocation=rng.choice("abc"))
     assert firing(kept(kept(history)), 8_000) == firing(kept(history), 8_000) == firing(history, 8_000)
 
 
@@ -66,7 +66,7 @@ def test_event_retracted_by_another_node_does_not_return() -> None:
 def test_long_incident_keeps_its_start_and_a_crash_loop_its_causes() -> None:
     history = History()
     for at_s in range(0, 6_000, 60):
-        history.tell(at_s, K.ALLOCATION_START_FAILED, copy="b")
+        history.tell(at_s, K.ALLOCATION_START_FAILED, allocation="b")
         history.crash(at_s, code=127)
     whole, part = history.at(6_000), kept(history).at(6_000)
     assert part[AlertRule.START_FAILED].since_ms == whole[AlertRule.START_FAILED].since_ms

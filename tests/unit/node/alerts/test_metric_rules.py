@@ -1,4 +1,4 @@
-"""From figures that go too far to alerts."""
+"""Alerts from metrics that breach their thresholds."""
 
 import msgspec
 import pytest
@@ -25,28 +25,30 @@ class Measured(History):
         at_s: float,
         figure: str,
         *,
-        copy: str | None = None,
+        allocation: str | None = None,
         node: NodeId = N1,
         severity: Severity | None = Severity.WARNING,
         is_of_service: bool = True,
     ) -> None:
         """It has gone too far; with no severity it has settled."""
         kind = K.FIGURE_SETTLED if severity is None else K.FIGURE_EXCEEDED
-        self.tell(at_s, kind, "something: 95 %", copy=copy, node=node, service=WEB if is_of_service else None)
+        self.tell(
+            at_s, kind, "something: 95 %", allocation=allocation, node=node, service=WEB if is_of_service else None
+        )
         self.events[-1] = msgspec.structs.replace(self.events[-1], figure=figure, severity=severity or Severity.INFO)
 
 
 def test_replicas_near_their_limit_share_one_alert_until_the_last_recovers() -> None:
     history = Measured()
-    history.figure(10, "memory_share", copy="a")
-    history.figure(20, "memory_share", copy="b", node=N2)
+    history.figure(10, "memory_share", allocation="a")
+    history.figure(20, "memory_share", allocation="b", node=N2)
     alert = history.at(21)[AlertRule.MEMORY_PRESSURE]
     assert (alert.severity, alert.since_ms, alert.nodes) == (Severity.WARNING, 10_000, (N1, N2))
     assert alert.facts == ("web is near its memory limit: 2 replicas on one, two.",)
     assert alert.causes[0].command == "orca stats web --since 1h"
-    history.figure(30, "memory_share", copy="a", severity=None)
+    history.figure(30, "memory_share", allocation="a", severity=None)
     assert history.at(31)[AlertRule.MEMORY_PRESSURE].state is AlertState.FIRING
-    history.tell(40, K.ALLOCATION_STOPPED, copy="b", node=N2)
+    history.tell(40, K.ALLOCATION_STOPPED, allocation="b", node=N2)
     assert history.at(41)[AlertRule.MEMORY_PRESSURE].state is AlertState.RESOLVED
 
 
@@ -84,7 +86,7 @@ def test_metrics_of_one_disk_do_not_resolve_each_other() -> None:
 
 def test_oom_kill_supersedes_the_memory_pressure_alert() -> None:
     history = Measured()
-    history.figure(10, "memory_share", copy="a")
+    history.figure(10, "memory_share", allocation="a")
     history.crash(20, "a", code=137, why="out of memory (exit code 137)")
     found = history.at(21)
     assert AlertRule.MEMORY_PRESSURE not in found
@@ -112,7 +114,7 @@ def test_every_rule_has_a_message_and_causes() -> None:
             message = "x ended: out of memory" if spec.is_out_of_memory else "three (10.0.0.3:7946) x"
             message = "docker is down" if spec.rule is AlertRule.RUNTIME_DOWN else message
             severity = Severity.ERROR if spec.needs_error else Severity.WARNING
-            history.tell(at_s * 15 + 1, kind, message, copy="a", severity=severity)
+            history.tell(at_s * 15 + 1, kind, message, allocation="a", severity=severity)
             history.events[-1] = msgspec.structs.replace(history.events[-1], figure=min(spec.figures, default=""))
         members = frozenset({"three", *NAMES.values()})
         found = {one.rule: one for one in evaluate(history.events, history.events[-1].at_ms, NAMES, members)}
@@ -125,9 +127,9 @@ def test_every_rule_has_a_message_and_causes() -> None:
 
 def test_custom_rule_alerts_per_service_and_node_with_its_message_quoted() -> None:
     history = Measured()
-    history.figure(10, "rule:busy", copy="a", severity=Severity.ERROR)
-    history.figure(11, "rule:busy", copy="b", node=N2)
-    history.figure(12, "rule:cold", copy="b")
+    history.figure(10, "rule:busy", allocation="a", severity=Severity.ERROR)
+    history.figure(11, "rule:busy", allocation="b", node=N2)
+    history.figure(12, "rule:cold", allocation="b")
     history.figure(13, "rule:busy", is_of_service=False)
     found = evaluate(history.events, WallMs(20_000), NAMES, frozenset({"one", "two"}))
     assert {one.id for one in found} == {"own:default/web#busy", "own:default/web#cold", "own:n-1#busy"}
@@ -137,8 +139,8 @@ def test_custom_rule_alerts_per_service_and_node_with_its_message_quoted() -> No
     assert alert.quotes == ("something: 95 %",)
     assert service_of(alert.id) == WEB
     assert service_of("own:n-1#busy") is None
-    history.figure(30, "rule:busy", copy="a", severity=None)
-    history.figure(31, "rule:busy", copy="b", node=N2, severity=None)
+    history.figure(30, "rule:busy", allocation="a", severity=None)
+    history.figure(31, "rule:busy", allocation="b", node=N2, severity=None)
     states = {one.id: one.state for one in evaluate(history.events, WallMs(40_000), NAMES, frozenset({"one", "two"}))}
     assert states["own:default/web#busy"] is AlertState.RESOLVED
     assert states["own:default/web#cold"] is AlertState.FIRING

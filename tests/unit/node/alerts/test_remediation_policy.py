@@ -1,4 +1,4 @@
-"""What the cluster does by itself about alerts: seldom, and never what somebody sees to."""
+"""Automatic remediation is rate-limited and skips acknowledged alerts."""
 
 from typing import Any
 
@@ -39,7 +39,7 @@ def alert(service: str = "web", *, for_s: float = 300, **fields: Any) -> AlertVi
     return msgspec.structs.replace(made, **fields)
 
 
-def deed(service: str, ago_ms: int = 1000, action: str = "rollback_service") -> AuditView:
+def record(service: str, ago_ms: int = 1000, action: str = "rollback_service") -> AuditView:
     return AuditView(
         index=LogIndex(1),
         at_ms=WallMs(NOW - ago_ms),
@@ -55,7 +55,7 @@ SILENCE = SilenceView(id=SilenceId("s"), by="ann", since_ms=NOW, ends_at_ms=NOW,
 
 
 @pytest.mark.parametrize(
-    ("alerts", "deeds", "chosen"),
+    ("alerts", "actions", "chosen"),
     [
         ([alert("web"), alert("api", for_s=400)], [], ["api", "web"]),
         ([alert(for_s=119)], [], []),
@@ -63,15 +63,15 @@ SILENCE = SilenceView(id=SilenceId("s"), by="ann", since_ms=NOW, ends_at_ms=NOW,
         ([alert(silence=SILENCE)], [], []),
         ([alert(state=AlertState.RESOLVED)], [], []),
         ([msgspec.structs.replace(alert(), service=None)], [], []),
-        ([alert("web"), alert("api")], [deed("web")], ["api"]),
-        ([alert("web"), alert("api")], [deed("a"), deed("b")], []),
-        ([alert("web")], [deed("web", HOUR_MS + 1), deed("x", action="acknowledge_alerts")], ["web"]),
+        ([alert("web"), alert("api")], [record("web")], ["api"]),
+        ([alert("web"), alert("api")], [record("a"), record("b")], []),
+        ([alert("web")], [record("web", HOUR_MS + 1), record("x", action="acknowledge_alerts")], ["web"]),
     ],
 )
 def test_only_eligible_alerts_are_remediation_candidates(
-    alerts: list[AlertView], deeds: list[AuditView], chosen: list[str]
+    alerts: list[AlertView], actions: list[AuditView], chosen: list[str]
 ) -> None:
-    assert [one.subject for one in candidates(alerts, deeds, ON, NOW)] == chosen
+    assert [one.subject for one in candidates(alerts, actions, ON, NOW)] == chosen
 
 
 def test_only_enabled_remediations_run() -> None:

@@ -1,4 +1,4 @@
-"""Which safe actions fit which alert."""
+"""The safe actions offered for each alert."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Which events make which alerts, when they begin, and when they are over."""
+"""The rule engine: the events that fire and resolve each alert."""
 
 import pytest
 
@@ -30,7 +30,7 @@ class History:
         kind: EventKind,
         message: str = "something",
         *,
-        copy: str | None = None,
+        allocation: str | None = None,
         code: int | None = None,
         node: NodeId = N1,
         service: ServiceId | None = WEB,
@@ -46,17 +46,17 @@ class History:
                 message=message,
                 severity=severity,
                 service=service,
-                allocation=None if copy is None else AllocationId(copy),
+                allocation=None if allocation is None else AllocationId(allocation),
                 exit_code=code,
                 revision=None if revision is None else SpecRevision(revision),
             )
         )
 
-    def crash(self, at_s: float, copy: str = "a", *, code: int = 1, why: str = "", node: NodeId = N1) -> None:
-        """A copy ends and is started again."""
+    def crash(self, at_s: float, allocation: str = "a", *, code: int = 1, why: str = "", node: NodeId = N1) -> None:
+        """A replica ends and is started again."""
         why = why or f"exit code {code}"
-        self.tell(at_s, K.ALLOCATION_EXITED, f"web.1 ended: {why}", copy=copy, code=code, node=node)
-        self.tell(at_s + 0.01, K.ALLOCATION_RESTARTING, f"web.1: {why}; again in 1 s", copy=copy, node=node)
+        self.tell(at_s, K.ALLOCATION_EXITED, f"web.1 ended: {why}", allocation=allocation, code=code, node=node)
+        self.tell(at_s + 0.01, K.ALLOCATION_RESTARTING, f"web.1: {why}; again in 1 s", allocation=allocation, node=node)
 
     def at(self, now_s: float) -> dict[AlertRule, AlertView]:
         found = evaluate(self.events, WallMs(int(now_s * 1000)), NAMES, MEMBERS)
@@ -86,11 +86,11 @@ def test_crash_loop_starts_at_the_third_restart() -> None:
 def test_restarts_of_different_replicas_do_not_add_up_and_loops_of_many_are_one_alert() -> None:
     history = History()
     for number in range(40):
-        history.crash(10 + number / 10, copy=f"c{number}")
+        history.crash(10 + number / 10, allocation=f"c{number}")
     assert history.at(20) == {}
     for again in (30, 50):
         for number in range(40):
-            history.crash(again + number / 10, copy=f"c{number}", node=N2 if number % 2 else N1)
+            history.crash(again + number / 10, allocation=f"c{number}", node=N2 if number % 2 else N1)
     assert list(history.at(60)) == [AlertRule.CRASH_LOOP]
     assert "40 replicas on one, two" in history.at(60)[AlertRule.CRASH_LOOP].facts[0]
 
@@ -109,7 +109,7 @@ def test_crash_loop_resolves_on_fix_or_removal_but_not_on_brief_readiness(
     history = History()
     for at_s in (10, 20, 30):
         history.crash(at_s)
-    history.tell(32, K.ALLOCATION_READY, copy="a")
+    history.tell(32, K.ALLOCATION_READY, allocation="a")
     assert history.at(33)[AlertRule.CRASH_LOOP].state is AlertState.FIRING
     history.tell(40, kind)
     alert = history.at(41)[AlertRule.CRASH_LOOP]
@@ -154,19 +154,19 @@ def test_log_line_about_memory_is_not_an_oom_kill() -> None:
 def test_start_that_fails_twice_alerts_until_it_succeeds() -> None:
     history = History()
     for at_s in (10, 20):
-        history.tell(at_s, K.ALLOCATION_START_FAILED, "web.1: pull access denied for x; again in 1 s", copy="a")
+        history.tell(at_s, K.ALLOCATION_START_FAILED, "web.1: pull access denied for x; again in 1 s", allocation="a")
     alert = history.at(21)[AlertRule.START_FAILED]
     assert alert.causes[0].command == "orca registry ls"
-    history.tell(30, K.ALLOCATION_STARTED, copy="a")
+    history.tell(30, K.ALLOCATION_STARTED, allocation="a")
     assert history.at(31)[AlertRule.START_FAILED].state is AlertState.RESOLVED
 
 
 def test_unhealthy_alert_needs_duration_and_is_suppressed_by_a_crash_loop() -> None:
     history = History()
-    history.tell(10, K.ALLOCATION_UNHEALTHY, copy="a")
-    history.tell(20, K.ALLOCATION_READY, copy="a")
+    history.tell(10, K.ALLOCATION_UNHEALTHY, allocation="a")
+    history.tell(20, K.ALLOCATION_READY, allocation="a")
     assert history.at(100) == {}
-    history.tell(110, K.ALLOCATION_UNHEALTHY, copy="a")
+    history.tell(110, K.ALLOCATION_UNHEALTHY, allocation="a")
     assert history.at(139) == {}
     assert history.at(140)[AlertRule.UNHEALTHY].since_ms == 140_000
     for at_s in (150, 160, 170):
@@ -192,7 +192,7 @@ def test_certificate_failure_alerts_until_issued_across_leader_changes() -> None
 )
 def test_failure_alerts_until_the_next_attempt(kind: EventKind, over: EventKind, rule: AlertRule) -> None:
     history = History()
-    history.tell(10, kind, copy="a" if kind is K.ALLOCATION_FAILED else None)
+    history.tell(10, kind, allocation="a" if kind is K.ALLOCATION_FAILED else None)
     assert history.at(90_000)[rule].state is AlertState.FIRING
     history.tell(90_001, over)
     assert history.at(90_002)[rule].state is AlertState.RESOLVED
@@ -249,9 +249,9 @@ def test_external_text_is_truncated_printable_and_redacted() -> None:
     for at_s in (10, 20, 30):
         history.crash(at_s, why=f"exit code 1: {HOSTILE}")
         history.crash(at_s + 1, "b", code=137, why=f"{OOM}: {HOSTILE}")
-        history.tell(at_s + 2, K.ALLOCATION_START_FAILED, HOSTILE, copy="c")
-        history.tell(at_s + 3, K.ALLOCATION_UNHEALTHY, HOSTILE, copy="d")
-        history.tell(at_s + 4, K.ALLOCATION_FAILED, HOSTILE, copy="e")
+        history.tell(at_s + 2, K.ALLOCATION_START_FAILED, HOSTILE, allocation="c")
+        history.tell(at_s + 3, K.ALLOCATION_UNHEALTHY, HOSTILE, allocation="d")
+        history.tell(at_s + 4, K.ALLOCATION_FAILED, HOSTILE, allocation="e")
         history.tell(at_s + 5, K.ROLLOUT_FAILED, HOSTILE)
         history.tell(at_s + 6, K.STORE_FULL, HOSTILE, service=None)
     found = history.at(40)
@@ -299,8 +299,8 @@ def test_another_alert_of_the_service_is_similar_if_it_had_the_same_likeliest_ca
     history = History()
     for at_s in (10, 20, 30):
         history.crash(at_s)
-    history.tell(5000, K.ALLOCATION_FAILED, "web.1 failed for good", copy="a")
-    history.tell(4999, K.ALLOCATION_EXITED, "web.1 ended: exit code 1", copy="a", code=1)
+    history.tell(5000, K.ALLOCATION_FAILED, "web.1 failed for good", allocation="a")
+    history.tell(4999, K.ALLOCATION_EXITED, "web.1 ended: exit code 1", allocation="a", code=1)
     alerts = history.at(5001)
     assert alerts[AlertRule.CRASH_LOOP].causes[0] == alerts[AlertRule.COPY_FAILED].causes[0]
     assert [one.alert for one in alerts[AlertRule.COPY_FAILED].earlier] == ["crash-loop:default/web"]

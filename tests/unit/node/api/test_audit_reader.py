@@ -1,4 +1,4 @@
-"""The audit is read from both of its rings, by pages and by what is asked for."""
+"""Audit log queries: merging both rings, paging and filters."""
 
 from types import SimpleNamespace
 

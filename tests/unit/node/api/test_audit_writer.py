@@ -1,4 +1,4 @@
-"""What a node tells the audit beside the log: little of a flood, and everything that was done."""
+"""Audit records written outside the Raft commands: every action, and a bounded sample of denials."""
 
 import pytest
 import trio
@@ -40,27 +40,27 @@ class Log:
         self.commands.append(command)
 
 
-def deed(actor: str = "token:ci", port: int = 1, action: str = "put_services") -> AuditedAction:
+def record(actor: str = "token:ci", port: int = 1, action: str = "put_services") -> AuditedAction:
     author = Author(actor=actor, origin=f"tcp:10.0.0.9:{port}")
     return AuditedAction(author=author, action=action, subject="shop/web", result="forbidden")
 
 
 def test_first_denial_of_a_kind_is_recorded_and_repeats_are_counted() -> None:
     ledger = RejectionAggregator()
-    assert ledger.add(deed(), Instant(0.0)) == deed()
+    assert ledger.add(record(), Instant(0.0)) == record()
     for port in range(2, 1002):  # the same place, whatever port it calls from
-        assert ledger.add(deed(port=port), Instant(1.0)) is None
+        assert ledger.add(record(port=port), Instant(1.0)) is None
     assert ledger.collect(Instant(WINDOW_S - 1)) == []
     (told,) = ledger.collect(Instant(WINDOW_S))
     assert told.count == 1000
     assert ledger.collect(Instant(WINDOW_S * 2)) == []
     assert len(ledger) == 0
-    assert ledger.add(deed(), Instant(WINDOW_S * 3)) == deed()
+    assert ledger.add(record(), Instant(WINDOW_S * 3)) == record()
 
 
 def test_flood_of_many_kinds_costs_a_few_lines_a_minute() -> None:
     ledger = RejectionAggregator()
-    told = [ledger.add(deed(actor=f"token:{number}"), Instant(0.0)) for number in range(10_000)]
+    told = [ledger.add(record(actor=f"token:{number}"), Instant(0.0)) for number in range(10_000)]
     assert sum(one is not None for one in told) == KINDS_MAX
     assert len(ledger) == KINDS_MAX
     (rest,) = ledger.collect(Instant(WINDOW_S))

@@ -1,4 +1,4 @@
-"""Who a call comes from: tokens, the unix socket, loopback; and what becomes of floods, and of rights that end."""
+"""Authentication by token, Unix socket and loopback; failure limits and revocation."""
 
 import base64
 import contextlib

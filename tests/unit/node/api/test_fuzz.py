@@ -1,4 +1,4 @@
-"""Whatever is asked, the API answers in one shape and lives on."""
+"""The API survives arbitrary requests and returns errors in one format."""
 
 from urllib.parse import quote
 

@@ -1,4 +1,4 @@
-"""The document says what the server does: structure, references, routes and codes."""
+"""The OpenAPI document matches the server: structure, references, routes and codes."""
 
 import re
 from collections.abc import Iterator

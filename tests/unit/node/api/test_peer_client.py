@@ -1,4 +1,4 @@
-"""Any node answers for the copies of all: by asking their nodes, once, for somebody that they judge themselves."""
+"""Any node serves requests for any replica by forwarding once. The remote node authorizes the caller itself."""
 
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -32,7 +32,7 @@ from tests.support.node.api.fake_node import COPY, NODE, WEB, FakeControl, event
 from tests.support.node.api.raw import Told, make_api
 
 OTHER = NodeId("n-other")
-FAR_COPY = AllocationId("cccccccccccc")
+REMOTE_ID = AllocationId("cccccccccccc")
 ADMIN = Caller(actor="unix:0", origin="local", role=ApiRole.ADMIN)
 
 
@@ -41,7 +41,7 @@ class Pair:
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.here, self.there = FakeControl(), FakeControl(OTHER)
-        self.there.copy = FAR_COPY
+        self.there.copy = REMOTE_ID
         self.there.access = self.here.access
         self.told, self.told_there = Told(), Told()
         self.is_down = False
@@ -54,14 +54,14 @@ class Pair:
         )
         nursery.start_soon(trail.run)
         nursery.start_soon(trail_there.run)
-        self.here.placements = (self.placed(FAR_COPY, OTHER),)
+        self.here.placements = (self.placed(REMOTE_ID, OTHER),)
         self.there.placements = (self.placed(COPY, NODE),)
         self.here.membership.nodes = (self.member(OTHER, "n2"),)
         self.there.membership.nodes = (self.member(NODE, "n1"),)
 
     @staticmethod
-    def placed(copy: AllocationId, node: NodeId) -> PlacedReplica:
-        return PlacedReplica(allocation=copy, service=WEB, slot=1, node=node, is_started=True)
+    def placed(allocation: AllocationId, node: NodeId) -> PlacedReplica:
+        return PlacedReplica(allocation=allocation, service=WEB, slot=1, node=node, is_started=True)
 
     @staticmethod
     def member(node: NodeId, name: str, state: MemberState = MemberState.ALIVE) -> MemberView:
@@ -116,10 +116,10 @@ async def lines(client: NodeClient, **query: object) -> list[LogRecord]:
 async def test_any_node_returns_logs_of_all_replicas(pair: Pair) -> None:
     found = await lines(pair.client(), service=WEB)
     assert [(one.allocation, one.text) for one in found] == [
-        (COPY, "line 0"), (FAR_COPY, "line 0"), (COPY, "line 1"), (FAR_COPY, "line 1"), (COPY, "line 2"),
-        (FAR_COPY, "line 2"),
+        (COPY, "line 0"), (REMOTE_ID, "line 0"), (COPY, "line 1"), (REMOTE_ID, "line 1"), (COPY, "line 2"),
+        (REMOTE_ID, "line 2"),
     ]  # fmt: skip
-    assert {one.allocation for one in await lines(pair.client(), allocation=FAR_COPY)} >= {FAR_COPY}
+    assert {one.allocation for one in await lines(pair.client(), allocation=REMOTE_ID)} >= {REMOTE_ID}
 
 
 async def test_unreachable_node_is_reported_with_the_age_of_its_data(pair: Pair) -> None:
@@ -127,7 +127,7 @@ async def test_unreachable_node_is_reported_with_the_age_of_its_data(pair: Pair)
     found = await lines(pair.client(), service=WEB)
     assert [one.text for one in found if one.allocation == COPY] == ["line 0", "line 1", "line 2"]
     (missing,) = [one for one in found if one.stream == "orca"]
-    assert (missing.allocation, missing.slot) == (FAR_COPY, 1)
+    assert (missing.allocation, missing.slot) == (REMOTE_ID, 1)
     assert missing.text == (
         "logs unavailable: n2 (n-other) is unreachable: n-other does not answer at 10.0.0.2:6881; last seen 12s ago"
     )
@@ -167,7 +167,7 @@ async def test_log_follow_continues_when_a_node_leaves_and_returns(
             pair.is_down = False
             while len(seen) < 7:
                 seen.append(await anext(records))
-        assert [one.text for one in seen if one.allocation == FAR_COPY and one.stream != "orca"] == [
+        assert [one.text for one in seen if one.allocation == REMOTE_ID and one.stream != "orca"] == [
             "line 0",
             "line 1",
             "line 2",
@@ -189,16 +189,19 @@ async def test_closing_a_log_follow_closes_it_on_the_remote_node(pair: Pair) -> 
 
 async def test_stats_come_from_all_nodes_and_missing_ones_are_marked(pair: Pair) -> None:
     stats = (await pair.client().stats()).stats
-    assert {(one.allocation, one.cpu_milli, one.problem) for one in stats} == {(COPY, 5, ""), (FAR_COPY, 5, "")}
+    assert {(one.allocation, one.cpu_milli, one.problem) for one in stats} == {
+        (COPY, 5, ""),
+        (REMOTE_ID, 5, ""),
+    }
     pair.is_down = True
     stats = (await pair.client().stats()).stats
     (missing,) = [one for one in stats if one.problem]
-    assert (missing.allocation, missing.slot) == (FAR_COPY, 1)
+    assert (missing.allocation, missing.slot) == (REMOTE_ID, 1)
     assert "last seen 12s ago" in missing.problem
 
 
 async def test_remote_exec_works_and_is_audited_once(pair: Pair) -> None:
-    async with pair.client().exec(FAR_COPY, ("cat",), stdin=True, env={"A": "1"}) as channel:
+    async with pair.client().exec(REMOTE_ID, ("cat",), stdin=True, env={"A": "1"}) as channel:
         assert await channel.receive() == (ExecOutput.STDERR, b"cat")
         await channel.send(b"there")
         assert await channel.receive() == (ExecOutput.STDOUT, b"there")
@@ -211,13 +214,13 @@ async def test_remote_exec_works_and_is_audited_once(pair: Pair) -> None:
     await pair.told.wait(1)
     assert [(one.action, one.subject) for one in pair.told.deeds] == [("exec", "web.2: cat")]
     assert not pair.told_there.deeds
-    async with pair.client().exec(FAR_COPY, ("exit", "7")) as channel:
+    async with pair.client().exec(REMOTE_ID, ("exit", "7")) as channel:
         assert await channel.exit_code() == 7
 
 
 async def test_remote_exec_failure_is_reported_with_its_reason(pair: Pair) -> None:
     pair.is_down = True
-    async with pair.client().exec(FAR_COPY, ("cat",)) as channel:
+    async with pair.client().exec(REMOTE_ID, ("cat",)) as channel:
         with pytest.raises(NodeUnreachableError, match="does not answer at"):
             await channel.receive()
     with pytest.raises(NotFoundError):
@@ -305,9 +308,9 @@ async def test_remote_node_validates_the_token_against_its_own_state(pair: Pair)
 
 
 async def test_call_is_forwarded_at_most_once(pair: Pair) -> None:
-    """Two nodes that each believe the copy to be the other's ask each other no more than once."""
-    pair.here.placements = (pair.placed(FAR_COPY, OTHER),)
-    pair.there.placements = (pair.placed(FAR_COPY, NODE), pair.placed(COPY, NODE))
+    """Two nodes that each consider the replica to be the other's ask each other no more than once."""
+    pair.here.placements = (pair.placed(REMOTE_ID, OTHER),)
+    pair.there.placements = (pair.placed(REMOTE_ID, NODE), pair.placed(COPY, NODE))
     pair.there.copy = AllocationId("eeeeeeeeeeee")
     await lines(pair.client(), service=WEB)
     await pair.client().stats()

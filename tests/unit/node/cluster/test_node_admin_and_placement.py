@@ -1,4 +1,4 @@
-"""Labels, cordons, drains and reasons as people ask for them."""
+"""Node operations: labels, cordons, drains and placement explanations."""
 
 from typing import Any
 
@@ -48,25 +48,25 @@ async def test_drain_shows_remaining_replicas_and_blockers_until_done() -> None:
 
 async def test_blocked_drain_reports_its_blocker() -> None:
     world = serving(mounts=(MountSpec(target="/d", source="data"),), replicas=1)
-    (copy,) = world.copies()
-    await world.upkeep.drain(copy.node.removeprefix("n-"), DrainRequest(), by=ANN)
+    (allocation,) = world.copies()
+    await world.upkeep.drain(allocation.node.removeprefix("n-"), DrainRequest(), by=ANN)
     world.settle()
-    (left,) = world.upkeep.describe(copy.node).left
+    (left,) = world.upkeep.describe(allocation.node).left
     assert "does not have the data of volume default/data" in left.reason
 
 
 async def test_why_shows_the_singleton_lease_holder_and_the_waiting_replica() -> None:
     world = serving(replicas=1, singleton=SingletonSpec())
-    (copy,) = world.copies()
+    (allocation,) = world.copies()
     assert world.upkeep.explain_placement(WEB).copies[0].reason == "is correctly placed; the lease has no holder yet"
-    lease = singleton_lease(copy.service)
-    command = AcquireLease(lease=lease, node=copy.node, holder="c9", ttl_ms=15_000, clock_ms=0, at_ms=WallMs(0))
+    lease = singleton_lease(allocation.service)
+    command = AcquireLease(lease=lease, node=allocation.node, holder="c9", ttl_ms=15_000, clock_ms=0, at_ms=WallMs(0))
     fence = world.apply(command).leases[0].epoch
-    name = copy.node.removeprefix("n-")
+    name = allocation.node.removeprefix("n-")
     waits = f"is correctly placed; waiting for the lease held by c9 on {name}"
     assert world.upkeep.explain_placement(WEB).copies[0].reason == waits
-    world.apply(ReleaseLeases(node=copy.node, leases=(LeaseRef(lease=lease, epoch=fence),), at_ms=WallMs(0)))
-    fence = world.apply(msgspec.structs.replace(command, holder=str(copy.id))).leases[0].epoch
+    world.apply(ReleaseLeases(node=allocation.node, leases=(LeaseRef(lease=lease, epoch=fence),), at_ms=WallMs(0)))
+    fence = world.apply(msgspec.structs.replace(command, holder=str(allocation.id))).leases[0].epoch
     assert (
         world.upkeep.explain_placement(WEB).copies[0].reason
         == f"is correctly placed; holds the lease with fencing token {fence}"
@@ -96,15 +96,15 @@ async def test_why_has_a_reason_for_every_node_and_every_replica() -> None:
 
 async def test_labels_are_set_shown_and_removed_and_move_what_does_not_fit() -> None:
     world = serving(replicas=1, placement=PlacementSpec(constraints=("disk != hdd",)))
-    (copy,) = world.copies()
-    reply = await world.upkeep.label(copy.node, LabelRequest(labels={"disk": "hdd"}), by=ANN)
+    (allocation,) = world.copies()
+    reply = await world.upkeep.label(allocation.node, LabelRequest(labels={"disk": "hdd"}), by=ANN)
     assert reply.labels == {"disk": "hdd"}
     assert reply.left[0].reason.startswith("must move because label disk is hdd, but a constraint requires disk != hdd")
     with pytest.raises(NotFoundError, match="has no label zone"):
-        await world.upkeep.label(copy.node, LabelRequest(remove=("zone",)), by=ANN)
+        await world.upkeep.label(allocation.node, LabelRequest(remove=("zone",)), by=ANN)
     with pytest.raises(InvalidRequestError, match="no labels"):
-        await world.upkeep.label(copy.node, LabelRequest(), by=ANN)
-    assert (await world.upkeep.label(copy.node, LabelRequest(remove=("disk",)), by=ANN)).labels == {}
+        await world.upkeep.label(allocation.node, LabelRequest(), by=ANN)
+    assert (await world.upkeep.label(allocation.node, LabelRequest(remove=("disk",)), by=ANN)).labels == {}
 
 
 async def test_unknown_node_and_a_wrong_deadline_change_nothing() -> None:

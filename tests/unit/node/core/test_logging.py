@@ -1,4 +1,4 @@
-"""What the node writes to its log when something breaks."""
+"""Logging of errors and tracebacks."""
 
 import json
 from pathlib import Path

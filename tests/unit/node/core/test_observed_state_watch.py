@@ -1,4 +1,4 @@
-"""The newest word of a copy's own node wins, and whoever waits for news gets them."""
+"""Observed state: the latest status from a replica's own node wins, and waiters are notified."""
 
 import trio
 import trio.testing

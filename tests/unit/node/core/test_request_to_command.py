@@ -1,4 +1,4 @@
-"""From requests to commands: what is refused, what a plan says, where a rollback goes."""
+"""Translation of requests into commands: validation, plans and rollback targets."""
 
 import pytest
 
@@ -16,7 +16,7 @@ from tests.support.consensus.intent import Cluster, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 NOW = WallMs(5)
-BELIEFS = ObservedState(nodes={make_node("a").id: make_node("a")})
+OBSERVED = ObservedState(nodes={make_node("a").id: make_node("a")})
 
 
 def put(cluster: Cluster, *specs: ServiceSpec, prune: bool = False) -> Outcome:
@@ -28,7 +28,7 @@ def put(cluster: Cluster, *specs: ServiceSpec, prune: bool = False) -> Outcome:
 
 def plan(cluster: Cluster, *specs: ServiceSpec, prune: bool = False) -> list[tuple[str, ChangeAction, bool]]:
     found = request_to_command.plan_services(
-        cluster.state, build_node_table(cluster.state, BELIEFS), DeployRequest(specs=specs, prune=prune)
+        cluster.state, build_node_table(cluster.state, OBSERVED), DeployRequest(specs=specs, prune=prune)
     )
     return [(str(one.service), one.action, one.replaces_copies) for one in found]
 
@@ -81,7 +81,7 @@ def test_scaling_up_replaces_nothing() -> None:
     put(cluster, make_spec())
     assert plan(cluster, make_spec(replicas=3)) == [("default/web", ChangeAction.UPDATE, False)]
     (found,) = request_to_command.plan_services(
-        cluster.state, build_node_table(cluster.state, BELIEFS), DeployRequest(specs=(make_spec(replicas=3),))
+        cluster.state, build_node_table(cluster.state, OBSERVED), DeployRequest(specs=(make_spec(replicas=3),))
     )
     assert [(one.node, one.copies) for one in found.placements] == [("n-a", 2)]
 
@@ -105,7 +105,7 @@ def test_plan_after_a_failure_reports_a_retry() -> None:
 def test_unplaceable_service_is_reported_before_any_change() -> None:
     spec = make_spec(resources=Resources(cpu_milli=MilliCpu(10**6)))
     (found,) = request_to_command.plan_services(
-        Cluster().state, build_node_table(Cluster().state, BELIEFS), DeployRequest(specs=(spec,))
+        Cluster().state, build_node_table(Cluster().state, OBSERVED), DeployRequest(specs=(spec,))
     )
     assert found.placements[0].node is None
     assert "needs 1000" in found.placements[0].reason

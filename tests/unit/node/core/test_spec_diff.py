@@ -1,4 +1,4 @@
-"""What people are shown of a change: all of it, by name, and no secret."""
+"""Spec diffs show every changed field by name and no secret values."""
 
 from typing import Any
 

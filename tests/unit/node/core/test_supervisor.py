@@ -1,4 +1,4 @@
-"""A part of a node that fails is told of and begun anew, and takes nothing else with it."""
+"""The supervisor reports and restarts a failed task without affecting the others."""
 
 from itertools import pairwise
 

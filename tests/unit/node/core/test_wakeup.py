@@ -1,4 +1,4 @@
-"""Bells: who waits is woken, and a ring is not missed by who was looking meanwhile."""
+"""Wake-up signals wake every waiter and are not missed during processing."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""A table that remembers what it was made from is the one that is made from nothing, at every step."""
+"""The incrementally built route table equals a full rebuild at every step."""
 
 import random
 from collections.abc import Callable
@@ -29,9 +29,9 @@ class Node:
 
     def __init__(self) -> None:
         self.world = World(nodes=(make_node("a"), make_node("b")))
-        self.beliefs = ObservedTable()
+        self.observed = ObservedTable()
         for node in self.world.nodes:
-            self.beliefs.put_node(node)
+            self.observed.put_node(node)
         self.routing = RouteCache(OWN)
         self.table: RouteTable | None = None
         self.made = 0
@@ -39,14 +39,14 @@ class Node:
     def look(self) -> None:
         """Make it again if it has to be, and compare it with one that remembers nothing."""
         for status in self.world.statuses.values():
-            self.beliefs.put_status(status)
-        for gone in [one for one in self.beliefs.statuses if one not in self.world.statuses]:
-            self.beliefs.drop_status(gone)
-        table = self.routing.changed(self.world.state, self.beliefs)
+            self.observed.put_status(status)
+        for gone in [one for one in self.observed.statuses if one not in self.world.statuses]:
+            self.observed.drop_status(gone)
+        table = self.routing.changed(self.world.state, self.observed)
         if table is not None:
             self.table, self.made = table, self.made + 1
         whole = build_route_table(
-            routed_services(self.world.state, self.beliefs.statuses, OWN, self.beliefs.nodes), self.beliefs.changes
+            routed_services(self.world.state, self.observed.statuses, OWN, self.observed.nodes), self.observed.changes
         )
         assert self.table is not None
         assert self.table.routes() == whole.routes()
@@ -77,9 +77,9 @@ def test_silent_node_and_removed_service_change_the_table() -> None:
     node.world.think_all()
     node.make_ready()
     node.look()
-    node.beliefs.drop_node(NodeId("n-b"))
+    node.observed.drop_node(NodeId("n-b"))
     node.look()
-    node.beliefs.put_node(make_node("b"))
+    node.observed.put_node(make_node("b"))
     node.look()
     node.world.remove("default/api")
     node.look()

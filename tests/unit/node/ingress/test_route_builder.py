@@ -1,4 +1,4 @@
-"""Only copies that are ready and wanted are routed to, old and new ones side by side."""
+"""Only replicas that are ready and wanted are routed to, old and new ones side by side."""
 
 from typing import Any
 
@@ -43,7 +43,7 @@ def test_replicas_are_routed_to_while_they_are_ready_and_wanted() -> None:
     assert targets(world) == [(second, 8080)]
     world.stop("default/web")
     world.think_all()
-    assert targets(world) == [], "a copy that is to stop gets no request any more"
+    assert targets(world) == [], "a replica that is to stop gets no request any more"
 
 
 def test_old_and_new_replicas_serve_side_by_side_during_a_rollout() -> None:

@@ -1,4 +1,4 @@
-"""What `orca routes` says: where requests go, and why not elsewhere."""
+"""The data behind `orca routes`: targets, and why other replicas get no traffic."""
 
 from typing import Any
 
@@ -41,7 +41,7 @@ def test_replicas_are_listed_with_the_reason_why_one_gets_no_requests() -> None:
     assert route.state == ""
     (route,) = views(world, first.id)
     assert "consecutive failures" in route.copies[0].reason
-    assert route.state == "", "the last copy keeps its requests"
+    assert route.state == "", "the last replica keeps its requests"
     world.stop("default/web")
     world.think_all()
     (route,) = views(world)
@@ -50,12 +50,12 @@ def test_replicas_are_listed_with_the_reason_why_one_gets_no_requests() -> None:
 
 def test_circuit_breaker_and_its_open_state_are_shown() -> None:
     world = running(routes=(RouteSpec(),), ingress=IngressSpec(has_breaker=True, copy_max=7))
-    copies = [one.id for one in world.copies()]
-    for one in copies:
+    allocations = [one.id for one in world.copies()]
+    for one in allocations:
         world.report(one, Phase.RUNNING, is_ready=True, endpoints=endpoints())
-    (route,) = views(world, *copies[:1])
+    (route,) = views(world, *allocations[:1])
     assert (route.state, route.rules) == ("", ("7 concurrent per replica", "breaker"))
-    (route,) = views(world, *copies)
+    (route,) = views(world, *allocations)
     assert route.state == "all replicas are failing: 503 until one recovers"
 
 
@@ -98,7 +98,7 @@ def test_maintenance_is_shown_and_routed_until_it_ends() -> None:
     assert world.apply(BeginMaintenance(request_id=RequestId("m2"), message="x" * 10_000, **stamp)).error
     assert not world.apply(EndMaintenance(request_id=RequestId("m3"), **stamp)).error
     assert routed_services(world.state, world.statuses, OWN)[0].maintenance is None
-    assert not world.think(), "no copy comes or goes for it"
+    assert not world.think(), "no replica comes or goes for it"
 
 
 def test_same_zone_replicas_are_nearer_than_others() -> None:

@@ -1,4 +1,4 @@
-"""What strangers may have, on virtual time."""
+"""Limits on unauthenticated connections, on virtual time."""
 
 from node.mesh.connection_limits import ADDRESSES_MAX, AddressRates, PendingConnections, TokenBucket
 from orca.model.units import Instant

@@ -1,4 +1,4 @@
-"""How much goes to the kernel at a time: much where that is quick, little where urgent messages would wait for it."""
+"""Write sizes adapt to link throughput, so that urgent messages are not delayed."""
 
 import pytest
 

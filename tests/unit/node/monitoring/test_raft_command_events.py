@@ -1,4 +1,4 @@
-"""What people read about commands: each once, refusals never."""
+"""Events from Raft commands: one per applied change, none for rejections."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""What a name means to whom, and where it leads: near copies first, ready ones only, nobody's but the project's own."""
+"""The service directory resolves names within a project to ready replicas, nearest first."""
 
 import random
 from ipaddress import IPv4Address, IPv4Network
@@ -51,7 +51,7 @@ class Seen:
 
     def nodes_tried(self, service: str = "default/web") -> list[NodeId]:
         record = self.world.state.services[ServiceId(service)]
-        return [copy.node for copy in self.directory.candidates(record)]
+        return [allocation.node for allocation in self.directory.candidates(record)]
 
 
 def test_connections_prefer_near_ready_replicas_and_silent_nodes_come_last() -> None:
@@ -62,7 +62,7 @@ def test_connections_prefer_near_ready_replicas_and_silent_nodes_come_last() -> 
     seen.look()
     assert seen.nodes_tried() == [THERE]
     seen.believed.drop_node(THERE)
-    assert seen.nodes_tried() == [THERE], "belief may be wrong"
+    assert seen.nodes_tried() == [THERE], "the observed state may be wrong"
     seen.world.report(near, Phase.RUNNING, is_ready=True)
     seen.believed.put_status(seen.world.statuses[near])
     assert seen.nodes_tried() == [HERE]
@@ -92,11 +92,11 @@ def test_calls_require_a_shared_network_and_the_same_project() -> None:
         make_spec("cdn", networks=("front",)),
         make_spec("db", project=ProjectName("shop"), networks=("back",)),
     )
-    copies = {str(one.service): one.id for one in seen.world.state.allocations.values()}
+    allocations = {str(one.service): one.id for one in seen.world.state.allocations.values()}
     services = seen.world.state.services
 
     def may(caller: str, called: str) -> bool:
-        return seen.directory.may_call(copies[caller], services[ServiceId(called)])
+        return seen.directory.may_call(allocations[caller], services[ServiceId(called)])
 
     assert may("default/web", "default/db")
     assert may("default/cdn", "default/web")

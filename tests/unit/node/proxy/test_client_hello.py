@@ -1,4 +1,4 @@
-"""The first words of TLS clients, as OpenSSL says them, in whatever pieces they come."""
+"""Parsing of OpenSSL's TLS ClientHello, however it is split."""
 
 import ssl
 

@@ -1,4 +1,4 @@
-"""A limit holds for nodes together, on a clock of our own: each knows of the others what they told two seconds ago."""
+"""Cluster-wide rate limits on a virtual clock, with each node's view of the others two seconds old."""
 
 import pytest
 

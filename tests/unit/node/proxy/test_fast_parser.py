@@ -1,4 +1,4 @@
-"""The fast lane's reading of heads: whatever it takes, the long way and h11 take with the same meaning.
+"""Any head that the fast path accepts means the same to the slow path and to h11.
 
 The judge is the long way itself: a head is read by both, what each would send on is compared byte for byte.
 """

@@ -1,4 +1,4 @@
-"""Which copies are left alone because they fail, on a clock of our own."""
+"""Outlier detection ejects failing replicas, on a virtual clock."""
 
 from hypothesis import given
 from hypothesis import strategies as st

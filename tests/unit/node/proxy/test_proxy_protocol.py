@@ -1,4 +1,4 @@
-"""The PROXY protocol: what HAProxy's document gives as examples, in whatever pieces it comes."""
+"""The PROXY protocol, with the examples from HAProxy's specification, however they are split."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""Rates of requests, on a clock of our own."""
+"""Request rate limiting on a virtual clock."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""What is counted of each service's answers."""
+"""Response metrics per service."""
 
 from node.proxy.request_metrics import BOUNDS_S, RequestMetrics
 from orca.model.ids import ServiceId

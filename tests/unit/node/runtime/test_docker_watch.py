@@ -1,4 +1,4 @@
-"""When an engine counts as hung, and how one that is slow is asked: on virtual time, over streams in memory."""
+"""Detection of hung and slow engines, on virtual time over in-memory streams."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -54,7 +54,7 @@ class MemoryEngine(Engine):
             body = b"[]" if path == b"/containers/json" else b"OK"
             await self._say(stream, b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n" + body)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
-            return  # whoever asked has given up
+            return  # the caller has given up
 
     async def _say(self, stream: trio.abc.HalfCloseableStream, words: bytes) -> None:
         if trio.current_time() >= self.hangs_at:

@@ -1,4 +1,4 @@
-"""The fake keeps the same promises as the real runtimes, and its knobs have an effect."""
+"""The fake runtime satisfies the runtime contract, and its fault injection works."""
 
 from itertools import count
 

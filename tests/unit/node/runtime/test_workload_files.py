@@ -1,4 +1,4 @@
-"""Files of a spec where a runtime can bind them: whole, with their modes, and not touched in use."""
+"""Spec files are written atomically with their modes, and are not touched while in use."""
 
 import os
 import shutil

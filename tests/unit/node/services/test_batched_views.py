@@ -1,4 +1,4 @@
-"""Views of everything are of one moment, and the loop turns while they are made."""
+"""Batched service views are a consistent snapshot and do not block the event loop."""
 
 import trio
 
@@ -47,7 +47,7 @@ async def test_batched_views_match_single_views_and_yield_to_other_tasks() -> No
 async def test_concurrent_changes_are_not_visible() -> None:
     world = full_world()
     records = list(world.state.services.values())
-    copies = list(world.state.allocations.values())
+    replicas = list(world.state.allocations.values())
     last = records[-1].id
     moment = StateSnapshot(world.state, world.statuses, {last: "waits for an answer"})
     services: list[ServiceView] = []
@@ -55,7 +55,7 @@ async def test_concurrent_changes_are_not_visible() -> None:
 
     async def look() -> None:
         services.extend(await moment.services(records))
-        allocations.extend(await moment.allocations(copies))
+        allocations.extend(await moment.allocations(replicas))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(look)

@@ -1,4 +1,4 @@
-"""Deploy locks as people ask for them."""
+"""Deploy lock operations."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Quotas as people ask for them."""
+"""Quota operations."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What is shown is what is known: without a belief a copy is pending."""
+"""Service views reflect the observed state: a replica without a status is pending."""
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcquireLease, AdmitNode
@@ -21,8 +21,8 @@ def test_replica_without_a_status_is_pending() -> None:
     world = World()
     world.put(make_spec())
     world.think_all()
-    (copy,) = view(world).allocations
-    assert (copy.phase, copy.is_ready) == (Phase.PENDING, False)
+    (allocation,) = view(world).allocations
+    assert (allocation.phase, allocation.is_ready) == (Phase.PENDING, False)
 
 
 def test_status_of_a_replica_is_shown_whole() -> None:
@@ -34,10 +34,15 @@ def test_status_of_a_replica_is_shown_whole() -> None:
     world.make_ready(second.id)
     shown = view(world)
     assert (shown.ready, shown.replicas, shown.restarts) == (1, 2, 3)
-    copy = shown.allocations[0]
-    assert (copy.phase, copy.reason, copy.exit_code, copy.restarts) == (Phase.BACKOFF, "exit code 1", 1, 3)
+    allocation = shown.allocations[0]
+    assert (allocation.phase, allocation.reason, allocation.exit_code, allocation.restarts) == (
+        Phase.BACKOFF,
+        "exit code 1",
+        1,
+        3,
+    )
     alone = allocation_view(first, world.record().spec, world.statuses[first.id])
-    assert alone == copy
+    assert alone == allocation
 
 
 def test_singleton_lease_is_shown_on_the_service_and_its_holder() -> None:
@@ -54,7 +59,7 @@ def test_singleton_lease_is_shown_on_the_service_and_its_holder() -> None:
     fence = held.leases[0].epoch
     shown = view(world)
     assert shown.lease == LeaseView(allocation=one.id, node=one.node, fence=fence, node_name="first")
-    assert [copy.fence for copy in shown.allocations] == [fence]
+    assert [allocation.fence for allocation in shown.allocations] == [fence]
 
 
 def test_job_that_is_done_counts_as_ready() -> None:
@@ -83,7 +88,7 @@ def test_replica_of_an_older_revision_is_shown_with_the_runtime_that_runs_it() -
     module = WasmModule(module=BlobDigest("sha256:" + "a" * 64))
     world.put(ServiceSpec(name=make_spec().name, source=module))
     world.think_all()
-    assert [copy.runtime.value for copy in view(world).allocations] == ["docker", "wasm"]
+    assert [allocation.runtime.value for allocation in view(world).allocations] == ["docker", "wasm"]
     assert view(world).workload == "sha256:aaaaaaaaaaaa"
 
 

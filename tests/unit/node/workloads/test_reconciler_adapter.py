@@ -1,4 +1,4 @@
-"""What belongs on a node is told when it is different, and only then."""
+"""The reconciler is notified only when its node's assignments change."""
 
 from consensus.state.commands import CommitPlan
 from node.workloads.reconciler_adapter import AssignmentTracker
@@ -12,7 +12,7 @@ HERE, THERE = NodeId("n-a"), NodeId("n-b")
 
 def place(cluster: Cluster, name: str, node: NodeId) -> None:
     spec = make_spec()
-    copy = Allocation(
+    allocation = Allocation(
         id=AllocationId(name),
         service=ServiceId("default/web"),
         revision=SpecRevision(1),
@@ -20,7 +20,7 @@ def place(cluster: Cluster, name: str, node: NodeId) -> None:
         slot=0,
         node=node,
     )
-    plan = CommitPlan(base=StateRevision(cluster.state.revision), at_ms=WallMs(1), placements=(copy,))
+    plan = CommitPlan(base=StateRevision(cluster.state.revision), at_ms=WallMs(1), placements=(allocation,))
     assert not cluster.apply(plan).error
 
 

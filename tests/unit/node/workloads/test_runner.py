@@ -66,7 +66,7 @@ class Parts:
     def __init__(self, environment, path, started, log):
         clock, identity = SystemClock(), started.identity
         self.inbox, self.planned = Inbox(), 0
-        self.beliefs, self.restores, self.facts = WatchedObservedTable(), RestoreLocks(), make_node("a")
+        self.observed, self.restores, self.facts = WatchedObservedTable(), RestoreLocks(), make_node("a")
         self.events = EventLog(environment, identity.node, RetainedEvents)
         self.context = NodeContext(
             config=NodeConfig(docker=False),
@@ -78,7 +78,7 @@ class Parts:
             blobs=None,
             events=self.events,
             record=EventRecorder(self.events, clock, lambda: 2),
-            observed=self.beliefs,
+            observed=self.observed,
         )
         self.cluster = ClusterServices(self.context, log, started, self.facts, lambda: None)
         self.cluster.replica.observed_state_changed = self.plan
@@ -94,7 +94,7 @@ class Parts:
         self.planned += 1
 
     def accepts_work(self):
-        return self.beliefs.nodes[self.facts.id].accepts_work
+        return self.observed.nodes[self.facts.id].accepts_work
 
     def applied(self):
         command, index = AdmitNode(node=NodeId("n-9"), name="nine", at_ms=WallMs(0)), LogIndex(1)
@@ -190,7 +190,7 @@ async def test_only_a_changed_status_triggers_replanning(tmp_path: Path) -> None
         parts.runner.perform(StatusChanged(status=status(Phase.RUNNING, version=2)))
         parts.runner.perform(StatusChanged(status=status(Phase.RUNNING, version=2)))
         assert parts.planned == 1
-        assert parts.beliefs.statuses[AllocationId("a")].phase is Phase.RUNNING
+        assert parts.observed.statuses[AllocationId("a")].phase is Phase.RUNNING
 
 
 async def test_probe_results_reach_the_reconciler(tmp_path: Path) -> None:

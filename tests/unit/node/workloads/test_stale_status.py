@@ -1,4 +1,4 @@
-"""What is shown of a node that does not answer is shown as old."""
+"""The status of an unresponsive node is shown as stale."""
 
 import msgspec
 

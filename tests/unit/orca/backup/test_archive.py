@@ -1,4 +1,4 @@
-"""The file of a backup: what comes out is what went in, or nothing."""
+"""A backup archive round-trips exactly or is rejected."""
 
 import hashlib
 import io

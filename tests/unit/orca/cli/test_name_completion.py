@@ -1,4 +1,4 @@
-"""What `orca shell` completes of what it knows."""
+"""Name completion in `orca shell`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What people read, line by line; nothing is wider than 80 columns."""
+"""Human-readable output, line by line. Nothing is wider than 80 columns."""
 
 import io
 
@@ -81,8 +81,8 @@ def test_status_shows_lease_holders_and_deploy_locks() -> None:
 
 def test_ps_shows_the_fence_of_a_replica_that_has_one() -> None:
     console = plain()
-    copies = (copy("web", ready=True, fence=LeaseEpoch(18)),)
-    response_tables.replicas_table(ReplicaList(observation=OBSERVATION, allocations=copies, hidden=0), console)
+    allocations = (copy("web", ready=True, fence=LeaseEpoch(18)),)
+    response_tables.replicas_table(ReplicaList(observation=OBSERVATION, allocations=allocations, hidden=0), console)
     head, row = lines_of(console)
     assert head.split()[-1] == "FENCE"
     assert row.split()[-1] == "18"
@@ -96,8 +96,10 @@ def test_status_says_when_there_is_no_leader() -> None:
 
 
 def test_why_output_is_short() -> None:
-    copies = [copy("web", slot, phase=Phase.BACKOFF, reason="x") for slot in range(6)]
-    lines = response_tables.why_lines(service("web", *copies, state=RolloutState.FAILED, message="gave up"), NOW_MS)
+    allocations = [copy("web", slot, phase=Phase.BACKOFF, reason="x") for slot in range(6)]
+    lines = response_tables.why_lines(
+        service("web", *allocations, state=RolloutState.FAILED, message="gave up"), NOW_MS
+    )
     assert len(lines) == 4
     assert lines[0] == "! web: revision 1 failed: gave up"
     assert lines[-1] == "  … and 4 more, see orca ps web"

@@ -19,7 +19,7 @@ def shown(*views: RouteView, width: int = 80) -> list[str]:
     return lines_of(console)
 
 
-def copy(slot: int, *, percent: float | None = None, reason: str = "") -> RouteCopyView:
+def replica(slot: int, *, percent: float | None = None, reason: str = "") -> RouteCopyView:
     return RouteCopyView(
         allocation=AllocationId(f"c{slot}"),
         slot=slot,
@@ -33,7 +33,9 @@ def copy(slot: int, *, percent: float | None = None, reason: str = "") -> RouteC
 
 def test_each_replica_has_a_line_with_its_share_or_the_reason_why_it_has_none() -> None:
     table = shown(
-        RouteView(domain="a.org", path="/", service=WEB, copies=(copy(0, percent=90.0), copy(1, reason="not ready"))),
+        RouteView(
+            domain="a.org", path="/", service=WEB, copies=(replica(0, percent=90.0), replica(1, reason="not ready"))
+        ),
         RouteView(domain=None, path="/x", service=WEB, state="stopped: 503"),
     )
     assert [line.split() for line in table] == [
@@ -46,5 +48,5 @@ def test_each_replica_has_a_line_with_its_share_or_the_reason_why_it_has_none() 
 
 def test_overflow_is_printed_in_full_below_the_table() -> None:
     rules = ("HTTPS only", "300/m a client", "bodies up to 10 MiB", "password", "sticky", "gzip", "security headers")
-    table = shown(RouteView(domain="a.org", path="/", service=WEB, rules=rules, copies=(copy(0),)))
+    table = shown(RouteView(domain="a.org", path="/", service=WEB, rules=rules, copies=(replica(0),)))
     assert " ".join(line.strip() for line in table[3:]) == "a.org: " + "; ".join(rules)

@@ -1,4 +1,4 @@
-"""The table of verbs, the fast help, and what start-up imports."""
+"""The subcommand table, fast help and startup imports."""
 
 import tomllib
 

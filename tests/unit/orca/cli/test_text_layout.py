@@ -1,4 +1,4 @@
-"""Texts and tables that fit."""
+"""Text truncation, wrapping and table layout."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""What `orca up` makes of its options."""
+"""Option parsing of `orca up`."""
 
 from pathlib import Path
 from typing import Any

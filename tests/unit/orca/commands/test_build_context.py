@@ -1,4 +1,4 @@
-"""What of a directory goes to the builder."""
+"""Packing of the build context, with ignore rules."""
 
 import io
 import tarfile

@@ -1,4 +1,4 @@
-"""Many lines as the few kinds that they are."""
+"""Grouping of similar log lines into a digest."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""What people mean by a name."""
+"""Resolution of service and replica names."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Stories of successive looks, and what a waiting command makes of them."""
+"""The rollout tracker's verdicts for sequences of polled states."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A wait at a node that hears of a rollout's end before it hears that the copies are ready."""
+"""Waiting on a node that learns of a rollout's completion before it learns that the replicas are ready."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager

@@ -1,4 +1,4 @@
-"""What a one-off run is made of, and which runs that are over go."""
+"""The spec of a one-off run, and the cleanup of finished runs."""
 
 import msgspec
 import pytest

@@ -1,4 +1,4 @@
-"""Expressions about nodes: what they say, and what is none."""
+"""Parsing and evaluation of placement constraints."""
 
 import pytest
 from hypothesis import given

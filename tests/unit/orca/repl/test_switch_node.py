@@ -1,4 +1,4 @@
-"""Who is taken for another node, and what is said when nobody is."""
+"""Failover of the shell to another node, and the message when none is available."""
 
 import pytest
 

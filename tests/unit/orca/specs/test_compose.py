@@ -1,4 +1,4 @@
-"""Compose files: what each key becomes, what is ignored with a word, what is refused by name."""
+"""Compose files: the keys that are supported, ignored with a warning, or rejected."""
 
 import pathlib
 import tempfile

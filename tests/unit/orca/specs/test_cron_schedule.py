@@ -1,4 +1,4 @@
-"""Moments of the calendar, the clocks going forward and back among them."""
+"""Cron schedules, including daylight saving time changes."""
 
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo

@@ -1,4 +1,4 @@
-"""What somebody else has written leads to no file outside of its directory."""
+"""An untrusted project cannot read files outside its directory."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Where copies go: what a file may say of it, and what it may not."""
+"""Parsing and validation of the `placement` table."""
 
 import pytest
 

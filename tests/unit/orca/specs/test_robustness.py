@@ -1,4 +1,4 @@
-"""Whatever the input is, the answer is specs or one error of ours."""
+"""Any input yields specs or a single Orca error."""
 
 import pathlib
 import string

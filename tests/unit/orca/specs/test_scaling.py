@@ -1,4 +1,4 @@
-"""The key `scale`: what it says, and what does not go with it."""
+"""Parsing and validation of the `scale` key."""
 
 import pytest
 

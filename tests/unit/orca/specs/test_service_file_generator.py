@@ -1,4 +1,4 @@
-"""Service files from sentences: each of them holds, whatever was said."""
+"""Service files generated from sentences are always valid."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""The `singleton` key: what it says, and what does not go with it."""
+"""Parsing and validation of the `singleton` key."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The `backup` key: what it says, and that there has to be something to save."""
+"""Parsing of the `backup` key, which requires a volume."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Answers: each sentence is one that its facts support, and says what they are."""
+"""Answers to `orca ask`: each sentence is supported by facts and cites them."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""What questions are taken for."""
+"""Question parsing: topic, subject and time span."""
 
 import pytest
 

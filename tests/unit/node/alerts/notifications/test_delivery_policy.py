@@ -1,4 +1,4 @@
-"""What each channel is still to be told."""
+"""Delivery policy: the notifications that are due for each channel."""
 
 import random
 from typing import Any
@@ -101,11 +101,11 @@ def test_channel_filters_by_project_and_minimum_severity() -> None:
 
 def test_silenced_alert_is_not_notified_and_acknowledged_one_only_on_resolve() -> None:
     silence = SilenceView(id=SilenceId("q"), by="ann", since_ms=WallMs(0), ends_at_ms=NOW, reason="r")
-    deed = AlertDeed(by="ann", at_ms=NOW)
+    action = AlertDeed(by="ann", at_ms=NOW)
     assert ask(view(silence=silence)) == ()
     assert ask(over(silence=silence), before=told()) == (), "it waits for the end of the silence"
-    assert ask(view(acknowledged=deed)) == ()
-    assert ask(view(acknowledged=deed), before=told(severity=Severity.WARNING)) == ()
+    assert ask(view(acknowledged=action)) == ()
+    assert ask(view(acknowledged=action), before=told(severity=Severity.WARNING)) == ()
     assert len(ask(over(), before=told())) == 1
 
 

@@ -1,4 +1,4 @@
-"""The notifier on trio: who leads tells, what is told is settled, what fails is tried again.
+"""The notifier on trio: the leader sends, records deliveries and retries failures.
 
 Alerts are worked out in a thread, which a virtual clock does not wait for: tests wait for looks and messages.
 """

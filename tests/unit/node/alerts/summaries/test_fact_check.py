@@ -1,4 +1,4 @@
-"""What a model may say of an alert: whole statements, joined; nothing that is put together of their words."""
+"""Fact checking accepts only whole statements from the evidence, not recombinations of their words."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""What a restored cluster begins with."""
+"""The initial state of a restored cluster."""
 
 import random
 
@@ -90,7 +90,7 @@ def test_restore_reschedules_replicas_skips_finished_jobs_and_resets_deadlines()
     run = make_spec("run-1", restart=once, labels={ONE_OFF: "web"})
     cluster.put(make_spec("web"), make_spec("migrate", restart=once), run)
     records = [cluster.record(f"default/{name}") for name in ("migrate", "run-1")]
-    copy = Allocation(
+    allocation = Allocation(
         id=AllocationId("copy"),
         service=records[0].id,
         revision=records[0].current.revision,
@@ -108,7 +108,7 @@ def test_restore_reschedules_replicas_skips_finished_jobs_and_resets_deadlines()
         )
         for one in records
     )
-    plan = CommitPlan(base=member.state.revision, at_ms=NOW_MS, placements=(copy,), rollouts=ends)
+    plan = CommitPlan(base=member.state.revision, at_ms=NOW_MS, placements=(allocation,), rollouts=ends)
     assert not cluster.apply(plan).error
     state = renewed(member).state
     assert not state.allocations

@@ -1,4 +1,4 @@
-"""Backups that nodes make by themselves: where they go, what is told, what fails, and who goes on then."""
+"""Scheduled backups: destinations, reporting, failures and failover."""
 
 import hashlib
 import os
@@ -55,7 +55,7 @@ class Saved:
         self.told: list[tuple[EventKind, str]] = []
         self.read_volumes: list[MarkedVolume] = []
         self.replica = cast("ReplicaDriver", self.member.replica)
-        self.desk = BackupManager(Proposer(self.replica, self.member.clock, CountingIds()), self, self.prepare)
+        self.manager = BackupManager(Proposer(self.replica, self.member.clock, CountingIds()), self, self.prepare)
 
     def use_key(self) -> None:
         self.member.state_machine.apply(
@@ -64,7 +64,7 @@ class Saved:
 
     def keeper(self, section: BackupSection, data_keys: DataKeys | None = None) -> BackupScheduler:
         keys = data_keys or self.member.data_keys
-        return BackupScheduler(section, self.replica, keys, self.desk, self.read, self.member.clock, self.tell)
+        return BackupScheduler(section, self.replica, keys, self.manager, self.read, self.member.clock, self.tell)
 
     @asynccontextmanager
     async def read(self, volume: MarkedVolume) -> AsyncGenerator[AsyncIterator[bytes], None]:
@@ -151,7 +151,7 @@ async def test_hourly_backup_prunes_only_automatic_backups(saved: Saved, place: 
         f"my-orca-{CLUSTER}-20200101T000000Z.age",
     ]
     for name in others:
-        (place / name).write_text("of a person, or of another cluster")
+        (place / name).write_text("of a user, or of another cluster")
     keeper = saved.keeper(into(place, keep=2))
     for number in range(4):
         assert not await keeper.run_due()
@@ -165,8 +165,8 @@ async def test_hourly_backup_prunes_only_automatic_backups(saved: Saved, place: 
     assert [one.place for one in saved.member.state.known_backups.made] == [str(one) for one in files]
     assert {kind for kind, _ in saved.told} == {EventKind.BACKUP_MADE}
     assert str(files[-1]) in saved.told[-1][1]
-    assert saved.desk.overdue_s() == 0
-    assert saved.desk.list().backups[0].place == str(files[-1])
+    assert saved.manager.overdue_s() == 0
+    assert saved.manager.list().backups[0].place == str(files[-1])
 
 
 async def test_backup_command_gets_the_backup_on_stdin(saved: Saved, place: Path) -> None:
@@ -187,10 +187,10 @@ async def test_backup_command_gets_the_backup_on_stdin(saved: Saved, place: Path
 async def test_failed_backup_command_reports_its_last_output(saved: Saved, script: str, reason: str) -> None:
     assert await saved.keeper(through(script)).run_due()
     assert saved.told == [(EventKind.BACKUP_FAILED, f"backup failed: {reason}")]
-    assert saved.desk.list().failure == reason
-    assert saved.desk.overdue_s() == 0
+    assert saved.manager.list().failure == reason
+    assert saved.manager.overdue_s() == 0
     saved.wait(2 * HOUR_MS)
-    assert saved.desk.overdue_s() == 2 * HOUR_MS / 1000
+    assert saved.manager.overdue_s() == 2 * HOUR_MS / 1000
 
 
 async def test_hung_backup_command_is_killed_with_its_children(
@@ -217,7 +217,7 @@ async def test_missing_backup_command_is_reported(saved: Saved) -> None:
 async def test_missing_backup_directory_is_reported(saved: Saved, place: Path) -> None:
     assert await saved.keeper(into(place / "away")).run_due()
     assert f"{place}/away" in saved.told[0][1]
-    assert "No such file or directory" in saved.desk.list().failure
+    assert "No such file or directory" in saved.manager.list().failure
 
 
 def _read_to_end(descriptor: int) -> bytes:
@@ -271,11 +271,11 @@ async def test_backup_is_skipped_and_reported_overdue_without_a_recovery_key(pla
     saved.wait(HOUR_MS)
     assert not await keeper.run_due()
     assert (saved.told, found(place)) == ([], [])
-    assert saved.desk.overdue_s() == HOUR_MS / 1000
+    assert saved.manager.overdue_s() == HOUR_MS / 1000
     saved.use_key()
     assert not await keeper.run_due()
     assert len(found(place)) == 1
-    assert saved.desk.overdue_s() == 0
+    assert saved.manager.overdue_s() == 0
 
 
 async def test_another_node_takes_over_a_failed_backup(saved: Saved, place: Path) -> None:
@@ -298,7 +298,7 @@ async def test_opted_in_volumes_are_backed_up_with_the_cluster(saved: Saved, pla
     cluster, node = saved.member.state_machine, saved.member.keys.node
     for name, saving in (("db", SavingSpec(before="dump")), ("bad", SavingSpec()), ("cache", None)):
         cluster.put(make_spec(name, mounts=(MountSpec(target="/data", source=name),), backup=saving))
-        copy = Allocation(
+        allocation = Allocation(
             id=AllocationId(name),
             service=ServiceId(f"default/{name}"),
             revision=SpecRevision(1),
@@ -306,31 +306,31 @@ async def test_opted_in_volumes_are_backed_up_with_the_cluster(saved: Saved, pla
             slot=0,
             node=node,
         )
-        assert not cluster.apply(CommitPlan(base=cluster.state.revision, at_ms=NOW_MS, placements=(copy,))).error
+        assert not cluster.apply(CommitPlan(base=cluster.state.revision, at_ms=NOW_MS, placements=(allocation,))).error
     keeper = saved.keeper(into(place, keep=1))
     assert await keeper.run_due(), "one of them failed"
     assert [(one.name, one.before) for one in saved.read_volumes] == [("bad", ""), ("db", "dump")]
     assert saved.told[-2] == (EventKind.BACKUP_FAILED, "backup of volume default/bad failed: the dump failed")
-    bad, good = saved.desk.list().volumes
+    bad, good = saved.manager.list().volumes
     assert (bad.failure, bad.made_at_ms, good.failure) == ("the dump failed", None, "")
     (file,) = found(place, "*+db+*")
     assert (good.place, file.read_text()) == (str(file), f"default/db@{node}")
     saved.wait(HOUR_MS - 1)
     assert await keeper.run_due()
     assert len(saved.read_volumes) == 3, "only what failed is tried again"
-    assert saved.desk.overdue_s() == HOUR_MS // 1000 - 1
+    assert saved.manager.overdue_s() == HOUR_MS // 1000 - 1
     saved.wait(1)
     assert await keeper.run_due()
     assert len(found(place, "*+db+*")) == len(found(place, f"orca-{CLUSTER}-*")) == 1, "each has its own newest one"
     assert not cluster.remove("default/bad").error
-    assert saved.desk.overdue_s() == 0
+    assert saved.manager.overdue_s() == 0
 
 
 async def test_node_reports_that_its_backups_were_disabled(saved: Saved, place: Path) -> None:
     assert not await saved.keeper(into(place)).run_due()
     await saved.keeper(BackupSection()).run()
-    assert saved.desk.overdue_s() is None
-    assert len(saved.desk.list().backups) == 1
+    assert saved.manager.overdue_s() is None
+    assert len(saved.manager.list().backups) == 1
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Backups of volumes: which node has one, when it may be read and written, and that what comes back is what it held."""
+"""Volume backups: locating the volume, exclusive access and exact restores."""
 
 import io
 import os

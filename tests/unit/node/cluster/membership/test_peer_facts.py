@@ -1,4 +1,4 @@
-"""What other nodes say of themselves, taken in or not."""
+"""Decoding and validation of the facts that peers publish."""
 
 import msgspec
 
@@ -22,7 +22,7 @@ def test_peer_request_rates_are_published_until_withdrawn() -> None:
     learn(b"\xc1")
     learn(msgspec.msgpack.encode({"a": 1}))
     assert (heard, known.unreadable) == ([(node, {7: 1500})], 2)
-    assert not changes, "nobody decides by it where copies run"
+    assert not changes, "nobody decides by it where replicas run"
     learn(None)
     known.depart(node)
     assert heard[1:] == [(node, {}), (node, {})]

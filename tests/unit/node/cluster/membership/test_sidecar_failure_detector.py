@@ -1,4 +1,4 @@
-"""Which nodes beside an agent are taken for silent."""
+"""Failure detection for nodes that use a Serf agent."""
 
 from node.cluster.membership.sidecar_failure_detector import HEARTBEAT_S, SILENT_S, STALL_S, HeartbeatTracker
 from orca.model.ids import NodeId

@@ -1,4 +1,4 @@
-"""From what gossip believes to alerts about suspicions."""
+"""Alerts from gossip suspicions."""
 
 import msgspec
 import pytest

@@ -1,4 +1,4 @@
-"""What tags say of a member."""
+"""Parsing of gossip member tags."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The gossip key over the mesh: who makes one, who gets it, and what wins when two come about at once."""
+"""Gossip key distribution over the mesh, including concurrent rotation and removal."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack

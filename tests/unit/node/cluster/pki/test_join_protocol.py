@@ -1,4 +1,4 @@
-"""A join over real TLS between two ends in memory: who gets in, who does not and why, and that nothing changed."""
+"""The join protocol over real TLS in memory: admission, and rejections that change nothing."""
 
 import ssl
 from collections.abc import AsyncIterator
@@ -43,7 +43,7 @@ def joining_context() -> ssl.SSLContext:
 
 @asynccontextmanager
 async def connected(member: Member, address: str = "10.0.0.9") -> AsyncIterator[tuple[trio.SSLStream[Any], bytes]]:
-    """The joiner's end of a connection to the desk of `member`, and the certificate that was shown on it."""
+    """The joiner's end of a connection to the join server of `member`, and the certificate that was shown on it."""
     near, far = memory_stream_pair()
     async with trio.open_nursery() as nursery:
 

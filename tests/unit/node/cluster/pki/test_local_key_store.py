@@ -1,4 +1,4 @@
-"""What a node keeps of its trust: made once, all or nothing, and taken up where it was left."""
+"""A node's local keys and certificates: created once, stored atomically and reused after an interruption."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

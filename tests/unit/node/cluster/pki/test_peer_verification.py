@@ -1,4 +1,4 @@
-"""Whose certificate is good here and now, and why another one is not."""
+"""Peer certificate verification, and the reasons for rejection."""
 
 import msgspec
 import pytest

@@ -1,4 +1,4 @@
-"""Sealing, wrapping, renewal, the budget of failures, duties and the form of tokens."""
+"""Encryption, key wrapping, renewal, failure limits, leader duties and the token format."""
 
 import os
 from typing import Any

@@ -1,4 +1,4 @@
-"""A log that is outranked is set aside once, whatever fails on the way."""
+"""A log from a superseded epoch is set aside once, even if a step fails."""
 
 from collections.abc import Callable
 from types import SimpleNamespace

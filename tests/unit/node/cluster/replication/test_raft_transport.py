@@ -1,4 +1,4 @@
-"""Raft's messages as they come on a stream of the mesh: in the turn in which they come, in order, whole."""
+"""Raft messages on a mesh stream are handled immediately, in order and complete."""
 
 import random
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Intent streams between nodes on a virtual clock: who has no vote has all, whoever it comes from."""
+"""The state feed on a virtual clock: a non-voter gets the complete log from any source."""
 
 import math
 from collections.abc import AsyncIterator

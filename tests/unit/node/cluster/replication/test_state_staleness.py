@@ -1,4 +1,4 @@
-"""How old a node's knowledge may be."""
+"""The staleness bound of a node's state."""
 
 from node.cluster.replication.state_staleness import Freshness
 from orca.model.units import Instant

@@ -1,4 +1,4 @@
-"""What is known of each node, put together for the choice of voters."""
+"""Candidate data for voter selection."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Who may get a seat in the group: members of the cluster and nobody else."""
+"""Only admitted cluster members may become voters."""
 
 from typing import Any
 

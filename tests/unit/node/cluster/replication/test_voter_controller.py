@@ -1,4 +1,4 @@
-"""The leader keeps the group right, on a virtual clock: drivers in memory, and gossip that a test makes up."""
+"""The leader maintains the voter set, with in-memory drivers and fake gossip on a virtual clock."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -160,7 +160,7 @@ async def test_leaving_node_gives_up_its_vote_and_leadership_first(autojump_cloc
 
 
 async def _say_goodbye(cluster: Cluster, node: NodeId) -> None:
-    while True:  # whoever leads hears it
+    while True:  # the current leader receives it
         for keeper in cluster.keepers.values():
             keeper.mark_leaving(node)
         await trio.sleep(1)

@@ -1,4 +1,4 @@
-"""When the keeper looks at the group; what it decides then is tested with `consensus.subgroup`."""
+"""Timing of the voter controller's checks. Its decisions are tested with `consensus.subgroup`."""
 
 from collections.abc import Mapping
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""Rotating the data key: everything is sealed anew, wherever it breaks off it can be done again, values stay."""
+"""Data key rotation re-encrypts everything, keeps the values and can resume after an interruption."""
 
 from typing import cast
 
@@ -22,7 +22,7 @@ ANN = Author(actor="ann", origin="here")
 
 
 async def prepared() -> tuple[Member, SecretControl]:
-    """A member with more secrets than one command seals anew."""
+    """A member with more secrets than one command re-encrypts."""
     member = Member()
     replica = cast("ReplicaDriver", member.replica)
     rotation = KeyRotation(replica, member.data_keys, member.clock, CountingIds())

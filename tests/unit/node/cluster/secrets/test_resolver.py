@@ -1,4 +1,4 @@
-"""What a copy is given: all values that its spec names, opened here or by a member, or none and why."""
+"""Secret resolution: a replica gets every value in its spec, decrypted locally or by a member, or an error."""
 
 from collections.abc import Mapping
 

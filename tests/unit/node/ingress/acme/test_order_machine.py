@@ -1,4 +1,4 @@
-"""An order as a transcript: what is asked of the CA, in which order, and what comes of its answers."""
+"""The ACME order state machine: the sequence of requests, and the handling of responses."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""What a member's ingress shows: made without asking anybody, renewed in time, and gone with its domain."""
+"""Ingress certificates of a member: issued locally, renewed in time and dropped with their domain."""
 
 from typing import Any, cast
 

@@ -1,4 +1,4 @@
-"""Proofs in DNS by a program of the operator's: what it is called with, and what is said when it fails."""
+"""DNS challenges through the operator's hook: its arguments and failures."""
 
 import hashlib
 from pathlib import Path

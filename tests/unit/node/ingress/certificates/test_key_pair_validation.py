@@ -1,4 +1,4 @@
-"""What people bring as a certificate: what fits is shown, and what does not is told precisely."""
+"""Validation of user-provided certificates and keys."""
 
 from datetime import timedelta
 

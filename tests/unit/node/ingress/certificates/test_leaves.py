@@ -1,4 +1,4 @@
-"""The CA of served names and its leaves, judged by the verifier of `cryptography`, which knows nothing of ours."""
+"""The ingress CA and its leaf certificates, checked by the independent verifier of `cryptography`."""
 
 from datetime import UTC, datetime
 from ipaddress import ip_address

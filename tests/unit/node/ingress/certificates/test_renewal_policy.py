@@ -1,4 +1,4 @@
-"""Which domains are ordered, when, and what is said of a refusal."""
+"""Ordering and renewal of public certificates, and the messages for rejected orders."""
 
 from typing import Any
 
@@ -75,7 +75,7 @@ def test_failed_order_backs_off_without_delaying_others() -> None:
     cluster.claim("bad.example")
     now_ms = cluster.at_ms
     assert cluster.due(now_ms) == ["good.example"]
-    assert cluster.due(now_ms + CLAIM_MS) == ["good.example", "bad.example"], "whoever claimed it has died"
+    assert cluster.due(now_ms + CLAIM_MS) == ["good.example", "bad.example"], "the node that claimed it has died"
     cluster.fail("bad.example", now_ms + 1000)
     assert cluster.due(now_ms) == ["good.example"]
     assert cluster.due(now_ms + 1000, busy=("good.example",)) == ["bad.example"]

@@ -1,4 +1,4 @@
-"""Certificates that people bring, as a node shows them: read when they change, replaced by the CA's where they fail."""
+"""User-provided certificates are reloaded on change and fall back to the cluster CA when unusable."""
 
 from datetime import timedelta
 from typing import Any

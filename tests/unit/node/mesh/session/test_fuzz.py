@@ -1,4 +1,4 @@
-"""Anything at all from a peer: a counted drop or a close in words, never an exception, never growth.
+"""Arbitrary peer input causes a counted drop or a clean close, never an exception or unbounded growth.
 
 `ORCA_FUZZ_CASES` is how many cases; one case is a session and a few dozen frames that are right, nearly right or noise.
 """

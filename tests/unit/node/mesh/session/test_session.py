@@ -291,7 +291,7 @@ def test_incompatible_releases_disconnect_with_a_message() -> None:
 
 
 def test_messages_of_an_older_peer_still_decode() -> None:
-    """Bytes of version 1 as they are: whoever changes the format makes this fail, and then needs a new version."""
+    """Bytes of version 1 as they are: a format change makes this fail and needs a new version."""
     hello = bytes.fromhex("87a776657273696f6e01a56c6561737401a4626f6f74c4016fac73747265616d5f6279746573ce00100000")
     hello += bytes.fromhex(
         "b0636f6e6e656374696f6e5f6279746573ce00400000ab73747265616d735f6d6178cd0400ab6f70656e735f7065725f73cd03e8"

@@ -1,4 +1,4 @@
-"""What is found in reports: each fault by name, with what mends it, and nothing where nothing is wrong."""
+"""Doctor checks name each fault with its fix, and find nothing in a healthy cluster."""
 
 from typing import Any
 

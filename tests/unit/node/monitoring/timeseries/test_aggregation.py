@@ -1,4 +1,4 @@
-"""Figures by seconds and by minutes: what is noted, packed, read back and thinned."""
+"""Time series by second and minute: recording, packing, reading and downsampling."""
 
 import math
 import random

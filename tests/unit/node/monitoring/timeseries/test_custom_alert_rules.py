@@ -1,4 +1,4 @@
-"""Rules that people made, looked at among a node's figures."""
+"""Evaluation of custom alert rules against a node's metrics."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""When a figure has gone too far: hold, hysteresis, degrees, and what nobody measures any more."""
+"""Threshold evaluation: hold time, hysteresis, severity and metrics that disappear."""
 
 import pytest
 
@@ -97,9 +97,9 @@ def test_thresholds_of_each_rule_are_ordered_and_have_messages(rule: ThresholdRu
 
 
 def test_subjects_round_trip_and_invalid_ones_fall_back_to_the_node() -> None:
-    web, copy = ServiceId("default/web"), AllocationId("aaa")
-    found = read_subject(replica_subject(web, 2, copy))
-    assert found == Subject(service=web, slot=2, allocation=copy)
+    web, allocation = ServiceId("default/web"), AllocationId("aaa")
+    found = read_subject(replica_subject(web, 2, allocation))
+    assert found == Subject(service=web, slot=2, allocation=allocation)
     assert found.name == "web.3"
     assert split_series(f"error_share {service_subject(ServiceId('shop/pay'))}")[1].name == "shop/pay"
     for text in ("node", "copy x", "copy a b c d", ""):

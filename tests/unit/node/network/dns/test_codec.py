@@ -1,4 +1,4 @@
-"""Questions as resolvers send them, and answers that they understand; anything else is dropped."""
+"""DNS query parsing and response encoding. Invalid packets are dropped."""
 
 import socket
 import struct

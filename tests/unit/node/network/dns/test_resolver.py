@@ -1,4 +1,4 @@
-"""What a name means to whom, from the cluster state to the addresses."""
+"""Name resolution per caller, from the cluster state to addresses."""
 
 import msgspec
 from msgspec.structs import replace

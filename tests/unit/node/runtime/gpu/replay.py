@@ -1,9 +1,9 @@
-"""NVML as a file has it: what was called, and what came of it.
+"""Replay NVML calls and their results from a file.
 
 Each line of a session is `[function, arguments, answer]`, in the order of the calls; an answer `{"error": NAME}` is
 raised as NVML's error of that name, a table is a structure with these fields. A function that is called again, once its
 answers are used up, gives the last one. `a100_and_t4.json` was written after NVIDIA's description of NVML and
-the structures of `pynvml`, on a computer without a GPU: its numbers are invented, their shapes and errors are not.
+the structures of `pynvml`, on a host without a GPU: its numbers are invented, their shapes and errors are not.
 """
 
 import json

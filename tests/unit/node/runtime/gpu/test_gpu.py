@@ -1,4 +1,4 @@
-"""GPUs, from NVML's answers to figures, facts and events."""
+"""GPU metrics, facts and events from NVML responses."""
 
 import ctypes
 import subprocess

@@ -1,4 +1,4 @@
-"""The plain case against h11: what is plain must mean the same to both."""
+"""The fast HTTP parser agrees with h11 on everything that it accepts."""
 
 import h11
 import pytest

@@ -1,4 +1,4 @@
-"""A leader that looks at figures: copies come and go for what there is to do, and people can see why."""
+"""The autoscaling driver scales replicas from metrics and explains its decisions."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -23,14 +23,14 @@ SCALE = ScaleSpec(copies_min=2, copies_max=6, cpu_percent=50, answers_per_s=100)
 SPEC = make_spec(replicas=2, scale=SCALE, resources=Resources(cpu_milli=MilliCpu(500)))
 
 
-def series(figure: str, *values: float, copy: str | None = None, node: str = "n-a") -> SeriesView:
+def series(figure: str, *values: float, allocation: str | None = None, node: str = "n-a") -> SeriesView:
     points = tuple(SeriesPoint(number, value, value) for number, value in enumerate(values))
-    allocation = None if copy is None else AllocationId(copy)
-    return SeriesView(figure=figure, node=NodeId(node), service=WEB, allocation=allocation, points=points)
+    allocation_id = None if allocation is None else AllocationId(allocation)
+    return SeriesView(figure=figure, node=NodeId(node), service=WEB, allocation=allocation_id, points=points)
 
 
 class Busy(Admitted):
-    """Each copy of web takes `cpu` thousandths of a core."""
+    """Each replica of web takes `cpu` thousandths of a core."""
 
     is_leader = True
     cpu = 100.0
@@ -45,7 +45,7 @@ class Busy(Admitted):
         if figure == IN_USE and self.at_ms - self.used_at_ms < since_s * 1000:
             found = [series(figure, 1.0)]
         if of is SeriesOf.COPIES:
-            found = [series(figure, self.cpu, copy=one.id) for one in self.state.allocations_of(WEB)]
+            found = [series(figure, self.cpu, allocation=one.id) for one in self.state.allocations_of(WEB)]
         return SeriesReply(observation=self.observation(), step_s=15, series=tuple(found))
 
 
@@ -115,9 +115,9 @@ async def test_idle_service_scales_to_zero_and_wakes_on_request() -> None:
 
 
 def test_unready_replicas_and_unresponsive_nodes_are_excluded() -> None:
-    copies = [series("cpu_milli", 250, 350, copy="a"), series("cpu_milli", 500, copy="starts")]
+    replicas = [series("cpu_milli", 250, 350, allocation="a"), series("cpu_milli", 500, allocation="starts")]
     proxies = [series("answers_per_s", 120, 180), series("answers_per_s", 50, node="n-b")]
-    cpu, answers = loads_of(SPEC, {AllocationId("a")}, [*copies, *proxies], is_whole=True)
+    cpu, answers = loads_of(SPEC, {AllocationId("a")}, [*replicas, *proxies], is_whole=True)
     assert (cpu.total, cpu.measured) == (300 / 250, 1)
     assert (answers.total, answers.measured) == (2.0, 2)
     assert loads_of(SPEC, (), proxies, is_whole=False)[0].measured == 0

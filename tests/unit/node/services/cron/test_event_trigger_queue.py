@@ -1,4 +1,4 @@
-"""Which runs events make: each one once, one after the other, and none by its own doing."""
+"""Event-triggered runs: one per event, in order, and never triggered by themselves."""
 
 import json
 from typing import Any
@@ -19,7 +19,7 @@ TELL = ServiceId("default/tell")
 
 
 class Told(Cluster):
-    """A cluster with a service that runs after events; a run is over when it is stopped, as it never has copies."""
+    """A cluster with a service that runs after events; a run is over when it is stopped, as it never has replicas."""
 
     def __init__(self, *kinds: str, overlap: OverlapPolicy = OverlapPolicy.FORBID) -> None:
         super().__init__()

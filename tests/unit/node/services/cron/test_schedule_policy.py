@@ -1,4 +1,4 @@
-"""Which runs are due: moments, missed ones, overlap, old runs."""
+"""Scheduled runs: due times, missed runs, overlap and cleanup."""
 
 from datetime import UTC, datetime
 
@@ -18,7 +18,7 @@ START_MS = int(datetime(2026, 3, 1, tzinfo=UTC).timestamp()) * 1000
 
 
 class Scheduled(Cluster):
-    """A cluster with a service that runs every hour; a run is over when it is stopped, as it never has copies."""
+    """A cluster with a service that runs every hour; a run is over when it is stopped, as it never has replicas."""
 
     def __init__(self, missed: MissedRun = MissedRun.SKIP, overlap: OverlapPolicy = OverlapPolicy.FORBID) -> None:
         super().__init__()

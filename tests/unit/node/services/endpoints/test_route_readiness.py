@@ -1,4 +1,4 @@
-"""Whether every node serves what was deployed is known at the node that is asked, as soon as it is so."""
+"""The route readiness endpoint responds as soon as every node serves the deployed replicas."""
 
 from collections.abc import AsyncIterator
 
@@ -17,12 +17,12 @@ from orca.model.member_view import MemberState
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import RuntimeKind
 from tests.support.node.api.fake_node import COPY, NODE, WEB, spec
-from tests.unit.node.api.test_peer_client import FAR_COPY, OTHER, Pair
+from tests.unit.node.api.test_peer_client import OTHER, REMOTE_ID, Pair
 
 
-def ready(copy: AllocationId, desired: DesiredStatus = DesiredStatus.RUNNING) -> AllocationView:
+def ready(allocation: AllocationId, desired: DesiredStatus = DesiredStatus.RUNNING) -> AllocationView:
     return AllocationView(
-        id=copy,
+        id=allocation,
         service=WEB,
         slot=0,
         revision=SpecRevision(1),
@@ -39,7 +39,7 @@ async def pair(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) ->
     made = Pair(nursery)
     for control in (made.here, made.there):
         await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
-    made.here.ready = (ready(COPY), ready(FAR_COPY, DesiredStatus.STOPPED))
+    made.here.ready = (ready(COPY), ready(REMOTE_ID, DesiredStatus.STOPPED))
     yield made
     nursery.cancel_scope.cancel()
 

@@ -1,4 +1,4 @@
-"""Who calls is known by a signature, and what a call is about by what the git hosts document."""
+"""Webhook signature verification and payload parsing, as documented by each git host."""
 
 import hmac
 import json

@@ -1,11 +1,11 @@
-"""What a node that is cut off has to stop, and what it may start."""
+"""Disconnect policy: the replicas that a partitioned node must stop or may start."""
 
 from node.workloads.disconnect.policy import DisconnectPolicy, merge_permits
 from node.workloads.reconciler.events_and_effects import Permit
 from orca.model.ids import AllocationId, LeaseEpoch
 
 A, B = AllocationId("a"), AllocationId("b")
-COPIES = {A: 10.0, B: 60.0}
+TIMEOUTS = {A: 10.0, B: 60.0}
 
 
 def over(permits: dict[AllocationId, Permit]) -> list[AllocationId]:
@@ -14,25 +14,25 @@ def over(permits: dict[AllocationId, Permit]) -> list[AllocationId]:
 
 def test_replica_stops_after_its_configured_disconnect_timeout() -> None:
     watch = DisconnectPolicy()
-    assert over(watch.permits(COPIES, 9.9, has_heard=True)) == []
-    permits = watch.permits(COPIES, 10.0, has_heard=True)
+    assert over(watch.permits(TIMEOUTS, 9.9, has_heard=True)) == []
+    permits = watch.permits(TIMEOUTS, 10.0, has_heard=True)
     assert over(permits) == [A]
     assert permits[A].why == "its node has had no contact with the Raft group for 10s"
-    assert over(watch.permits(COPIES, 60.0, has_heard=True)) == [A, B]
+    assert over(watch.permits(TIMEOUTS, 60.0, has_heard=True)) == [A, B]
 
 
 def test_stopped_replica_does_not_restart_on_reconnect() -> None:
     watch = DisconnectPolicy()
-    watch.permits(COPIES, 30.0, has_heard=True)
-    assert over(watch.permits(COPIES, 0.0, has_heard=True)) == [A]
+    watch.permits(TIMEOUTS, 30.0, has_heard=True)
+    assert over(watch.permits(TIMEOUTS, 0.0, has_heard=True)) == [A]
     assert over(watch.permits({B: 60.0}, 0.0, has_heard=True)) == []
-    assert over(watch.permits(COPIES, 0.0, has_heard=True)) == [], "what is not placed here any more is forgotten"
+    assert over(watch.permits(TIMEOUTS, 0.0, has_heard=True)) == [], "what is not placed here any more is forgotten"
 
 
 def test_nothing_starts_before_first_contact_with_the_raft_group() -> None:
     watch = DisconnectPolicy()
-    assert all(one.must_wait and not one.is_over for one in watch.permits(COPIES, 1.0, has_heard=False).values())
-    assert watch.permits(COPIES, 0.0, has_heard=True) == {A: Permit(), B: Permit()}
+    assert all(one.must_wait and not one.is_over for one in watch.permits(TIMEOUTS, 1.0, has_heard=False).values())
+    assert watch.permits(TIMEOUTS, 0.0, has_heard=True) == {A: Permit(), B: Permit()}
 
 
 def test_singleton_stops_on_either_lease_loss_or_disconnect_timeout() -> None:

@@ -1,4 +1,4 @@
-"""The verdict machine: gating, thresholds, quick questions, and what may never happen."""
+"""The health state machine: gating, thresholds, fast initial probes and invariants."""
 
 from collections.abc import Sequence
 

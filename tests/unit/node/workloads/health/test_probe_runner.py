@@ -1,4 +1,4 @@
-"""Probes against real sockets, and the driver that asks them."""
+"""Probes against real sockets, and the driver that runs them."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -51,17 +51,17 @@ def test_pin_is_rejected_while_a_node_could_not_read_it(world):
 
 def test_worker_gets_only_the_image_and_logins_of_what_it_runs(world):
     pin(world, PIN)
-    (copy,) = world.copies()
+    (allocation,) = world.copies()
     world.state.nodes.clear()
-    assert may_fetch(world.state, copy.node, PIN)
+    assert may_fetch(world.state, allocation.node, PIN)
     assert not may_fetch(world.state, "idle", PIN)
-    assert not may_fetch(world.state, copy.node, ImagePin(digest=PIN.digest, origin=OTHER.origin))
+    assert not may_fetch(world.state, allocation.node, ImagePin(digest=PIN.digest, origin=OTHER.origin))
 
     def ask(node, project):
         authorize_peer(world.state, node, SecretRequest(secrets=(login_secret("registry.example", project),)))
 
-    ask(copy.node, "default")
+    ask(allocation.node, "default")
     ask("idle", None)
-    for node, project in ((copy.node, "bank"), ("idle", "default")):
+    for node, project in ((allocation.node, "bank"), ("idle", "default")):
         with pytest.raises(ForbiddenError):
             ask(node, project)

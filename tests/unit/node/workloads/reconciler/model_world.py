@@ -1,4 +1,4 @@
-"""A node's surroundings as a model: an engine with instances, actions in flight, late words.
+"""A model of the reconciler's environment: an engine with instances, actions in flight and late events.
 
 Holds the machine to its word after every step. What an engine does is done when the
 test says so, in any order, and it may fail before or after it had its effect.
@@ -58,7 +58,7 @@ def make_assignment(
     desired: DesiredStatus = DesiredStatus.RUNNING,
     attempts_max: int | None = None,
 ) -> Assignment:
-    """Copy `name` of a service of its own."""
+    """Replica `name` of a service of its own."""
     service = ServiceName(f"s-{name}")
     restart = RestartSpec(policy=policy, attempts_max=attempts_max)
     spec = ServiceSpec(name=service, source=ContainerImage(image="x"), restart=restart)

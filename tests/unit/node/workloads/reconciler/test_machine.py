@@ -1,4 +1,4 @@
-"""The reconciler's rules, one story each."""
+"""Reconciler rules, one per test."""
 
 import msgspec
 import pytest
@@ -24,7 +24,7 @@ B = AllocationId("b")
 
 
 def running_world(policy: RestartPolicy = RestartPolicy.ALWAYS, attempts_max: int | None = None) -> World:
-    """One copy that runs and serves."""
+    """One replica that runs and serves."""
     world = World()
     world.assign(make_assignment("a", policy, attempts_max=attempts_max))
     world.settle()
@@ -74,7 +74,7 @@ def test_replica_goes_through_prepare_and_launch_and_is_probed() -> None:
 
 
 def test_running_replica_of_an_earlier_agent_is_adopted_as_having_served() -> None:
-    """Else an outdated copy that serves everybody would look, after a restart, like one that never did."""
+    """Else an outdated replica that serves everybody would look, after a restart, like one that never did."""
     world = World()
     world.things[A] = Thing()
     world.start(A)

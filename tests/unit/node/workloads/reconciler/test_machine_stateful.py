@@ -22,7 +22,7 @@ EXITS = st.sampled_from([0, 0, 1, 137])
 class Mischief(enum.Enum):
     """What others do to a node, none of it often."""
 
-    FORGET = "the cluster forgets a copy, in whatever state"
+    FORGET = "the cluster forgets a replica, in whatever state"
     EMPTY_STATE = "somebody tells of an empty state that nobody vouches for"
     STRANGER = "an instance exists that nobody asked for"
     SECOND_WORD = "an old word of the engine arrives again"
@@ -115,10 +115,10 @@ class ReconcilerInAnyOrder(RuleBasedStateMachine):
     @rule(data=st.data(), what=st.sampled_from(Mischief))
     def mischief(self, data: st.DataObject, what: Mischief) -> None:
         world = self.world
-        thing, copy = self._pick(data, world.things), self._pick(data, world.wanted)
+        thing, allocation = self._pick(data, world.things), self._pick(data, world.wanted)
         match what:
-            case Mischief.FORGET if copy:
-                del world.wanted[copy]
+            case Mischief.FORGET if allocation:
+                del world.wanted[allocation]
                 world.tell()
             case Mischief.EMPTY_STATE:
                 world.step(AssignmentsChanged(assignments=(), is_trusted=False))

@@ -1,4 +1,4 @@
-"""A copy of a singleton runs under its lease, and under no other."""
+"""A replica of a singleton runs under its lease, and under no other."""
 
 import msgspec
 

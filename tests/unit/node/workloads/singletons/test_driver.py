@@ -1,4 +1,4 @@
-"""The keeper of leases goes on when its part of the node begins anew."""
+"""The lease driver resumes after its task is restarted."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -34,8 +34,10 @@ async def test_interrupted_lease_request_is_retried(tmp_path: Path, monkeypatch:
         run.cancel()
         await trio.sleep_forever()
 
-    desk: Any = SimpleNamespace(call=ask)
-    singletons = Singletons(NodeId("n-a"), lambda: Instant(0), desk, Unguarded(tmp_path, "", ()), changed=lambda: None)
+    service: Any = SimpleNamespace(call=ask)
+    singletons = Singletons(
+        NodeId("n-a"), lambda: Instant(0), service, Unguarded(tmp_path, "", ()), changed=lambda: None
+    )
     assert singletons.permits(world.state)
     for _ in range(2):
         with trio.move_on_after(20) as run:

@@ -1,4 +1,4 @@
-"""Leases of singletons: never two holders, whatever the clocks and the network do; and one in the end."""
+"""Singleton leases never have two holders under any clock or network fault, and eventually have one."""
 
 import random
 
@@ -10,7 +10,7 @@ from tests.unit.node.workloads.singletons.world import LEASE, LEASE_S, Machine, 
 
 
 def settled(seed: int = 1) -> tuple[World, Machine]:
-    """Three nodes, and a copy that runs on the first."""
+    """Three nodes, and a replica that runs on the first."""
     world = World(random.Random(seed))
     holder = world.machines[0]
     world.place(holder)
@@ -62,13 +62,13 @@ def test_replica_that_is_stopped_gives_its_lease_back_immediately() -> None:
 
 def test_daemon_that_restarts_in_time_keeps_its_lease() -> None:
     world, holder = settled()
-    copy = holder.running
+    allocation = holder.running
     world.crash(holder)
     world.advance(4.0)
-    assert holder.running is copy, "nothing is done to it while the daemon is away"
+    assert holder.running is allocation, "nothing is done to it while the daemon is away"
     world.restart(holder)
     world.advance(60.0)
-    assert holder.running is copy
+    assert holder.running is allocation
     assert len(world.fences) == 1
 
 
@@ -91,10 +91,10 @@ def test_failed_renewal_leaves_time_to_stop() -> None:
 def test_lease_unknown_to_the_leader_is_lost_immediately() -> None:
     world, holder = settled()
     assert holder.running is not None
-    copy = holder.running.allocation
+    allocation = holder.running.allocation
     world.state.leases.clear()
     world.advance(LEASE_S / RENEWALS + 1.0)
-    assert copy not in holder.placed or holder.keeper.permit(copy).is_over
+    assert allocation not in holder.placed or holder.keeper.permit(allocation).is_over
 
 
 def test_waiting_replica_reports_the_holder_and_acquires_when_free() -> None:

@@ -1,4 +1,4 @@
-"""Who gets a lease, and what is no question about one."""
+"""Lease request authorization and message encoding."""
 
 import pytest
 
@@ -30,28 +30,28 @@ def placed(*, singleton: bool = True) -> World:
 
 def test_node_that_is_to_run_a_singleton_gets_its_lease_and_no_other_node_does() -> None:
     world = placed()
-    (copy,) = world.copies()
-    assert authorize_peer(world.state, copy.node, LeaseWanted(allocation=copy.id)) == copy
+    (allocation,) = world.copies()
+    assert authorize_peer(world.state, allocation.node, LeaseWanted(allocation=allocation.id)) == allocation
     with pytest.raises(ForbiddenError, match=r"n-peer .* not assigned"):
-        authorize_peer(world.state, PEER, LeaseWanted(allocation=copy.id))
+        authorize_peer(world.state, PEER, LeaseWanted(allocation=allocation.id))
     with pytest.raises(ForbiddenError, match=r"c9: .* not assigned"):
-        authorize_peer(world.state, copy.node, LeaseWanted(allocation=AllocationId("c9")))
+        authorize_peer(world.state, allocation.node, LeaseWanted(allocation=AllocationId("c9")))
 
 
 def test_stopping_replica_gets_no_lease() -> None:
     world = placed()
-    (copy,) = world.copies()
+    (allocation,) = world.copies()
     world.put(make_spec(replicas=0, singleton=SingletonSpec()))
     world.think_all()
     with pytest.raises(ForbiddenError, match="not assigned"):
-        authorize_peer(world.state, copy.node, LeaseWanted(allocation=copy.id))
+        authorize_peer(world.state, allocation.node, LeaseWanted(allocation=allocation.id))
 
 
 def test_non_singleton_needs_no_lease() -> None:
     world = placed(singleton=False)
-    (copy,) = world.copies()
+    (allocation,) = world.copies()
     with pytest.raises(ForbiddenError, match="not a singleton"):
-        authorize_peer(world.state, copy.node, LeaseWanted(allocation=copy.id))
+        authorize_peer(world.state, allocation.node, LeaseWanted(allocation=allocation.id))
 
 
 def test_messages_round_trip_and_invalid_ones_are_rejected() -> None:

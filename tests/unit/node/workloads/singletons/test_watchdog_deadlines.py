@@ -1,4 +1,4 @@
-"""What a daemon notes for the guard, and what the next one makes of it."""
+"""Deadline files that a daemon writes for the watchdog, and how the next daemon reads them."""
 
 import json
 from pathlib import Path

@@ -1,7 +1,7 @@
-"""Nodes with keepers, clocks that run apart, and a leader with the real leases; the network does what it likes.
+"""Nodes with lease machines and drifting clocks, a leader with real leases, and an unreliable network.
 
-A node's copy is modelled as the reconciler and the guard treat it: it starts under a permit with a fence, goes on while
-it may, takes up to its stop timeout to end when it may not, and is dead at the deadline that was noted.
+A node's replica is modelled as the reconciler and the guard treat it: it starts under a permit with a fence, goes on
+while it may, takes up to its stop timeout to end when it may not, and is dead at the deadline that was noted.
 """
 
 import random
@@ -45,7 +45,7 @@ WALL: Final = WallMs(1_800_000_000_000)
 
 @dataclass
 class Running:
-    """A copy that runs since it was started under `fence`; `ends_at` is when its stop will have had its effect."""
+    """A replica that runs since it was started under `fence`; `ends_at` is when its stop will have had its effect."""
 
     allocation: AllocationId
     fence: LeaseEpoch
@@ -101,7 +101,7 @@ class World:
         self.lead(self.machines[0])
         self.messages: list[Message] = []
         self.fences: list[LeaseEpoch] = []
-        self.copies = 0
+        self.placed_count = 0
 
     def apply(self, command: AdmitNode | LeaseCommand) -> list[LeaseRef] | str:
         self.index += 1
@@ -120,9 +120,9 @@ class World:
     # ------------------------------------------------------------------------- what happens
 
     def place(self, machine: Machine) -> AllocationId:
-        """The scheduler, which may be wrong about every other copy, puts one here."""
-        self.copies += 1
-        name = AllocationId(f"c{self.copies}")
+        """The scheduler, which may be wrong about every other replica, puts one here."""
+        self.placed_count += 1
+        name = AllocationId(f"c{self.placed_count}")
         machine.placed[name] = True
         return name
 
@@ -165,8 +165,8 @@ class World:
 
     def _reconcile(self, machine: Machine) -> None:
         """As the reconciler: start what may run and nothing else, stop what may not."""
-        copy = machine.running
-        if copy is None:
+        allocation = machine.running
+        if allocation is None:
             for name, is_wanted in machine.placed.items():
                 permit = machine.keeper.permit(name)
                 if is_wanted and permit.fence is not None and not permit.is_over:
@@ -177,13 +177,13 @@ class World:
                         self.fences.append(permit.fence)
                     return
             return
-        permit = machine.keeper.permit(copy.allocation)
-        is_foreign = permit.fence != copy.fence and not (permit.fence is None and permit.may_stay)
-        must_stop = permit.is_over or is_foreign or not machine.placed.get(copy.allocation, False)
+        permit = machine.keeper.permit(allocation.allocation)
+        is_foreign = permit.fence != allocation.fence and not (permit.fence is None and permit.may_stay)
+        must_stop = permit.is_over or is_foreign or not machine.placed.get(allocation.allocation, False)
         if must_stop:
             grace_s = min(STOP_S, LEASE_S / 3) if permit.is_over else STOP_S
             ends_at = self.now + self.rng.uniform(0, grace_s / machine.rate)
-            copy.ends_at = min(ends_at, copy.ends_at if copy.ends_at is not None else ends_at)
+            allocation.ends_at = min(ends_at, allocation.ends_at if allocation.ends_at is not None else ends_at)
 
     # ----------------------------------------------------------------------------- time
 
@@ -207,11 +207,11 @@ class World:
             self.apply(ExpireLeases(leases=over, clock_ms=self.clock_ms, at_ms=WALL))
 
     def _live(self, machine: Machine) -> None:
-        copy = machine.running
-        if copy is not None:
-            until = machine.noted.get(copy.allocation)
+        allocation = machine.running
+        if allocation is not None:
+            until = machine.noted.get(allocation.allocation)
             is_killed = until is not None and machine.clock(self.now) >= until
-            if is_killed or (copy.ends_at is not None and self.now >= copy.ends_at and machine.is_up):
+            if is_killed or (allocation.ends_at is not None and self.now >= allocation.ends_at and machine.is_up):
                 machine.running = None
         if not machine.is_up:
             return
@@ -253,7 +253,7 @@ class World:
         return self.is_rough and self.rng.random() < 0.05
 
     def _serve(self, message: Message) -> Event:
-        """As the leader's desk."""
+        """Act as the leader's lease service."""
         machine, order = message.machine, message.order
         match order:
             case Acquire(claim=claim):
@@ -281,7 +281,7 @@ class World:
     # --------------------------------------------------------------------------- faults
 
     def crash(self, machine: Machine) -> None:
-        """The daemon is killed; the copy runs on, and the guard with it."""
+        """The daemon is killed; the replica runs on, and the guard with it."""
         machine.is_up = False
         machine.life += 1
 

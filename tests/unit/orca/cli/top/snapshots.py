@@ -1,4 +1,4 @@
-"""A cluster to be drawn."""
+"""Sample cluster data for rendering."""
 
 from typing import Any
 
@@ -37,7 +37,7 @@ def event(sequence: int, message: str, service_id: ServiceId | None = WEB) -> No
 
 
 def example_news(**fields: Any) -> Snapshot:
-    """`web` has one of two copies, `api` is well, a job is done; one node, one alert, three events."""
+    """`web` has one of two replicas, `api` is well, a job is done; one node, one alert, three events."""
     api = service("api", copy("api", ready=True), state=RolloutState.COMPLETED)
     nodes = status().nodes
     alive = MemberView(name="alpha", id=NODE, address="10.0.0.1:7946", state=MemberState.ALIVE, state_age_ms=65_000)
@@ -64,5 +64,5 @@ def example_news(**fields: Any) -> Snapshot:
 
 
 def said(text: str, slot: int = 0) -> LogRecord:
-    """A line of output of a copy of `web`."""
+    """A line of output of a replica of `web`."""
     return LogRecord(service=WEB, allocation=copy("web", slot).id, slot=slot, at_ms=NOW_MS, stream="stdout", text=text)

@@ -55,7 +55,7 @@ def test_destructive_action_requires_y_to_confirm(key: str, words: tuple[str, ..
     assert press(board, key) is None
     assert isinstance(board.mode, ConfirmMode)
     assert "web" in board.mode.question
-    assert press(board, "enter") is None, "whoever types on without reading changes nothing"
+    assert press(board, "enter") is None, "typing on without reading changes nothing"
     assert isinstance(board.mode, NormalMode)
     assert press(board, f"{key} y") == Run(words)
 

@@ -113,10 +113,15 @@ def test_gpus_have_a_pane_where_there_are_any() -> None:
 def test_replica_metrics_are_summed_and_latency_uses_the_maximum() -> None:
     last = NOW_MS // 1000 // 5 * 5
 
-    def one(figure: str, copy: str, *values: float) -> SeriesView:
+    def one(figure: str, allocation: str, *values: float) -> SeriesView:
         points = tuple(SeriesPoint(last - 5 * back, value, value) for back, value in enumerate(values))
         return SeriesView(
-            figure=figure, node=NodeId(copy), service=WEB, allocation=AllocationId(copy), slot=0, points=points
+            figure=figure,
+            node=NodeId(allocation),
+            service=WEB,
+            allocation=AllocationId(allocation),
+            slot=0,
+            points=points,
         )
 
     series = (

@@ -1,4 +1,4 @@
-"""The judge of the churn finds a member that is buried alive, also in a run of a few seconds."""
+"""The churn checker detects false deaths, even in a run of a few seconds."""
 
 from tests.support.gossip.live.churn import FOUND_S, false_deaths
 from tests.support.gossip.live.slots import Life, Sighting
@@ -19,7 +19,7 @@ def test_death_of_a_running_member_is_false_however_short_the_run() -> None:
 def test_each_exit_explains_one_death_per_observer_incarnation() -> None:
     lives = {"a": [Life(0.0)], "b": [Life(0.0, 10.0), Life(12.0)], "c": [Life(0.0, 14.0), Life(15.0)]}
     seen = [failed(13.0, "a", "b"), failed(13.0, "c", "b"), failed(15.5, "c", "b")]
-    assert false_deaths(seen, lives) == [], "b was back already, and c asked anew after its own end"
+    assert false_deaths(seen, lives) == [], "b was back already, and c asked again after its own restart"
     again = failed(16.0, "a", "b")
     assert false_deaths([*seen, again], lives) == [again]
 

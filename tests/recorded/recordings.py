@@ -1,4 +1,4 @@
-"""One piece of a recording, and how each kind of it is read."""
+"""The items of a recording, and the decoder for each kind."""
 
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -1,5 +1,8 @@
-"""Nodes of neighbouring releases work together: what recorded releases said is understood, and what a newer one adds
-is left out or stops this one, by rule. The rules are in `orca.version`."""
+"""Compatibility with adjacent releases.
+
+Recorded messages still decode. Additions of a newer release are ignored or stop this one, by the rules in
+`orca.version`.
+"""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -29,7 +32,7 @@ from orca.model.join_token import parse_join_token
 from orca.model.node import NodeAddresses
 from orca.model.units import Instant, WallMs
 from orca.version import VERSION
-from tests.recorded.pieces import PEERS, READERS, Piece, load, meaning
+from tests.recorded.recordings import PEERS, READERS, Piece, load, meaning
 from tests.support.node.cluster.pki.cluster import Member, SetClock
 from tests.unit.node.mesh.session.pair import End as Side
 from tests.unit.node.mesh.session.pair import Pair
@@ -51,7 +54,7 @@ STRICT = {"command", "state", "facts", "status_fact"}
 """Kinds that are read by a rule of their own."""
 MESSAGES = [kind for kind in READERS if kind not in STRICT and not kind.endswith("Reply")]
 MAPS = {"labels", "tags"}
-"""Of answers: their keys are what people chose, and no fields."""
+"""In responses, the keys of these are chosen by users and are not fields."""
 
 
 @pytest.fixture(params=RELEASES)

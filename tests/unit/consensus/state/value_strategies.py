@@ -1,4 +1,4 @@
-"""What drawn commands are made of: names, times, texts; mostly good ones."""
+"""Hypothesis strategies for the fields of commands: names, times and text, mostly valid."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ def mostly(good: Drawn, *bad: object) -> Drawn:
 
 NAMES = st.sampled_from(["web", "db"])
 SERVICES = NAMES.map(lambda name: ServiceId(f"default/{name}"))
-COPIES = st.integers(0, 6).map(lambda number: AllocationId(f"c{number}"))
+ALLOCATION_IDS = st.integers(0, 6).map(lambda number: AllocationId(f"c{number}"))
 REVISIONS = st.integers(1, 6).map(SpecRevision)
 ROUTES = st.sampled_from([(), (), (RouteSpec(domain="a.example"),), (RouteSpec(path="/x"),)])
 TIMES = mostly(st.integers(0, 1000), -(2**63), -1, 2**53, 2**53 + 1, 2**64 - 1).map(WallMs)

@@ -1,4 +1,4 @@
-"""Specs of services, drawn by hypothesis from few names; wrong values too."""
+"""Hypothesis strategies for service specs, including invalid ones."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ from consensus.state.commands import SpecEntry
 from orca.model.rollout_settings import DeployStrategy, JobSpec
 from orca.model.scaling import ScaleSpec
 from tests.support.consensus.intent import make_spec, template
-from tests.unit.consensus.state.drawn_values import NAMES, ROUTES, mostly
+from tests.unit.consensus.state.value_strategies import NAMES, ROUTES, mostly
 
 JOBS: dict[str, Any] = {"before": JobSpec(command=("x",)), "after": JobSpec(command=("y",))}
 SPECS = st.builds(

@@ -1,4 +1,4 @@
-"""The cluster elects its voters while nodes come, leave and die: many seeds, and judges that can find something."""
+"""Voter selection while nodes join, leave and die: many seeds, and negative controls for the checkers."""
 
 import os
 

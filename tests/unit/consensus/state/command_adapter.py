@@ -1,4 +1,4 @@
-"""Drawn commands made to fit the state that they meet, so that most of them do something."""
+"""Adapt generated commands to the current state, so that most of them have an effect."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""One machine whose steps are all saved, and short words for what it hears and says."""
+"""A harness for one Raft machine whose saves all succeed, with shorthands for its messages."""
 
 import random
 

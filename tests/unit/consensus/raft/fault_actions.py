@@ -1,4 +1,4 @@
-"""What can befall a group: letters out of order, twice or never, cuts, crashes between effects, full disks."""
+"""Faults for a Raft group: reordered, duplicated or lost messages, partitions, crashes and full disks."""
 
 import random
 
@@ -20,7 +20,7 @@ POST_MAX = 400
 
 
 class Moves:
-    """One move a method; `who` is a node's name, or "leader" for whoever leads the newest term."""
+    """One move a method; `who` is a node's name, or "leader" for the leader of the newest term."""
 
     def __init__(self, group: Group, rng: random.Random) -> None:
         self.group = group

@@ -1,4 +1,4 @@
-"""Any command, drawn by hypothesis from few names, so that they meet each other; wrong values too."""
+"""Hypothesis strategies for commands, including invalid ones. Few names are used so that commands interact."""
 
 import hashlib
 import math
@@ -139,9 +139,9 @@ from orca.model.secrets import certificate_secret
 from orca.model.spec import MountSpec
 from orca.model.units import WallMs
 from tests.support.consensus.intent import make_spec
-from tests.unit.consensus.state.drawn_specs import ENTRIES
-from tests.unit.consensus.state.drawn_values import (
-    COPIES,
+from tests.unit.consensus.state.spec_strategies import ENTRIES
+from tests.unit.consensus.state.value_strategies import (
+    ALLOCATION_IDS,
     ENDS,
     HASHES,
     NODES,
@@ -173,7 +173,7 @@ KEYS = st.integers(0, 3)
 
 ALLOCATIONS = st.builds(
     Allocation,
-    id=COPIES,
+    id=ALLOCATION_IDS,
     service=SERVICES,
     revision=REVISIONS,
     template=st.sampled_from(["t", "u"]),
@@ -256,11 +256,11 @@ OF_SERVICES: list[Drawn] = [
         base=st.integers(0, 30).map(StateRevision),
         at_ms=TIMES,
         placements=few(ALLOCATIONS),
-        stops=few(COPIES),
-        forgets=few(COPIES),
+        stops=few(ALLOCATION_IDS),
+        forgets=few(ALLOCATION_IDS),
         rollouts=few(ROLLOUTS),
-        evictions=few(st.builds(Eviction, allocation=COPIES, service=SERVICES)),
-        moves=few(st.builds(Move, allocation=COPIES, node=NODES)),
+        evictions=few(st.builds(Eviction, allocation=ALLOCATION_IDS, service=SERVICES)),
+        moves=few(st.builds(Move, allocation=ALLOCATION_IDS, node=NODES)),
         is_balanced=st.booleans(),
     ),
 ]
@@ -510,7 +510,7 @@ RESERVATIONS = few(st.builds(Reservation, volume=VOLUMES, path=TEXTS, nodes=few(
 OF_VOLUMES: list[Drawn] = [
     st.builds(ReserveVolumes, reservations=RESERVATIONS, at_ms=TIMES),
     st.builds(ConfirmVolume, volume=VOLUMES, node=NODES, fingerprint=TEXTS, replaces=st.none() | NODES, at_ms=TIMES),
-    st.builds(ReportMissingVolume, volume=VOLUMES, allocation=COPIES, at_ms=TIMES),
+    st.builds(ReportMissingVolume, volume=VOLUMES, allocation=ALLOCATION_IDS, at_ms=TIMES),
     st.builds(AcceptEmptyVolumes, service=SERVICES, reservations=RESERVATIONS, **STAMP),
     st.builds(RecordVolumeBackup, volume=VOLUMES, at_ms=TIMES),
 ]
@@ -546,7 +546,7 @@ OF_TRANSFERS: list[Drawn] = [
         move=TRANSFERS,
         fingerprints=st.dictionaries(VOLUMES, TEXTS, max_size=2),
         data_at_ms=st.none() | TIMES,
-        finished=few(COPIES),
+        finished=few(ALLOCATION_IDS),
         at_ms=TIMES,
     ),
     st.builds(FinishMove, move=TRANSFERS, is_proven=st.booleans(), at_ms=TIMES),
