@@ -10,7 +10,7 @@ from typing import Final
 from orca.weights.memory import needed_bytes
 
 ENDING: Final = ".gguf"
-INSTALL: Final = "in a clone of Orca: pip install --no-deps -r .ci/constraints-ai.txt"
+INSTALL: Final = "in a clone of Orca: .ci/install-model"
 """Hint for installing the language model's dependencies."""
 _SYSTEM_DIR: Final = Path("/var/cache/orca/models")
 

@@ -1,10 +1,8 @@
-"""The pinned, hashed dependencies in `.ci/`: what they hold, and how they are made again.
+"""The pinned, hashed dependencies in `.ci/`, and how they are regenerated.
 
-Three files: `constraints-node.txt` has what a node needs, `constraints.txt` has that and what the
-checks need, `constraints-ai.txt` what a language model on a node needs beside it, all at the same
-versions. They name packages, versions and hashes and nothing of the place they came from, so any
-index, mirror or folder of wheels will do. The resolver is pip-tools in a throw-away environment:
-it is needed a few times a year, by one person.
+`constraints-node.txt` has what a node needs, and `constraints.txt` adds what the checks need. `constraints-ai.txt` adds
+llama.cpp, and `constraints-ai-build.txt` has the tools that build it. All agree on versions. They name no index, so any
+mirror or directory of wheels works. The resolver is pip-tools, in a temporary environment.
 """
 
 import os
@@ -18,6 +16,8 @@ RESOLVER = "pip-tools==7.6.2"
 ALL = Path(".ci/constraints.txt")
 NODE = Path(".ci/constraints-node.txt")
 AI = Path(".ci/constraints-ai.txt")
+AI_BUILD = Path(".ci/constraints-ai-build.txt")
+AI_BUILD_BACKEND = "scikit-build-core"
 _HEADER = """\
 # {what}, pinned and hashed.
 # Made from pyproject.toml by: python -m tests --constraints
@@ -33,7 +33,6 @@ _OPTIONS = (
     "--no-emit-trusted-host",
     "--no-emit-find-links",
     "--no-emit-options",
-    "--build-deps-for=editable",
 )
 
 
@@ -94,7 +93,10 @@ def regenerate(root: Path, *, upgrade: bool) -> None:
         print("Resolving what a language model needs …", flush=True)
         _compile(root, tools, model, "--extra=ai", f"--constraint={everything}")
         model.write_text(without(model.read_text(), parse_pins(node.read_text())))
+        (place / "build.in").write_text(AI_BUILD_BACKEND)
+        _compile(root, tools, place / "build.txt", f"--constraint={everything}", source=str(place / "build.in"))
         for target, made, what in (
+            (AI_BUILD, place / "build.txt", "What builds llama.cpp"),
             (ALL, everything, "What Orca and its checks need"),
             (NODE, node, "What an Orca node needs"),
             (AI, model, "What a language model on an Orca node needs beside it, for pip install --no-deps"),
@@ -104,7 +106,9 @@ def regenerate(root: Path, *, upgrade: bool) -> None:
             print(f"Wrote {target}: {len(parse_pins(pins))} packages.", flush=True)
 
 
-def _compile(root: Path, tools: Path, output: Path, *options: str) -> None:
-    command = [str(tools / "pip-compile"), *_OPTIONS, *options, f"--output-file={output}", "pyproject.toml"]
+def _compile(root: Path, tools: Path, output: Path, *options: str, source: str = "pyproject.toml") -> None:
+    if source == "pyproject.toml":
+        options += ("--build-deps-for=editable",)
+    command = [str(tools / "pip-compile"), *_OPTIONS, *options, f"--output-file={output}", source]
     environment = {**os.environ, "CUSTOM_COMPILE_COMMAND": "python -m tests --constraints"}
     subprocess.run(command, cwd=root, env=environment, check=True)

@@ -1,6 +1,6 @@
 """How tests are shared out among workers: by file, with the longest first so that the workers finish together."""
 
-SHARED_CLUSTERS = ("tests/system/discovery/",)
+SHARED_CLUSTERS = ("tests/system/discovery/", "tests/system/network/")
 """Directories whose files use one cluster, and so go to one worker."""
 LONGEST_FIRST = ()
 """Taken from the list of slowest files that a run prints. The order of all other files does not matter."""

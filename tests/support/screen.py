@@ -1,12 +1,14 @@
-"""A program that fills a terminal, in tmux: keys go in, and the screen is captured as a person sees it."""
+"""A full-screen program in tmux: send keys and capture what it shows."""
 
 import contextlib
+import os
+import shlex
 import shutil
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
@@ -18,7 +20,7 @@ WAIT_S = 60.0
 
 
 class Screen:
-    """The person's end. `socket`: of a tmux server that has this screen alone."""
+    """A tmux server at `socket` with one session."""
 
     def __init__(self, socket: Path, environ: Mapping[str, str]) -> None:
         self._tmux = ["tmux", "-u", "-f", "/dev/null", "-S", str(socket)]
@@ -57,23 +59,20 @@ class Screen:
 
 
 @contextlib.contextmanager
-def screen(
-    *words: str,
-    environ: Mapping[str, str],
-    rows: int = 24,
-    columns: int = 80,
-    cwd: Path = ROOT,
-    within: Sequence[str] = (),
-) -> Iterator[Screen]:
-    """`orca WORDS` on a screen of its own; its end is told there, and killed at the end of the block.
-
-    `within` is the command that enters another computer.
-    """
+def screen(*words, environ=None, rows=24, columns=80, cwd=ROOT, host=None):
+    """Run `orca WORDS` in a new terminal, which also shows its exit code. On a `host`, `environ` adds to its own."""
     if shutil.which("tmux") is None:
         pytest.skip("tmux is not installed")
     with tempfile.TemporaryDirectory(prefix="orca-screen-") as made:
+        command = shlex.join([sys.executable, "-m", "orca", *words])
+        if host:
+            variables = {"TERM": "screen", "LANG": "C.UTF-8", "COLUMNS": columns, **(environ or {})}
+            enter = host.inside(
+                "env", "--default-signal=INT", *(f"{name}={value}" for name, value in variables.items())
+            )
+            command, environ = f"trap '' INT; {shlex.join(enter)} {command}", os.environ  # Ctrl-C would end nsenter
         shown = Screen(Path(made) / "tmux", environ)
-        command = f"{' '.join(within)} {sys.executable} -m orca {' '.join(words)}; echo ended with $?; exec cat"
+        command += "; echo ended with $?; exec cat"
         shown.call("new-session", "-d", "-c", str(cwd), "-x", str(columns), "-y", str(rows), command)
         try:
             yield shown

@@ -1,60 +1,47 @@
-"""Prerequisites, fixtures and failure reports of the acceptance scenarios."""
+"""Prerequisites and failure reports of the scenarios that run on test hosts."""
 
-import functools
+import contextlib
 import os
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 
-from tests.support.hosts.cluster import running_cluster
+from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.image_layers import image_layers
-from tests.support.hosts.releases import export_working_tree
+from tests.support.hosts.releases import working_tree
 from tests.support.images import why_no_docker
 
-TOOLS = (
-    "debootstrap",
-    "docker-registry",
-    "dockerd",
-    "git",
-    "ip",
-    "iptables",
-    "nsenter",
-    "pivot_root",
-    "rsync",
-    "setfacl",
-    "unshare",
-)
+PROGRAMS = (
+    "apt-get", "debootstrap", "docker-registry", "dockerd", "git", "ip", "iptables", "nsenter", "patchelf",
+    "pivot_root", "rsync", "setfacl", "tcpdump", "unshare", "wg", "wireguard-go",
+)  # fmt: skip
 FAILED_STEP = pytest.StashKey[str]()
 
 
 def missing_prerequisite():
     if os.geteuid() != 0:
         return "needs root"
-    missing = [tool for tool in TOOLS if not shutil.which(tool)]
+    missing = [program for program in PROGRAMS if not shutil.which(program)]
     return f"needs {', '.join(missing)}" if missing else why_no_docker()
 
 
-@functools.cache
-def layers_or_error():
-    try:
-        return image_layers()
-    except (AssertionError, OSError, subprocess.SubprocessError) as error:
-        return error
+def uses_hosts(item):
+    return "cluster" in getattr(item, "fixturenames", ())
 
 
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_protocol(item):
-    """Build the layers before the test's time limit starts. This hook is also called for tests in other directories."""
-    if Path(__file__).parent in item.path.parents and not missing_prerequisite():
-        layers_or_error()
-    return (yield)
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session):
+    """Fill the caches before any worker starts a test. If that fails, the tests try again and report it."""
+    if any(map(uses_hosts, session.items)) and not session.config.option.collectonly and not missing_prerequisite():
+        with contextlib.suppress(AssertionError, OSError, subprocess.SubprocessError):
+            working_tree()
+            current_docker_directory()
+            image_layers()
 
 
 def pytest_runtest_setup(item):
-    """Skip steps that cannot run. In CI, skipping a test marked `docker` is a failure."""
-    if reason := missing_prerequisite():
+    if uses_hosts(item) and (reason := missing_prerequisite()):
         pytest.skip(reason)
     if step := item.parent.stash.get(FAILED_STEP, ""):
         pytest.skip(f"an earlier step failed: {step}")
@@ -63,33 +50,8 @@ def pytest_runtest_setup(item):
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
     report = yield
-    if report.failed and report.when == "call" and "cluster" in item.funcargs:
-        item.parent.stash[FAILED_STEP] = item.name
+    if report.failed and item.get_closest_marker("steps"):
+        item.parent.stash.setdefault(FAILED_STEP, item.name)
+    if report.failed and report.when == "call" and hasattr(item.funcargs.get("cluster"), "diagnostics"):
         report.sections.append(("cluster", item.funcargs["cluster"].diagnostics()))
     return report
-
-
-@pytest.fixture(scope="session")
-def current_release(tmp_path_factory):
-    return export_working_tree(tmp_path_factory.mktemp("current-release"))
-
-
-@pytest.fixture(scope="module")
-def initial_release(current_release):
-    """The release that the hosts start with. A module may override it."""
-    return current_release
-
-
-@pytest.fixture(scope="module")
-def initial_size():
-    """The number of hosts that the cluster starts with. A module may override it."""
-    return 3
-
-
-@pytest.fixture(scope="module")
-def cluster(initial_release, initial_size):
-    layers = layers_or_error()
-    if isinstance(layers, Exception):
-        raise layers
-    with running_cluster(initial_release, layers, initial_size) as running:
-        yield running

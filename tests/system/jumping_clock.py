@@ -1,7 +1,6 @@
-"""`python -m tests.system.jumping_clock FILE WORDS...`: `orca WORDS` on a computer whose clock jumps.
+"""`python jumping_clock.py FILE WORDS...` runs `orca WORDS` with a wall clock that is off by the seconds in FILE.
 
-FILE holds by how many seconds the clock on the wall is wrong now; no file, no error. Only that clock jumps: the one
-that measures durations never does, on any Linux.
+The monotonic clock is left alone, as it never jumps on Linux.
 """
 
 import sys
@@ -9,11 +8,10 @@ import time
 from pathlib import Path
 
 
-def install(file: Path) -> None:
-    """From now on `time.time` and `time.time_ns` are wrong by what `file` says."""
+def install(file):
     real_ns = time.time_ns
 
-    def wrong_ns() -> int:
+    def wrong_ns():
         try:
             return real_ns() + int(file.read_text()) * 10**9
         except (FileNotFoundError, ValueError):

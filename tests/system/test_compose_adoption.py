@@ -4,13 +4,15 @@ import sys
 
 import pytest
 
+from tests.support.hosts.cluster import running_cluster
 from tests.support.hosts.databases import deploy
+from tests.support.hosts.engines import current_docker
 from tests.support.hosts.registry import PGDATA
 from tests.support.hosts.writer import Writer
 from tests.support.images import WEB_IMAGE
 from tests.system.guestbook import DB, DOMAIN, Guestbook
 
-pytestmark = [pytest.mark.docker, pytest.mark.compose]
+pytestmark = [pytest.mark.steps, pytest.mark.compose]
 PORT = 8080
 OVERRIDE = f"""
 services:
@@ -22,12 +24,8 @@ services:
     healthcheck:
       test: [CMD, bash, -c, ": < /dev/tcp/127.0.0.1/8000"]
       interval: 1s
-  db:
-    healthcheck:
-      start_interval: !reset null
 """
-"""Compose needs a published port, which only one replica can have, and a health check for `service_healthy`. It
-accepts `start_interval` only from Docker 25."""
+"""Compose needs a published port, which only one replica can have, and a health check for `service_healthy`."""
 DATABASE_UPDATE = """
 services:
   web: !reset null
@@ -40,8 +38,9 @@ services:
 
 
 @pytest.fixture(scope="module")
-def initial_size():
-    return 1
+def cluster():
+    with running_cluster([current_docker()] * 3, size=1, has_registry=True) as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
@@ -69,9 +68,9 @@ def test_adoption_keeps_every_row_written_under_compose(cluster, site, request, 
         print(f"\nadoption downtime: {downtime_s} s (goal: under 15 s)", file=sys.stderr)  # noqa: T201
 
 
-def test_two_nodes_join_and_serve_every_row(cluster, site, current_release):
+def test_two_nodes_join_and_serve_every_row(cluster, site):
     with site.writer.without_errors():
-        cluster.provision(cluster.hosts[1:], current_release)
+        cluster.provision(cluster.hosts[1:])
         cluster.join(cluster.hosts[1:])
         site.check()
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.databases import (
     DATABASES,
     check_databases,
@@ -14,11 +14,18 @@ from tests.support.hosts.databases import (
     replaced_stop_first,
     running_writers,
 )
+from tests.support.hosts.engines import current_docker
 from tests.support.hosts.volumes import disk_path, docker_volumes, owners, view, volume_of, wait_for_cleanup
 from tests.support.hosts.writer import assert_stored
 
-pytestmark = pytest.mark.docker
+pytestmark = pytest.mark.steps
 UPDATES = int(os.environ.get("ORCA_DATABASE_UPDATES", "1"))
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()] * 3, has_registry=True) as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
@@ -126,7 +133,7 @@ def test_returning_owner_does_not_start_its_database_and_sets_the_data_aside(clu
     returning.boot()
     returning.wait_engine()
     booted = str(int(time.time()) - 1)
-    returning.host.unplug()
+    returning.network.unplug()
     returning.spawn("up")
 
     def is_fenced():
@@ -138,8 +145,8 @@ def test_returning_owner_does_not_start_its_database_and_sets_the_data_aside(clu
         return sum("still owns its data" in one["reason"] for one in replicas) == len(promoted)
 
     wait_for(is_fenced, "the cut-off host holds its databases back")
-    returning.host.plug()
-    assert f"mesh={returning.host.address}:" in returning.log.rpartition("node is up")[2]
+    returning.network.plug()
+    assert f"mesh={returning.address}:" in returning.log.rpartition("node is up")[2]
     cluster.wait_for_members()
     for service in promoted:
         volume = volume_of(cluster, service)

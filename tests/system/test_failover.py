@@ -1,265 +1,239 @@
-"""Three computers with Docker engines of their own and a constant load of requests through their proxies: what a person
-does to a cluster, and what happens to one, while its users are there. The tests follow each other on one cluster.
+"""A stateless service under constant load, while daemons, engines, hosts, links and clocks fail.
+
+`ORCA_BED_ROUNDS` repeats the scenario on new hosts.
 """
 
 import contextlib
 import itertools
+import os
+import shutil
 import signal
 import time
-from collections.abc import Iterator, Sequence
-from pathlib import Path
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.support import tour
-from tests.support.commands import Finished
-from tests.support.images import docker
-from tests.support.load import constant_load
+from tests.support.hosts.cluster import member_state, running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
 from tests.support.screen import screen
 from tests.support.service_files import worker
-from tests.support.waiting import until
-from tests.system.computers import SETTLE_S, alive, join_all, state_of
-from tests.system.machines import Machine, machines, need_engines
-from tests.system.web_service import (
-    COPIES,
-    MOVED_S,
-    ROUNDS,
-    ROUTED_AROUND_S,
-    Bed,
-    containers,
-    deploy,
-    heard_of,
-    is_well,
-    leader,
-    make_whole,
-    urls,
-)
+from tests.support.waiting import pause, until
+from tests.system import jumping_clock
+from tests.system.web_service import REPLICAS, WebService, is_healthy, observed_replicas
 
-pytestmark = pytest.mark.docker
-WHOLE_TOUR_ROUND = 2
-"""The first that runs by night only."""
+pytestmark = pytest.mark.steps
+ROUNDS = int(os.environ.get("ORCA_BED_ROUNDS", "1"))
+ROUTED_AROUND_S = 3.0
+REPLACED_S = 30.0
+"""The promised 10 s, and what two cores need to start the containers of three hosts."""
+HOUR_S = 3600
 ROLLOUTS = ("deploy orca/", "scale", "restart", "rollback", "stop")
-"""Steps of the tour that take long. By day `test_three_computers.py` has them, with modules."""
+"""The slow steps of the tour. `test_remote_access.py` runs them across hosts, with Wasm."""
 
 
-@pytest.fixture(scope="module", params=ROUNDS, ids="round{}".format)
-def round_number(request: pytest.FixtureRequest) -> int:
-    return int(request.param)
+def use_jumping_clock(host):
+    host.program = (shutil.copy(jumping_clock.__file__, host.directory), str(host.directory / "clock"))
+
+
+@pytest.fixture(scope="module", params=range(1, ROUNDS + 1), ids="round{}".format)
+def round_number(request):
+    return request.param
 
 
 @pytest.fixture(scope="module")
-def cluster(round_number: int) -> Iterator[Bed]:
-    need_engines()
-    with machines(3) as (found, client):
-        join_all(found)
-        deploy(found[0], "one")
-        yield found, client
+def cluster(round_number):
+    with running_cluster([current_docker()] * 4, size=3, configure=use_jumping_clock) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def deployed(cluster):
+    service = WebService(cluster)
+    service.deploy(cluster.hosts[0], "first")
+    service.check()
+    return service
 
 
 @pytest.fixture
-def bed(cluster: Bed) -> Bed:
-    make_whole(cluster[0])
-    return cluster
+def web(cluster, deployed):
+    yield deployed
+    cluster.heal()
+    deployed.check()
 
 
-def test_update_under_load_fails_no_request_on_any_node(bed: Bed) -> None:
-    found, client = bed
-    with constant_load(client.command(), urls(*found)) as load:
-        deploy(found[1], "two")
+def engine_error(observer, host):
+    """Return why Docker is unavailable on `host`, as `observer` reports it; empty if it is available."""
+    nodes = [one["facts"] for one in observer.ask("/v1/status")["nodes"] if one["facts"]["name"] == host.name]
+    runtimes = [one for facts in nodes for one in facts["runtimes"] if one["kind"] == "docker"]
+    return "".join(one["reason"] for one in runtimes if not one["is_available"])
+
+
+def test_update_under_load_fails_no_request_on_any_node(cluster, web):
+    with web.load(cluster.live) as load:
+        web.deploy(cluster.hosts[1], "updated")
     assert load.failures() == []
     assert len(load.asked) > 20
-    for one in found:
-        assert one.request("/web/") == "two\n"
+    assert [host.request("/web/") for host in cluster.live] == ["updated\n"] * 3
 
 
-def test_hung_engine_is_reported_and_fails_no_request(bed: Bed) -> None:
-    found, client = bed
-    hung = found[2]
-    with constant_load(client.command(), urls(*found)) as load:
+def test_hung_engine_is_reported_and_fails_no_request(cluster, web):
+    observer, _, hung = cluster.live
+    with web.load(cluster.live) as load:
         hung.freeze_engine()
-        try:
-            until(lambda: refusal(found[0], hung.name), "its node says that the engine does not answer", SETTLE_S)
-        finally:
-            hung.thaw_engine()
-        until(lambda: not refusal(found[0], hung.name), "the engine is there again", SETTLE_S)
+        until(lambda: engine_error(observer, hung), "the engine is reported as unavailable")
+        hung.thaw_engine()
+        until(lambda: not engine_error(observer, hung), "the engine is available again")
     assert load.failures() == []
-    assert sum(containers(one) for one in found) == COPIES
+    assert len(web.container_ids()) == REPLICAS
 
 
-def test_services_reach_each_other_by_name_across_hosts(bed: Bed) -> None:
-    found, _ = bed
-    serve = "mkdir -p /tmp/w && echo $ORCA_ALLOCATION > /tmp/w/index.html && exec httpd -f -p 9000 -h /tmp/w"
-    path = found[0].directory / "callers.toml"
-    path.write_text(
-        worker("store", serve, more=at("n1") + 'aliases = ["cache.v1"]')
-        + worker("near", "exec sleep 1000", more=at("n1"))
-        + worker("far", "exec sleep 1000", more=at("n2"))
-        + worker("stranger", "exec sleep 1000", more=at("n2") + 'project = "other"')
-    )
-    found[0].orca("deploy", str(path)).good()
-    copy = found[0].json("ps", "store")["allocations"][0]["id"]
-
-    def call(caller: str, url: str) -> Finished:
-        return found[2].orca("exec", caller, "--", "wget", "-qO-", url)
-
-    for caller in ("near", "far"):
-        for name in ("store", "cache.v1"):
-            assert call(caller, f"http://{name}:9000/").out == f"{copy}\n", f"{caller} calls {name}"
-        assert call(caller, "http://store:9001/").code != 0, "nobody listens there"
-    address = found[2].orca("exec", "far", "--", "nslookup", "store").out.split()[-1]
-    assert found[2].orca("exec", "near", "--", "nslookup", "store").out.split()[-1] == address, "also on its own host"
-    assert call("other/stranger", f"http://{address}:9000/").code != 0, "another project's"
-    found[0].orca("rm", "--yes", "store", "near", "far", "other/stranger").good()
+def test_exec_reaches_any_replica_from_any_host(cluster, web):
+    asking, _, killed = cluster.live
+    replicas = {one["slot"] + 1: one for one in observed_replicas(asking)}
+    by_host = {one["node_name"]: number for number, one in replicas.items()}
+    assert len(by_host) == 3
+    for host in cluster.live:
+        for number in by_host.values():
+            command = ("exec", "-i", f"web.{number}", "--", "sh", "-c", "cat; echo $ORCA_ALLOCATION; exit 7")
+            done = host.orca(*command, stdin="input\n")
+            assert (done.code, done.out) == (7, f"input\n{replicas[number]['id']}\n"), f"{host.name}: {done}"
+        host.orca("logs", "web").good()
+        assert [one["problem"] for one in host.json("stats", "web")["stats"]] == [""] * REPLICAS
+    number = by_host[killed.name]
+    killed.kill()
+    failed = asking.orca("exec", f"web.{number}", "--", "true")
+    assert failed.code != 0
+    assert f"{killed.name} ({replicas[number]['node']}) is unreachable" in failed.err
+    assert "last seen" in failed.err
 
 
-def at(node: str) -> str:
-    """More lines of a service that runs on that node."""
-    return f'placement = {{ constraints = ["name == {node}"] }}\n'
-
-
-def test_exec_reaches_any_replica_from_any_host(bed: Bed) -> None:
-    found, _ = bed
-    copies = {copy["slot"] + 1: copy for copy in heard_of(found[0])}
-    assert len({copy["node"] for copy in copies.values()}) == 3
-    for one in found:
-        for number, copy in copies.items():
-            words = ("exec", "-i", f"web.{number}", "--", "sh", "-c", "cat; echo $ORCA_ALLOCATION; exit 7")
-            done = one.orca(*words, stdin=b"from afar\n")
-            assert (done.code, done.out) == (7, f"from afar\n{copy['id']}\n"), f"{one.name}: {done}"
-        assert one.orca("logs", "web").code == 0
-        assert [copy["problem"] for copy in one.json("stats", "web")["stats"]] == [""] * COPIES
-    gone, asking = found[2], found[0]
-    number = next(number for number, copy in copies.items() if copy["node_name"] == gone.name)
-    gone.kill()
-    try:
-        refused = asking.orca("exec", f"web.{number}", "--", "true")
-    finally:
-        gone.spawn("up")
-    assert refused.code != 0
-    assert f"{gone.name} ({copies[number]['node']}) is unreachable" in refused.err
-    assert "last seen" in refused.err
-
-
-def refusal(one: Machine, name: str) -> str:
-    """Why Docker is not available on the node called `name`, as `one` says; empty when it is."""
-    reply = one.json("status")
-    nodes = [node["facts"] for node in reply["nodes"] if node["facts"]["name"] == name] if reply else []
-    kinds = {kind["kind"]: kind for facts in nodes for kind in facts["runtimes"]}
-    return "" if not kinds or kinds["docker"]["is_available"] else str(kinds["docker"]["reason"])
-
-
-def test_containers_of_a_killed_node_keep_serving(bed: Bed) -> None:
-    found, client = bed
-    one = found[1]
-    others = [found[0], found[2]]
-    # Replicas are replaced after 3 s of absence by default, and a busy host takes longer than that to start a daemon.
+def test_containers_of_a_killed_node_keep_serving(cluster, web):
+    killed = cluster.hosts[1]
+    # A busy host can take longer to start a daemon than the cluster waits by default before it replaces replicas.
     patient = 'disconnect = { replace_after = "5m" }\nplacement = { spread = "zone" }'
-    path = one.directory / "patient.toml"
-    path.write_text(worker("patient", "exec sleep 1000", replicas=COPIES, more=patient))
-    one.orca("deploy", str(path)).good()
-    listing = ("ps", "-q", "--filter", "label=orca.service=default/patient")
-    before = docker(*listing, host=one.engine)
+    killed.deploy(worker("patient", "exec sleep 1000", replicas=REPLICAS, more=patient))
+    before = killed.container_ids("default/patient")
     assert before
-    with constant_load(client.command(), urls(*others)) as load:
-        one.kill()
-        killed = time.monotonic()
-        one.spawn("up")
-        until(lambda: one.json("status"), "it is back", SETTLE_S)
-        until(lambda: is_well(found[0]), "all copies are ready", SETTLE_S)
-    assert load.failures(after=killed + ROUTED_AROUND_S) == []
-    until(lambda: is_well(one, name="patient"), "its replicas are ready again", SETTLE_S)
-    assert docker(*listing, host=one.engine) == before, "the very same containers, adopted"
-    one.orca("rm", "--yes", "patient").good()
+    with web.load(cluster.others(killed)) as load:
+        killed.kill()
+        began = time.monotonic()
+        cluster.heal()
+        web.wait_until_settled()
+    assert load.failures(after=began + ROUTED_AROUND_S) == []
+    wait_for(lambda: is_healthy(killed, service="default/patient"), "its replicas are ready again")
+    assert killed.container_ids("default/patient") == before
+    cluster.orca("rm", "--yes", "patient")
 
 
-def test_leader_power_loss_barely_affects_clients(bed: Bed) -> None:
-    found, client = bed
-    lost = leader(found)
-    left = [one for one in found if one is not lost]
-    with constant_load(client.command(), urls(*left)) as load:
+def test_leader_power_loss_fails_no_request_after_three_seconds(cluster, web):
+    lost = cluster.leader()
+    first, second = cluster.others(lost)
+    with web.load([first, second]) as load:
         lost.cut_power()
-        cut = time.monotonic()
-        until(lambda: is_well(left[0], without=lost.name), "all copies run on the others", MOVED_S)
-        until(lambda: state_of(left[1], lost.name) == "failed", "it is told as failed", SETTLE_S)
-        deploy(left[1], "three")  # a new leader takes decisions
-    assert load.failures(after=cut + ROUTED_AROUND_S) == []
-    lost.boot()
-    lost.wait_engine()
-    lost.spawn("up")
-    names = sorted(one.name for one in found)
-    for one in found:
-        until(lambda one=one: alive(one) == names, f"{one.name} lists all", SETTLE_S)  # type: ignore[misc] # bound now
-    until(lambda: is_well(found[0]), "as many copies as before", SETTLE_S)
-    until(lambda: sum(containers(one) for one in found) == COPIES, "no container too many", SETTLE_S)
-    assert lost.request("/web/") == "three\n"
+        began = time.monotonic()
+        until(lambda: is_healthy(first, without=lost), "all replicas run on the other hosts", REPLACED_S)
+        until(lambda: member_state(second, lost) == "failed", "the host is reported as failed")
+        web.deploy(second, "after-power-loss")
+    assert load.failures(after=began + ROUTED_AROUND_S) == []
+    cluster.power_on(lost)
 
 
-def test_cluster_recovers_after_every_host_loses_power(bed: Bed) -> None:
-    found, client = bed
-    deploy(found[0], "four")
-    for one in found:
-        one.cut_power()
-    for one in found:
-        one.boot()
-    for one in found:
-        one.wait_engine()
-        one.spawn("up")
-    until(lambda: is_well(found[2]), "all copies are ready", SETTLE_S)
-    with constant_load(client.command(), urls(*found)) as load:
-        until(lambda: sum(containers(one) for one in found) == COPIES, "no container too many", SETTLE_S)
-    assert load.failures() == []
-    for one in found:
-        assert one.request("/web/") == "four\n"
-
-
-def test_deploy_succeeds_while_the_leader_is_paused(bed: Bed) -> None:
-    found, client = bed
-    paused = leader(found)
-    left = [one for one in found if one is not paused]
-    with constant_load(client.command(), urls(*left)) as load:
+def test_deploy_succeeds_while_the_leader_is_paused(cluster, web):
+    paused = cluster.leader()
+    others = cluster.others(paused)
+    with web.load(others) as load:
         paused.send(signal.SIGSTOP)
         began = time.monotonic()
         try:
-            until(lambda: state_of(left[0], paused.name) == "failed", "it is told as failed", SETTLE_S)
-            deploy(left[0], "five")
+            until(lambda: member_state(others[0], paused) == "failed", "the node is reported as failed")
+            web.deploy(others[0], "during-pause")
         finally:
             paused.send(signal.SIGCONT)
-        until(lambda: all(is_well(one) for one in found), "all agree again", SETTLE_S)
-        until(lambda: sum(containers(one) for one in found) == COPIES, "no container too many", SETTLE_S)
+        web.wait_until_settled()
     assert load.failures(after=began + ROUTED_AROUND_S) == []
-    for one in found:
-        assert one.request("/web/") == "five\n"
 
 
-def test_tour_works_from_any_host(bed: Bed, round_number: int, tmp_path: Path) -> None:
-    """By day the computers take turns. By night each takes all of it, and again when the leader's is dead."""
-    found, _ = bed
-    tour.lay_out(tmp_path, "site")
-    for one in found:
-        docker("build", "-q", "-t", tour.IMAGE, "-", stdin=tour.DOCKERFILE.encode(), host=one.engine)
-    if round_number != WHOLE_TOUR_ROUND:
-        take_turns(found, [step for step in tour.commands() if not step.startswith(ROLLOUTS)], tmp_path, "3 of 3")
-        return
-    for one in found:
-        take_turns([one], tour.commands(), tmp_path, "3 of 3")
-    lost = leader(found)
-    lost.cut_power()
-    for one in found:
-        if one is not lost:
-            take_turns([one], tour.commands(), tmp_path, "2 of 3")
-    make_whole(found)
+def test_partitioned_host_keeps_serving_and_leaves_no_duplicates_after_healing(cluster, web):
+    cut = next(host for host in cluster.others(cluster.leader()) if host.container_ids("default/web"))
+    others = cluster.others(cut)
+    with web.load(others) as load:
+        cut.network.unplug()
+        began = time.monotonic()
+        until(lambda: is_healthy(others[0], without=cut), "all replicas run on the other hosts", REPLACED_S)
+        assert cut.request("/web/") == f"{web.version}\n"
+        assert cut.orca("restart", "web", "--detach").code != 0, "it must not accept a change alone"
+    assert load.failures(after=began + ROUTED_AROUND_S) == []
+    with web.load(others) as load:
+        cut.network.plug()
+        web.wait_until_settled()
+    assert load.failures() == []
 
 
-def take_turns(found: Sequence[Machine], steps: Sequence[str], directory: Path, living: str) -> None:
-    """Give `steps` at a prompt, each on the next of the computers."""
+def test_two_disconnected_hosts_relay_through_the_third_and_nothing_moves(cluster, web):
+    web.deploy(cluster.hosts[0], "spread-again")
+    web.check()
+    leader, before = cluster.leader(), web.container_ids()
+    first, second = cluster.others(leader)
+    with web.load(cluster.live) as load:
+        first.network.block("-s", second.address)
+        began = time.monotonic()
+        pause(ROUTED_AROUND_S + 6)
+    assert load.failures(after=began + ROUTED_AROUND_S) == []
+    assert [member_state(leader, host) for host in cluster.live] == ["alive"] * 3
+    assert web.container_ids() == before
+    assert cluster.leader() is leader
+
+
+def test_clock_jumps_change_nothing(cluster, web):
+    leader, before = cluster.leader(), web.container_ids()
+    other = cluster.others(leader)[0]
+    with web.load(cluster.live) as load:
+        for host, offset_s in ((leader, HOUR_S), (other, -HOUR_S), (leader, -HOUR_S), (leader, 0), (other, 0)):
+            (host.directory / "clock").write_text(str(offset_s))
+            pause(1.5)  # longer than an election takes to begin
+            reported_s = host.ask("/v1/status")["observation"]["at_ms"] / 1000
+            assert abs(reported_s - time.time() - offset_s) < 60, "the node does not use the clock that jumps"
+        assert cluster.leader() is leader
+    assert load.failures() == []
+    assert web.container_ids() == before
+
+
+def take_turns(hosts, steps, alive):
+    """Type each of `steps` into `orca shell` on the next of `hosts`."""
     with contextlib.ExitStack() as stack:
-        screens = [
-            stack.enter_context(
-                screen("shell", environ=one.environ(), rows=80, columns=160, cwd=directory, within=one.host.command())
-            )
-            for one in found
-        ]
+        screens = [stack.enter_context(screen("shell", rows=80, columns=160, host=host)) for host in hosts]
         for shown in screens:
-            shown.wait_for(f"{living} alive", SETTLE_S)
+            shown.wait_for(f"{alive} alive")
         for step, shown in zip(steps, itertools.cycle(screens)):
-            tour.take(shown, step, name="site", alive=living)
+            tour.take(shown, step, name="site", alive=alive)
+
+
+def test_tour_works_from_any_host(cluster, web, round_number):
+    """The hosts take turns. In the second round each takes the whole tour, and again while the leader is down."""
+    for host in cluster.live:
+        host.path("orca").unlink(missing_ok=True)
+        tour.lay_out(host.path("."), "site")
+        host.docker("build", "-q", "-t", tour.IMAGE, "-", stdin=tour.DOCKERFILE.encode())
+    if round_number != 2:
+        take_turns(cluster.live, [step for step in tour.commands() if not step.startswith(ROLLOUTS)], "3 of 3")
+        return
+    for host in cluster.live:
+        take_turns([host], tour.commands(), "3 of 3")
+    lost = cluster.leader()
+    lost.cut_power()
+    for host in cluster.live:
+        take_turns([host], tour.commands(), "2 of 3")
+    cluster.power_on(lost)
+
+
+def test_node_joins_during_a_rollout(cluster, web):
+    members, new = cluster.live, cluster.hosts[3]
+    cluster.provision([new])
+    with web.load(members) as load, ThreadPoolExecutor(1) as thread:
+        deploying = thread.submit(web.deploy, members[1], "during-join")
+        cluster.join([new])
+        deploying.result()
+        wait_for(lambda: new.request("/web/") == "during-join\n", "the new node serves the new version")
+    assert load.failures() == []
+    assert len({one["revision"] for host in cluster.live for one in observed_replicas(host)}) == 1

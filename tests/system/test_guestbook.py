@@ -4,12 +4,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.support.hosts.cluster import wait_for
-from tests.support.hosts.host import PROJECT
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
 from tests.support.hosts.writer import Writer
 from tests.system.guestbook import APP, CACHE, DB, DOMAIN, WEB, Guestbook
 
-pytestmark = pytest.mark.docker
+pytestmark = pytest.mark.steps
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()] * 3, has_registry=True) as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
@@ -32,15 +38,6 @@ def backup(cluster, site):
 def digests(cluster, service):
     """Return the image digests in the service's history, newest first."""
     return [revision["image_digest"] for revision in cluster.orca("history", service, "--json").json()["revisions"]]
-
-
-def test_hosts_have_separate_file_systems(cluster):
-    for host in cluster.hosts:
-        for directory in (PROJECT, "/srv", "/root", "/home", "/tmp", "/var", "/etc", "/run", "/dev/shm", host.data):
-            file = f"{directory}/only-on-{host.name}"
-            host.run("touch", file).good()
-            assert [one.name for one in cluster.hosts if one.run("test", "-e", file).code == 0] == [host.name]
-            host.run("rm", file).good()
 
 
 def test_example_deploys_unedited(cluster, site):
@@ -176,8 +173,8 @@ def test_volume_backup_restores_to_another_host(cluster, site, backup):
     assert site.database_host is cluster.live[-1]
 
 
-def test_backups_restore_the_site_after_every_host_is_lost(cluster, site, backup, current_release):
-    cluster.rebuild(backup.cluster, current_release, count=2)
+def test_backups_restore_the_site_after_every_host_is_lost(cluster, site, backup):
+    cluster.rebuild(backup.cluster, count=2)
     cluster.assert_blocked(DB)
     site.writer.rewind(backup.rows)
     cluster.restore_volume(backup.volume, cluster.live[-1])

@@ -1,38 +1,73 @@
-"""The bed itself: hosts reach each other, and links are cut as asked."""
+"""The test hosts themselves: separate file systems, links that can be cut, and the commands of `tests.bed`."""
 
 import subprocess
 import sys
 
-from tests.support.hosts.network import Host, hosts, need_namespaces
+import pytest
 
-DIAL = """
-import socket, sys
-try:
-    socket.create_connection((sys.argv[1], 9), 1)
-except ConnectionRefusedError:
-    sys.exit(0)
-except OSError:
-    sys.exit(1)
+from tests.support.hosts.cluster import powered_off_cluster
+from tests.support.hosts.host import PROJECT
+from tests.support.paths import ROOT
+
+SCRIPT = """
+set -eu
+n1 orca nodes | grep -q n2
+n1 docker info | grep -q io.containerd.snapshotter
+n1 ufw status | grep -q inactive
+n2 touch marker; test -e "$(bed disk n2)/srv/project/marker"
+client curl -s -o /dev/null "http://$(bed address n2)/"
+bed unplug n2; client curl -s -m 1 "http://$(bed address n2)/" && exit 1; bed plug n2
+bed kill n2; bed upgrade n2; bed start n2; bed restart-engine n2
+bed off n2; bed on n2; n2 test -e marker
+bed log n2 | grep -q "node is up"
+bed push postgres:15 2 | grep -q sha256:
+bed off n9 2>&1 | grep -q "no host n9"
+exit 7
 """
 
 
-def reaches(one: Host, other: Host) -> bool:
-    """Whether a port where nobody listens is refused by `other`, rather than never heard of."""
-    return subprocess.run(one.command(sys.executable, "-c", DIAL, other.address), check=False).returncode == 0
+@pytest.fixture(scope="module")
+def cluster():
+    with powered_off_cluster([None] * 3) as hosts:
+        hosts.provision(hosts.hosts)
+        yield hosts
 
 
-def test_hosts_reach_each_other_until_a_link_is_cut_and_again_after_it() -> None:
-    need_namespaces()
-    with hosts(3) as (one, two, three):
-        assert reaches(one, two)
-        assert reaches(three, one)
-        two.unplug()
-        assert not reaches(one, two)
-        assert reaches(one, three)
-        two.plug()
-        assert reaches(one, two)
-        two.refuse("-s", one.address, "-p", "tcp")
-        assert not reaches(one, two)
-        assert reaches(three, two)
-        two.accept_all()
-        assert reaches(one, two)
+def test_hosts_have_separate_file_systems(cluster):
+    for host in cluster.hosts:
+        for directory in (PROJECT, "/srv", "/root", "/home", "/tmp", "/var", "/etc", "/run", "/dev/shm", host.data):
+            file = f"{directory}/only-on-{host.name}"
+            host.run("touch", file).good()
+            assert [one.name for one in cluster.hosts if one.run("test", "-e", file).code == 0] == [host.name]
+            host.run("rm", file).good()
+
+
+def reaches(host, other):
+    """Return whether `other` rejects a connection to a closed port, rather than never receiving it."""
+    with host.network.tcp_socket() as connection:
+        connection.settimeout(1)
+        try:
+            connection.connect((other.address, 9))
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+
+
+def test_hosts_reach_each_other_unless_a_link_is_cut_or_blocked(cluster):
+    first, second, third = cluster.hosts
+    assert reaches(first, second)
+    second.network.unplug()
+    assert (reaches(first, second), reaches(first, third)) == (False, True)
+    second.network.plug()
+    assert reaches(first, second)
+    second.network.block("-s", first.address, "-p", "tcp")
+    assert (reaches(first, second), reaches(third, second)) == (False, True)
+    second.network.unblock()
+    assert reaches(first, second)
+
+
+@pytest.mark.usefixtures("cluster")
+def test_bed_gives_a_script_its_commands_and_returns_its_exit_code(tmp_path):
+    (tmp_path / "case.sh").write_text(SCRIPT)
+    command = [sys.executable, "-m", "tests.bed", "--hosts", "2", "--engine", "current", "--containerd-store"]
+    done = subprocess.run([*command, tmp_path / "case.sh"], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 7, done.stdout + done.stderr

@@ -1,39 +1,43 @@
-"""Built images on three hosts, each with its own engine."""
+"""A built image in a mixed cluster: from Docker 20.10's classic store to the containerd store of current engines."""
 
 import pytest
 
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker, old_docker
 from tests.support.image_app import App
-from tests.support.images import docker
-from tests.support.waiting import until
-from tests.system.computers import SETTLE_S, join_all
-from tests.system.machines import machines, need_engines
 
-pytestmark = pytest.mark.docker
 UNREPEATABLE = "RUN cat /proc/sys/kernel/random/uuid > /build-id\n"
 
 
-def test_built_image_outlives_its_builder_and_a_cold_rebuild_changes_nothing(tmp_path):
-    need_engines()
-    app = App(tmp_path)
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker(), current_docker(), old_docker()]) as running:
+        yield running
 
-    def served(*hosts):
-        found = [(one, docker("ps", "-qf", f"label=orca.service={app.id}", host=one.engine).split()) for one in hosts]
-        return [docker("exec", ids[0], "cat", "/version", "/build-id", host=one.engine) for one, ids in found if ids]
 
-    with machines(3) as (hosts, _):
-        join_all(hosts)
-        first, second, builder = hosts
-        builds = []
-        for version in ("one", "two"):
-            app.source(version, more=UNREPEATABLE)
-            app.service('build = "./src"', "[service.placement]", 'prefer = [{ match = "name == n3", weight = 100 }]')
-            assert "warning" not in builder.orca(*app.args()).good().err
-            builds += served(builder)
-        assert [one[:3] for one in builds] == ["one", "two"]
-        builder.cut_power()
-        assert until(lambda: served(first, second), "the replica moves", SETTLE_S) == builds[1:]
+def test_built_image_outlives_its_builder_and_a_cold_rebuild_changes_nothing(cluster):
+    first, second, builder = cluster.hosts
+    builds = []
 
-        second.orca(*app.args("plan"), "--exit-code").good()
-        assert "unchanged" in second.orca(*app.args()).good().err
-        first.orca("rollback", app.id).good()
-        assert first.orca("exec", app.id, "--", "cat", "/version", "/build-id").good().out == builds[0]
+    def check_out(host, version):
+        app = App(host.path("."), "shop")
+        app.source(version, more=UNREPEATABLE)
+        app.service('build = "./src"', "[service.placement]", 'prefer = [{ match = "name == n3", weight = 100 }]')
+
+    def served():
+        found = [(host, one) for host in cluster.live for one in host.container_ids("shop/app")[:1]]
+        return [(host.name, host.docker("exec", one, "cat", "/version", "/build-id")) for host, one in found]
+
+    for version in ("one", "two"):
+        check_out(builder, version)
+        assert "warning" not in builder.orca("deploy", "service.toml", "--project", "shop").good().err
+        builds += served()
+    assert [(name, text[:3]) for name, text in builds] == [("n3", "one"), ("n3", "two")]
+    builder.cut_power()
+    assert [text for _, text in wait_for(served, "the replica moves")] == [builds[1][1]]
+
+    check_out(second, "two")
+    second.orca("plan", "service.toml", "--project", "shop", "--exit-code").good()
+    assert "unchanged" in second.orca("deploy", "service.toml", "--project", "shop").good().err
+    first.orca("rollback", "shop/app").good()
+    assert first.orca("exec", "shop/app", "--", "cat", "/version", "/build-id").good().out == builds[0][1]

@@ -9,16 +9,21 @@ from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ProjectName, ServiceName
 from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
 from simulations.bench.docker_sandbox import UnixConnection
+from tests.support.hosts.cluster import running_cluster
+from tests.support.hosts.engines import current_docker
 from tests.support.images import WEB_IMAGE
 from tests.support.waiting import until
-from tests.system.computers import join_all
-from tests.system.discovery.test_service_addresses import PORT, Client
-from tests.system.machines import machines, need_engines
+from tests.system.echo_service import PORT, Client
 
-pytestmark = pytest.mark.docker
 PROJECTS = int(os.environ.get("ORCA_PROJECTS", "3"))
 ONE_SUBNET = ("--default-address-pool", "base=172.30.0.0/15,size=16")
 """The default bridge takes the first of two subnets."""
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker(*ONE_SUBNET)]) as running:
+        yield running
 
 
 def deploy(host, project):
@@ -33,19 +38,16 @@ def deploy(host, project):
     connection.close()
 
 
-def test_every_project_runs_and_reaches_its_own_service():
-    need_engines()
+def test_every_project_runs_and_reaches_its_own_service(cluster):
     projects = [f"project{number}" for number in range(PROJECTS)]
-    with machines(1, engine_options=ONE_SUBNET) as (hosts, _):
-        join_all(hosts)
-        (host,) = hosts
-        for project in projects:
-            deploy(host, project)
+    (host,) = cluster.hosts
+    for project in projects:
+        deploy(host, project)
 
-        def ready():
-            return sum(one["is_ready"] for one in host.ask("/v1/allocations")["allocations"])
+    def ready():
+        return sum(one["is_ready"] for one in host.ask("/v1/allocations")["allocations"])
 
-        until(lambda: ready() == PROJECTS, "all replicas are ready", 60 + 5 * PROJECTS)
-        for project in (projects[0], projects[PROJECTS // 2], projects[-1]):
-            client = Client(host, "app", project)
-            assert client.version(client.resolve("app")) == project
+    until(lambda: ready() == PROJECTS, "all replicas are ready", 60 + 5 * PROJECTS)
+    for project in (projects[0], projects[PROJECTS // 2], projects[-1]):
+        client = Client(host, "app", project)
+        assert client.version(client.resolve("app")) == project

@@ -1,25 +1,23 @@
-"""A singleton on computers with Docker engines of their own: what its copies write says when each of them ran.
+"""A singleton never runs in two places, whatever happens to its host, daemon or engine.
 
-Every copy appends its fence and the time to one file, many times a second, and does not heed a request to stop. All
-computers have one kernel and so one clock. The tests follow each other on one cluster.
+Every replica appends its fencing token and the time to a file on its host, many times a second, and ignores SIGTERM.
+The hosts share a kernel, and so a clock.
 """
 
 import signal
-from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from pathlib import Path
 
 import pytest
 
-from tests.support.images import WEB_IMAGE, docker
+from tests.support.hosts.cluster import running_cluster
+from tests.support.hosts.engines import current_docker
+from tests.support.images import WEB_IMAGE
+from tests.support.service_files import worker
 from tests.support.waiting import until
-from tests.system.computers import SETTLE_S, alive, join_all
-from tests.system.machines import Machine, machines, need_engines
-from tests.system.web_service import Bed, containers, leader
 
-pytestmark = pytest.mark.docker
-MOVED_S = 90.0
-"""A lease, its drift, and the start of a container on a busy computer, thrice."""
+pytestmark = pytest.mark.steps
+REPLACED_S = 90.0
+"""Three times a lease, its drift and the start of a container on a busy machine."""
 SERVICE = """[[service]]
 name = "{name}"
 image = "{image}"
@@ -27,185 +25,150 @@ pull = "never"
 command = ["sh", "-c", '''
 trap "" TERM
 [ "$(cat /run/fence)" = "$ORCA_FENCE" ] || exit 3
-while :; do read -r up idle < /proc/uptime; echo "$ORCA_FENCE $up" >> /log/lines; sleep 0.05; done
+while :; do read -r up idle < /proc/uptime; echo "$ORCA_FENCE $up" >> /log/{name}; sleep 0.05; done
 ''']
 networks = []
 stop_timeout = "12s"
 singleton = {{ lease = "{lease}" }}
-mounts = [{{ kind = "bind", source = "{log}", target = "/log", shared = true }}]
+mounts = [{{ kind = "bind", source = "/srv/log", target = "/log", shared = true }}]
 env = {{ VERSION = "{version}" }}
 files = {{ "/run/fence" = {{ fence = true }} }}
 """
 
-PLAIN = """[[service]]
-name = "{name}"
-image = "{image}"
-pull = "never"
-command = ["sleep", "100000"]
-networks = []
-placement = {{ node = "{node}" }}
-disconnect = {{ {disconnect} }}
-"""
 
+class Singleton:
+    def __init__(self, cluster, name, lease):
+        self.cluster, self.name, self.lease = cluster, name, lease
+        self.id = f"default/{name}"
+        self.deploy("first")
+        until(self.runs, "it writes")
 
-def deploy(one: Machine, log: Path, version: str, name: str = "one", lease: str = "15s") -> None:
-    path = one.directory / f"{name}.toml"
-    path.write_text(SERVICE.format(name=name, lease=lease, image=WEB_IMAGE, log=log, version=version))
-    one.orca("deploy", str(path)).good()
+    def deploy(self, version):
+        self.cluster.live[0].deploy(SERVICE.format(name=self.name, lease=self.lease, image=WEB_IMAGE, version=version))
 
+    def runs(self):
+        """Return when each fencing token was first and last written, in the order of the tokens."""
+        logs = [host.path(f"/srv/log/{self.name}") for host in self.cluster.hosts]
+        found = {}
+        for line in (line for log in logs if log.exists() for line in log.read_text().split("\n")[:-1]):
+            token, at_s = int(line.split()[0]), float(line.split()[1])
+            first, last = found.get(token, (at_s, at_s))
+            found[token] = (min(first, at_s), max(last, at_s))
+        return dict(sorted(found.items()))
 
-def runs(log: Path) -> dict[int, tuple[float, float]]:
-    """When each fence was seen first and last, in the order of the numbers."""
-    found: dict[int, tuple[float, float]] = {}
-    for line in (log / "lines").read_text().splitlines():
-        fence, at_s = line.split()
-        first, last = found.get(int(fence), (float(at_s), float(at_s)))
-        found[int(fence)] = (min(first, float(at_s)), max(last, float(at_s)))
-    return dict(sorted(found.items()))
+    def last_write_s(self):
+        return list(self.runs().values())[-1][1]
 
+    def assert_no_overlap(self):
+        for (token, (_, end)), (later, (begin, _)) in pairwise(self.runs().items()):
+            assert end < begin, f"token {later} began at {begin}, but {token} ended at {end}"
 
-def check_never_two(log: Path) -> None:
-    """A larger number runs later, and begins only when the one before it has ended."""
-    spans = list(runs(log).items())
-    for (fence, (_, end)), (after, (begin, _)) in pairwise(spans):
-        assert end < begin, f"{after} began at {begin}, and {fence} ended at {end}"
+    def holder(self):
+        def only_host():
+            running = [host for host in self.cluster.live if host.container_ids(self.id)]
+            return len(running) == 1 and running[0]
 
+        return until(only_host, "exactly one host runs it", REPLACED_S)
 
-def holder(found: Sequence[Machine], name: str = "one") -> Machine:
-    """Whose engine runs the copy; it is the only one."""
-
-    def look() -> Machine | None:
-        running = [one for one in found if containers(one, name)]
-        return running[0] if len(running) == 1 else None
-
-    return until(look, "one computer runs it", MOVED_S)
-
-
-def new_run(log: Path, than: int) -> None:
-    until(lambda: len(runs(log)) > than, "another copy writes", MOVED_S)
-    check_never_two(log)
+    def wait_for_successor(self, runs_before):
+        until(lambda: len(self.runs()) > runs_before, "another replica writes", REPLACED_S)
+        self.assert_no_overlap()
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Bed]:
-    need_engines()
-    with machines(3) as bed:
-        join_all(bed[0])
-        yield bed
+def cluster():
+    with running_cluster([current_docker()] * 3, configure=lambda host: host.path("/srv/log").mkdir()) as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
-def log(cluster: Bed) -> Path:
-    found, _ = cluster
-    place = found[0].directory.parent / "log"
-    place.mkdir()
-    deploy(found[0], place, "first")
-    until(lambda: (place / "lines").exists() and runs(place), "it writes", SETTLE_S)
-    return place
+def deployed(cluster):
+    return Singleton(cluster, "one", "15s")
 
 
 @pytest.fixture
-def bed(cluster: Bed, log: Path) -> Iterator[Sequence[Machine]]:
-    found, _ = cluster
-    yield found
-    check_never_two(log)
-    for one in found:
-        one.thaw_engine()
-        one.host.plug()
-        if one.process is None or one.process.poll() is not None:
-            one.spawn("up")
-    names = sorted(one.name for one in found)
-    for one in found:
-        until(lambda one=one: alive(one) == names, f"{one.name} lists all", SETTLE_S)  # type: ignore[misc] # bound now
-    holder(found)
-    check_never_two(log)
+def singleton(cluster, deployed):
+    yield deployed
+    deployed.assert_no_overlap()
+    cluster.heal()
+    deployed.holder()
+    deployed.assert_no_overlap()
 
 
-def test_partitioned_host_stops_its_singleton_before_another_starts(bed: Sequence[Machine], log: Path) -> None:
-    before, cut = len(runs(log)), holder(bed)
-    cut.host.unplug()
-    new_run(log, before)
-    assert containers(cut, "one") == 0, "it ended by itself, nobody could tell it to"
-    assert holder(bed) is not cut
+def test_partitioned_host_stops_its_singleton_and_opted_in_services_and_nothing_else(singleton):
+    before, cut = len(singleton.runs()), singleton.holder()
+    policies = {"stops": 'keep = true, stop_after = "6s"', "stays": "keep = true"}
+    settings = 'networks = []\nplacement.node = "{}"\ndisconnect = {{ {} }}'
+    cut.deploy(
+        "".join(worker(name, "sleep 9999", more=settings.format(cut.name, one)) for name, one in policies.items())
+    )
+    cut.network.unplug()
+    singleton.wait_for_successor(before)
+    assert not cut.container_ids(singleton.id)
+    assert singleton.holder() is not cut
+    until(lambda: not cut.container_ids("default/stops"), "the service with stop_after stops", REPLACED_S)
+    assert len(cut.container_ids("default/stays")) == 1
+    cut.network.plug()
+    until(lambda: cut.container_ids("default/stops"), "it runs again after the host has reconnected", REPLACED_S)
+    cut.orca("rm", "-y", *policies).good()
 
 
-def test_partitioned_host_stops_only_services_that_opt_in(bed: Sequence[Machine]) -> None:
-    cut = next(one for one in bed if one is not leader(bed))
-    for name, more in (("stops", 'keep = true, stop_after = "6s"'), ("stays", "keep = true")):
-        path = cut.directory / f"{name}.toml"
-        path.write_text(PLAIN.format(name=name, image=WEB_IMAGE, node=cut.name, disconnect=more))
-        cut.orca("deploy", str(path)).good()
-    cut.host.unplug()
-    until(lambda: containers(cut, "stops") == 0, "it stops by itself", MOVED_S)
-    assert containers(cut, "stays") == 1
-    cut.host.plug()
-    until(lambda: containers(cut, "stops") == 1, "another copy runs when the group is heard again", MOVED_S)
-    cut.orca("rm", "-y", "stops", "stays").good()
-
-
-def test_singleton_is_killed_even_if_the_engine_also_hangs(bed: Sequence[Machine], log: Path) -> None:
-    before, cut = len(runs(log)), holder(bed)
+def test_singleton_is_killed_even_if_the_engine_also_hangs(singleton):
+    before, cut = len(singleton.runs()), singleton.holder()
     cut.freeze_engine()
-    cut.host.unplug()
-    new_run(log, before)
+    cut.network.unplug()
+    singleton.wait_for_successor(before)
 
 
-def test_singleton_of_a_killed_daemon_stops_when_its_lease_expires(bed: Sequence[Machine], log: Path) -> None:
-    before, killed = len(runs(log)), holder(bed)
+def test_singleton_of_a_killed_daemon_stops_when_its_lease_expires(singleton):
+    before, killed = len(singleton.runs()), singleton.holder()
     killed.kill()
-    new_run(log, before)
-    assert containers(killed, "one") == 0
+    singleton.wait_for_successor(before)
+    assert not killed.container_ids(singleton.id)
 
 
-def test_singleton_of_a_hung_daemon_stops_when_its_lease_expires(bed: Sequence[Machine], log: Path) -> None:
-    before, hung = len(runs(log)), holder(bed)
+def test_singleton_of_a_hung_daemon_stops_when_its_lease_expires(singleton):
+    before, hung = len(singleton.runs()), singleton.holder()
     hung.send(signal.SIGSTOP)
-    new_run(log, before)
-    hung.send(signal.SIGCONT)
+    try:
+        singleton.wait_for_successor(before)
+    finally:
+        hung.send(signal.SIGCONT)
 
 
-def test_daemon_that_restarts_in_time_keeps_the_singleton_and_fencing_token(bed: Sequence[Machine], log: Path) -> None:
-    own = log.parent / "two"
-    own.mkdir()
-    deploy(bed[0], own, "first", name="two", lease="2m")
-    one = holder(bed, "two")
-    before, container = list(runs(own)), started(one)
-    one.kill()
-    one.spawn("up")
-    until(lambda: adoptions(one), "it is adopted", SETTLE_S)
-    last = list(runs(own).values())[-1][1]
-    until(lambda: list(runs(own).values())[-1][1] > last + 5, "it goes on", MOVED_S)
-    assert started(one) == container
-    assert list(runs(own)) == before
-    bed[0].orca("rm", "-y", "two").good()
+@pytest.mark.usefixtures("singleton")
+def test_daemon_that_restarts_in_time_keeps_the_singleton_and_fencing_token(cluster):
+    patient = Singleton(cluster, "two", "2m")
+    host = patient.holder()
+    tokens, containers = list(patient.runs()), host.container_ids(patient.id)
+    host.kill()
+    host.spawn("up")
+    until(lambda: "two.1 was already running and has been adopted" in host.log, "it is adopted")
+    adopted_s = patient.last_write_s()
+    until(lambda: patient.last_write_s() > adopted_s + 5, "it keeps writing", REPLACED_S)
+    assert host.container_ids(patient.id) == containers
+    assert list(patient.runs()) == tokens
+    cluster.wait_for_members()
+    cluster.orca("rm", "-y", "two")
 
 
-def started(one: Machine) -> str:
-    return docker("ps", "-q", "--filter", "label=orca.service=default/two", host=one.engine)
+def test_new_version_and_a_drain_hand_the_lease_over(cluster, singleton):
+    before = len(singleton.runs())
+    singleton.deploy("second")
+    singleton.wait_for_successor(before)
+    drained = singleton.holder()
+    cluster.orca("drain", drained.name, "--timeout", "60s")
+    singleton.wait_for_successor(before + 1)
+    assert singleton.holder() is not drained
+    cluster.orca("undrain", drained.name)
 
 
-def adoptions(one: Machine) -> int:
-    return one.log.count("two.1 was already running and has been adopted")
-
-
-def test_new_version_and_a_drain_hand_the_lease_over(bed: Sequence[Machine], log: Path) -> None:
-    before, one = len(runs(log)), holder(bed)
-    deploy(one, log, "second")
-    new_run(log, before)
-    drained = holder(bed)
-    drained.orca("drain", drained.name, "--timeout", "60s").good()
-    new_run(log, before + 1)
-    assert holder(bed) is not drained
-    drained.orca("undrain", drained.name).good()
-
-
-def test_singleton_keeps_running_when_the_leader_dies(bed: Sequence[Machine], log: Path) -> None:
-    lead, one = leader(bed), holder(bed)
-    before = len(runs(log))
-    lead.kill()
-    if one is lead:
-        new_run(log, before)
+def test_singleton_keeps_running_when_the_leader_dies(cluster, singleton):
+    leader, holder, before = cluster.leader(), singleton.holder(), len(singleton.runs())
+    leader.kill()
+    if holder is leader:
+        singleton.wait_for_successor(before)
     else:
-        last = list(runs(log).values())[-1][1]
-        until(lambda: list(runs(log).values())[-1][1] > last + 20, "it outlives the lease that it had", MOVED_S)
-        assert len(runs(log)) == before
+        killed_s = singleton.last_write_s()
+        until(lambda: singleton.last_write_s() > killed_s + 20, "it outlives the lease that it had", REPLACED_S)
+        assert len(singleton.runs()) == before

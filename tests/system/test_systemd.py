@@ -92,7 +92,6 @@ def test_host_that_was_not_booted_with_systemd_is_an_error(host):
     assert not host.path("/var/lib/orca").exists()
 
 
-@pytest.mark.nightly
 def test_failed_change_restores_the_running_unit(host):
     host.orca("system", "install", "--no-docker").good()
     text = host.path(UNIT).read_text()
@@ -108,7 +107,6 @@ def test_failed_change_restores_the_running_unit(host):
     assert status(host)["node"]["api"] == "http://127.0.0.1:7000"
 
 
-@pytest.mark.nightly
 def test_foreground_node_and_a_hand_written_unit_are_left_alone(host):
     command = host.command(sys.executable, "-m", "orca", "up", "--no-docker", "--json")
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as foreground:
@@ -128,7 +126,6 @@ def test_foreground_node_and_a_hand_written_unit_are_left_alone(host):
     assert replaced["node"]["facts"]["id"] == node["facts"]["id"]
 
 
-@pytest.mark.nightly
 def test_second_node_joins_without_storing_its_token_and_is_ready_without_a_quorum(host):
     host.orca("up", "--install", "--no-docker", "--name", "n1").good()
     token = host.orca("token", "create").good().out.split()[0]
@@ -154,7 +151,6 @@ def test_second_node_joins_without_storing_its_token_and_is_ready_without_a_quor
     until(lambda: "has left it" in status(host, "--unit", "orca-2")["reason"], "the status gives the reason")
 
 
-@pytest.mark.nightly
 def test_cloned_node_is_not_restarted(host):
     host.orca("up", "--install", "--no-docker", "--name", "n1").good()
     token = host.orca("token", "create").good().out.split()[0]
@@ -171,7 +167,6 @@ def test_cloned_node_is_not_restarted(host):
     assert (host.show("ExecMainStatus", "clone"), host.show("NRestarts", "clone")) == ("4", "0")
 
 
-@pytest.mark.nightly
 def test_corrupt_store_is_not_restarted(host):
     host.orca("system", "install", "--no-docker").good()
     host.run("systemctl", "stop", "orca").good()
@@ -182,7 +177,6 @@ def test_corrupt_store_is_not_restarted(host):
     assert host.show("StatusText").startswith("Failed: ")
 
 
-@pytest.mark.nightly
 def test_restore_keeps_the_recovery_key_out_of_the_unit_and_the_journal(host):
     host.orca("up", "--install", "--no-docker").good()
     host.orca("deploy", HELLO).good()
@@ -196,7 +190,6 @@ def test_restore_keeps_the_recovery_key_out_of_the_unit_and_the_journal(host):
     assert key not in host.path(UNIT).read_text() + host.journal()
 
 
-@pytest.mark.nightly
 def test_socket_unit_holds_the_ports_while_the_node_is_down(host):
     host.orca("system", "install", "--no-docker").good()
     host.orca("deploy", HELLO).good()
@@ -213,7 +206,6 @@ def test_socket_unit_holds_the_ports_while_the_node_is_down(host):
     assert host.show("ActiveState", "orca.socket") == "inactive"
 
 
-@pytest.mark.nightly
 def test_user_unit_needs_lingering_and_starts_at_boot(host):
     denied = host.orca("up", "--install", "--no-docker", user=USER)
     assert denied.code == 7, "this host has no polkit to allow it"
@@ -235,7 +227,6 @@ def test_user_unit_needs_lingering_and_starts_at_boot(host):
     assert not serves(host, "127.0.0.1:8080")
 
 
-@pytest.mark.nightly
 def test_lingering_is_enabled_for_a_user_who_may_do_so(host):
     unit = host.orca("system", "install", "--user", "--no-docker", "--json").good().json()
     assert (unit["path"], unit["starts_at_boot"]) == (
@@ -245,7 +236,6 @@ def test_lingering_is_enabled_for_a_user_who_may_do_so(host):
     assert host.run("loginctl", "show-user", "root", "--property=Linger").out == "Linger=yes\n"
 
 
-@pytest.mark.nightly
 @pytest.mark.docker
 def test_dns_and_the_singleton_watchdog_outlive_the_daemon_but_proxy_workers_do_not(host):
     host.write("/etc/orca.toml", "[proxy]\nworkers = 2\n")

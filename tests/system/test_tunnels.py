@@ -1,4 +1,4 @@
-"""Tunnels between nodes in network namespaces: real daemons, interfaces and packets, but no containers."""
+"""Tunnels between nodes on hosts without engines: real daemons, interfaces and packets, but no containers."""
 
 import contextlib
 import json
@@ -7,62 +7,44 @@ import signal
 import stat
 import subprocess
 import sys
-import tempfile
-from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
 
-from tests.support.hosts.network import hosts, need_namespaces
-from tests.support.waiting import until
-from tests.system.computers import SETTLE_S, Computer
+from tests.support.hosts.cluster import running_cluster
+from tests.support.waiting import PATIENCE_S, until
 
+pytestmark = pytest.mark.steps
 PORT = 6882
 PATHS = {"vxlan": {"vxlan"}, "wireguard": {"wireguard", "wireguard-go"}}
 FIRST_TRANSPORTS = os.environ.get("ORCA_FIRST_TRANSPORTS", "wireguard").split()
 
 
-def configure(node, transport):
-    path = node.directory / "cluster.toml"
-    path.write_text(f'[network]\ntransport = "{transport}"\n' if transport != "wireguard" else "")
-    node.options = ("--no-docker", "--config", str(path))
-
-
 def transport_of(node):
-    return "vxlan" if "vxlan" in (node.directory / "cluster.toml").read_text() else "wireguard"
-
-
-@contextlib.contextmanager
-def cluster(transport: str, count: int) -> Iterator[Sequence[Computer]]:
-    need_namespaces()
-    with hosts(count) as places, tempfile.TemporaryDirectory(prefix="orca-tun-", ignore_cleanup_errors=True) as made:
-        nodes = [Computer(host, Path(made) / f"n{number}", f"n{number}") for number, host in enumerate(places, 1)]
-        try:
-            for node in nodes:
-                node.directory.mkdir()
-                configure(node, transport)
-                node.host.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter")
-            first = nodes[0]
-            first.spawn("up")
-            for node in nodes[1:]:
-                token = until(lambda: first.json("token", "create"), "a token", SETTLE_S)["token"]
-                if node is nodes[1]:
-                    assert leftovers(first) == [], "a single node sets up nothing"
-                node.spawn("join", first.host.address, token=token)
-            wait_for_tunnels(nodes)
-            yield nodes
-        finally:
-            for node in nodes:
-                print(f"---- log of {node.name}\n{node.log[-3000:]}")  # noqa: T201
-                if node.process is not None and not node.has_ended:
-                    node.kill()
+    return "vxlan" if "vxlan" in node.path("/etc/cluster.toml").read_text() else "wireguard"
 
 
 @pytest.fixture(scope="module", params=FIRST_TRANSPORTS)
-def nodes(request):
-    """Three nodes, shared in file order: the tests remove one, change the transport and then dissolve the cluster."""
-    with cluster(request.param, 3) as found:
-        yield found
+def cluster(request):
+    def configure(host):
+        host.use_transport(request.param)
+        host.network.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter")
+
+    with running_cluster([None] * 3, size=1, configure=configure) as running:
+        first, *others = running.hosts
+        assert leftovers(first) == [], "a single node sets up nothing"
+        running.provision(others)
+        for host in others:
+            configure(host)
+        running.join(others)
+        wait_for_tunnels(running.hosts)
+        yield running
+
+
+@pytest.fixture
+def nodes(cluster):
+    """The steps remove one node, change the transport and then dissolve the cluster."""
+    return cluster.hosts
 
 
 def members(nodes):
@@ -89,7 +71,7 @@ def paths(node):
 def wait_for_tunnels(nodes):
     nodes, kinds = members(nodes), PATHS[transport_of(nodes[0])]
     pairs = [(one.name, other.name) for one in nodes for other in nodes if one is not other]
-    until(lambda: set(map(paths(nodes[0]).get, pairs)) <= kinds, f"all paths are {kinds}", SETTLE_S)
+    until(lambda: set(map(paths(nodes[0]).get, pairs)) <= kinds, f"all paths are {kinds}")
 
 
 def warnings(node, text):
@@ -99,7 +81,7 @@ def warnings(node, text):
 
 
 def link(node):
-    return json.loads(node.host.run("ip", "-json", "address", "show", "dev", "orca0"))[0]
+    return json.loads(node.network.run("ip", "-json", "address", "show", "dev", "orca0"))[0]
 
 
 def address(node):
@@ -115,7 +97,7 @@ def wg(node, field):
 
 
 def processes(node, program):
-    pids = subprocess.run(["ip", "netns", "pids", node.host.name], capture_output=True, text=True, check=True).stdout
+    pids = subprocess.run(["ip", "netns", "pids", node.network.name], capture_output=True, text=True, check=True).stdout
     found = []
     for pid in pids.split():
         with contextlib.suppress(OSError):
@@ -124,7 +106,7 @@ def processes(node, program):
 
 
 def configuration(node):
-    return node.host.run("sh", "-c", "ip -o link; ip route; ip neighbour; bridge fdb; iptables-save -t mangle")
+    return node.network.run("sh", "-c", "ip -o link; ip route; ip neighbour; bridge fdb; iptables-save -t mangle")
 
 
 def leftovers(node):
@@ -135,10 +117,10 @@ def leftovers(node):
 @contextlib.contextmanager
 def connection(client, server):
     """Yield a function that asserts that one TCP connection between the tunnel addresses carries full-size packets."""
-    with server.host.tcp_socket() as listener, client.host.tcp_socket() as near:
+    with server.network.tcp_socket() as listener, client.network.tcp_socket() as near:
         listener.bind((address(server), 0))
         listener.listen()
-        near.settimeout(SETTLE_S)
+        near.settimeout(PATIENCE_S)
         near.connect(listener.getsockname())
         far, (source, _) = listener.accept()
         assert source == address(client)
@@ -150,7 +132,7 @@ def connection(client, server):
                 assert stream.read(len(sent)) == sent
 
         with far:
-            far.settimeout(SETTLE_S)
+            far.settimeout(PATIENCE_S)
             transfer()
             yield transfer
 
@@ -176,11 +158,11 @@ def check_restart(nodes):
         before = interfaces()
         first.kill()
         second.send(signal.SIGTERM)
-        second.process.wait(SETTLE_S)
+        second.process.wait(PATIENCE_S)
         transfer()
         with connection(second, first):
             pass
-        with subprocess.Popen(first.host.command("ip", "-4", "monitor", "route"), stdout=subprocess.PIPE) as monitor:
+        with subprocess.Popen(first.network.command("ip", "-4", "monitor", "route"), stdout=subprocess.PIPE) as monitor:
             try:
                 first.spawn("up")
                 second.spawn("up")
@@ -201,8 +183,8 @@ def check_repair(nodes):
             if daemons := processes(first, "wireguard-go"):
                 os.kill(daemons[0], signal.SIGKILL)
             else:
-                first.host.run("ip", "link", "delete", "orca0")
-            until(lambda: "orca0" not in first.host.run("ip", "link"), "the interface is gone")
+                first.network.run("ip", "link", "delete", "orca0")
+            until(lambda: "orca0" not in first.network.run("ip", "link"), "the interface is gone")
             route = subprocess.run(first.inside("ip", "route", "get", target), capture_output=True, check=False)
             assert b"No route to host" in route.stderr, "packets must not take the default route"
         finally:
@@ -222,37 +204,25 @@ def test_private_key_stays_private(nodes):
     assert key.read_text().strip() not in nodes[0].log
 
 
-def test_blocked_port_puts_only_that_pair_on_the_relay(nodes):
-    first, second, third = nodes
-    second.host.refuse("-s", first.host.address, "-p", "udp", "--dport", str(PORT))
-    try:
-        found = until(lambda: warnings(third, "slower relay").get("n1"), "doctor reports the relay", SETTLE_S)
-        assert f"on n2: allow UDP port {PORT} from {first.host.address}" in found["mend"]
-        assert paths(third)["n1", "n3"] in PATHS[transport_of(first)]
-    finally:
-        second.host.accept_all()
-    wait_for_tunnels(nodes)
-
-
 def test_doctor_finds_a_path_that_loses_large_packets(nodes):
     first, second, third = nodes
-    second.host.refuse("-s", first.host.address, "-p", "udp", "--dport", str(PORT), "-m", "length", "--length", "1500")
+    second.network.block("-s", first.address, "-p", "udp", "--dport", str(PORT), "-m", "length", "--length", "1500")
     try:
-        found = until(lambda: warnings(third, "full-size packets").get("n1"), "doctor reports the MTU", SETTLE_S)
+        found = until(lambda: warnings(third, "full-size packets").get("n1"), "doctor reports the MTU")
         assert "reaches n2 over" in found["message"]
     finally:
-        second.host.accept_all()
+        second.network.unblock()
 
 
 def test_removed_node_is_forgotten_by_its_peers_and_cleans_up(nodes):
     first, second, third = nodes
-    traces = [subnet(third), f"{address(third)} ", f"-s {third.host.address}/", f"dst {third.host.address} "]
+    traces = [subnet(third), f"{address(third)} ", f"-s {third.address}/", f"dst {third.address} "]
     key = wg(third, "public-key").strip() if transport_of(third) == "wireguard" else ""
     first.orca("nodes", "rm", "n3", "--force").good()
     for node in (first, second):
-        until(lambda node=node: not any(one in configuration(node) for one in traces), "n3 is forgotten", SETTLE_S)
+        until(lambda node=node: not any(one in configuration(node) for one in traces), "n3 is forgotten")
         assert not key or key not in wg(node, "peers")
-    until(lambda: not leftovers(third), "the removed node cleans up", SETTLE_S)
+    until(lambda: not leftovers(third), "the removed node cleans up")
     third.kill()
 
 
@@ -263,15 +233,15 @@ def test_nodes_with_different_transports_have_no_tunnel_until_they_agree(nodes):
 
     def change(node):
         node.kill()
-        configure(node, new)
+        node.use_transport(new)
         node.spawn("up")
 
     change(second)
-    found = until(lambda: warnings(first, f"uses {old} and n2 uses {new}").get("n1"), "doctor says why", SETTLE_S)
+    found = until(lambda: warnings(first, f"uses {old} and n2 uses {new}").get("n1"), "doctor says why")
     assert "[network] transport" in found["mend"]
-    until(lambda: warnings(first, f"uses {new} and n1 uses {old}"), "n2 agrees", SETTLE_S)
+    until(lambda: warnings(first, f"uses {new} and n1 uses {old}"), "n2 agrees")
     for node in (first, second):
-        assert node.host.run("ip", "route", "show", "dev", "orca0") == ""
+        assert node.network.run("ip", "route", "show", "dev", "orca0") == ""
     change(first)
     wait_for_tunnels(nodes)
     assert ("VXLAN" in configuration(first)) == (new == "vxlan")
@@ -285,7 +255,7 @@ def test_tunnel_also_works_after_switching_to_the_other_transport(nodes, check):
 
 def dropped(node, chain):
     """The number of packets that the rules of a VXLAN chain have dropped."""
-    rows = node.host.run("iptables", "-t", "mangle", "-nvxL", f"ORCA-VXLAN-{chain}-0").splitlines()
+    rows = node.network.run("iptables", "-t", "mangle", "-nvxL", f"ORCA-VXLAN-{chain}-0").splitlines()
     return sum(int(row.split()[0]) for row in rows if " DROP " in row)
 
 
@@ -297,19 +267,25 @@ def send_datagram(host, destination):
 def test_vxlan_port_is_closed_to_other_hosts_and_to_containers_also_after_a_firewall_reload(nodes):
     first, second, third = nodes
     if transport_of(first) != "vxlan":
-        pytest.skip("WireGuard authenticates its packets")
-    first.host.run("sh", "-c", "iptables -t mangle -F && iptables -t mangle -X")
-    until(lambda: "-A ORCA-VXLAN-IN-0 -j DROP" in configuration(first), "the rules are restored", SETTLE_S)
+        for node in (first, second):
+            node.kill()
+            node.use_transport("vxlan")
+            node.spawn("up")
+        wait_for_tunnels(nodes)
+    first.network.run("sh", "-c", "iptables -t mangle -F && iptables -t mangle -X")
+    until(lambda: "-A ORCA-VXLAN-IN-0 -j DROP" in configuration(first), "the rules are restored")
     assert "-j ACCEPT" not in configuration(first)
     # The removed node's host also stands in for a container: it has a link to n1, which forwards its packets.
-    first.host.run("ip", "link", "add", "br-test", "type", "veth", "peer", "name", "eth1", "netns", third.host.name)
-    for host, device, own in ((first.host, "br-test", "192.168.79.1"), (third.host, "eth1", "192.168.79.2")):
+    first.network.run(
+        "ip", "link", "add", "br-test", "type", "veth", "peer", "name", "eth1", "netns", third.network.name
+    )
+    for host, device, own in ((first.network, "br-test", "192.168.79.1"), (third.network, "eth1", "192.168.79.2")):
         host.run("sh", "-c", f"ip address add {own}/24 dev {device} && ip link set {device} up")
-    first.host.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
-    third.host.run("ip", "route", "add", second.host.address, "via", "192.168.79.1")
-    for destination, chain in ((first.host.address, "IN"), ("192.168.79.1", "IN"), (second.host.address, "FWD")):
+    first.network.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
+    third.network.run("ip", "route", "add", second.address, "via", "192.168.79.1")
+    for destination, chain in ((first.address, "IN"), ("192.168.79.1", "IN"), (second.address, "FWD")):
         before = dropped(first, chain)
-        send_datagram(third.host, destination)
+        send_datagram(third.network, destination)
         until(lambda chain=chain, before=before: dropped(first, chain) > before, f"a drop for {destination}")
     with connection(first, second):
         pass
@@ -318,6 +294,6 @@ def test_vxlan_port_is_closed_to_other_hosts_and_to_containers_also_after_a_fire
 def test_leaving_removes_everything(nodes):
     first, second, _ = nodes
     second.orca("leave").good()
-    assert second.process.wait(SETTLE_S) == 0
+    assert second.process.wait(PATIENCE_S) == 0
     assert leftovers(second) == []
-    until(lambda: not leftovers(first), "the last node cleans up", SETTLE_S)
+    until(lambda: not leftovers(first), "the last node cleans up")

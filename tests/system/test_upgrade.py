@@ -1,6 +1,7 @@
 """A rolling upgrade from the last release without image and data protection, with clients writing throughout.
 
-The databases all run on the first host, without constraints: only their data can keep them there.
+The databases all run on the first host, without constraints: only their data can keep them there. This is the
+scenario on Docker 20.10.
 """
 
 from collections import Counter
@@ -8,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.databases import (
     DATABASES,
     MOUNTS,
@@ -19,10 +20,11 @@ from tests.support.hosts.databases import (
     replaced_stop_first,
     running_writers,
 )
-from tests.support.hosts.releases import export_commit
+from tests.support.hosts.engines import old_docker
+from tests.support.hosts.releases import export_commit, working_tree
 from tests.support.hosts.writer import assert_stored
 
-pytestmark = pytest.mark.docker
+pytestmark = pytest.mark.steps
 OLD_COMMIT = "dbbb153"
 WEB, NAMED = "storage/web", "storage/named"
 NGINX = {
@@ -40,8 +42,9 @@ UNTOUCHED = {"untouched-declared": REDIS, "untouched-bind": {**REDIS, "volumes":
 
 
 @pytest.fixture(scope="module")
-def initial_release(tmp_path_factory):
-    return export_commit(OLD_COMMIT, tmp_path_factory.mktemp("old-release"))
+def cluster():
+    with running_cluster([old_docker()] * 3, release=export_commit(OLD_COMMIT), has_registry=True) as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
@@ -83,11 +86,11 @@ def check_events_are_listed_once(host):
     wait_for(has_merged_all, f"{host.name} lists the events of every node")
 
 
-def upgrade(cluster, host, release, *, is_slow):
+def upgrade(cluster, host, *, is_slow):
     """Follow orca/docs/upgrades.md. A slow restart lasts until the cluster would replace the node's replicas."""
     for one in cluster.hosts:
         cluster.orca("cordon", one.name)
-    host.install(release)
+    host.install(working_tree())
     if is_slow:
         host.stop_daemon()
         path = "/v1/services/storage/declared"
@@ -134,9 +137,9 @@ def test_backups_are_made_and_a_tag_moves_before_the_upgrade(cluster, writers):
 
 
 @pytest.mark.parametrize("index", range(3))
-def test_upgrading_a_node_replaces_no_container_and_deploys_still_work(cluster, writers, current_release, index):
+def test_upgrading_a_node_replaces_no_container_and_deploys_still_work(cluster, writers, index):
     before = cluster.container_starts()
-    upgrade(cluster, cluster.hosts[index], current_release, is_slow=index == 0)
+    upgrade(cluster, cluster.hosts[index], is_slow=index == 0)
 
     for host in (cluster.hosts[0], cluster.hosts[-1]):  # a new node and, until the last upgrade, an old one
         name = f"from-{host.name}"
@@ -220,8 +223,8 @@ def test_old_volume_backup_restores(cluster, writers, old_backup):
     assert writers["named"].check().host is cluster.hosts[2]
 
 
-def test_old_cluster_backup_restores(cluster, old_backup, current_release):
-    cluster.rebuild(old_backup.cluster, current_release, count=1)
+def test_old_cluster_backup_restores(cluster, old_backup):
+    cluster.rebuild(old_backup.cluster, count=1)
     cluster.assert_blocked(NAMED)
     cluster.restore_volume(old_backup.volume, cluster.hosts[0])
     (replica,) = cluster.ready_replicas(NAMED)

@@ -10,12 +10,14 @@ import subprocess
 import pytest
 import yaml
 
-from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
 from tests.support.hosts.volumes import disk_path, docker_volumes, owners, view, wait_for_cleanup, wait_for_phase
 from tests.support.images import WEB_IMAGE
 from tests.support.waiting import pause
 
-pytestmark = pytest.mark.docker
+pytestmark = pytest.mark.steps
+KILLS = int(os.environ.get("ORCA_MOVE_KILLS", "1"))
 SERVICE, VOLUME, DISK = "files/ledger", "files/data", "/srv/disk"
 LEDGER = """
 trap 'while [ -e /gate/stopping ]; do sleep 0.1; done; exit' TERM
@@ -136,6 +138,12 @@ def gate(host, step):
 
 
 @pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()] * 3) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
 def files(cluster):
     for host in cluster.hosts:
         host.path("/srv/gate").mkdir()
@@ -246,16 +254,15 @@ def test_source_keeps_its_data_until_the_target_is_healthy_even_if_both_are_kill
     files.check(target)
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(KILLS))
 def test_kill_at_any_moment_leaves_one_complete_volume(cluster, files, seed):
-    chance, source = random.Random(seed), files.owner
-    target = chance.choice(cluster.others(source))
-    killed = chance.choice((source, target))
+    rng, source = random.Random(seed), files.owner
+    target = rng.choice(cluster.others(source))
+    killed = rng.choice((source, target))
     files.move(target)
-    pause(chance.uniform(0, 3))
+    pause(rng.uniform(0, 3))
     killed.kill()
-    pause(chance.choice((0, 8)))
+    pause(rng.choice((0, 8)))
     files.restart(killed)
     wait_for(lambda: view(cluster, VOLUME)["move"]["phase"] in {"done", "failed"}, "the move ends")
     move = view(cluster, VOLUME)["move"]

@@ -1,127 +1,75 @@
-"""What people do and see on computers with engines of their own: a service of `COPIES` copies on all of them, the load
-of its users, and what the command line says of it.
-
-`ORCA_BED_ROUNDS` says how often all scenarios are gone through, each time on new computers.
-"""
-
-import json
-import os
-import time
-from collections.abc import Sequence
-from functools import partial
-from typing import Any
+"""A stateless service with replicas on every host, and the record of its deploys."""
 
 from tests.support.deploy_history import Deploy, faults
-from tests.support.hosts.network import Host
-from tests.support.images import docker
+from tests.support.hosts.cluster import wait_for
+from tests.support.load import constant_load
 from tests.support.service_files import container
-from tests.support.waiting import until
-from tests.system.computers import SETTLE_S, alive
-from tests.system.machines import Machine
 
-ROUNDS = range(1, 1 + int(os.environ.get("ORCA_BED_ROUNDS", "1")))
-COPIES = 4
-ROUTED_AROUND_S = 3.0
-MOVED_S = 30.0
-"""DESIGN's 10 s, and what two cores need to start the containers of all beside everything else."""
-MORE = 'health = "/web/"\n[service.placement]\nspread = "zone"\n'
+REPLICAS = 4
+SERVICE = "default/web"
 
 
-Bed = tuple[Sequence[Machine], Host]
-"""The computers, and one more place to ask them from."""
+def observed_replicas(host, service=SERVICE):
+    """Return the replicas that should run, except for those of silent nodes, which are kept until they return."""
+    found = host.get(f"/v1/allocations?service={service}").get("allocations", ())
+    return [one for one in found if one["desired"] == "running" and one.get("silent_ms") is None]
 
 
-def make_whole(found: Sequence[Machine]) -> None:
-    """All computers on, all nodes up, all copies ready and no deploy lost, whatever was done before."""
-    for one in found:
-        one.host.plug()
-        one.host.accept_all()
-    off = [one for one in found if one.init == 0]
-    for one in off:
-        one.boot()
-    for one in off:
-        one.wait_engine()
-        one.spawn("up")
-    for one in found:
-        if one not in off and one.has_ended:
-            one.spawn("up")
-    names = sorted(one.name for one in found)
-    for one in found:
-        until(lambda one=one: alive(one) == names, f"{one.name} lists all", SETTLE_S)  # type: ignore[misc] # bound now
-    until(lambda: is_well(found[0]), "all copies are ready", SETTLE_S)
-    for one in found:  # after a partition, the mesh reconnects later than gossip does
-        until(partial(reaches_replicas, one), f"{one.name} reaches every replica", SETTLE_S)
-    check_histories(found)
+def is_healthy(host, *, without=None, service=SERVICE):
+    """Return whether `host` sees exactly `REPLICAS` replicas, all ready and none on the host `without`."""
+    found = observed_replicas(host, service)
+    is_elsewhere = without is None or without.name not in {one["node_name"] for one in found}
+    return len(found) == REPLICAS and all(one["is_ready"] for one in found) and is_elsewhere
 
 
-def reaches_replicas(one):
-    reply = one.json("stats", "web")
-    return reply is not None and not any(replica["problem"] for replica in reply["stats"])
+class WebService:
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.version = ""
+        self._deploys = []
 
+    def deploy(self, host, version):
+        """Make the service respond with `version`, and record what `host` acknowledges."""
+        deploy = Deploy(f"echo {version} ")
+        self._deploys.append(deploy)
+        text = container(say=version, replicas=REPLICAS, more='health = "/web/"\nplacement.spread = "zone"')
+        (change,) = host.deploy(text, "--json").json()["changes"]
+        deploy.revision, self.version = change["revision"], version
 
-def deploy(one: Machine, say: str) -> None:
-    """Have the service answer `say`, and note what `one` tells of that."""
-    path = one.directory / "web.toml"
-    path.write_text(container(say=say, replicas=COPIES, more=MORE))
-    given = Deploy(f"echo {say} ")
-    one.deploys.append(given)
-    (change,) = json.loads(one.orca("deploy", str(path), "--json").good().out)["changes"]
-    given.revision = change["revision"]
+    def load(self, hosts):
+        """Send requests to the ingress of each of `hosts` during the block."""
+        return constant_load(self.cluster.client.command(), [f"http://{host.address}/web/" for host in hosts])
 
+    def container_ids(self):
+        return {one for host in self.cluster.live for one in host.container_ids(SERVICE)}
 
-def check_histories(found: Sequence[Machine]) -> None:
-    """Every node has every deploy that any of them acknowledged, and none that nobody gave."""
+    def wait_until_settled(self):
+        """Wait until every host sees the service healthy, and the engines run no surplus container."""
+        wait_for(lambda: all(map(is_healthy, self.cluster.live)), "every host sees all replicas ready")
+        wait_for(lambda: len(self.container_ids()) == REPLICAS, "no surplus container runs")
 
-    def history(one: Machine) -> dict[int, str]:
-        kept = one.ask("/v1/services/default/web/history?consistency=linearizable").get("revisions", ())
-        return {
-            each["revision"]: str([each["created_at_ms"], *(field.get("after") for field in each.get("fields", ()))])
-            for each in kept
+    def check(self):
+        """Assert that every host serves the last version, and has every acknowledged deploy and no other."""
+        self.wait_until_settled()
+        for host in self.cluster.live:  # after a partition, the mesh reconnects later than gossip does
+            wait_for(lambda host=host: _reaches_replicas(host), f"{host.name} reaches every replica")
+            assert host.request("/web/") == f"{self.version}\n"
+        histories = {
+            host.name: wait_for(lambda host=host: _history(host), f"{host.name} has caught up")
+            for host in self.cluster.live
         }
-
-    histories = {one.name: until(partial(history, one), f"{one.name} has caught up", SETTLE_S) for one in found}
-    wrong = list(faults([given for one in found for given in one.deploys], histories))
-    assert not wrong, f"{wrong} in {histories}"
+        wrong = list(faults(self._deploys, histories))
+        assert not wrong, f"{wrong} in {histories}"
 
 
-def urls(*found: Machine, name: str = "web") -> list[str]:
-    return [f"http://{one.host.address}/{name}/" for one in found]
+def _reaches_replicas(host):
+    stats = host.get(f"/v1/stats?service={SERVICE}").get("stats")
+    return stats and not any(one.get("problem") for one in stats)
 
 
-def heard_of(one: Machine, name: str = "web") -> list[Any]:
-    """The copies that are to run on nodes that are heard: those of a silent one are kept until it is back."""
-    reply = one.json("ps", name)
-    found = [] if reply is None else [copy for copy in reply["allocations"] if copy["desired"] == "running"]
-    return [copy for copy in found if copy["silent_ms"] is None]
-
-
-def is_well(one: Machine, *, without: str = "", name: str = "web") -> bool:
-    """Whether as many copies as were asked for are ready, none of them on the node called `without`."""
-    found = heard_of(one, name)
-    are_ready = all(copy["is_ready"] for copy in found)
-    return len(found) == COPIES and are_ready and without not in {copy["node_name"] for copy in found}
-
-
-def containers(one: Machine, name: str = "web") -> int:
-    """How many containers of the service the engine runs."""
-    return len(docker("ps", "-q", "--filter", f"label=orca.service=default/{name}", host=one.engine).split())
-
-
-def leader(found: Sequence[Machine]) -> Machine:
-    """Who leads, as all that run say."""
-
-    def look() -> str | None:
-        replies = [one.json("status") for one in found]
-        leaders = {None if reply is None else reply["leader"] for reply in replies}
-        names = {node["facts"]["id"]: node["facts"]["name"] for reply in replies if reply for node in reply["nodes"]}
-        name = leaders.pop() if len(leaders) == 1 else None
-        return names.get(name) if name else None
-
-    name = until(look, "one leader for all", SETTLE_S)
-    return next(one for one in found if one.name == name)
-
-
-def for_a_while(seconds: float) -> None:
-    """Let users go on for so long: what they meet is looked at, and there is no event to wait for."""
-    end = time.monotonic() + seconds
-    until(lambda: time.monotonic() > end, "the time is over", seconds + 1)
+def _history(host):
+    revisions = host.ask(f"/v1/services/{SERVICE}/history?consistency=linearizable").get("revisions", ())
+    return {
+        one["revision"]: str([one["created_at_ms"], *(field.get("after") for field in one.get("fields", ()))])
+        for one in revisions
+    }

@@ -13,7 +13,7 @@ To add a command:
    Take `at_ms` and IDs from the command; read nothing external.
 4. Give it an audit subject in `consensus.state.handlers.audit`.
 5. Limit every collection that it can grow, in its handler.
-6. Test it: a table test of its effects and rejections, a strategy in `tests/unit/consensus/state/drawn_commands.py`,
+6. Test it: a table test of its effects and errors, a strategy in `tests/unit/consensus/state/command_strategies.py`,
    and an invariant in `ClusterState.check_invariants`.
 """
 

@@ -9,17 +9,16 @@ import json
 import re
 import statistics
 import subprocess
-import tempfile
 import time
-from pathlib import Path
+from functools import partial
 
 import psutil
 
 from simulations.bench.report import print_progress
 from tests.support.hosts.cluster import running_cluster, wait_for
-from tests.support.hosts.image_layers import image_layers
-from tests.support.hosts.releases import export_working_tree
-from tests.system.test_cluster_network import CLIENT, Client, deploy, on
+from tests.support.hosts.engines import old_docker
+from tests.support.hosts.host import Host
+from tests.support.hosts.postgres_client import CLIENT, Client, deploy, on
 
 ROUNDS, SECONDS = 3, 5
 CONNECTIONS, PROCESSES = 20_000, 4
@@ -90,13 +89,13 @@ def build_tunnel(hosts, transport):
         options = ("--subnet", f"10.99.{own}.0/24", "-o", "com.docker.network.bridge.enable_ip_masquerade=false")
         host.docker("network", "create", *options, "zz-manual")  # the last name, so that it gets no default route
         if transport == "vxlan":
-            script = f"ip link add manual type vxlan id 5 dstport 4999 remote {peer.host.address}; mtu=1450"
+            script = f"ip link add manual type vxlan id 5 dstport 4999 remote {peer.address}; mtu=1450"
         else:
             public = subprocess.check_output(["wg", "pubkey"], input=keys[other], text=True).strip()
             host.path("key").write_text(keys[own])
             script = (
                 "ip link add manual type wireguard || wireguard-go manual; mtu=1420; wg set manual listen-port 4999 "
-                f"private-key key peer {public} endpoint {peer.host.address}:4999 allowed-ips 10.99.0.0/16"
+                f"private-key key peer {public} endpoint {peer.address}:4999 allowed-ips 10.99.0.0/16"
             )
         script += (
             f"; ip address add 10.99.9.{own + 1}/24 dev manual; ip link set manual mtu $mtu up"
@@ -144,7 +143,7 @@ def measure_services(cluster, transport, client):
     busiest = 0.0
     for service, (what, work) in WORK.items():
         manual = attach(*cluster.replicas(f"bench/{service}"), 0)
-        results = {target: [] for target in (service, manual, hosts[0].host.address)}
+        results = {target: [] for target in (service, manual, hosts[0].address)}
         cpu_s = wall_s = 0.0
         for _ in range(ROUNDS):
             for target, values in results.items():
@@ -163,7 +162,7 @@ def measure_services(cluster, transport, client):
 def measure_ingress(cluster, transport):
     def requests_per_s(host):
         output = cluster.client.run(
-            "wrk", "-t1", "-c32", f"-d{SECONDS}s", "-HHost: web.localhost", f"http://{host.host.address}/"
+            "wrk", "-t1", "-c32", f"-d{SECONDS}s", "-HHost: web.localhost", f"http://{host.address}/"
         )
         assert "Non-2xx" not in output, output
         return float(re.search(r"Requests/sec:\s+([\d.]+)", output)[1])
@@ -185,7 +184,7 @@ def measure_connections(transport, client):
     command = [
         "docker",
         "-H",
-        client.replica.host.engine,
+        client.replica.host.docker_url,
         "exec",
         "-i",
         client.replica.container["Id"],
@@ -206,23 +205,22 @@ def measure_connections(transport, client):
 
 
 def main(transports):
-    with tempfile.TemporaryDirectory() as directory:
-        release = export_working_tree(Path(directory))
-        for transport in transports:
-            print_progress(f"network: {transport} ...")
-            with running_cluster(release, image_layers(), 2, transport) as cluster:
-                cluster.hosts = cluster.live
-                servers = {**SERVERS, "echo": {**CLIENT, "command": ["python3", "-c", ECHO]}}
-                deploy(
-                    cluster,
-                    "bench",
-                    {"app": on("n2", CLIENT), **{name: on("n1", one) for name, one in servers.items()}},
-                )
-                client = Client(cluster, "bench/app")
-                wait_for(client.is_routed, "the tunnel carries connections")
-                measure_ingress(cluster, transport)
-                measure_services(cluster, transport, client)
-                measure_connections(transport, client)
+    for transport in transports:
+        print_progress(f"network: {transport} ...")
+        with running_cluster(
+            [old_docker()] * 2, has_registry=True, configure=partial(Host.use_transport, transport=transport)
+        ) as cluster:
+            servers = {**SERVERS, "echo": {**CLIENT, "command": ["python3", "-c", ECHO]}}
+            deploy(
+                cluster,
+                "bench",
+                {"app": on("n2", CLIENT), **{name: on("n1", one) for name, one in servers.items()}},
+            )
+            client = Client(cluster, "bench/app")
+            wait_for(client.is_routed, "the tunnel carries connections")
+            measure_ingress(cluster, transport)
+            measure_services(cluster, transport, client)
+            measure_connections(transport, client)
 
 
 if __name__ == "__main__":

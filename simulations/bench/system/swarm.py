@@ -33,8 +33,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.system.machines import Machine, machines
-
 from simulations.bench.docker_sandbox import until, why_no_engine
 from simulations.bench.report import Measurement, print_progress, show
 from simulations.bench.system.swarm_clusters import (
@@ -47,7 +45,10 @@ from simulations.bench.system.swarm_clusters import (
     start_bare,
     versions,
 )
-from tests.support.hosts.network import Host
+from tests.support.hosts.cluster import powered_off_cluster
+from tests.support.hosts.engines import old_docker
+from tests.support.hosts.host import Host
+from tests.support.hosts.network import Namespace
 from tests.support.load import Load, constant_load
 
 HOSTS: Final = 3
@@ -66,7 +67,7 @@ _CLONE_NEWNET: Final = 0x40000000
 class Users(NamedTuple):
     """The clients' host and their requests per second."""
 
-    host: Host
+    host: Namespace
     rate: float
 
 
@@ -97,40 +98,40 @@ def _wait_all_respond(cluster: Cluster, wanted: int) -> None:
     until(look, f"{wanted} replicas respond", timeout_s=TIMEOUT_S, pause_s=0.05)
 
 
-def _wait_all_running(machines: Sequence[Machine], version: int, replicas: int = REPLICAS) -> None:
+def _wait_all_running(hosts: Sequence[Host], version: int, replicas: int = REPLICAS) -> None:
     what = f"only replicas of version {version} run"
-    until(lambda: versions(machines) == {version: replicas}, what, timeout_s=TIMEOUT_S, pause_s=0.1)
+    until(lambda: versions(hosts) == {version: replicas}, what, timeout_s=TIMEOUT_S, pause_s=0.1)
 
 
-def create(cluster: Cluster, machines: Sequence[Machine], _users: Users, sizes: Sequence[int] = SIZES) -> Results:
+def create(cluster: Cluster, hosts: Sequence[Host], _users: Users, sizes: Sequence[int] = SIZES) -> Results:
     """Create each number of replicas on empty hosts."""
     found = {}
     for replicas in sizes:
         began = time.monotonic()
         cluster.put(1, replicas)
-        _wait_all_running(machines, 1, replicas)  # earlier requests would only take CPU from the engines
+        _wait_all_running(hosts, 1, replicas)  # earlier requests would only take CPU from the engines
         _wait_all_respond(cluster, replicas)
         found[f"create {replicas}"] = time.monotonic() - began
         cluster.remove()
     return found
 
 
-def scale(cluster: Cluster, machines: Sequence[Machine], _users: Users) -> Results:
+def scale(cluster: Cluster, hosts: Sequence[Host], _users: Users) -> Results:
     """Scale from 1 replica to 20."""
     cluster.put(1, 1)
     _wait_all_respond(cluster, 1)
     began = time.monotonic()
     cluster.put(1, 20)
-    _wait_all_running(machines, 1, 20)
+    _wait_all_running(hosts, 1, 20)
     _wait_all_respond(cluster, 20)
     return {"scale 1 to 20": time.monotonic() - began}
 
 
-def services(cluster: Cluster, machines: Sequence[Machine], _users: Users) -> Results:
+def services(cluster: Cluster, hosts: Sequence[Host], _users: Users) -> Results:
     """Create 100 services of one replica each."""
     began = time.monotonic()
     cluster.put_many(100)
-    until(lambda: versions(machines) == {1: 100}, "100 services run", timeout_s=TIMEOUT_S, pause_s=0.5)
+    until(lambda: versions(hosts) == {1: 100}, "100 services run", timeout_s=TIMEOUT_S, pause_s=0.5)
     return {"100 services": time.monotonic() - began}
 
 
@@ -139,7 +140,7 @@ def _client_load(users: Users, urls: Sequence[str]) -> AbstractContextManager[Lo
 
 
 def update(
-    cluster: Cluster, machines: Sequence[Machine], users: Users, updates: Sequence[tuple[int, int]] = UPDATES
+    cluster: Cluster, hosts: Sequence[Host], users: Users, updates: Sequence[tuple[int, int]] = UPDATES
 ) -> Results:
     """Run the updates under load."""
     cluster.put(1, REPLICAS)
@@ -150,27 +151,27 @@ def update(
         with cluster.users() as urls, _client_load(users, urls) as load:
             began = time.monotonic()
             cluster.put(version, REPLICAS, at_once)
-            _wait_all_running(machines, version)
+            _wait_all_running(hosts, version)
             found[what] = time.monotonic() - began
             time.sleep(SETTLE_S)
         found[f"{what}, failed"] = _failed(cluster, load)
     return found
 
 
-def rollouts(cluster: Cluster, machines: Sequence[Machine], users: Users) -> Results:
+def rollouts(cluster: Cluster, hosts: Sequence[Host], users: Users) -> Results:
     """Create 50 replicas, then update ten one at a time, without and with a health check."""
-    found = create(cluster, machines, users, SIZES[-1:])
-    found |= update(cluster, machines, users, [one for one in UPDATES if one[1] == 1])
+    found = create(cluster, hosts, users, SIZES[-1:])
+    found |= update(cluster, hosts, users, [one for one in UPDATES if one[1] == 1])
     cluster.remove()
     return found
 
 
-def host_death(cluster: Cluster, machines: Sequence[Machine], users: Users) -> Results:
+def host_death(cluster: Cluster, hosts: Sequence[Host], users: Users) -> Results:
     """Cut the power of a host that is neither the leader nor the source of the task list."""
     cluster.put(1, REPLICAS)
     _wait_all_respond(cluster, REPLICAS)
     leader = cluster.leader()
-    lost = next(one for one in reversed(machines) if one is not leader)
+    lost = next(one for one in reversed(hosts) if one is not leader)
     with cluster.users(without=lost) as urls, _client_load(users, urls) as load:
         time.sleep(SETTLE_S)
         began = time.monotonic()
@@ -186,7 +187,7 @@ def host_death(cluster: Cluster, machines: Sequence[Machine], users: Users) -> R
     }
 
 
-def leader_death(cluster: Cluster, _machines: Sequence[Machine], _users: Users) -> Results:
+def leader_death(cluster: Cluster, _hosts: Sequence[Host], _users: Users) -> Results:
     """Cut the power of the leader of an idle cluster."""
     until(lambda: cluster.accepts(0), "a service is accepted", timeout_s=TIMEOUT_S)
     leader = cluster.leader()
@@ -198,7 +199,7 @@ def leader_death(cluster: Cluster, _machines: Sequence[Machine], _users: Users) 
 
 ENGINES: Final = "engines"
 GOAL_ENGINES: Final = 1.05
-PARTS: Final[dict[str, Callable[[Cluster, Sequence[Machine], Users], Results]]] = {
+PARTS: Final[dict[str, Callable[[Cluster, Sequence[Host], Users], Results]]] = {
     "create": create,
     "scale": scale,
     "services": services,
@@ -217,7 +218,7 @@ def _failed(cluster: Cluster, load: Load) -> float:
     return len(failures)
 
 
-def _enter(host: Host) -> None:
+def _enter(host: Namespace) -> None:
     """Move this thread, and the threads it starts, into the network namespace of `host`."""
     with Path(f"/run/netns/{host.name}").open("rb") as namespace:
         if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _CLONE_NEWNET):
@@ -241,7 +242,9 @@ def _is_count(what: str) -> bool:
 def _measure(parts: Sequence[str], rate: float, rounds: int) -> dict[str, dict[str, Results]]:
     """Run the parts and return the results by part and cluster."""
     found: dict[str, dict[str, Results]] = {part: {} for part in parts}
-    with machines(HOSTS) as (hosts, host):
+    with powered_off_cluster([old_docker()] * HOSTS, is_on_disk=True) as bed:
+        hosts, host = bed.hosts, bed.client
+        bed.provision(hosts)
         _enter(host)
         for part in parts:
             repeats = rounds if part == "rollouts" else 1
@@ -258,7 +261,7 @@ def _measure(parts: Sequence[str], rate: float, rounds: int) -> dict[str, dict[s
     return found
 
 
-def _bare(hosts: Sequence[Machine], sizes: Sequence[int]) -> Results:
+def _bare(hosts: Sequence[Host], sizes: Sequence[int]) -> Results:
     found = {}
     for replicas in sizes:
         clean(hosts)

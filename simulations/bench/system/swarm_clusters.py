@@ -18,8 +18,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, Protocol
 
 import msgspec
-from tests.system.computers import join_all
-from tests.system.machines import Machine
 
 from node.runtime.docker.create_request import create_body
 from node.runtime.interface import Workload
@@ -38,6 +36,8 @@ from orca.model.spec import (
 )
 from orca.model.units import Bytes
 from simulations.bench.docker_sandbox import EngineSocket, UnixConnection, fetch_body, until
+from tests.support.hosts.cluster import Cluster as HostCluster
+from tests.support.hosts.host import Host
 from tests.support.images import WEB_IMAGE
 
 NAME: Final = "bench"
@@ -83,11 +83,11 @@ class Cluster(Protocol):
         """Send requests to some or all replicas that have not responded yet, and add the responses to `seen`."""
         ...
 
-    def users(self, *, without: Machine | None = None) -> contextlib.AbstractContextManager[Sequence[str]]:
+    def users(self, *, without: Host | None = None) -> contextlib.AbstractContextManager[Sequence[str]]:
         """Return the targets for `tests.support.load`, excluding the proxy of `without`, which will lose power."""
         ...
 
-    def leader(self) -> Machine:
+    def leader(self) -> Host:
         """Return the leader's host."""
         ...
 
@@ -96,20 +96,20 @@ class Cluster(Protocol):
         ...
 
 
-def alive(machines: Sequence[Machine]) -> list[Machine]:
+def alive(hosts: Sequence[Host]) -> list[Host]:
     """Return the hosts that are powered on."""
-    return [one for one in machines if one.init]
+    return [one for one in hosts if one.init]
 
 
-def engine_of(machine: Machine, timeout_s: float = 30.0) -> EngineSocket:
+def engine_of(host: Host, timeout_s: float = 30.0) -> EngineSocket:
     """Open a connection to the host's engine."""
-    return EngineSocket(machine.directory / "docker.sock", timeout_s)
+    return EngineSocket(host.directory / "docker.sock", timeout_s)
 
 
-def versions(machines: Sequence[Machine]) -> dict[int, int]:
+def versions(hosts: Sequence[Host]) -> dict[int, int]:
     """Count the running containers of each version, according to the engines."""
     found: dict[int, int] = {}
-    for one in alive(machines):
+    for one in alive(hosts):
         for container in engine_of(one).call("GET", "/containers/json"):
             _, _, rest = container["Command"].partition("echo v")
             if rest:
@@ -118,23 +118,23 @@ def versions(machines: Sequence[Machine]) -> dict[int, int]:
     return found
 
 
-def wait_empty(machines: Sequence[Machine]) -> None:
+def wait_empty(hosts: Sequence[Host]) -> None:
     """Wait until no engine has a container, so that cleanup does not slow the next run."""
 
     def is_empty() -> bool:
-        return not any(engine_of(one).call("GET", "/containers/json?all=1") for one in alive(machines))
+        return not any(engine_of(one).call("GET", "/containers/json?all=1") for one in alive(hosts))
 
     until(is_empty, "no container is left", timeout_s=_SETTLE_S, pause_s=0.1)
 
 
-def clean(machines: Sequence[Machine]) -> None:
+def clean(hosts: Sequence[Host]) -> None:
     """Power on all hosts and reset their engines to an empty state."""
-    off = [one for one in machines if not one.init]
+    off = [one for one in hosts if not one.init]
     for one in off:
         one.boot()
     for one in off:
         one.wait_engine()
-    for one in machines:
+    for one in hosts:
         if one.process is not None and one.process.poll() is None:
             one.kill()
         shutil.rmtree(one.data, ignore_errors=True)
@@ -144,10 +144,10 @@ def clean(machines: Sequence[Machine]) -> None:
         for container in engine.call("GET", "/containers/json?all=1"):
             with contextlib.suppress(RuntimeError):  # already being removed
                 engine.call("DELETE", f"/containers/{container['Id']}?force=1&v=1")
-    wait_empty(machines)
-    for one in machines:
+    wait_empty(hosts)
+    for one in hosts:
         engine_of(one).call("POST", "/networks/prune")
-        if one.host.run("ss", "-Hlun", f"sport = :{_GOSSIP_PORT}"):  # still held by Swarm; Orca needs it
+        if one.network.run("ss", "-Hlun", f"sport = :{_GOSSIP_PORT}"):  # still held by Swarm; Orca needs it
             one.cut_power()
             one.boot()
             one.wait_engine()
@@ -167,7 +167,7 @@ def spec_of(version: int, replicas: int, at_once: int = 1) -> ServiceSpec:
     )
 
 
-def start_bare(machines: Sequence[Machine], replicas: int) -> float:
+def start_bare(hosts: Sequence[Host], replicas: int) -> float:
     """Time the engines starting the same containers as Orca, without an orchestrator."""
 
     def launch(slot: int) -> None:
@@ -181,13 +181,13 @@ def start_bare(machines: Sequence[Machine], replicas: int) -> float:
             node=NodeId("n-bare"),
             spec=spec_of(1, replicas),
         )
-        engine = engine_of(machines[slot % len(machines)], _SETTLE_S)
+        engine = engine_of(hosts[slot % len(hosts)], _SETTLE_S)
         made = engine.call("POST", "/containers/create", create_body(workload, (NAME,), has_init=True))
         engine.call("POST", f"/containers/{made['Id']}/start")
 
     with ThreadPoolExecutor(_BARE_THREADS) as threads:
         began = time.monotonic()
-        for one in machines:
+        for one in hosts:
             engine_of(one).call("POST", "/networks/create", {"Name": NAME, "Driver": "bridge"})
         list(threads.map(launch, range(replicas)))
         return time.monotonic() - began
@@ -198,14 +198,12 @@ class OrcaCluster:
 
     name = "orca"
 
-    def __init__(self, machines: Sequence[Machine]) -> None:
-        self._machines = machines
-        join_all(machines)
+    def __init__(self, hosts: Sequence[Host]) -> None:
+        self._hosts = hosts
+        HostCluster(list(hosts), hosts[0].network, None).form()
 
-    def _call(
-        self, machine: Machine, method: str, path: str, body: bytes | None = None, *, wait_s: float = 30.0
-    ) -> Any:
-        connection = UnixConnection(machine.data / "api.sock", wait_s)
+    def _call(self, host: Host, method: str, path: str, body: bytes | None = None, *, wait_s: float = 30.0) -> Any:
+        connection = UnixConnection(host.data / "api.sock", wait_s)
         connection.request(method, path, body, {} if body is None else {"content-type": "application/json"})
         answer = connection.getresponse()
         content = answer.read()
@@ -216,44 +214,44 @@ class OrcaCluster:
     def put(self, version: int, replicas: int, at_once: int = 1) -> None:
         """Deploy the service."""
         request = DeployRequest(specs=(spec_of(version, replicas, at_once),))
-        self._call(alive(self._machines)[0], "POST", "/v1/deploys", msgspec.json.encode(request))
+        self._call(alive(self._hosts)[0], "POST", "/v1/deploys", msgspec.json.encode(request))
 
     def put_many(self, count: int) -> None:
         """Deploy each service separately."""
         for number in range(count):
             routes = (RouteSpec(path=f"/{number}", strip_path=True),)
             spec = msgspec.structs.replace(spec_of(1, 1), name=ServiceName(f"{NAME}-{number}"), routes=routes)
-            self._call(self._machines[0], "POST", "/v1/deploys", msgspec.json.encode(DeployRequest(specs=(spec,))))
+            self._call(self._hosts[0], "POST", "/v1/deploys", msgspec.json.encode(DeployRequest(specs=(spec,))))
 
     def remove(self) -> None:
         """Remove the service, like `orca rm`."""
-        self._call(alive(self._machines)[0], "DELETE", f"/v1/services/default/{NAME}")
-        wait_empty(self._machines)
+        self._call(alive(self._hosts)[0], "DELETE", f"/v1/services/default/{NAME}")
+        wait_empty(self._hosts)
 
     def decode_responses(self, seen: set[str]) -> None:
         """Send a few requests to each proxy, which picks the replica and prefers local ones."""
-        for one in alive(self._machines):
-            door = http.client.HTTPConnection(one.host.address, timeout=REQUEST_TIMEOUT_S)
+        for one in alive(self._hosts):
+            connection = http.client.HTTPConnection(one.address, timeout=REQUEST_TIMEOUT_S)
             with contextlib.suppress(OSError, http.client.HTTPException):
                 for _ in range(10):
-                    door.request("GET", "/")
-                    answer = door.getresponse()
+                    connection.request("GET", "/")
+                    answer = connection.getresponse()
                     content = answer.read().decode().strip()
                     if answer.status != 200:
                         break
                     seen.add(content)
-            door.close()
+            connection.close()
 
     @contextlib.contextmanager
-    def users(self, *, without: Machine | None = None) -> Iterator[Sequence[str]]:
+    def users(self, *, without: Host | None = None) -> Iterator[Sequence[str]]:
         """Yield the URLs of the proxies."""
-        yield [f"http://{one.host.address}/" for one in self._machines if one is not without]
+        yield [f"http://{one.address}/" for one in self._hosts if one is not without]
 
-    def leader(self) -> Machine:
+    def leader(self) -> Host:
         """Return the leader that all nodes agree on."""
 
-        def look() -> Machine | None:
-            views = [(one, self._call(one, "GET", "/v1/quorum")) for one in self._machines]
+        def look() -> Host | None:
+            views = [(one, self._call(one, "GET", "/v1/quorum")) for one in self._hosts]
             leaders = {view["leader"] for _, view in views}
             return next((one for one, view in views if {view["observation"]["observer"]} == leaders), None)
 
@@ -264,7 +262,7 @@ class OrcaCluster:
         source = ContainerImage(image=WEB_IMAGE, pull=PullPolicy.NEVER)
         spec = ServiceSpec(name=ServiceName(f"next-{number}"), source=source, replicas=0)
         request = msgspec.to_builtins(DeployRequest(specs=(spec,))) | {"request_id": f"next-{number}"}
-        for one in alive(self._machines):
+        for one in alive(self._hosts):
             with contextlib.suppress(OSError, RuntimeError, http.client.HTTPException):
                 self._call(one, "POST", "/v1/deploys", msgspec.json.encode(request), wait_s=REQUEST_TIMEOUT_S)
                 return True
@@ -276,21 +274,21 @@ class SwarmCluster:
 
     name = "swarm"
 
-    def __init__(self, machines: Sequence[Machine]) -> None:
-        self._machines = machines
-        first = machines[0]
+    def __init__(self, hosts: Sequence[Host]) -> None:
+        self._hosts = hosts
+        first = hosts[0]
         where = {"ListenAddr": "0.0.0.0:2377"}
-        engine_of(first).call("POST", "/swarm/init", {**where, "AdvertiseAddr": first.host.address})
+        engine_of(first).call("POST", "/swarm/init", {**where, "AdvertiseAddr": first.address})
         token = engine_of(first).call("GET", "/swarm")["JoinTokens"]["Manager"]
-        for one in machines[1:]:
-            remote = [f"{first.host.address}:2377"]
-            body = {**where, "AdvertiseAddr": one.host.address, "RemoteAddrs": remote, "JoinToken": token}
+        for one in hosts[1:]:
+            remote = [f"{first.address}:2377"]
+            body = {**where, "AdvertiseAddr": one.address, "RemoteAddrs": remote, "JoinToken": token}
             engine_of(one, 60.0).call("POST", "/swarm/join", body)
-        until(lambda: self._managers() == len(machines), "all managers are reachable", timeout_s=_SETTLE_S, pause_s=0.1)
-        self._places = {str(engine_of(one).call("GET", "/info")["Swarm"]["NodeID"]): one for one in machines}
+        until(lambda: self._managers() == len(hosts), "all managers are reachable", timeout_s=_SETTLE_S, pause_s=0.1)
+        self._places = {str(engine_of(one).call("GET", "/info")["Swarm"]["NodeID"]): one for one in hosts}
 
     def _managers(self) -> int:
-        nodes = engine_of(self._machines[0]).call("GET", "/nodes")
+        nodes = engine_of(self._hosts[0]).call("GET", "/nodes")
         are_there = [one.get("ManagerStatus", {}).get("Reachability") == "reachable" for one in nodes]
         return sum(there and one["Status"]["State"] == "ready" for there, one in zip(are_there, nodes, strict=True))
 
@@ -310,14 +308,12 @@ class SwarmCluster:
     def put_many(self, count: int) -> None:
         """Create each service, like `docker service create`."""
         for number in range(count):
-            engine_of(self._machines[0]).call(
-                "POST", "/services/create", self._body(1, 1) | {"Name": f"{NAME}-{number}"}
-            )
+            engine_of(self._hosts[0]).call("POST", "/services/create", self._body(1, 1) | {"Name": f"{NAME}-{number}"})
 
     def put(self, version: int, replicas: int, at_once: int = 1) -> None:
         """Create or update the service, like `docker service create` or `docker service update`."""
         body = self._body(version, replicas, at_once)
-        engine = engine_of(alive(self._machines)[0])
+        engine = engine_of(alive(self._hosts)[0])
         if version == 1 and not engine.call("GET", "/services"):
             engine.call("POST", "/services/create", body)
             return
@@ -326,24 +322,24 @@ class SwarmCluster:
 
     def remove(self) -> None:
         """Remove the service, like `docker service rm`."""
-        engine_of(alive(self._machines)[0]).call("DELETE", f"/services/{NAME}")
-        wait_empty(self._machines)
+        engine_of(alive(self._hosts)[0]).call("DELETE", f"/services/{NAME}")
+        wait_empty(self._hosts)
 
     def decode_responses(self, seen: set[str]) -> None:
         """Send one request to each published container that has not responded yet."""
-        for one in alive(self._machines):
+        for one in alive(self._hosts):
             for container in engine_of(one).call("GET", "/containers/json"):
                 ports = [port["PublicPort"] for port in container["Ports"] if port.get("PublicPort")]
                 name = container["Id"][:12]
                 if ports and not any(name in heard for heard in seen):
-                    content = fetch_body(one.host.address, ports[0])
+                    content = fetch_body(one.address, ports[0])
                     if content:
                         seen.add(content)
 
     @contextlib.contextmanager
-    def users(self, *, without: Machine | None = None) -> Iterator[Sequence[str]]:
+    def users(self, *, without: Host | None = None) -> Iterator[Sequence[str]]:
         """Yield a target file that tracks the manager's list of running tasks."""
-        path = self._machines[0].directory / "targets"
+        path = self._hosts[0].directory / "targets"
         path.write_text("\n".join(self._targets()))
         is_over = threading.Event()
 
@@ -364,17 +360,17 @@ class SwarmCluster:
 
     def _targets(self) -> list[str]:
         filters = urllib.parse.quote(json.dumps({"service": [NAME], "desired-state": ["running"]}))
-        tasks = engine_of(alive(self._machines)[0], REQUEST_TIMEOUT_S).call("GET", f"/tasks?filters={filters}")
+        tasks = engine_of(alive(self._hosts)[0], REQUEST_TIMEOUT_S).call("GET", f"/tasks?filters={filters}")
         return [
-            f"http://{self._places[task['NodeID']].host.address}:{port['PublishedPort']}/"
+            f"http://{self._places[task['NodeID']].address}:{port['PublishedPort']}/"
             for task in tasks
             if task["Status"]["State"] == "running"
             for port in task["Status"].get("PortStatus", {}).get("Ports", ())
         ]
 
-    def leader(self) -> Machine:
+    def leader(self) -> Host:
         """Return the leader according to a manager."""
-        nodes = engine_of(self._machines[0]).call("GET", "/nodes")
+        nodes = engine_of(self._hosts[0]).call("GET", "/nodes")
         return next(self._places[one["ID"]] for one in nodes if one.get("ManagerStatus", {}).get("Leader"))
 
     def accepts(self, number: int) -> bool:
@@ -384,7 +380,7 @@ class SwarmCluster:
             "TaskTemplate": {"ContainerSpec": {"Image": WEB_IMAGE}},
             "Mode": {"Replicated": {"Replicas": 0}},
         }
-        for one in alive(self._machines):
+        for one in alive(self._hosts):
             try:
                 engine_of(one, REQUEST_TIMEOUT_S).call("POST", "/services/create", body)
             except (OSError, http.client.HTTPException):

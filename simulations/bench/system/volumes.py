@@ -8,11 +8,9 @@ import argparse
 import re
 import statistics
 import subprocess
-import tempfile
 import threading
 import time
 from contextlib import contextmanager
-from pathlib import Path
 
 import psutil
 import yaml
@@ -20,9 +18,9 @@ import yaml
 from simulations.bench.report import Measurement, print_progress, show
 from tests.support.hosts.cluster import running_cluster
 from tests.support.hosts.databases import deploy, deploy_apps
-from tests.support.hosts.image_layers import EXAMPLE, image_layers
+from tests.support.hosts.engines import old_docker
+from tests.support.hosts.image_layers import EXAMPLE
 from tests.support.hosts.registry import PGDATA
-from tests.support.hosts.releases import export_working_tree
 from tests.support.hosts.volumes import view, wait_for_cleanup
 from tests.support.hosts.writer import Writer
 
@@ -43,7 +41,7 @@ def create_database(cluster, size_gb):
     replica.sql("SELECT pg_reload_conf()")
     fill = ("pgbench", "-U", "postgres", "-i", "-I", "dtGvp", "-s", str(round(size_gb * SCALE_PER_GB)), "postgres")
     subprocess.run(
-        ["docker", "-H", first.engine, "exec", replica.container["Id"], *fill], check=True, capture_output=True
+        ["docker", "-H", first.docker_url, "exec", replica.container["Id"], *fill], check=True, capture_output=True
     )
     replica.sql("CHECKPOINT")
     with cluster.placing_on(cluster.live[1]):  # the target then has the image, as it would after its first move
@@ -114,7 +112,7 @@ def extra_memory_mb(hosts):
 
 def measure_move(cluster, source, target):
     """Return the seconds of each step and baseline."""
-    address, log_start = source.host.address, len(target.log)
+    address, log_start = source.address, len(target.log)
     times = {
         "rsync over SSH": plain_rsync_s(target, f"{address}:{data_path(source)}/"),
         "rsync daemon": plain_rsync_s(target, f"rsync://{address}/data/"),
@@ -146,33 +144,31 @@ def measure_pauses_s(cluster):
 
 
 def main(size_gb):
-    with tempfile.TemporaryDirectory() as directory:
-        release = export_working_tree(Path(directory))
-        with running_cluster(release, image_layers(), 2, is_on_disk=True) as cluster:
-            hosts = cluster.live
-            print_progress(f"volumes: filling a database of {size_gb:g} GB ...")
-            create_database(cluster, size_gb)
-            start_servers(hosts)
-            with extra_memory_mb(hosts) as memory:
-                moves = [measure_move(cluster, hosts[turn % 2], hosts[1 - turn % 2]) for turn in range(ROUNDS)]
-                pauses = measure_pauses_s(cluster)
-    times = {name: statistics.median(one[name] for one in moves) for name in moves[0]}
-    absolute = {"bench": "volumes", "is_goal_of_ratio": False}
-    transfers = [
-        Measurement(
-            bench="volumes", what=what, unit="s", result=times[what], limit=times[peer], limit_name=peer, goal=2
-        )
-        for what in ("first pass", "pre-copy")
-        for peer in ("rsync over SSH", "rsync daemon")
+    with running_cluster([old_docker()] * 2, has_registry=True, is_on_disk=True) as cluster:
+        hosts = cluster.live
+        print_progress(f"volumes: filling a database of {size_gb:g} GB ...")
+        create_database(cluster, size_gb)
+        start_servers(hosts)
+        with extra_memory_mb(hosts) as memory:
+            moves = [measure_move(cluster, hosts[turn % 2], hosts[1 - turn % 2]) for turn in range(ROUNDS)]
+            pauses = measure_pauses_s(cluster)
+
+
+times = {name: statistics.median(one[name] for one in moves) for name in moves[0]}
+absolute = {"bench": "volumes", "is_goal_of_ratio": False}
+transfers = [
+    Measurement(bench="volumes", what=what, unit="s", result=times[what], limit=times[peer], limit_name=peer, goal=2)
+    for what in ("first pass", "pre-copy")
+    for peer in ("rsync over SSH", "rsync daemon")
+]
+show(
+    [
+        Measurement(what="move downtime", unit="s", result=times["downtime"], goal=10, **absolute),
+        *transfers,
+        Measurement(what="extra daemon memory", unit="MB", result=memory[0], goal=50, **absolute),
+        Measurement(what="standby pause", unit="s", result=statistics.median(pauses), **absolute),
     ]
-    show(
-        [
-            Measurement(what="move downtime", unit="s", result=times["downtime"], goal=10, **absolute),
-            *transfers,
-            Measurement(what="extra daemon memory", unit="MB", result=memory[0], goal=50, **absolute),
-            Measurement(what="standby pause", unit="s", result=statistics.median(pauses), **absolute),
-        ]
-    )
+)
 
 
 if __name__ == "__main__":

@@ -8,6 +8,16 @@ from pathlib import Path
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.images import docker
 
+UFW = """#!/bin/sh
+root={root} data=/var/lib/ufw
+if ! [ -d $data ]; then
+    mkdir -p $data/lib/ufw && cp -r $root/etc $data
+    cp $root/usr/share/ufw/ufw.conf $root/usr/share/ufw/iptables/*.rules $data/etc/ufw
+    sed -i "s,^IPT_SYSCTL=,&$data," $data/etc/default/ufw
+fi
+PYTHONPATH=$root/usr/lib/python3/dist-packages exec python3 $root/usr/sbin/ufw --rootdir=$root --datadir=$data "$@"
+"""
+
 
 @dataclass(frozen=True)
 class Docker:
@@ -30,7 +40,11 @@ class Docker:
         ]  # fmt: skip
 
     def prepare(self, host):
-        """Add what the engine needs to a host's empty disk."""
+        """Add what the engine needs to a host's empty disk. An unpacked release also brings `ufw`."""
+        if self.directory:
+            host.path("/opt/bin").mkdir(parents=True)
+            host.path("/opt/bin/ufw").write_text(UFW.format(root=self.directory / "root"))
+            host.path("/opt/bin/ufw").chmod(0o755)
 
 
 def current_docker(*options):

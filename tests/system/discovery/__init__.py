@@ -1,0 +1,1 @@
+"""Service addresses and DNS as containers see them. The files share one cluster of two hosts."""

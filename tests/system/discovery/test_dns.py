@@ -1,4 +1,4 @@
-"""Names as containers see them, with and without the daemon. Two hosts with their own Docker engines."""
+"""Names as containers see them, with and without the daemon."""
 
 import signal
 import socket
@@ -10,14 +10,10 @@ import dnslib
 import psutil
 import pytest
 
-from tests.support.images import docker
 from tests.support.service_files import worker
 from tests.support.waiting import pause, until
-from tests.system.computers import SETTLE_S, alive
-from tests.system.discovery.test_service_addresses import Client, deploy, echo, start
-from tests.system.machines import machines, need_engines
+from tests.system.echo_service import Client, echo, start
 
-pytestmark = pytest.mark.docker
 DOMAIN = "default.default.orca.internal"
 NODE_ADDRESS = "198.18.0.1"
 OUTSIDE = "192.0.2.7"
@@ -53,39 +49,19 @@ def standbys(host):
     return [one for one in psutil.process_iter(["cmdline"]) if snapshot in (one.info["cmdline"] or ())]
 
 
-@pytest.fixture(scope="module")
-def hosts():
-    need_engines()
-    with machines(2) as (found, _):
-        first, second = found
-        start(first)
-        token = until(lambda: first.json("token", "create"), "a token", SETTLE_S)["token"]
-        second.spawn("join", first.host.address, token=token)
-        until(lambda: alive(first) == ["n1", "n2"], "both are members", SETTLE_S)
-        deploy(first, echo("client") + echo("near") + echo("far", node="n2", replicas=2))
-        yield found
-
-
-@pytest.fixture
-def host(hosts):
-    if hosts[0].has_ended:
-        start(hosts[0])
-    return hosts[0]
-
-
-@pytest.fixture
-def client(host):
-    return Client(host, "client")
+@pytest.fixture(scope="module", autouse=True)
+def _services(cluster):
+    cluster.hosts[0].deploy(echo("near") + echo("far", node="n2", replicas=2))
 
 
 @pytest.fixture(scope="module")
-def host_resolver(hosts):
+def host_resolver(cluster):
     """Run the first host's resolver, which starts after the daemon and is still there when that restarts."""
-    host = hosts[0]
-    command = host.host.command(sys.executable, "-c", HOST_RESOLVER)
+    host = cluster.hosts[0]
+    command = host.network.command(sys.executable, "-c", HOST_RESOLVER)
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
-            until(lambda: host.host.run("ss", "-Hlntu", "sport = 53").count("0.0.0.0:53") == 2, "it has port 53")
+            until(lambda: host.network.run("ss", "-Hlntu", "sport = 53").count("0.0.0.0:53") == 2, "it has port 53")
             yield
         finally:
             process.kill()
@@ -93,19 +69,19 @@ def host_resolver(hosts):
 
 def test_ingress_on_udp_port_53_works_beside_service_discovery(hosts, host, client):
     more = 'ports = ["53/udp"]\n[service.ingress]\nudp = [53]\n[service.placement]\nnode = "n1"'
-    deploy(host, worker("authority", "sleep 999", more=more))
+    host.deploy(worker("authority", "sleep 999", more=more))
     query = "import dnslib, sys; print(dnslib.DNSRecord.question('own.test').send(sys.argv[1], timeout=30))"
     with Client(host, "authority").open(socket.SOCK_DGRAM) as server, ThreadPoolExecutor(1) as thread:
         server.bind(("", 53))
         for entry, outsider in (hosts, reversed(hosts)):
-            until(lambda entry=entry: entry.host.run("ss", "-Hlnu", "sport = 53"), "the ingress has port 53")
-            asked = thread.submit(outsider.host.run, sys.executable, "-c", query, entry.host.address)
+            until(lambda entry=entry: entry.network.run("ss", "-Hlnu", "sport = 53"), "the ingress has port 53")
+            asked = thread.submit(outsider.host.run, sys.executable, "-c", query, entry.address)
             packet, peer = server.recvfrom(512)
             server.sendto(packet[:2] + b"from the replica", peer)
             assert "from the replica" in asked.result()
     assert client.resolve("near").startswith("198.18.")
     host.orca("rm", "--yes", "authority").good()
-    until(lambda: not host.host.run("ss", "-Hlnu", "sport = 53"), "the ingress has released port 53")
+    until(lambda: not host.network.run("ss", "-Hlnu", "sport = 53"), "the ingress has released port 53")
 
 
 @pytest.mark.usefixtures("host_resolver")
@@ -113,30 +89,30 @@ def test_ingress_on_udp_port_53_works_beside_service_discovery(hosts, host, clie
 def test_no_query_fails_while_the_daemon_is_down_or_starting(host, client, number):
     names = [f"{name}.{DOMAIN}" for name in ("near", "near-1", "far", "default-far-2")] + ["outside.test"]
 
-    def answers():
+    def responses():
         return [lookup(client, name, server=NODE_ADDRESS, is_tcp=is_tcp) for name in names for is_tcp in (False, True)]
 
-    until(lambda: lookup(client, f"far-2.{DOMAIN}"), "the other host has published its addresses", SETTLE_S)
-    expected = answers()
+    until(lambda: lookup(client, f"far-2.{DOMAIN}"), "the other host has published its addresses")
+    expected = responses()
     assert all(expected)
     host.send(number)
-    until(lambda: host.has_ended, "the daemon has exited", SETTLE_S)
-    assert answers() == expected
+    until(lambda: host.has_ended, "the daemon has exited")
+    assert responses() == expected
     assert [client.resolve(name) for name in ("near", "outside.test")] == [expected[0][0], OUTSIDE]
     with ThreadPoolExecutor(1) as thread:
         starting = thread.submit(start, host)
         while not starting.done():
-            assert answers() == expected
+            assert responses() == expected
             pause(0.05)
         starting.result()
-    until(lambda: [one.name() for one in standbys(host)] == ["sh"], "only a new waiting shell is left", SETTLE_S)
+    until(lambda: [one.name() for one in standbys(host)] == ["sh"], "only a new waiting shell is left")
 
 
 def test_replica_has_its_names_before_it_is_ready_and_can_bind_to_them(host, client):
     script = "exec httpd -f -p $(busybox ping -c1 -W1 peer-$ORCA_SLOT | busybox awk -F'[()]' 'NR == 1 {print $2}'):7000"
     unready = '[service.readiness]\nexec = ["false"]\n[service.placement]\nnode = "n1"'
-    deploy(host, worker("peer", script, replicas=2, more=unready), "--detach")
-    until(lambda: len(lookup(client, "tasks.peer")) == 2, "both replicas run", SETTLE_S)
+    host.deploy(worker("peer", script, replicas=2, more=unready), "--detach")
+    until(lambda: len(lookup(client, "tasks.peer")) == 2, "both replicas run")
     for number in "12":
         address = client.resolve(f"peer-{number}")
         assert lookup(client, f"default-peer-{number}.{DOMAIN}") == [address]
@@ -150,24 +126,24 @@ def test_replica_has_its_names_before_it_is_ready_and_can_bind_to_them(host, cli
 def test_redirect_returns_after_a_firewall_reload_and_a_killed_standby_is_replaced(host, client):
     (shell,) = standbys(host)
     shell.kill()
-    host.host.run("iptables", "-t", "nat", "-D", "PREROUTING", "-d", NODE_ADDRESS, "-j", "ORCA-DNS-C6120001")
-    until(lambda: "ORCA-DNS" in host.host.run("iptables", "-t", "nat", "-S", "PREROUTING"), "it is back", SETTLE_S)
+    host.network.run("iptables", "-t", "nat", "-D", "PREROUTING", "-d", NODE_ADDRESS, "-j", "ORCA-DNS-C6120001")
+    until(lambda: "ORCA-DNS" in host.network.run("iptables", "-t", "nat", "-S", "PREROUTING"), "it is back")
     assert lookup(client, f"far.{DOMAIN}")
-    until(lambda: set(standbys(host)) - {shell}, "another shell waits", SETTLE_S)
+    until(lambda: set(standbys(host)) - {shell}, "another shell waits")
 
 
 def test_standby_ends_when_its_snapshot_is_deleted_or_the_containers_have_stopped(host, client):
     host.kill()
     assert lookup(client, f"far.{DOMAIN}", server=NODE_ADDRESS)
     (host.data / "dns.json").unlink()
-    until(lambda: not standbys(host), "the standby ends", SETTLE_S)
+    until(lambda: not standbys(host), "the standby ends")
     start(host)
-    until(lambda: standbys(host), "a shell waits", SETTLE_S)
+    until(lambda: standbys(host), "a shell waits")
     host.kill()
     assert lookup(client, f"far.{DOMAIN}", server=NODE_ADDRESS)
-    docker("kill", *docker("ps", "-q", host=host.engine).split(), host=host.engine)
-    until(lambda: not standbys(host), "the standby ends", SETTLE_S)
-    assert "ORCA-DNS" not in host.host.run("iptables", "-t", "nat", "-S")
+    host.docker("kill", *host.docker("ps", "-q").split())
+    until(lambda: not standbys(host), "the standby ends")
+    assert "ORCA-DNS" not in host.network.run("iptables", "-t", "nat", "-S")
     assert (host.data / "dns-standby.log").read_text() == ""
 
 
@@ -175,5 +151,5 @@ def test_node_that_leaves_keeps_no_standby(hosts, host):
     leaving = hosts[1]
     assert standbys(leaving)
     leaving.orca("leave", "--force").good()
-    until(lambda: leaving.has_ended and not standbys(leaving), "nothing is left running", SETTLE_S)
-    assert "ORCA-DNS" not in leaving.host.run("iptables", "-t", "nat", "-S")
+    until(lambda: leaving.has_ended and not standbys(leaving), "nothing is left running")
+    assert "ORCA-DNS" not in leaving.network.run("iptables", "-t", "nat", "-S")

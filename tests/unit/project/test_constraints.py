@@ -14,7 +14,7 @@ from packaging.utils import canonicalize_name
 
 from node.api.dashboard.assets import LIBRARIES
 from tests.support.constraints import AI as AI_PINS
-from tests.support.constraints import ALL, NODE, parse_pins, without
+from tests.support.constraints import AI_BUILD, ALL, NODE, parse_pins, without
 from tests.support.paths import ROOT
 from tests.unit.project import tidy
 
@@ -53,7 +53,7 @@ def test_model_pins_cover_only_packages_that_a_node_lacks() -> None:
     assert without("a==1 \\\n    --hash=0\n# x\nb==2 \\\n    --hash=1\n", ["a"]) == "b==2 \\\n    --hash=1\n"
 
 
-@pytest.mark.parametrize("path", [ALL, NODE, AI_PINS], ids=["checks", "node", "model"])
+@pytest.mark.parametrize("path", [ALL, NODE, AI_PINS, AI_BUILD], ids=["checks", "node", "model", "model build"])
 def test_every_pin_has_a_hash(path: Path) -> None:
     pins = pins_of(path)
     assert pins

@@ -1,4 +1,4 @@
-"""The README's demo and test commands exist, and CI runs the same test command."""
+"""The README's demo and test commands install only what is pinned, and CI runs both."""
 
 import os
 import subprocess
@@ -15,11 +15,17 @@ def test_readme_has_one_command_for_the_demo_and_one_for_the_tests():
     assert blocks(section(README, "Try it"), "sh") == [f"{DEMO}\n", f"{TEST}\n"]
 
 
-def test_ci_ends_with_the_test_command_and_passes_its_arguments():
-    assert (ROOT / ".ci" / "run").read_text().splitlines()[-1] == f'{TEST} "$@"'
+def test_ci_runs_each_command_in_an_empty_environment_and_ends_with_the_tests():
+    lines = [line for line in (ROOT / ".ci/run").read_text().splitlines() if ".venv" in line or ".ci/" in line]
+    assert [line for line in lines if not line.startswith("#")] == [
+        "rm -rf .venv",
+        DEMO,
+        "rm -rf .venv",
+        f'{TEST} "$@"',
+    ]
 
 
-@pytest.mark.parametrize("name", [".ci/run", ".ci/install", DEMO, TEST])
+@pytest.mark.parametrize("name", [".ci/run", ".ci/install", ".ci/install-model", DEMO, TEST])
 def test_script_is_executable_and_valid_bash(name):
     script = ROOT / name
     assert os.access(script, os.X_OK)
@@ -29,7 +35,7 @@ def test_script_is_executable_and_valid_bash(name):
 
 @pytest.mark.parametrize(
     ("name", "requirements", "command"),
-    [(DEMO, ".ci/constraints-node.txt", "orca demo"), (TEST, ".ci/constraints.txt", "python -m tests")],
+    [(DEMO, [], "orca demo"), (TEST, [".ci/constraints.txt"], "python -m tests")],
 )
 def test_script_installs_pinned_packages_then_runs_its_command(tmp_path, name, requirements, command):
     """Run a replica of the scripts with stubs that print their command lines."""
@@ -44,10 +50,10 @@ def test_script_installs_pinned_packages_then_runs_its_command(tmp_path, name, r
     environ = {"PATH": f"{stubs}:{os.environ['PATH']}"}
     result = subprocess.run([tmp_path / name, "--flag"], env=environ, capture_output=True, text=True, check=True)
 
-    assert (ROOT / requirements).is_file()
     assert result.stdout.splitlines() == [
         "python3 -m venv .venv",
-        f"pip install -r {requirements}",
+        "pip install --no-deps --require-hashes -r .ci/constraints-node.txt",
+        *(f"pip install --no-deps --require-hashes --no-build-isolation -r {lock}" for lock in requirements),
         "pip install --no-deps --no-build-isolation -e .",
         f"{command} --flag",
     ]

@@ -9,7 +9,7 @@ import pytest
 from tests.support.hosts.cluster import wait_for
 from tests.support.wasm_apps.build import python_app
 
-pytestmark = [pytest.mark.docker, pytest.mark.wasm_apps]
+pytestmark = [pytest.mark.steps, pytest.mark.wasm_apps]
 SECRET = "a-token-for-the-backend"
 NGINX = """events {} http { server { listen 80;
   location /whoami { return 200 $http_authorization; }
@@ -34,11 +34,6 @@ placement.node = "n2"
 """
 
 
-@pytest.fixture(scope="module")
-def initial_size():
-    return 2
-
-
 def ask(cluster, action, **query):
     response = cluster.request(cluster.hosts[0], "app.localhost", f"/{action}?{urlencode(query)}")
     assert response.status == 200, response
@@ -46,7 +41,7 @@ def ask(cluster, action, **query):
 
 
 def test_component_reads_a_secret_and_calls_a_container_on_another_host(cluster):
-    first, second = cluster.live
+    first, second, _ = cluster.live
     shutil.copy(python_app(), first.path("app.wasm"))
     first.path("service.toml").write_text(SERVICES)
     first.path("secrets.env").write_text(f"token={SECRET}\n")
@@ -66,3 +61,4 @@ def test_its_sockets_reach_one_replica_by_name(cluster):
 
 def test_container_calls_the_component(cluster):
     assert cluster.request(cluster.hosts[1], "backend.localhost", "/back").text == '"Hello from Python"'
+    cluster.orca("rm", "--yes", "app", "backend")

@@ -1,26 +1,21 @@
-"""Postgres, etcd and nginx across three hosts, on each transport of the cluster network."""
+"""Postgres across three hosts, on each transport of the cluster network."""
 
-import contextlib
-import json
 import shutil
 import subprocess
 import time
 from ipaddress import IPv4Address, IPv4Network
 
 import pytest
-import yaml
 
 from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.postgres_client import CLIENT, Client, address_of, deploy, on, remove
 from tests.support.hosts.registry import PGDATA
-from tests.support.paths import ROOT
 from tests.support.waiting import pause
 
-pytestmark = pytest.mark.docker
+pytestmark = pytest.mark.steps
 RANGE = IPv4Network("10.48.0.0/12")
 DOWN_S = 30
 SECRET = "a-row-that-nobody-else-may-read"
-PSQL = ("psql", "-U", "postgres", "-qAt", "-v", "ON_ERROR_STOP=1")
-CLIENT = {"image": "postgres:15", "command": ["sleep", "infinity"], "stop_signal": "SIGKILL", "tmpfs": PGDATA}
 
 
 @pytest.fixture(scope="module", params=["wireguard", "vxlan"], autouse=True)
@@ -33,67 +28,6 @@ def active_transport(request, cluster):
             host.spawn("up")
             cluster.wait_for_members()
     return request.param
-
-
-def on(name, service):
-    return {**service, "restart": "always", "deploy": {"placement": {"constraints": [f"node.hostname == {name}"]}}}
-
-
-def deploy(cluster, project, services, **top_level):
-    host = cluster.hosts[0]
-    host.path(f"{project}.yaml").write_text(yaml.safe_dump({"name": project, "services": services, **top_level}))
-    host.orca("deploy", f"{project}.yaml").good()
-
-
-def remove(cluster, *services):
-    cluster.orca("rm", "--yes", *services)
-    wait_for(lambda: not any(map(cluster.replicas, services)), f"{services} are removed")
-
-
-def address_of(replica):
-    (network,) = replica.container["NetworkSettings"]["Networks"].values()
-    return network["IPAddress"]
-
-
-class Client:
-    def __init__(self, cluster, service):
-        (self.replica,) = cluster.replicas(service)
-
-    def command(self, server):
-        env = ("-e", "PGPASSWORD=secret", "-e", "PGCONNECT_TIMEOUT=10")
-        container = self.replica.container["Id"]
-        return ["docker", "-H", self.replica.host.engine, "exec", "-i", *env, container, *PSQL, "-h", server]
-
-    def attempt(self, statement, server="db", timeout_s=10):
-        command = [*self.command(server), "-d", f"connect_timeout={timeout_s}"]
-        return subprocess.run(command, input=statement, capture_output=True, text=True, check=False, timeout=120)
-
-    def sql(self, statement, server="db"):
-        done = self.attempt(statement, server)
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
-
-    def is_rejected(self, server):
-        """Return whether the network, rather than Postgres or DNS, stops a connection."""
-        error = self.attempt("select 1", server, timeout_s=2).stderr
-        return any(text in error for text in ("timeout expired", "closed the connection", "Connection re"))
-
-    def is_routed(self):
-        """Return whether Postgres sees this client's cluster address, which it does not through the relay."""
-        return self.attempt("select inet_client_addr()").stdout.strip() == address_of(self.replica)
-
-    @contextlib.contextmanager
-    def session(self):
-        with subprocess.Popen(self.command("db"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as psql:
-
-            def ask(statement):
-                print(f"{statement};", file=psql.stdin, flush=True)
-                return psql.stdout.readline().strip()
-
-            try:
-                yield ask
-            finally:
-                psql.kill()
 
 
 def test_server_sees_the_address_of_a_client_on_another_host(cluster):
@@ -115,7 +49,9 @@ def test_server_sees_the_address_of_a_client_on_another_host(cluster):
 
 def test_only_vxlan_shows_plaintext_on_the_wire(cluster, active_transport, tmp_path):
     client, capture = Client(cluster, "shop/app"), tmp_path / "capture"
-    command = cluster.hosts[1].host.command("tcpdump", "-Z", "root", "-i", "eth0", "--immediate-mode", "-Uw", capture)
+    command = cluster.hosts[1].network.command(
+        "tcpdump", "-Z", "root", "-i", "eth0", "--immediate-mode", "-Uw", capture
+    )
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tcpdump:
         try:
             assert "listening on" in tcpdump.stderr.readline()
@@ -178,66 +114,23 @@ def test_session_and_new_connections_outlive_both_daemons(cluster):
     assert before == cluster.container_starts()
 
 
+def relay_findings(host):
+    return {one["subject"]: one for one in host.ask("/v1/doctor")["findings"] if "slower relay" in one["message"]}
+
+
 def test_relay_takes_over_while_udp_is_blocked(cluster):
-    server, caller, _ = cluster.hosts
+    server, caller, third = cluster.hosts
     client, address = Client(cluster, "shop/app"), address_of(*cluster.replicas("shop/db"))
-    caller.host.refuse("-s", server.host.address, "-p", "udp", "!", "--dport", "7946")
+    caller.network.block("-s", server.address, "-p", "udp", "!", "--dport", "7946")
     wait_for(lambda: client.attempt("select 1", timeout_s=2).returncode == 0, "the relay carries the connection")
     assert not client.is_routed()
+    finding = wait_for(lambda: relay_findings(third).get(server.name), "doctor reports the relay")
+    assert f"on {caller.name}: allow UDP port 6882 from {server.address}" in finding["mend"]
+    assert Client(cluster, "shop/third").is_routed(), "only the blocked pair uses the relay"
     assert client.sql("select 1", address) == "1"
     assert cluster.request(caller, "web.localhost", "/").status == 200
-    caller.host.run(
-        "iptables", "-D", "INPUT", "-s", server.host.address, "-p", "udp", "!", "--dport", "7946", "-j", "DROP"
-    )
+    caller.network.unblock()
     wait_for(client.is_routed, "the tunnel carries it again")
-
-
-def etcdctl(replica, *arguments):
-    return replica.host.run("docker", "exec", replica.container["Id"], "etcdctl", *arguments)
-
-
-def test_documented_etcd_example_forms_across_three_hosts(cluster):
-    manual = (ROOT / "orca/docs/dns.md").read_text()
-    host = cluster.hosts[0]
-    host.path("service.toml").write_text(manual.split("```toml\n")[1].split("```")[0])
-    host.orca("deploy", "service.toml").good()
-    members = cluster.ready_replicas("default/etcd")
-    assert len({one.host.name for one in members}) == 3
-    wait_for(lambda: etcdctl(members[0], "endpoint", "health", "--cluster").code == 0, "every member is healthy")
-    etcdctl(members[0], "put", "greeting", "hello").good()
-    for member in members[1:]:
-        assert etcdctl(member, "get", "greeting", "--print-value-only").good().out == "hello\n"
-    answers = {
-        frozenset(one.host.docker("exec", one.container["Id"], "getent", "ahostsv4", "tasks.etcd").split())
-        for one in members
-    }
-    (answer,) = answers
-    assert len([word for word in answer if word[0].isdigit()]) == 3
-    remove(cluster, "default/etcd")
-
-
-def test_nginx_with_its_own_resolver_follows_a_redeploy_on_another_host(cluster):
-    host = cluster.hosts[0]
-
-    def deploy_nginx(name, node, location):
-        config = f"events {{}} http {{ server {{ listen 80; location / {{ {location} }} }} }}"
-        command = ["sh", "-c", f"echo '{config}' > /tmp/nginx.conf; exec nginx -c /tmp/nginx.conf -g 'daemon off;'"]
-        host.path("service.toml").write_text(
-            f'[[service]]\nname = "{name}"\nimage = "nginx:stable"\nport = 80\ndomain = "{name}.localhost"\n'
-            f'command = {json.dumps(command)}\nplacement = {{ node = "{node}" }}\n'
-        )
-        host.orca("deploy", "service.toml").good()
-        return cluster.ready_replicas(f"default/{name}")[0]
-
-    deploy_nginx("app", "n2", "return 200 one;")
-    fronts = [
-        deploy_nginx(name, "n1", f"resolver 127.0.0.11; set $target {target}; proxy_pass http://$target;")
-        for name, target in (("full", "app.default.default.orca.internal"), ("bare", "app"))
-    ]
-    assert [front.get(80, "/").text for front in fronts] == ["one", "one"]
-    deploy_nginx("app", "n3", "return 200 two;")
-    assert [front.get(80, "/").text for front in fronts] == ["two", "two"]
-    remove(cluster, "default/app", "default/full", "default/bare")
 
 
 def test_removed_node_cannot_connect(cluster):

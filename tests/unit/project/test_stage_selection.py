@@ -1,0 +1,84 @@
+"""Which tests `python -m tests` runs, and for how long."""
+
+import re
+
+import pytest
+
+import tests.__main__ as runner
+from tests.support import schedule
+from tests.support.junit import Counts, read_counts
+from tests.support.paths import ROOT
+
+ALL = ["unit", "process", "system", "alone"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "has_checks", "tiers"),
+    [
+        ("", True, ALL),
+        ("--nightly", True, ALL),
+        ("--fast", True, ["unit"]),
+        ("--only tests", False, ALL),
+        ("--only lint", True, []),
+        ("--only system --only guests", False, ["system", "guests"]),
+        ("--only tests -- -x", False, ALL),
+        ("--only tests -- tests/unit/docs", False, ["tests"]),
+    ],
+)
+def test_options_select_stages(arguments, has_checks, tiers):
+    checks, selected = runner.select(runner.parse_arguments(arguments.split()))
+    assert (bool(checks), [tier.name for tier in selected]) == (has_checks, tiers)
+
+
+def test_every_test_file_is_in_a_tier():
+    paths = [ROOT / path for tier in runner.TIERS for path in tier.paths.split()]
+    assert [file for file in (ROOT / "tests").rglob("test_*.py") if not any(map(file.is_relative_to, paths))] == []
+
+
+def test_extra_arguments_reach_pytest():
+    options = runner.parse_arguments(["-k", "vote", "--", "-x", "--lf"])
+    assert runner.pytest_command(runner.UNIT, options)[-4:] == ["-k", "vote", "-x", "--lf"]
+
+
+def test_nightly_run_adds_third_party_suites_and_a_longer_time_limit():
+    daily, nightly = (
+        " ".join(runner.pytest_command(runner.UNIT, runner.parse_arguments(one))) for one in ([], ["--nightly"])
+    )
+    assert ("not third_party" in daily, "not third_party" in nightly) == (True, False)
+    assert ("faulthandler_timeout" in daily, "faulthandler_timeout" in nightly) == (False, True)
+
+
+def test_nightly_run_keeps_a_length_that_is_already_set():
+    environment = {"ORCA_POWER_CUTS": "7"}
+    runner.lengthen(environment)
+    assert environment == {**runner.NIGHTLY, "ORCA_POWER_CUTS": "7"}
+
+
+def test_nightly_run_sets_every_length_and_no_length_is_zero_without_it():
+    text = "".join(path.read_text() for name in ("tests", "simulations") for path in (ROOT / name).rglob("*.py"))
+    found = re.findall(r'environ\.get\("(ORCA_[A-Z_]+)", ("\d[^"]*"|"wireguard"|SEEDS_DEFAULT)', text)
+    lengths = [
+        (name, value) for name, value in found if not name.startswith("ORCA_BENCH") and not name.endswith("_SEED")
+    ]
+    assert {name for name, _ in lengths} == set(runner.NIGHTLY)
+    assert [name for name, value in lengths if value == '"0"'] == []
+
+
+def test_schedule_names_existing_files():
+    assert [path for path in (*schedule.SHARED_CLUSTERS, *schedule.LONGEST_FIRST) if not (ROOT / path).exists()] == []
+
+
+def test_missing_report_counts_nothing(tmp_path):
+    assert read_counts(tmp_path / "absent.xml") == Counts()
+
+
+@pytest.mark.parametrize(
+    ("counts", "line"),
+    [
+        (Counts(passed=123, skipped=4), "123 passed, 4 skipped in 61.2s"),
+        (Counts(passed=3, failed=1), "1 failed, 3 passed in 61.2s"),
+        (Counts(), "no tests ran in 61.2s"),
+    ],
+)
+def test_summary_has_the_form_of_pytest(counts, line):
+    assert runner.summary_line(counts, 61.2).strip("= ") == line
