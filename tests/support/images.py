@@ -1,6 +1,6 @@
-"""Small test images, made FROM scratch of this computer's static busybox, and whether an engine answers.
+"""Small test images, made from this machine's static busybox, and a check that an engine responds.
 
-Needs no registry and no network. `engine_answers` is what integration tests skip by.
+Needs no registry and no network.
 """
 
 import io
@@ -24,7 +24,7 @@ REMOVALS_MAX = 10
 _never = threading.Event()
 
 WEB_IMAGE = "orca-test-web:1"
-"""Answers 200 on port 8080 with `ORCA_SERVICE` of its environment, or runs another command."""
+"""Responds with 200 on port 8080 with `ORCA_SERVICE` of its environment, or runs another command."""
 
 WEB_COMMAND = (
     "mkdir -p /tmp/www && echo ${ORCA_SERVICE:-web} > /tmp/www/index.html && exec httpd -f -p 8080 -h /tmp/www"

@@ -1,9 +1,8 @@
-"""A constant load of requests, from a process of its own, and what came of each; and the load that `wrk` makes.
+"""Constant HTTP load from a separate process, with the result of each request, and load from `wrk`.
 
-`python -m tests.support.load URL... --every 0.02` asks the URLs in turn, so many seconds apart, whatever the answers
-take, until SIGTERM; then it prints one JSON array a request: when it began (`time.monotonic`), its URL, and what was
-wrong, empty for an answer with status 200. `@FILE` instead of URLs are those that stand in it at that moment, one a
-line, as a balancer has them that somebody keeps up to date.
+`python -m tests.support.load URL... --every 0.02` requests the URLs in turn at that interval, however long the
+responses take. On SIGTERM it prints one JSON array per request: its start (`time.monotonic`), its URL, and its error,
+which is empty for status 200. `@FILE` reads the URLs from a file whenever that changes, as a load balancer would.
 """
 
 import argparse
@@ -30,7 +29,7 @@ IN_FLIGHT_MAX = 200
 
 @dataclass(frozen=True)
 class Asked:
-    """One request: when it began, to whom, and what was wrong with its answer."""
+    """One request, with its start time and its error."""
 
     at: float
     url: str
@@ -39,12 +38,12 @@ class Asked:
 
 @dataclass
 class Load:
-    """What came of a load; complete once it has ended."""
+    """The requests of a load, available once it has ended."""
 
     asked: list[Asked] = field(default_factory=list)
 
     def failures(self, *, after: float = 0.0) -> list[Asked]:
-        """Those that failed among the requests that began after `after`."""
+        """Return the failed requests that began after `after`."""
         return [one for one in self.asked if one.wrong and one.at > after]
 
 
@@ -52,7 +51,7 @@ class Load:
 def constant_load(
     within: Sequence[str], urls: Sequence[str], every_s: float = 0.02, timeout_s: float = TIMEOUT_S
 ) -> Iterator[Load]:
-    """Ask `urls` in turn as long as the context lasts; `within` is the command that enters a computer."""
+    """Request `urls` in turn during the block. `within` is a command that enters a network namespace."""
     load = Load()
     times = ("--every", str(every_s), "--timeout", str(timeout_s))
     command = [*within, sys.executable, "-m", "tests.support.load", *urls, *times]
@@ -70,9 +69,9 @@ def constant_load(
 
 @contextmanager
 def wrk_load(url: str, *options: str, delay_ms: int) -> Iterator[list[str]]:
-    """`wrk` asks `url` over kept connections as long as the context lasts, each with a pause after its answer.
+    """Run `wrk` against `url` during the block, on persistent connections with a pause after each response.
 
-    Gives, once it has ended, what it complains of and the number of its requests, the last line.
+    Yield a list that afterwards holds its error lines, and last the line with the number of requests.
     """
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(f"function delay() return {delay_ms} end\n" if delay_ms else "")
@@ -80,33 +79,33 @@ def wrk_load(url: str, *options: str, delay_ms: int) -> Iterator[list[str]]:
         patience = ("--timeout", f"{TIMEOUT_S:g}s")
         command = ["wrk", "-t1", "-c8", "-d4h", *patience, "-s", script.name, *options, url]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        said: list[str] = []
+        summary: list[str] = []
         try:
-            yield said
+            yield summary
         finally:
             process.send_signal(signal.SIGINT)
             lines = process.communicate(timeout=TIMEOUT_S)[0].splitlines()
-            said += [line.strip() for line in lines if "errors" in line or "Non-2xx" in line]
-            said += [line.strip() for line in lines if " requests in " in line]
+            summary += [line.strip() for line in lines if "errors" in line or "Non-2xx" in line]
+            summary += [line.strip() for line in lines if " requests in " in line]
 
 
 def ask(url: str, timeout_s: float) -> str:
-    """What is wrong with the answer to a GET of `url`; empty for a 200."""
+    """Send a GET and return its error; empty for status 200."""
     parts = urlsplit(url)
     connection = http.client.HTTPConnection(parts.hostname or "", parts.port or 80, timeout=timeout_s)
     try:
         connection.request("GET", parts.path)
-        answer = connection.getresponse()
-        body = answer.read()
+        response = connection.getresponse()
+        body = response.read()
     except (OSError, http.client.HTTPException) as error:
         return repr(error)
     finally:
         connection.close()
-    return "" if answer.status == 200 else f"{answer.status} {body[:200].decode(errors='replace')}"
+    return "" if response.status == 200 else f"{response.status} {body[:200].decode(errors='replace')}"
 
 
 class Targets:
-    """The URLs to be asked now: those given, or those that stand in a file, read again when it is another one."""
+    """The current URLs: those given, or those in a file."""
 
     def __init__(self, given: Sequence[str]) -> None:
         self._path = Path(given[0][1:]) if given[0].startswith("@") else None
@@ -120,7 +119,7 @@ class Targets:
 
 
 def main() -> None:
-    """Ask until SIGTERM, then tell."""
+    """Send requests until SIGTERM, then print the results."""
     parser = argparse.ArgumentParser()
     parser.add_argument("urls", nargs="+")
     parser.add_argument("--every", type=float, default=0.02)
@@ -129,18 +128,18 @@ def main() -> None:
     targets = Targets(given.urls)
     signals = []  # not an Event: a handler that interrupts `wait` would deadlock on its lock
     signal.signal(signal.SIGTERM, lambda number, _: signals.append(number))
-    told: list[tuple[float, str, str]] = []
+    results: list[tuple[float, str, str]] = []
     threads: list[threading.Thread] = []
 
     def one(url: str) -> None:
         at = time.monotonic()
-        told.append((at, url, ask(url, given.timeout)))
+        results.append((at, url, ask(url, given.timeout)))
 
     print("asking", flush=True)  # noqa: T201
     number, due = 0, time.monotonic()
     while not signals:
         pause(max(0.0, due - time.monotonic()))
-        due = max(due + given.every, time.monotonic() - given.every)  # what a busy computer missed is not made up for
+        due = max(due + given.every, time.monotonic() - given.every)  # missed requests are not sent late
         threads = [thread for thread in threads if thread.is_alive()]
         urls = targets.now()
         if urls and len(threads) < IN_FLIGHT_MAX:
@@ -150,7 +149,7 @@ def main() -> None:
             number += 1
     for thread in threads:
         thread.join(given.timeout + 1)
-    for record in told:
+    for record in results:
         print(json.dumps(record))  # noqa: T201
 
 

@@ -1,4 +1,4 @@
-"""Service files that the integration tests deploy."""
+"""Service files that the process and system tests deploy."""
 
 from tests.support.images import WEB_IMAGE
 
@@ -9,7 +9,7 @@ HELLO_WAT = """(module
   (data (i32.const 16) "content-type: text/plain\\n\\nmodule\\n")
   (func (export "_start") (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))
 """
-"""Answers `module` to every request."""
+"""Responds with `module` to every request."""
 ENVIRONMENT_WAT = """(module
   (import "wasi_snapshot_preview1" "environ_sizes_get" (func $sizes (param i32 i32) (result i32)))
   (import "wasi_snapshot_preview1" "environ_get" (func $get (param i32 i32) (result i32)))
@@ -22,11 +22,11 @@ ENVIRONMENT_WAT = """(module
     (drop (call $get (i32.const 1024) (i32.const 4096)))
     (drop (call $write (i32.const 1) (i32.const 16) (i32.const 2) (i32.const 8)))))
 """
-"""Answers its environment, each variable ended by a zero byte."""
+"""Responds with its environment, each variable ended by a zero byte."""
 
 
 def container(name: str = "web", *, say: str = "one", replicas: int = 1, more: str = "", command: str = "") -> str:
-    """A container service on its own path that answers `say`, or runs another shell `command`."""
+    """A container service on its own path that responds with `say`, or runs another shell `command`."""
     script = (
         command
         or f"mkdir -p /tmp/www/{name} && echo {say} > /tmp/www/{name}/index.html && exec httpd -f -p 8080 -h /tmp/www"

@@ -41,7 +41,7 @@ SHOWN: Final = {
     "events -f": "is ready",
     "rm web": "?",
 }
-"""By what a person sees that each did what it is for."""
+"""The output that shows that each command worked."""
 LEAVE: Final = {
     "top": ("q",),
     "top routes": ("q",),
@@ -83,7 +83,7 @@ def take(shown: Screen, command: str, *, name: str = "web", alive: str = "1 of 1
         shown.wait_for(PROMPT)
         return False
 
-    until(give, "a first figure of the copies is noted, which takes longer than typing does here", 60)
+    until(give, "the first metrics of the replicas are recorded", 60)
     shown.wait_for(expected)
     keys = LEAVE.get(command, ())
     shown.press(*keys)

@@ -152,23 +152,23 @@ def main(size_gb):
         with extra_memory_mb(hosts) as memory:
             moves = [measure_move(cluster, hosts[turn % 2], hosts[1 - turn % 2]) for turn in range(ROUNDS)]
             pauses = measure_pauses_s(cluster)
-
-
-times = {name: statistics.median(one[name] for one in moves) for name in moves[0]}
-absolute = {"bench": "volumes", "is_goal_of_ratio": False}
-transfers = [
-    Measurement(bench="volumes", what=what, unit="s", result=times[what], limit=times[peer], limit_name=peer, goal=2)
-    for what in ("first pass", "pre-copy")
-    for peer in ("rsync over SSH", "rsync daemon")
-]
-show(
-    [
-        Measurement(what="move downtime", unit="s", result=times["downtime"], goal=10, **absolute),
-        *transfers,
-        Measurement(what="extra daemon memory", unit="MB", result=memory[0], goal=50, **absolute),
-        Measurement(what="standby pause", unit="s", result=statistics.median(pauses), **absolute),
+    times = {name: statistics.median(one[name] for one in moves) for name in moves[0]}
+    absolute = {"bench": "volumes", "is_goal_of_ratio": False}
+    transfers = [
+        Measurement(
+            bench="volumes", what=what, unit="s", result=times[what], limit=times[peer], limit_name=peer, goal=2
+        )
+        for what in ("first pass", "pre-copy")
+        for peer in ("rsync over SSH", "rsync daemon")
     ]
-)
+    show(
+        [
+            Measurement(what="move downtime", unit="s", result=times["downtime"], goal=10, **absolute),
+            *transfers,
+            Measurement(what="extra daemon memory", unit="MB", result=memory[0], goal=50, **absolute),
+            Measurement(what="standby pause", unit="s", result=statistics.median(pauses), **absolute),
+        ]
+    )
 
 
 if __name__ == "__main__":
