@@ -1,4 +1,4 @@
-"""Certificates for tests: a CA of the moment and what it signs."""
+"""A temporary CA for tests."""
 
 import ssl
 from datetime import UTC, datetime, timedelta
@@ -29,7 +29,7 @@ def _general(name: str) -> x509.GeneralName:
 
 
 class TestAuthority:
-    """Signs for any name."""
+    """Signs certificates for any name."""
 
     __test__ = False
 
@@ -48,7 +48,7 @@ class TestAuthority:
     def certify(
         self, *names: str, key: PrivateKey | None = None, begins: timedelta | None = None, ends: timedelta | None = None
     ) -> tuple[bytes, bytes]:
-        """A certificate for `names` and its private key, both PEM; good from `begins` to `ends` from now."""
+        """Return a certificate for `names` and its key, both PEM. `begins` and `ends` are relative to now."""
         private = key if key is not None else ec.generate_private_key(ec.SECP256R1())
         now = datetime.now(UTC)
         built = x509.CertificateBuilder().subject_name(_named(names[0])).issuer_name(self.name)
@@ -62,10 +62,10 @@ class TestAuthority:
         return built.sign(self.key, SHA256()).public_bytes(Encoding.PEM), pem_of_key(private)
 
     def chain(self, *names: str, key: PrivateKey | None = None) -> bytes:
-        """The same in one PEM, the key first."""
+        """Return a key and its certificate in one PEM."""
         certificate, private = self.certify(*names, key=key)
         return private + certificate
 
     def client_context(self) -> ssl.SSLContext:
-        """Of somebody who trusts this authority and nobody else."""
+        """Return a client context that trusts only this CA."""
         return ssl.create_default_context(cadata=self.pem.decode())

@@ -1,4 +1,4 @@
-"""A daemon on this machine's loopback interface, and the commands and requests that a test sends to it.
+"""A daemon on the loopback interface, and the commands and requests that a test sends to it.
 
 Its files are in one temporary directory and its containers carry its cluster's label, so `running_node` leaves nothing
 behind however the test ends. Its log is printed on a failure.
@@ -32,12 +32,16 @@ class Node:
     options: tuple[str, ...] = ()
     config: str = ""
     program: tuple[str, ...] = ("orca",)
-    """The module to run, with words that go before `up`."""
+    """The module to run, and the arguments that go before `up`."""
     api: int = field(default_factory=free_port)
     ingress: int = field(default_factory=free_port)
     process: "subprocess.Popen[bytes] | None" = None
     cluster: str = ""
     env: Mapping[str, str] = field(default_factory=dict)
+
+    # The process tests replace these with faster equivalents.
+    popen = staticmethod(subprocess.Popen)
+    run = staticmethod(subprocess.run)
 
     @property
     def data(self) -> Path:
@@ -54,7 +58,7 @@ class Node:
         return self.process.pid
 
     def up_command(self) -> list[str]:
-        """The command line that starts it."""
+        """Return the command line that starts the node."""
         path = self.directory / "cluster.toml"
         path.write_text(self.config)
         return [
@@ -64,12 +68,12 @@ class Node:
         ]  # fmt: skip
 
     def start(self) -> None:
-        """Start it and return once its API answers."""
+        """Start the node and wait until its API responds."""
         with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(
+            self.process = self.popen(
                 self.up_command(), cwd=ROOT, stdout=log, stderr=log, env={**os.environ, **self.env}
             )
-        until(self.answers, "the node's API answers")
+        until(self.answers, "the node's API responds")
         self.cluster = self.get("/v1/status").json()["cluster"]
 
     def answers(self) -> bool:
@@ -87,16 +91,16 @@ class Node:
         self.process.wait(10)
 
     def stop(self) -> int:
-        """SIGTERM; its exit code."""
+        """Send SIGTERM and return the exit code."""
         assert self.process is not None
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait(20)
 
-    # ------------------------------------------------------------------ its doors
+    # ------------------------------------------------------------------ commands and requests
 
     def cli(self, *args: str, stdin: bytes | None = None, timeout_s: float = 90.0, cwd: Path | None = None) -> Finished:
-        """Run `orca ARGS` against it."""
-        done = subprocess.run(
+        """Run `orca ARGS` against the node."""
+        done = self.run(
             [sys.executable, "-m", "orca", *args],
             input=b"" if stdin is None else stdin,
             capture_output=True,
@@ -108,7 +112,7 @@ class Node:
         return Finished(args, done.returncode, done.stdout.decode(), done.stderr.decode())
 
     def environ(self) -> dict[str, str]:
-        """The environment of a command that talks to it."""
+        """Return the environment for a command that connects to the node."""
         return {**os.environ, "ORCA_NODE": f"http://127.0.0.1:{self.api}", "PYTHONPATH": str(ROOT), "COLUMNS": "200"}
 
     def get(self, path: str, **settings: Any) -> Reply:
@@ -119,44 +123,44 @@ class Node:
         return fetch(self.api, "POST", path, body=json.dumps(body or {}).encode(), headers=headers, **settings)
 
     def deploy_text(self, text: str, project: str = "default") -> Reply:
-        """Put the services of a TOML text, as `curl --data-binary @service.toml` does."""
+        """Deploy the services in a TOML text, as `curl --data-binary @service.toml` does."""
         headers = {"content-type": "application/toml"}
         return fetch(self.api, "POST", f"/v1/deploys?project={project}", body=text.encode(), headers=headers)
 
     def through_proxy(self, path: str, host: str = "localhost", **settings: Any) -> Reply:
         return fetch(self.ingress, "GET", path, **{"headers": {"host": host}, **settings})
 
-    # ------------------------------------------------------------------ what is there
+    # ------------------------------------------------------------------ state
 
     def file(self, name: str, text: str | bytes) -> str:
-        """A file in its directory; gives the path."""
+        """Write a file in the node's directory and return its path."""
         path = self.directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(text.encode() if isinstance(text, str) else text)
         return str(path)
 
     def service(self, name: str) -> Any:
-        """The view of one service, by `project/name`."""
+        """Return the view of the service `project/name`."""
         reply = self.get(f"/v1/services/{name}")
         assert reply.status == 200, reply.text
         return reply.json()["service"]
 
     def copies(self, name: str) -> list[Any]:
-        """The copies of a service that are meant to run."""
+        """Return the replicas of a service that are meant to run."""
         reply = self.get(f"/v1/allocations?service={name}")
         found = reply.json()["allocations"] if reply.status == 200 else []
         return [one for one in found if one["desired"] == "running"]
 
     def ready(self, name: str, count: int) -> list[Any] | None:
-        """The copies when exactly `count` there are and all are ready, else None."""
-        copies = self.copies(name)
-        return copies if len(copies) == count and all(one["is_ready"] for one in copies) else None
+        """Return the replicas if there are exactly `count` and all are ready, else None."""
+        replicas = self.copies(name)
+        return replicas if len(replicas) == count and all(one["is_ready"] for one in replicas) else None
 
     def wait_ready(self, name: str, count: int = 1, timeout_s: float = PATIENCE_S) -> list[Any]:
-        return until(lambda: self.ready(name, count), f"{count} ready copies of {name}", timeout_s)
+        return until(lambda: self.ready(name, count), f"{count} ready replicas of {name}", timeout_s)
 
     def wait_rollout(self, name: str, state: str, timeout_s: float = PATIENCE_S) -> Any:
-        """The service's view once its rollout is `state`."""
+        """Return the service's view once its rollout is in `state`."""
 
         def look() -> Any:
             view = self.service(name)
@@ -170,13 +174,13 @@ class Node:
         return found
 
     def containers(self, *, service: str = "", host: str = "", every: bool = False) -> list[str]:
-        """Ids of its containers, those that ended too with `every`."""
+        """Return the IDs of the cluster's running containers, or of all with `every`."""
         labels = [f"orca.cluster={self.cluster}", *([f"orca.service={service}"] if service else [])]
         filters = [part for label in labels for part in ("--filter", f"label={label}")]
         return docker("ps", "-q", "--no-trunc", *(("-a",) if every else ()), *filters, host=host).split()
 
     def started_at(self, *, service: str = "") -> dict[str, str]:
-        """When each of its running containers was started."""
+        """Return the start time of each running container."""
         found = self.containers(service=service)
         return {one: docker("inspect", "--format", "{{.State.StartedAt}}", one).strip() for one in found}
 
@@ -189,11 +193,12 @@ def running_node(
     engine: str = "",
     start: bool = True,
     env: Mapping[str, str] | None = None,
+    program: tuple[str, ...] = ("orca",),
 ) -> Iterator[Node]:
-    """A node in a directory of its own; with `needs_docker=False` one that runs Wasm only."""
+    """Run a node in a temporary directory. With `needs_docker=False` it runs only Wasm."""
     with tempfile.TemporaryDirectory(prefix="orca-node-", ignore_cleanup_errors=True) as made:
         more = () if needs_docker else ("--no-docker",)
-        node = Node(Path(made), options=(*more, *options), config=config, env=env or {})
+        node = Node(Path(made), options=(*more, *options), config=config, env=env or {}, program=program)
         try:
             if start:
                 node.start()

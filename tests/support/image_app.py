@@ -34,8 +34,8 @@ class App:
         head = ("[[service]]", 'name = "app"', 'stop_timeout = "500ms"', 'command = ["sleep", "600"]')
         (self.path / "service.toml").write_text("\n".join((*head, *lines, "")))
 
-    def args(self, verb="deploy"):
-        return verb, str(self.path / "service.toml"), "--project", self.project
+    def args(self, subcommand="deploy"):
+        return subcommand, str(self.path / "service.toml"), "--project", self.project
 
     def build(self, tag):
         """Build as a user does, without Orca; return the image's ID."""

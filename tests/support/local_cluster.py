@@ -1,13 +1,12 @@
-"""Several nodes in processes of their own, and what befalls them: kills, pauses, power cuts.
+"""A cluster of daemons on one host, which tests can kill and pause.
 
-Nodes have fixed ports: their peers find them where they were when they come back. None runs Docker.
+The nodes have fixed ports, so their peers find them again after a restart. None runs Docker.
 """
 
 import contextlib
 import faulthandler
 import os
 import signal
-import subprocess
 import sys
 import tempfile
 import time
@@ -22,22 +21,20 @@ from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ServiceName
 from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
 from tests.support.daemon import Node
-from tests.support.http_client import Reply, fetch
+from tests.support.http_client import Reply
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
 SETTLE_S = 60.0
-"""How long a group may take to be as wanted, on a computer with two busy cores."""
-ELECTION_TIMEOUT_S = 1.5
-"""The longest that a follower of default timing waits before it campaigns."""
+"""The time allowed for a cluster to converge on a host with two busy cores."""
 CHANGED = (200, 201, 202)
-"""Statuses of a change that was made."""
+"""The statuses of a successful change."""
 
 
 @dataclass
 class Peer(Node):
-    """A node of a cluster. `host` is where its peers see it; with a `token` it joins `peers` when it starts."""
+    """A cluster node. `host` is the address that its peers use. With a `token` it joins `peers` when it starts."""
 
     name: str = "n1"
     host: str = "127.0.0.1"
@@ -59,38 +56,38 @@ class Peer(Node):
 
     @property
     def address(self) -> str:
-        """Where others join."""
+        """The address at which other nodes join."""
         return f"{self.host}:{self.mesh}"
 
     @property
     def gossip_address(self) -> str:
-        """Where a plain Serf agent joins."""
+        """The address at which a plain Serf agent joins."""
         return f"{self.host}:{self.gossip}"
 
     def make_token(self, uses: int = 1, **fields: Any) -> str:
-        """A join token of this node's cluster, as soon as that can be had."""
+        """Create a join token as soon as the cluster can."""
 
         def ask() -> str | None:
             reply = self.post("/v1/tokens", {"uses": uses, **fields})
             return str(reply.json()["token"]) if reply.status == 201 else None
 
-        return until(ask, f"{self.name} makes a token", SETTLE_S)
+        return until(ask, f"{self.name} creates a token", SETTLE_S)
 
     @property
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
     @property
-    def is_living(self) -> bool:
-        """It runs and is not paused."""
+    def is_active(self) -> bool:
+        """Whether it is running and not paused."""
         return self.is_running and not self.is_paused
 
     def spawn(self) -> None:
-        """Start it and wait for nothing."""
-        assert not self.is_running, f"{self.name} runs already"
+        """Start the node without waiting for it."""
+        assert not self.is_running, f"{self.name} is already running"
         self.is_paused = False
         with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(
+            self.process = self.popen(
                 self.up_command(),
                 cwd=ROOT,
                 stdout=log,
@@ -99,9 +96,9 @@ class Peer(Node):
             )
 
     def wait_up(self, timeout_s: float = SETTLE_S) -> None:
-        """Return once its API answers."""
-        until(self.answers, f"the API of {self.name} answers", timeout_s)
-        self.token = ""  # from now on it is a node of its cluster
+        """Wait until the node's API responds."""
+        until(self.answers, f"the API of {self.name} responds", timeout_s)
+        self.token = ""  # later starts need no token
         self.id = self.id or self.get("/v1/node").json()["facts"]["id"]
 
     def start(self) -> None:
@@ -113,13 +110,13 @@ class Peer(Node):
         os.kill(self.pid, signal.SIGSTOP)
         self.is_paused = True
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """SIGCONT."""
         os.kill(self.pid, signal.SIGCONT)
         self.is_paused = False
 
     def quorum(self) -> dict[str, Any] | None:
-        """`GET /v1/quorum`, None when it does not answer."""
+        """Return `GET /v1/quorum`, or None if the node does not respond."""
         try:
             reply = self.get("/v1/quorum", timeout_s=2)
         except OSError:
@@ -128,7 +125,10 @@ class Peer(Node):
         return found
 
     def write(self, name: str, word: str, request_id: str = "", timeout_s: float = 10.0, padding: int = 0) -> Reply:
-        """Put service `name`, of no copies, so that its newest revision says `word`; OSError when nobody answers."""
+        """Deploy service `name` without replicas, with the value in its image tag.
+
+        Raises OSError without a response.
+        """
         image = ContainerImage(image=f"word:{word}", pull=PullPolicy.NEVER)
         env = {"PADDING": "x" * padding} if padding else {}
         spec = ServiceSpec(name=ServiceName(name), source=image, replicas=0, env=env)
@@ -137,8 +137,8 @@ class Peer(Node):
             body["request_id"] = request_id
         return self.post("/v1/deploys", body, timeout_s=timeout_s)
 
-    def words(self, name: str) -> list[str]:
-        """What this node knows to be written to `name`, oldest first."""
+    def values(self, name: str) -> list[str]:
+        """Return the values written to `name` according to this node, oldest first."""
         reply = self.get(f"/v1/services/default/{name}/history", timeout_s=5)
         if reply.status == 404:
             return []
@@ -147,7 +147,7 @@ class Peer(Node):
 
 
 class Cluster:
-    """The nodes of one cluster, in the order in which they were made."""
+    """The nodes of one cluster, in order of creation."""
 
     def __init__(
         self,
@@ -157,7 +157,7 @@ class Cluster:
         hosts: Sequence[str] = (),
         ingress: tuple[int, int] | None = None,
     ) -> None:
-        """With `ingress` all serve HTTP and HTTPS at these ports, the first of 127.0.0.1, the next of 127.0.0.2, …"""
+        """With `ingress`, node N serves HTTP and HTTPS on these two ports of 127.0.0.N."""
         self.nodes: list[Peer] = []
         for number in range(count):
             name = f"n{number + 1}"
@@ -169,7 +169,7 @@ class Cluster:
             self.nodes.append(Peer(directory / name, name=name, host=host, config=config, options=options))
 
     def start(self) -> None:
-        """Found the cluster with the first node and let the others join it."""
+        """Create the cluster on the first node and join the others to it."""
         founder, *others = self.nodes
         founder.start()
         token = founder.make_token(len(others)) if others else ""
@@ -188,7 +188,7 @@ class Cluster:
             node.wait_up()
 
     def kill_all(self) -> None:
-        """`kill -9` for all, with nothing in between."""
+        """Send SIGKILL to all nodes before waiting for any."""
         for node in self.nodes:
             if node.is_running:
                 os.kill(node.pid, signal.SIGKILL)
@@ -197,17 +197,17 @@ class Cluster:
                 node.process.wait(10)
 
     @property
-    def living(self) -> list[Peer]:
-        return [node for node in self.nodes if node.is_living]
+    def running(self) -> list[Peer]:
+        return [node for node in self.nodes if node.is_active]
 
     def by_id(self, node: str) -> Peer:
         (found,) = (one for one in self.nodes if one.id == node)
         return found
 
     def leader(self) -> Peer | None:
-        """The living node that says of itself that it leads, in the highest term."""
+        """Return the running node that claims leadership in the highest term."""
         found: tuple[int, Peer] | None = None
-        for node in self.living:
+        for node in self.running:
             quorum = node.quorum()
             leads = quorum is not None and quorum["leader"] == quorum["observation"]["observer"]
             if quorum is not None and leads and (found is None or quorum["term"] > found[0]):
@@ -219,20 +219,27 @@ class Cluster:
             leader = self.leader()
             return None if leader is other_than else leader
 
-        return until(look, "somebody else leads" if other_than else "somebody leads", SETTLE_S)
+        return until(look, "another node leads" if other_than else "a node leads", SETTLE_S)
 
     def voters(self, node: Peer) -> list[str]:
-        """Names of the voters as `node` knows them."""
+        """Return the names of the voters according to `node`."""
         quorum = node.quorum()
         members = [] if quorum is None else quorum["members"]
         return sorted(one["name"] for one in members if one["role"] in {"leader", "voter"})
 
+    def minority(self, rng, leader, *, has_leader):
+        """Choose one of three voters, and half of the nodes without a vote."""
+        names = until(lambda: self.voters(leader), "the leader lists the voters")
+        followers = [node for node in self.nodes if node.name in names and node is not leader]
+        others = [node for node in self.nodes if node.name not in names]
+        return [leader if has_leader else rng.choice(followers), *rng.sample(others, len(others) // 2)]
+
     def wait_settled(self, voters: int = 3, timeout_s: float = SETTLE_S) -> Peer:
-        """The leader, once all living nodes agree on it, on the voters and on how far the log is committed."""
+        """Return the leader once all running nodes agree on it, on the voters and on the applied index."""
         seen: dict[str, Any] = {}
 
         def look() -> Peer | None:
-            views = {node.name: (node.quorum(), self.voters(node)) for node in self.living}
+            views = {node.name: (node.quorum(), self.voters(node)) for node in self.running}
             seen.update(views)
             if not views or any(quorum is None for quorum, _ in views.values()):
                 return None
@@ -241,15 +248,15 @@ class Cluster:
                 for quorum, names in views.values()
                 if quorum is not None
             }
-            seats = next(iter(views.values()))[1]
-            living = {node.name for node in self.living}
-            if len(facts) != 1 or len(seats) != voters or not set(seats) <= living:
+            voter_names = next(iter(views.values()))[1]
+            running = {node.name for node in self.running}
+            if len(facts) != 1 or len(voter_names) != voters or not set(voter_names) <= running:
                 return None
             leader = next(iter(facts))[0]
             return self.by_id(leader) if leader is not None else None
 
         try:
-            return until(look, f"{voters} living voters, and one leader for all", timeout_s)
+            return until(look, f"{voters} running voters and one agreed leader", timeout_s)
         except AssertionError:
             show_views(seen)
             raise
@@ -257,9 +264,9 @@ class Cluster:
     def write(
         self, name: str, word: str, request_id: str = "", through: Peer | None = None, padding: int = 0
     ) -> dict[str, Any]:
-        """Write, through anybody who takes it, under one request id; asserts that it is done within `SETTLE_S`."""
+        """Write through any node, retrying under one request ID for up to `SETTLE_S`."""
         request_id = request_id or f"{name}-{word}-{time.monotonic_ns()}"
-        order = [through] if through else self.living
+        order = [through] if through else self.running
 
         def attempt() -> dict[str, Any] | None:
             for node in order:
@@ -272,31 +279,31 @@ class Cluster:
 
         return until(attempt, f"{word} is written to {name}", SETTLE_S)
 
-    def wait_words(self, name: str, words: Sequence[str], nodes: Sequence[Peer] = ()) -> None:
-        """Return once every living node knows exactly these words of `name`."""
-        for node in nodes or self.living:
-            until(same_words(node, name, list(words)), f"{node.name} knows {words} of {name}", SETTLE_S)
+    def wait_values(self, name: str, values: Sequence[str], nodes: Sequence[Peer] = ()) -> None:
+        """Wait until every running node has exactly these values for `name`."""
+        for node in nodes or self.running:
+            until(has_values(node, name, list(values)), f"{node.name} has {values} in {name}", SETTLE_S)
 
 
-def same_words(node: Peer, name: str, words: list[str]) -> Callable[[], bool]:
-    """Whether `node` knows these words and no others."""
-    return lambda: node.words(name) == words
+def has_values(node: Peer, name: str, values: list[str]) -> Callable[[], bool]:
+    """Return a check that `node` has exactly these values for `name`."""
+    return lambda: node.values(name) == values
 
 
 def allow_more_time(seconds: float = 300.0) -> None:
-    """A long test lives: the watchdog of pytest begins anew."""
+    """Restart pytest's timeout, for a long test that is making progress."""
     faulthandler.dump_traceback_later(seconds, exit=True, file=sys.__stderr__ or sys.stderr)
 
 
 def show_views(seen: Mapping[str, Any]) -> None:
-    """What each node last said of the group, for whoever reads a failure."""
+    """Print each node's last view of the Raft group."""
     for name, (quorum, voters) in seen.items():
         keys = ("term", "epoch", "leader", "commit_index", "applied_index", "wanted", "last_change")
         print(name, voters, None if quorum is None else {key: quorum.get(key) for key in keys})  # noqa: T201
 
 
 def show_logs(nodes: Sequence[Peer]) -> None:
-    """The last of what each node has logged, for whoever reads a failure."""
+    """Print the end of each node's log."""
     for node in nodes:
         print(f"---- log of {node.name}\n{node.log[-3000:]}")  # noqa: T201
 
@@ -308,13 +315,17 @@ def running_cluster(
     hosts: Sequence[str] = (),
     directory: Path | None = None,
     ingress: tuple[int, int] | None = None,
+    *,
+    program: tuple[str, ...] = ("orca",),
 ) -> Iterator[Cluster]:
-    """A cluster of `count` nodes that have started and know each other; killed at the end, however it comes."""
+    """Run a cluster of `count` joined nodes, which are killed at the end."""
     with contextlib.ExitStack() as stack:
         if directory is None:
             made = stack.enter_context(tempfile.TemporaryDirectory(prefix="orca-cluster-", ignore_cleanup_errors=True))
             directory = Path(made)
         cluster = Cluster(directory, count, config, hosts, ingress)
+        for node in cluster.nodes:
+            node.program = program
         stack.callback(cluster.kill_all)
         try:
             cluster.start()
@@ -322,11 +333,3 @@ def running_cluster(
         except BaseException:
             show_logs(cluster.nodes)
             raise
-
-
-def healthy(node: Peer) -> bool:
-    """Whether its API answers now."""
-    try:
-        return fetch(node.api, "GET", "/healthz", timeout_s=1).status == 200
-    except OSError:
-        return False

@@ -1,4 +1,4 @@
-"""A registry of this computer: Debian's `docker-registry` on loopback, open, and behind a password."""
+"""Debian's `docker-registry` on the loopback interface, with and without a password."""
 
 import contextlib
 import io
@@ -27,7 +27,7 @@ from tests.support.waiting import until
 _LABEL = "orca.test.registry"
 USER, PASSWORD = "orca", "s3cret"
 _HTPASSWD = "orca:$2y$04$k85CcnBW7o2YkF0atH/avODgGfhjwCIjgY8NsOYtkTeh9pIldNH8m\n"
-"""What `htpasswd -nbBC 4` makes of the two."""
+"""The output of `htpasswd -nbBC 4` for these credentials."""
 
 needs_registry = pytest.mark.skipif(
     shutil.which("docker-registry") is None, reason="docker-registry is missing (apt install docker-registry)"
@@ -36,15 +36,15 @@ needs_registry = pytest.mark.skipif(
 
 @dataclass(frozen=True)
 class Registries:
-    """The same images behind two doors: `open` asks for nothing, `private` for `USER` and `PASSWORD`."""
+    """Two registries with the same images: `open` is anonymous, and `private` requires `USER` and `PASSWORD`."""
 
     open: str
     private: str
 
     def push(self, name: str, say: str, *, filler_bytes: int = 0) -> None:
-        """Have an image `name` (with its tag) that answers `say`, in the registry and not on the engine.
+        """Push an image `name` (with its tag) that responds with `say`, and remove it from the engine.
 
-        `filler_bytes` of noise make it larger, in a layer of their own.
+        `filler_bytes` of random data are added in a separate layer.
         """
         target = f"{self.open}/{name}"
         with tempfile.TemporaryDirectory(prefix="orca-push-") as made:
@@ -64,11 +64,11 @@ class Registries:
 
     def forget(self, name: str) -> None:
         """Remove the image from the engine under both its names."""
-        for door in (self.open, self.private):
-            subprocess.run(["docker", "rmi", "-f", f"{door}/{name}"], capture_output=True, check=False, timeout=60)
+        for address in (self.open, self.private):
+            subprocess.run(["docker", "rmi", "-f", f"{address}/{name}"], capture_output=True, check=False, timeout=60)
 
     def clean(self) -> None:
-        """Remove everything from the engine that was built or fetched of it, unnamed layers too."""
+        """Remove the images of these registries from the engine, including untagged layers."""
         found = docker("images", "-aq", "--filter", f"label={_LABEL}={self.open}").split()
         if found:
             subprocess.run(["docker", "rmi", "-f", *found], capture_output=True, check=False, timeout=60)
@@ -85,13 +85,13 @@ def _noise(count: int) -> bytes:
 
 @contextmanager
 def running_registries() -> Iterator[Registries]:
-    """Both, over one store in a directory of their own."""
+    """Run both registries on one temporary store."""
     with tempfile.TemporaryDirectory(prefix="orca-registry-") as made, contextlib.ExitStack() as stack:
         directory = Path(made)
         (directory / "htpasswd").write_text(_HTPASSWD)
         login = f"auth:\n  htpasswd:\n    realm: orca\n    path: {directory}/htpasswd\n"
-        doors = [stack.enter_context(_serving(directory, more)) for more in ("", login)]
-        yield Registries(*(f"127.0.0.1:{port}" for port in doors))
+        ports = [stack.enter_context(_serving(directory, more)) for more in ("", login)]
+        yield Registries(*(f"127.0.0.1:{port}" for port in ports))
 
 
 @contextmanager
@@ -116,7 +116,7 @@ def _serving(directory: Path, more: str) -> Iterator[int]:
         environ = {key: value for key, value in os.environ.items() if not key.startswith("REGISTRY_")}
         process = subprocess.Popen(["docker-registry", "serve", str(config)], stdout=log, stderr=log, env=environ)
 
-    def answers() -> bool:
+    def responses() -> bool:
         assert process.poll() is None, (directory / f"{port}.log").read_text()[-2000:]
         try:
             return fetch(port, "GET", "/v2/", timeout_s=2).status in {200, 400, 401}
@@ -124,7 +124,7 @@ def _serving(directory: Path, more: str) -> Iterator[int]:
             return False
 
     try:
-        until(answers, "the registry answers")
+        until(responses, "the registry responds")
         yield port
     finally:
         process.terminate()

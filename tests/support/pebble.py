@@ -1,4 +1,4 @@
-"""Debian's Pebble: a CA that speaks ACME strictly and refuses some nonces on purpose, with a DNS of its own."""
+"""Debian's Pebble, a strict ACME server that rejects some nonces on purpose, and its DNS server."""
 
 import http.client
 import json
@@ -20,13 +20,13 @@ HOST = "127.0.0.1"
 
 
 def why_no_pebble() -> str:
-    """Why there is none to be had; empty when there is."""
+    """Return why Pebble cannot run, or an empty string."""
     return "" if shutil.which("pebble") and shutil.which("pebble-challtestsrv") else "Debian's pebble is not installed"
 
 
 @dataclass
 class Pebble:
-    """A running one. `roots` (PEM) is who vouches for its HTTPS, and nobody for what it issues."""
+    """A running Pebble. `roots` (PEM) verifies its own HTTPS, not the certificates that it issues."""
 
     port: int
     management_port: int
@@ -37,11 +37,11 @@ class Pebble:
 
     @property
     def directory(self) -> str:
-        """Where ACME begins."""
+        """The ACME directory URL."""
         return f"https://localhost:{self.port}/dir"
 
     def issued_by(self) -> str:
-        """The root of what it issues (PEM)."""
+        """Return the root (PEM) of the certificates that it issues."""
         context = ssl.create_default_context(cadata=self.roots)
         with closing(
             http.client.HTTPSConnection("localhost", self.management_port, context=context, timeout=10)
@@ -49,19 +49,19 @@ class Pebble:
             one.request("GET", "/roots/0")
             return one.getresponse().read().decode()
 
-    def dns(self, verb: str, **what: Any) -> None:
-        """Change what its DNS says: `add-a`, `set-txt`, `clear-txt`, `set-servfail` and the like."""
+    def dns(self, action: str, **what: Any) -> None:
+        """Change its DNS records, for example with `add-a`, `set-txt`, `clear-txt` or `set-servfail`."""
         with closing(http.client.HTTPConnection(HOST, self.dns_port, timeout=10)) as connection:
-            connection.request("POST", f"/{verb}", json.dumps(what))
-            answer = connection.getresponse()
-            assert answer.status == 200, answer.read()
+            connection.request("POST", f"/{action}", json.dumps(what))
+            response = connection.getresponse()
+            assert response.status == 200, response.read()
 
 
 @contextmanager
 def running_pebble(
     folder: Path, *, http_port: int, tls_port: int, bad_nonces: int = 15, good_for_s: int = 90 * 86_400
 ) -> Iterator[Pebble]:
-    """One until the end of the block; it looks for HTTP-01 and TLS-ALPN-01 at these ports of 127.0.0.1."""
+    """Run Pebble. It validates HTTP-01 and TLS-ALPN-01 challenges at these ports of 127.0.0.1."""
     authority = TestAuthority("who vouches for pebble")
     certificate, key = authority.certify("localhost")
     port, management_port, names_port, dns_port = (free_port() for _ in range(4))
@@ -89,11 +89,11 @@ def running_pebble(
             held.callback(process.wait)
             held.callback(process.kill)
         pebble = Pebble(port, management_port, dns_port, http_port, tls_port, authority.pem.decode())
-        until(lambda: _answers(pebble), f"pebble answers; see {log.name}")
+        until(lambda: _responds(pebble), f"pebble responds; see {log.name}")
         yield pebble
 
 
-def _answers(pebble: Pebble) -> bool:
+def _responds(pebble: Pebble) -> bool:
     try:
         pebble.dns("clear-txt", host="started.")
         return bool(pebble.issued_by())

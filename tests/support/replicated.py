@@ -1,5 +1,4 @@
-"""What a node has of the replicated state, read from its data directory: it is packed there, so that nothing in it is
-found by looking at the files."""
+"""Read the replicated state from a data directory. It is compressed, so searching the files would find nothing."""
 
 import contextlib
 import os
@@ -21,17 +20,17 @@ from node.store.raft_log_store import FileLogStore
 
 MAGIC: Final = b"orca-state"
 HEAD_BYTES: Final = len(MAGIC) + 1 + 32 + 4
-"""Of a snapshot: what it is, its format, the checksum and the schema."""
+"""A snapshot's header: magic, format, checksum and schema."""
 
 
 def unpacked(snapshot: bytes) -> bytes:
-    """What lies packed behind the head of `snapshot`."""
+    """Return the decompressed body of `snapshot`."""
     return zlib.decompress(snapshot[HEAD_BYTES:])
 
 
 @contextlib.contextmanager
 def open_log(data: Path) -> Iterator[FileLogStore]:
-    """The log in the data directory of a node that does not run."""
+    """Open the log in the data directory of a stopped node."""
     with (
         DataDirectory.open(data) as directory,
         Environment.open(directory) as environment,
@@ -41,7 +40,7 @@ def open_log(data: Path) -> Iterator[FileLogStore]:
 
 
 def kept_log(data: Path, copy: Path, pid: int) -> LoadedLog:
-    """The log of the node `pid`, from a copy of its data directory that is made while it stands still."""
+    """Load the log of the node `pid` from a copy of its data directory, made while it is paused."""
     os.kill(pid, signal.SIGSTOP)
     try:
         shutil.copytree(data, copy, ignore=lambda _, names: [name for name in names if name.endswith(".sock")])
@@ -52,7 +51,7 @@ def kept_log(data: Path, copy: Path, pid: int) -> LoadedLog:
 
 
 def state_in(log: LoadedLog) -> ClusterState:
-    """The state that `log` leads to."""
+    """Return the state that results from `log`."""
     state = ClusterState() if log.snapshot is None else decode_snapshot(log.snapshot.payload)
     for entry in log.entries:
         if entry.kind is EntryKind.NORMAL and entry.payload:
@@ -61,5 +60,5 @@ def state_in(log: LoadedLog) -> ClusterState:
 
 
 def clear_text(log: LoadedLog) -> bytes:
-    """All that `log` says, and the state that it leads to, as one text to be searched."""
+    """Return the entries of `log` and the resulting state as one searchable text."""
     return b"\0".join((unpacked(encode_snapshot(state_in(log))), *(entry.payload for entry in log.entries)))

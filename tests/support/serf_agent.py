@@ -1,4 +1,4 @@
-"""Real Serf agents on loopback, for the tests that need another's judgement."""
+"""Real Serf agents on the loopback interface, for interoperability tests."""
 
 import json
 import os
@@ -17,8 +17,11 @@ HOST = "127.0.0.1"
 AUTH_KEY = "for tests only"
 START_S = 45.0
 SEEN_S = 45.0
-"""How long news may take. Serf's `local` profile sends each piece twice and leaves who missed it to a push/pull, which
-each member begins every 15 s with one other: three turns, and a slow machine has some to spare."""
+"""The time allowed for gossip to arrive.
+
+Serf's `local` profile sends each message twice and leaves the rest to a push/pull every 15 s. This allows for three of
+those.
+"""
 LOCAL_JOIN_S = 1.0
 """The `local` profile's TCP timeout, which an agent cannot be configured to exceed."""
 CONFIG = json.dumps({"rpc_auth": AUTH_KEY})
@@ -26,14 +29,14 @@ CONFIG = json.dumps({"rpc_auth": AUTH_KEY})
 
 
 def why_no_serf() -> str:
-    """Why there is no agent to be had; empty when there is."""
+    """Return why no agent can run, or an empty string."""
     return "" if shutil.which("serf") else "Debian's serf is not installed"
 
 
 def agent_command(
     name: str, port: int, rpc_port: int, config: str, *, encrypt: str = "", profile: str = "local", host: str = HOST
 ) -> list[str]:
-    """The command line of an agent; `config` is a file that holds `CONFIG`."""
+    """Return an agent's command line. `config` is a file that holds `CONFIG`."""
     bracketed = f"[{host}]" if ":" in host else host
     return [
         "serf", "agent", f"-node={name}", f"-bind={bracketed}:{port}", f"-rpc-addr={HOST}:{rpc_port}",
@@ -43,7 +46,7 @@ def agent_command(
 
 
 def environ() -> dict[str, str]:
-    """The environment without what would tell an agent to be another."""
+    """Return the environment without the variables that configure Serf."""
     return {key: value for key, value in os.environ.items() if not key.startswith("SERF_")}
 
 
@@ -60,13 +63,13 @@ class Agent:
 
     @property
     def address(self) -> str:
-        """Where it gossips."""
+        """The agent's gossip address."""
         return f"{HOST}:{self.port}"
 
     async def command(self, *words: str, timeout_s: float = 20.0) -> str:
-        """What `serf WORDS...` prints about this agent; fails with it."""
-        verb, *rest = words
-        line = ["serf", verb, f"-rpc-addr={HOST}:{self.rpc_port}", f"-rpc-auth={AUTH_KEY}", *rest]
+        """Run `serf ARGS` against this agent, assert success, and return the output."""
+        subcommand, *rest = words
+        line = ["serf", subcommand, f"-rpc-addr={HOST}:{self.rpc_port}", f"-rpc-auth={AUTH_KEY}", *rest]
         with trio.fail_after(timeout_s):
             done = await trio.run_process(line, capture_stdout=True, capture_stderr=True, check=False)
         output = done.stdout.decode() + done.stderr.decode()
@@ -74,7 +77,7 @@ class Agent:
         return output
 
     async def logs(self, words: str, *, timeout_s: float = SEEN_S) -> str:
-        """The first line of its log, past or to come, that has `words` in it."""
+        """Return the first past or future log line that contains the text."""
         with trio.move_on_after(timeout_s):
             seen = 0
             while True:
@@ -87,7 +90,7 @@ class Agent:
         raise AssertionError(f"{self.name} never logged {words!r}:\n" + "\n".join(self.lines[-30:]))
 
     async def members(self) -> dict[str, str]:
-        """Its members and their states."""
+        """Return the state of each member, by name."""
         found = {}
         for line in (await self.command("members")).splitlines():
             name, _, state, *_ = line.split()
@@ -95,7 +98,7 @@ class Agent:
         return found
 
     async def sees(self, expected: dict[str, str], *, timeout_s: float = SEEN_S) -> None:
-        """Returns when its members are as expected."""
+        """Wait until the members are as expected."""
         seen: dict[str, str] = {}
         with trio.move_on_after(timeout_s):
             while True:
@@ -106,19 +109,19 @@ class Agent:
         raise AssertionError(f"{self.name} sees {seen}, not {expected}")
 
     async def until_sees(self, name: str, state: str, *, timeout_s: float = SEEN_S) -> None:
-        """Returns when it holds one member for that."""
+        """Wait until the agent reports `name` in `state`."""
         await self.says("members", lambda said: state in _line_of(said, name), timeout_s=timeout_s)
 
-    async def says(self, verb: str, is_right: Callable[[str], bool], *, timeout_s: float = SEEN_S) -> None:
-        """Returns when `serf VERB` says what is right."""
+    async def says(self, subcommand: str, is_right: Callable[[str], bool], *, timeout_s: float = SEEN_S) -> None:
+        """Wait until `is_right` accepts the output of a `serf` subcommand."""
         said = ""
         with trio.move_on_after(timeout_s):
             while True:
-                said = await self.command(verb)
+                said = await self.command(subcommand)
                 if is_right(said):
                     return
                 await trio.sleep(0.1)
-        raise AssertionError(f"{self.name} says of its {verb}: {said}")
+        raise AssertionError(f"{self.name} says of its {subcommand}: {said}")
 
     async def kill(self) -> None:
         """`kill -9`."""
@@ -126,7 +129,7 @@ class Agent:
         await self.process.wait()
 
     async def hears(self, name: str, *, timeout_s: float = SEEN_S) -> None:
-        """Returns when that user event was delivered, whether it came in a packet or with a push/pull."""
+        """Wait until the user event is delivered, in a packet or by a push/pull."""
         await self.logs(f"Received event: user-event: {name}", timeout_s=timeout_s)
 
     async def _listen(self) -> None:

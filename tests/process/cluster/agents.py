@@ -1,4 +1,4 @@
-"""Real Serf agents beside the processes of a cluster, and the real `serf` command line."""
+"""Real Serf agents next to a cluster's nodes, and the `serf` command."""
 
 import contextlib
 import subprocess
@@ -13,10 +13,10 @@ from tests.support.serf_agent import AUTH_KEY, CONFIG, HOST, agent_command, envi
 from tests.support.waiting import until
 
 
-def serf(rpc: str, *words: str, key: str = AUTH_KEY, timeout_s: float = 60.0) -> "subprocess.CompletedProcess[str]":
-    """`serf WORDS...` against the RPC port at `rpc`."""
-    verb, *rest = words
-    line = ["serf", verb, f"-rpc-addr={rpc}", f"-rpc-auth={key}", *rest]
+def serf(rpc: str, *args: str, key: str = AUTH_KEY, timeout_s: float = 60.0) -> "subprocess.CompletedProcess[str]":
+    """Run `serf ARGS` against the RPC port at `rpc`."""
+    subcommand, *rest = args
+    line = ["serf", subcommand, f"-rpc-addr={rpc}", f"-rpc-auth={key}", *rest]
     return subprocess.run(line, capture_output=True, text=True, timeout=timeout_s, check=False, env=environ())
 
 
@@ -47,11 +47,11 @@ class RealAgent:
         return (self.directory / f"{self.name}.log").read_text(errors="replace")
 
     def has_heard(self, event: str) -> bool:
-        """Whether that user event was delivered, in a packet or with a push/pull."""
+        """Return whether the user event was delivered, in a packet or by a push/pull."""
         return f"Received event: user-event: {event}" in self.log
 
     def start(self, key: str = AUTH_KEY) -> None:
-        """Start it and return once its RPC answers."""
+        """Start the agent and wait until its RPC port responds."""
         config = self.directory / f"{self.name}.json"
         config.write_text(CONFIG.replace(AUTH_KEY, key))
         command = agent_command(
@@ -60,7 +60,7 @@ class RealAgent:
         command += [*(f"-join={one}" for one in self.join), *self.options]
         with (self.directory / f"{self.name}.log").open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environ())
-        until(lambda: serf(self.rpc, "members", key=key).returncode == 0, f"the agent {self.name} answers")
+        until(lambda: serf(self.rpc, "members", key=key).returncode == 0, f"the agent {self.name} responds")
 
     def kill(self) -> None:
         """`kill -9`."""
@@ -69,17 +69,17 @@ class RealAgent:
         self.process.wait(10)
 
     def members(self) -> dict[str, str]:
-        """Its members and their states."""
-        said = serf(self.rpc, "members").stdout
-        return {line.split()[0]: line.split()[2] for line in said.splitlines()}
+        """Return the state of each member, by name."""
+        output = serf(self.rpc, "members").stdout
+        return {line.split()[0]: line.split()[2] for line in output.splitlines()}
 
     def line_of(self, name: str) -> str:
-        """What `serf members` says of one member."""
+        """Return one member's line of `serf members`."""
         lines = serf(self.rpc, "members").stdout.splitlines()
         return next((line for line in lines if line.split()[0] == name), "")
 
     def wait_state(self, name: str, state: str) -> None:
-        """Return once it holds `name` for that."""
+        """Wait until the agent reports `name` in `state`."""
         until(lambda: self.members().get(name) == state, f"{self.name} sees {name} {state}", SETTLE_S)
 
 
@@ -87,7 +87,7 @@ class RealAgent:
 def real_agents(
     count: int, *, encrypt: str = "", join: Sequence[str] = (), host: str = HOST
 ) -> Iterator[list[RealAgent]]:
-    """So many agents, each joined to the first and to `join`; killed at the end."""
+    """Run `count` agents, each joined to the first and to `join`."""
     with tempfile.TemporaryDirectory(prefix="orca-serf-", ignore_cleanup_errors=True) as made:
         agents: list[RealAgent] = []
         try:

@@ -1,10 +1,9 @@
-"""Clients that write and read registers through the API of any node, and the history of what they were told.
+"""Clients that write and read registers through any node's API and record the history.
 
-A register is a service without copies. A write puts a spec with a word of its own and is told the revision
-that this made: the register's value is the words of all its revisions, so a write is an append whose answer
-says how many came before. A read asks for a scale to what is there, which goes through the log and changes nothing,
-and is told the revision too. The words themselves are read at the end, from every node. Revisions are kept twenty
-deep, so a register is left after fewer writes than that and another taken.
+A register is a service without replicas. A write deploys a spec with a unique value and returns the new revision. The
+register holds the values of all its revisions, so a write is an append whose response gives its position. A read scales
+the service to its current size, which goes through the log, changes nothing and also returns the revision. The values
+are read from every node at the end. Twenty revisions are kept, so each register gets fewer writes than that.
 """
 
 import itertools
@@ -19,7 +18,7 @@ from simulations.checkers.linearizable import check_history
 from simulations.operation_history import Ending, History, Record
 from simulations.registers import Kind, Operation, Outcome
 from tests.support.http_client import Reply
-from tests.support.local_cluster import CHANGED, Cluster, Peer
+from tests.support.local_cluster import CHANGED, Cluster, Peer, allow_more_time
 from tests.support.waiting import until
 
 WRITES_A_REGISTER = 15
@@ -30,8 +29,8 @@ PAUSE_S = 0.06
 
 
 @dataclass
-class Asked:
-    """One operation: what was asked, and the revision that it was told, if any."""
+class Request:
+    """One operation, and the revision that it returned, if any."""
 
     record: Record
     ending: Ending = Ending.OPEN
@@ -41,12 +40,12 @@ class Asked:
 
 @dataclass
 class Clients:
-    """Several clients at once, until `stop`; each asks one thing at a time."""
+    """Concurrent clients that each send one request at a time until `stop`."""
 
     cluster: Cluster
     seed: int
     count: int = 4
-    asked: list[Asked] = field(default_factory=list)
+    asked: list[Request] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -61,12 +60,17 @@ class Clients:
             thread.start()
 
     def stop(self) -> None:
-        """Return when the last answer is there."""
+        """Wait for the outstanding requests."""
         self._is_over.set()
         for thread in self._threads:
             thread.join(GIVE_UP_S * 3)
-            assert not thread.is_alive(), "a client came to an end"
+            assert not thread.is_alive(), "a client did not stop"
         assert not self.problems, self.problems[:3]
+
+    def wait_for_progress(self):
+        """Wait for more acknowledged writes, so that the history has some on each side of every fault."""
+        wanted = self.acknowledged() + self.count
+        until(lambda: self.acknowledged() >= wanted, "the clients' writes are acknowledged")
 
     def _names(self) -> Iterator[str]:
         return (f"r{number}" for number in itertools.count())
@@ -96,7 +100,7 @@ class Clients:
         key, request = self._choose(rng, is_write=is_write), f"{self.seed}-{client}-{turn}"
         kind, word = (Kind.APPEND, f"{client}t{turn}") if is_write else (Kind.READ, "")
         operation = Operation(request=request, key=key, kind=kind, word=word)
-        one = Asked(Record(client, operation, time.monotonic_ns()))
+        one = Request(Record(client, operation, time.monotonic_ns()))
         self.asked.append(one)
         may_have_happened = False
         give_up_at = time.monotonic() + GIVE_UP_S
@@ -117,51 +121,51 @@ class Clients:
             self._is_over.wait(rng.uniform(0.02, 0.2))
         one.ending, one.returned = Ending.UNKNOWN if may_have_happened else Ending.FAILED, time.monotonic_ns()
 
-    # ------------------------------------------------------------------ afterwards
+    # ------------------------------------------------------------------ after the run
 
     def check(self) -> str:
-        """Raise AssertionError unless everything acknowledged is there and the history is linearizable."""
+        """Assert that no acknowledged write is lost and that the history is linearizable."""
         assert self._is_over.is_set(), "the clients have stopped"
-        words = self._words_everywhere()
+        values = self._values_everywhere()
         history = History()
         for one in self.asked:
             key = one.record.operation.key
             outcome = None
             if one.revision is not None:
-                assert one.revision <= len(words[key]), f"{one.record} was told revision {one.revision}: {words[key]}"
-                outcome = Outcome(value=" ".join(words[key][: one.revision]))
+                assert one.revision <= len(values[key]), f"{one.record} returned revision {one.revision}: {values[key]}"
+                outcome = Outcome(value=" ".join(values[key][: one.revision]))
             if outcome is not None and one.record.operation.kind is Kind.APPEND:
                 assert one.revision is not None
-                assert words[key][one.revision - 1] == one.record.operation.word, f"lost: {one.record}, {words[key]}"
+                assert values[key][one.revision - 1] == one.record.operation.word, f"lost: {one.record}, {values[key]}"
             assert one.returned is not None
             one.record.end(one.ending, one.returned, outcome)
             history.add(one.record)
-        for number, (key, found) in enumerate(sorted(words.items())):
-            assert len(found) == len(set(found)), f"a write of {key} was carried out twice: {found}"
+        for number, (key, found) in enumerate(sorted(values.items())):
+            assert len(found) == len(set(found)), f"a write to {key} was applied twice: {found}"
             last = Record("last", Operation(request=f"last{number}", key=key, kind=Kind.READ), time.monotonic_ns())
             last.end(Ending.DONE, time.monotonic_ns(), Outcome(value=" ".join(found)))
             history.add(last)
         bad = [str(verdict) for verdict in check_history(history) if not verdict.is_linearizable]
         assert not bad, f"seed {self.seed}: " + "\n".join(bad)
-        return self.describe(len(words))
+        return self.describe(len(values))
 
-    def _words_everywhere(self) -> dict[str, list[str]]:
-        """The words of each register, the same on every node."""
+    def _values_everywhere(self) -> dict[str, list[str]]:
+        """Return each register's values, once all nodes agree on them."""
         keys = sorted({one.record.operation.key for one in self.asked})
-        first, *others = self.cluster.living
-        found = {key: first.words(key) for key in keys}
+        first, *others = self.cluster.running
+        found = {key: first.values(key) for key in keys}
 
         for node in others:
             for key in keys:
-                until(lambda node=node, key=key: node.words(key) == found[key], f"{node.name} knows {key}")  # type: ignore[misc]
+                until(lambda node=node, key=key: node.values(key) == found[key], f"{node.name} has replicated {key}")  # type: ignore[misc]
         return found
 
     def acknowledged(self) -> int:
-        """Writes that a client was told were carried out."""
+        """Count the acknowledged writes."""
         return sum(one.ending is Ending.DONE and one.record.operation.kind is Kind.APPEND for one in list(self.asked))
 
     def longest_gap_s(self) -> float:
-        """The longest time in which nobody was told of a success."""
+        """Return the longest interval without a successful operation."""
         times = sorted(one.returned for one in self.asked if one.ending is Ending.DONE and one.returned is not None)
         return max((after - before for before, after in itertools.pairwise(times)), default=0) / 1e9
 
@@ -173,6 +177,17 @@ class Clients:
         )
 
 
+def fault_rounds(faults, rng, budget_s):
+    """Yield each of `faults` in random order, and repeat until `budget_s` has passed."""
+    end = time.monotonic() + budget_s
+    while True:
+        for fault in rng.sample(faults, len(faults)):
+            allow_more_time()
+            yield fault
+        if time.monotonic() >= end:
+            return
+
+
 def _send(node: Peer, operation: Operation) -> Reply:
     if operation.kind is Kind.APPEND:
         return node.write(operation.key, operation.word, operation.request, timeout_s=ATTEMPT_S)
@@ -181,7 +196,7 @@ def _send(node: Peer, operation: Operation) -> Reply:
 
 
 def _revision_of(reply: Reply) -> int | None:
-    """The revision that a success tells of; 0 for a register that was never written."""
+    """Return the revision in a successful response, or 0 for a register that was never written."""
     body = json.loads(reply.body)
     if reply.status in CHANGED:
         return int(body["changes"][0]["revision"])

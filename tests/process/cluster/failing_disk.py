@@ -1,7 +1,6 @@
-"""`python -m tests.process.cluster.failing_disk FILE WORDS...`: `orca WORDS`, and the disk fails while FILE is there.
+"""`python -m tests.process.cluster.failing_disk FILE ARGS`: Orca with a disk that fails while FILE exists.
 
-Every write of the log gets the error that a broken disk gives. Sound disks give none on request, and devices that
-do (dm-error) are to be had on few computers.
+Every write to the Raft log fails with EIO. Few hosts have a device that can do this on demand (dm-error).
 """
 
 import errno
@@ -14,7 +13,7 @@ from node.store.raft_log_store import FILE_NAME
 
 
 def install(file: Path) -> None:
-    """From now on `os.pwrite` fails for the log of Raft as long as `file` exists."""
+    """Make `os.pwrite` fail for the Raft log while `file` exists."""
     real: Callable[[int, bytes, int], int] = os.pwrite
 
     def pwrite(fd: int, data: bytes, place: int) -> int:

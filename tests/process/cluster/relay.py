@@ -1,4 +1,4 @@
-"""A way between two processes on which one of them dies at a moment that a test chooses."""
+"""A TCP relay that kills one of the two processes at a chosen step of their exchange."""
 
 import contextlib
 import select
@@ -9,45 +9,45 @@ from typing import Final
 
 JOIN: Final = (
     "the newcomer begins",
-    "the member shows its certificate",
-    "the connection is sealed",
+    "the member presents its certificate",
+    "the connection is encrypted",
     "the member offers its cluster",
-    "the newcomer shows the token",
-    "the member lets it in",
+    "the newcomer presents the token",
+    "the member admits it",
 )
-"""What passes in a join, each time that the other side speaks: all that can be told apart from outside of TLS."""
+"""The steps of a join that can be distinguished from outside TLS: one for each change of sender."""
 
 
 class Relay:
-    """Passes on what comes to `port`, to `target`. Each time that the other side begins to speak is a step.
+    """Forwards connections from `port` to `target`. Each change of sender begins a step.
 
-    When step `at` begins, `strike` is called instead of passing it on, once; then the connection is gone.
+    When step `at` begins, the relay calls `on_step` once instead of forwarding, and closes the connection.
     """
 
     def __init__(self, target: tuple[str, int]) -> None:
         self.steps = 0
-        """Of the last connection."""
+        """The number of steps of the last connection."""
         self.at = 0
-        """From 1 on; 0: never."""
-        self.strike: Callable[[], None] = lambda: None
+        """Counted from 1; 0 means never."""
+        self.on_step: Callable[[], None] = lambda: None
         self._target = target
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
 
     def run(self) -> None:
-        """One connection after the other, until the listener is closed."""
+        """Serve one connection at a time until the listener is closed."""
         while True:
             try:
-                near, _ = self._listener.accept()
+                local, _ = self._listener.accept()
             except OSError:
                 return
-            with near, contextlib.suppress(OSError), socket.create_connection(self._target, timeout=10) as far:
-                self._pass_on(near, far)
+            with local, contextlib.suppress(OSError), socket.create_connection(self._target, timeout=10) as remote:
+                self._pass_on(local, remote)
 
-    def _pass_on(self, near: socket.socket, far: socket.socket) -> None:
+    def _pass_on(self, local: socket.socket, remote: socket.socket) -> None:
         self.steps, speaker = 0, None
         while True:
-            for source in select.select([near, far], [], [])[0]:
+            for source in select.select([local, remote], [], [])[0]:
                 data = source.recv(65536)
                 if not data:
                     return
@@ -56,12 +56,12 @@ class Relay:
                     self.steps += 1
                 if self.steps == self.at:
                     self.at = 0
-                    self.strike()
+                    self.on_step()
                     return
-                (far if source is near else near).sendall(data)
+                (remote if source is local else local).sendall(data)
 
     def close(self) -> None:
-        """Take nobody any more."""
+        """Stop accepting connections."""
         with contextlib.suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
@@ -69,7 +69,7 @@ class Relay:
 
 @contextlib.contextmanager
 def relay_to(host: str, port: int) -> Iterator[Relay]:
-    """A relay to `host` and `port` that runs."""
+    """Run a relay to `host` and `port`."""
     relay = Relay((host, port))
     thread = threading.Thread(target=relay.run, daemon=True)
     thread.start()

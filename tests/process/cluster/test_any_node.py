@@ -1,4 +1,4 @@
-"""Every node of a real cluster gives the same answers, also about copies of others, and while one of them is dead."""
+"""Every node gives the same responses, also about remote replicas and while one node is down."""
 
 import json
 import os
@@ -14,18 +14,18 @@ HELLO = str(ROOT / "orca" / "examples" / "hello")
 
 
 def spread_out(cluster: Cluster) -> dict[str, Peer]:
-    """Deploy a service with a copy on each node; the node of each copy."""
+    """Deploy a service with one replica on each node. Return each replica's node."""
     first = cluster.nodes[0]
     first.cli("deploy", HELLO).good()
     first.cli("scale", "hello=3").good()
-    copies = first.wait_ready("default/hello", 3)
-    placed = {one["id"]: cluster.by_id(one["node"]) for one in copies}
-    assert len({node.name for node in placed.values()}) == 3, "a copy on each node"
+    replicas = first.wait_ready("default/hello", 3)
+    placed = {one["id"]: cluster.by_id(one["node"]) for one in replicas}
+    assert len({node.name for node in placed.values()}) == 3, "one replica on each node"
     return placed
 
 
-def figures(node: Peer) -> dict[str, str]:
-    """Each copy and its problem, as `orca stats` has it."""
+def problems_by_replica(node: Peer) -> dict[str, str]:
+    """Return each replica's problem according to `orca stats`."""
     return {one["allocation"]: one.get("problem", "") for one in node.cli("stats", "--json").good().json()["stats"]}
 
 
@@ -43,35 +43,35 @@ def test_every_node_reports_all_replicas_and_names_the_dead_node() -> None:
         cluster.wait_settled()
         placed = spread_out(cluster)
         for node in cluster.nodes:
-            assert set(figures(node)) == set(placed)
-            assert not any(figures(node).values())
-        until(lambda: len({tuple(messages(node)) for node in cluster.nodes}) == 1, "one history")
-        told = [one for one in messages(cluster.nodes[0]) if one.startswith("hello was deployed by")]
-        assert len(told) == 1, "what all decided is told once"
+            assert set(problems_by_replica(node)) == set(placed)
+            assert not any(problems_by_replica(node).values())
+        until(lambda: len({tuple(messages(node)) for node in cluster.nodes}) == 1, "all nodes list the same events")
+        reported = [one for one in messages(cluster.nodes[0]) if one.startswith("hello was deployed by")]
+        assert len(reported) == 1, "a replicated change is reported once"
 
         leader = cluster.wait_leader()
         dead = next(node for node in cluster.nodes if node is not leader)
-        (lost,) = [copy for copy, node in placed.items() if node is dead]
+        (lost,) = [replica for replica, node in placed.items() if node is dead]
         os.kill(dead.pid, signal.SIGKILL)
         assert dead.process is not None
         dead.process.wait(10)
-        for node in cluster.living:
-            problems = figures(node)
+        for node in cluster.running:
+            problems = problems_by_replica(node)
             assert f"{dead.name} ({dead.id}) is unreachable" in problems[lost]
-            assert not any(problem for copy, problem in problems.items() if copy != lost)
+            assert not any(problem for replica, problem in problems.items() if replica != lost)
             silent = [one for one in lines(node) if one["stream"] == "orca"]
-            assert [one["allocation"] for one in silent] == [lost], "the only line there is: hello writes nothing"
+            assert [one["allocation"] for one in silent] == [lost], "the only line, because hello logs nothing"
             assert "last seen" in silent[0]["text"]
             reply = node.cli("events", "-n", "5", "--json").good().json()
             assert [one["name"] for one in reply["silent"]] == [dead.name]
 
         def is_marked() -> bool:
-            views = [one for node in cluster.living for one in node.copies("default/hello") if one["id"] == lost]
+            views = [one for node in cluster.running for one in node.copies("default/hello") if one["id"] == lost]
             return all(one["silent_ms"] > 0 for one in views if one["silent_ms"] is not None) and all(
                 one["silent_ms"] is not None for one in views
             )
 
-        until(is_marked, "what is shown of its copy is shown as old", SETTLE_S)
+        until(is_marked, "the dead node's replica is marked as stale", SETTLE_S)
 
 
 def bearer(token: str) -> dict[str, str]:
@@ -113,12 +113,12 @@ def test_token_from_one_node_is_valid_and_audited_on_all_nodes() -> None:
             ("token:ci", "put_services", "forbidden"),
             ("", "remove_service", "unauthorized"),
         }
-        until(lambda: wanted <= set(audit()), "the audit has what was done and what was refused")
+        until(lambda: wanted <= set(audit()), "the audit log has the accepted and the denied requests")
         assert audit()["token:ci", "put_services", "ok"].startswith("tcp:127.0.0.1:")
         assert audit()[f"unix:{os.getuid()}", "create_api_token", "ok"] == "local"
         first.cli("token", "revoke", "ci").good()
         for node in cluster.nodes:
             until(
                 lambda node=node: node.get("/v1/services", headers=bearer(token)).status == 401,  # type: ignore[misc]
-                f"{node.name} lets nobody in by it",
+                f"{node.name} rejects the revoked token",
             )

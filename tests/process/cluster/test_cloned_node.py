@@ -41,7 +41,7 @@ def test_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
         # A clone that cannot reach the original starts, and stops once they meet.
         second.pause()
         clone.start()
-        second.go_on()
+        second.resume()
         assert_stops(clone)
         assert second.answers()
 
@@ -58,7 +58,7 @@ def test_clone_of_a_single_node_stops_before_it_rejoins(tmp_path):
         (original,) = cluster.nodes
         original.pause()
         clone = copy_of(original, tmp_path)
-        original.go_on()
+        original.resume()
         cluster.nodes.append(clone)
         clone.peers, clone.token = (original.address,), original.make_token()
         clone.spawn()

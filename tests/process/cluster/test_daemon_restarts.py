@@ -11,6 +11,7 @@ import pytest
 import trio
 from trio_websocket import ConnectionClosed, wrap_client_stream
 
+from tests.process.daemon import short_timers
 from tests.support.images import ensure_image, remove_by_label
 from tests.support.local_cluster import SETTLE_S, Cluster, Peer, show_logs
 from tests.support.service_files import HELLO_WAT, container, module, worker
@@ -108,7 +109,7 @@ def test_restart_replaces_no_container(tmp_path: Path) -> None:
 
 
 def test_deploy_succeeds_once_the_replica_of_a_node_that_never_returned_is_replaced(pair: Cluster) -> None:
-    """Takes 30 s: a new leader waits that long for absent nodes."""
+    """A new leader first waits for absent nodes: 30 s, or less with `short_timers`."""
     first, second = pair.nodes
     first.file("hello.wat", HELLO_WAT)
     # This waits until the second node can take work.
@@ -117,6 +118,7 @@ def test_deploy_succeeds_once_the_replica_of_a_node_that_never_returned_is_repla
     first.cli("deploy", path).good()
     assert {one["node"] for one in first.copies("default/hello")} == {first.id, second.id}
     pair.kill_all()
+    first.program = short_timers.PROGRAM
     first.start()
     first.cli("deploy", path, "--timeout", "80s").good()
     assert first.service("default/hello")["ready"] == 2

@@ -1,6 +1,6 @@
-"""Joining, leaving and removing with real processes: killed in the middle, refused, shut out.
+"""Join, leave and remove nodes, with kills at every step and with invalid tokens.
 
-`ORCA_JOIN_KILLS` is how often a node is killed at random while it joins: by day never, because each step has its turn.
+`ORCA_JOIN_KILLS` is how often a node is also killed at a random moment while it joins.
 """
 
 import os
@@ -12,15 +12,13 @@ import time
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from tests.process.cluster.relay import JOIN, relay_to
 from tests.support.local_cluster import SETTLE_S, Cluster, Peer, allow_more_time, running_cluster
 from tests.support.paths import ROOT
 from tests.support.waiting import pause, until
 
 LOCKED_OUT_S = 5.0
-KILLS = int(os.environ.get("ORCA_JOIN_KILLS", "0"))
+KILLS = int(os.environ.get("ORCA_JOIN_KILLS", "4"))
 
 
 def newcomer(directory: Path, name: str = "new") -> Peer:
@@ -28,19 +26,12 @@ def newcomer(directory: Path, name: str = "new") -> Peer:
     return Peer(directory / name, name=name)
 
 
-def join(peer: Peer, token: str, *members: Peer, timeout_s: float = 60.0) -> "subprocess.CompletedProcess[str]":
-    """`orca join --join-only` to its end."""
+def join(peer, token, *members):
+    """Run `orca join --join-only` to completion."""
     peer.peers, peer.token = tuple(one.address for one in members), token
-    command = [*peer.up_command(), "--join-only"]
-    return subprocess.run(
-        command,
-        cwd=ROOT,
-        env={**os.environ, "ORCA_JOIN_TOKEN": token},
-        capture_output=True,
-        text=True,
-        timeout=timeout_s,
-        check=False,
-    )
+    command, env = [*peer.up_command(), "--join-only"], {**os.environ, "ORCA_JOIN_TOKEN": token}
+    done = peer.run(command, input=b"", timeout=SETTLE_S, cwd=ROOT, env=env, capture_output=True, check=False)
+    return subprocess.CompletedProcess(command, done.returncode, done.stdout.decode(), done.stderr.decode())
 
 
 def tokens(member: Peer) -> list[dict[str, Any]]:
@@ -49,7 +40,7 @@ def tokens(member: Peer) -> list[dict[str, Any]]:
 
 
 def known_nodes(member: Peer) -> set[str]:
-    """Names of the admitted nodes, as `member` has them."""
+    """Return the names of the admitted nodes according to `member`."""
     quorum = member.quorum()
     return {one["name"] for one in quorum["members"]} if quorum is not None else set()
 
@@ -66,11 +57,11 @@ def test_invalid_join_tokens_are_rejected_with_a_reason_and_change_nothing(tmp_p
             (wrong, 7, "is not valid: mistyped"),
             (foreign, 7, "Nothing was sent"),
         )
-        for text, code, words in cases:
+        for text, code, expected_text in cases:
             done = join(peer, text, founder)
             assert done.returncode == code, done.stderr
-            assert words in done.stderr
-            assert text not in done.stdout + done.stderr, "the token is repeated nowhere"
+            assert expected_text in done.stderr
+            assert text not in done.stdout + done.stderr, "the token is never printed"
         short = founder.make_token(ttl_s=0.2)
         pause(0.5)
         expired = join(peer, short, founder)
@@ -86,13 +77,13 @@ def test_invalid_join_tokens_are_rejected_with_a_reason_and_change_nothing(tmp_p
         assert again.returncode == 0, again.stderr
         assert known_nodes(founder) == {"n1", "new"}
         redeemed = {one["id"]: one["nodes"] for one in tokens(founder)}
-        assert redeemed[token.split("-")[2]] == ["new"], "the same node takes one use"
+        assert redeemed[token.split("-")[2]] == ["new"], "joining twice uses the token once"
         secrets = [text.split("-")[3] for text in (token, foreign, short)]
         assert not [one for one in secrets if one in founder.log + stranger.log]
 
 
 def begin_join(peer: Peer, token: str, port: int) -> "subprocess.Popen[bytes]":
-    """`orca join --join-only` by way of `port`, left running."""
+    """Start `orca join --join-only` through `port`."""
     peer.peers, peer.token = (f"127.0.0.1:{port}",), token
     with (peer.directory / "log").open("ab") as log:
         return subprocess.Popen(
@@ -105,11 +96,11 @@ def begin_join(peer: Peer, token: str, port: int) -> "subprocess.Popen[bytes]":
 
 
 def is_one_node_with_one_use(founder: Peer, peer: Peer, token: str) -> None:
-    """However often it was begun, `peer` is one node, follows, and has used `token` once."""
+    """Assert that after all attempts `peer` is one node, replicates the log, and has used `token` once."""
     peer.start()
     until(lambda: known_nodes(founder) == {"n1", "new"}, "the newcomer is known", SETTLE_S)
     founder.write("kept", "word")
-    until(lambda: peer.words("kept") == ["word"], "the newcomer follows", SETTLE_S)
+    until(lambda: peer.values("kept") == ["word"], "the newcomer replicates the write", SETTLE_S)
     (made,) = tokens(founder)
     assert (made["uses_left"], made["nodes"]) == (0, ["new"])
     assert token.split("-")[3] not in peer.log + founder.log
@@ -123,12 +114,12 @@ def test_joiner_killed_at_every_step_joins_once_and_uses_the_token_once(tmp_path
             for step, what in enumerate(JOIN, 1):
                 process = begin_join(peer, token, relay.port)
                 listing = Path(f"/proc/{process.pid}/cmdline").read_bytes()
-                assert token.encode() not in listing, "the listing of processes shows no token"
-                relay.at, relay.strike = step, process.kill
+                assert token.encode() not in listing, "the process list does not show the token"
+                relay.at, relay.on_step = step, process.kill
                 assert process.wait(SETTLE_S) == -signal.SIGKILL, f"it dies when {what}: {peer.log[-2000:]}"
                 assert known_nodes(founder) == ({"n1", "new"} if step == len(JOIN) else {"n1"}), what
             assert begin_join(peer, token, relay.port).wait(SETTLE_S) == 0, peer.log[-2000:]
-            assert relay.steps >= len(JOIN), "all that is said was a step"
+            assert relay.steps >= len(JOIN), "the test covered every step"
             is_one_node_with_one_use(founder, peer, token)
         finally:
             if peer.is_running:
@@ -141,15 +132,15 @@ def test_join_succeeds_after_the_member_is_killed_at_every_step(tmp_path: Path) 
         token = founder.make_token()
         died = threading.Event()
 
-        def strike() -> None:
+        def on_step() -> None:
             os.kill(founder.pid, signal.SIGKILL)
             died.set()
 
-        relay.at, relay.strike = 1, strike
+        relay.at, relay.on_step = 1, on_step
         joining = [begin_join(peer, token, relay.port)]
 
         def is_over(what: threading.Event | None) -> bool:
-            """Whether `what` has come, or the newcomer is in; it tries by itself, and again when its patience ends."""
+            """Return whether `what` is set or, without it, the join is complete. Restarts a join that has timed out."""
             if joining[-1].poll() not in (None, 0):
                 joining.append(begin_join(peer, token, relay.port))
             return what.is_set() if what is not None else joining[-1].poll() == 0
@@ -161,9 +152,9 @@ def test_join_succeeds_after_the_member_is_killed_at_every_step(tmp_path: Path) 
                 relay.at = step + 1 if step < len(JOIN) else 0
                 assert founder.process is not None
                 founder.process.wait(10)
-                founder.spawn()  # the next blow may come before it is up
+                founder.spawn()  # the next kill may come before it is up
             founder.wait_up()
-            until(lambda: is_over(None), "the newcomer is let in", SETTLE_S)
+            until(lambda: is_over(None), "the newcomer is admitted", SETTLE_S)
             is_one_node_with_one_use(founder, peer, token)
         finally:
             joining[-1].kill()
@@ -171,18 +162,17 @@ def test_join_succeeds_after_the_member_is_killed_at_every_step(tmp_path: Path) 
                 peer.kill()
 
 
-@pytest.mark.skipif(not KILLS, reason="killed at random by night only (ORCA_JOIN_KILLS)")
 def test_node_killed_repeatedly_while_joining_and_starting_joins_once(tmp_path: Path) -> None:
     with running_cluster(1) as cluster:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
         token = founder.make_token()
-        chance = random.Random(7)
+        rng = random.Random(7)
         try:
             for number in range(KILLS):
                 allow_more_time()
                 peer.peers, peer.token = (founder.address,), token
                 peer.spawn()
-                pause(chance.uniform(0.3, 2.0))
+                pause(rng.uniform(0.02, 0.6))
                 peer.kill()
                 if number % 2:
                     founder.kill()
@@ -195,23 +185,23 @@ def test_node_killed_repeatedly_while_joining_and_starting_joins_once(tmp_path: 
 
 
 def gossip_keys(member: Peer) -> set[str]:
-    """Fingerprints of the keys that members have."""
+    """Return the fingerprints of the members' gossip keys."""
     reply = member.get("/v1/gossip/keys", timeout_s=60)
     return set(reply.json()["reports"][0]["keys"]) if reply.status == 200 else set()
 
 
 def locked_out(cluster: Cluster, removed: Peer) -> None:
-    """No other node counts `removed` among its own, those that had a connection with it have said why, and it knows."""
+    """Wait until the other nodes have dropped `removed`, one has logged why, and it has learned the reason."""
     others = [node for node in cluster.nodes if node is not removed]
-    words = f"{removed.name} ({removed.id}) was removed"
+    expected_text = f"{removed.name} ({removed.id}) was removed"
     for node in others:
         until(
             lambda node=node: removed.name not in known_nodes(node),  # type: ignore[misc]
-            f"{node.name} is done with {removed.name}",
+            f"{node.name} has dropped {removed.name}",
             LOCKED_OUT_S,
         )
-    until(lambda: any(words in node.log for node in others), f"{removed.name} is turned away", LOCKED_OUT_S)
-    until(lambda: words in removed.log, f"{removed.name} hears why", LOCKED_OUT_S)
+    until(lambda: any(expected_text in node.log for node in others), f"{removed.name} is rejected", LOCKED_OUT_S)
+    until(lambda: expected_text in removed.log, f"{removed.name} logs the reason", LOCKED_OUT_S)
 
 
 def test_removed_node_is_permanently_locked_out_within_five_seconds(tmp_path: Path) -> None:
@@ -229,21 +219,21 @@ def test_removed_node_is_permanently_locked_out_within_five_seconds(tmp_path: Pa
         try:
             until(lambda: len(now := gossip_keys(leader)) == 1 and now != old_keys, "gossip has a new key", SETTLE_S)
             cluster.write("kept", "after", through=leader)
-            assert removed.words("kept") == [], "it hears nothing any more"
+            assert removed.values("kept") == [], "it replicates nothing any more"
             status = removed.cli("status").good()
             assert f"{removed.name} ({removed.id}) was removed from this cluster" in status.out
-            told = removed.cli("token", "create")
-            assert told.code == 7, told
-            assert "no longer accepts commands" in told.err
-            assert "orca token create" in told.err, "and the way out"
+            reported = removed.cli("token", "create")
+            assert reported.code == 7, reported
+            assert "no longer accepts commands" in reported.err
+            assert "orca token create" in reported.err, "the error has a hint"
             assert removed.get("/v1/services").json()["services"] is not None
-            until(lambda: "rotated the data key" in leader.log, "the key that it knew is replaced", SETTLE_S)
+            until(lambda: "rotated the data key" in leader.log, "the data key is rotated", SETTLE_S)
             os.kill(removed.pid, signal.SIGKILL)
             removed.process.wait(10)  # type: ignore[union-attr]
-            refused = join(removed, leader.make_token(), leader)
-            assert refused.returncode == 7
-            assert before in refused.stderr
-            assert "empty data directory" in refused.stderr
+            rejected = join(removed, leader.make_token(), leader)
+            assert rejected.returncode == 7
+            assert before in rejected.stderr
+            assert "empty data directory" in rejected.stderr
         finally:
             if removed.is_running:
                 removed.kill()
@@ -258,8 +248,8 @@ def test_leaving_node_hands_over_its_vote_and_rejoins_as_the_same_node() -> None
         assert leader.process is not None
         assert leader.process.wait(20) == 0
         cluster.wait_settled()
-        others = cluster.living
-        until(lambda: leader.name not in known_nodes(others[0]), "it is no node any more", SETTLE_S)
+        others = cluster.running
+        until(lambda: leader.name not in known_nodes(others[0]), "it is no longer a member", SETTLE_S)
         failed = subprocess.run(leader.up_command(), cwd=ROOT, capture_output=True, text=True, timeout=30, check=False)
         assert failed.returncode == 7
         assert "has left it" in failed.stderr
@@ -267,7 +257,7 @@ def test_leaving_node_hands_over_its_vote_and_rejoins_as_the_same_node() -> None
         leader.start()
         assert leader.get("/v1/node").json()["facts"]["id"] == before
         cluster.write("kept", "word")
-        cluster.wait_words("kept", ["word"])
+        cluster.wait_values("kept", ["word"])
 
 
 def test_ca_rotation_reissues_every_node_certificate_and_drops_the_old_ca() -> None:
@@ -282,14 +272,14 @@ def test_ca_rotation_reissues_every_node_certificate_and_drops_the_old_ca() -> N
             (only, *more) = reply["authorities"]
             return not more and only["fingerprint"] != old and only["nodes"] == 3
 
-        until(is_over, "one new CA, of which all nodes have a certificate", SETTLE_S)
+        until(is_over, "all nodes have a certificate from the one new CA", SETTLE_S)
         cluster.write("kept", "word")
-        cluster.wait_words("kept", ["word"])
+        cluster.wait_values("kept", ["word"])
         with_old = join(newcomer(leader.directory), token, leader)
         assert with_old.returncode == 7
         assert "predates a CA rotation" in with_old.stderr
         leader.kill()
         cluster.wait_leader(other_than=leader)
-        cluster.write("kept", "anew")
+        cluster.write("kept", "later")
         leader.start()
-        cluster.wait_words("kept", ["word", "anew"])
+        cluster.wait_values("kept", ["word", "later"])

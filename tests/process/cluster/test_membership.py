@@ -1,4 +1,4 @@
-"""How processes find each other: over IPv6, by a seed with a name, and again after all were killed."""
+"""Peer discovery: over IPv6, through a DNS seed, and after all nodes were killed."""
 
 import base64
 import contextlib
@@ -18,12 +18,12 @@ KEY = base64.b64encode(bytes(range(32))).decode()
 
 
 def members_of(node: Peer) -> dict[str, Any]:
-    """What `GET /v1/nodes` says, by name."""
+    """Return the members in `GET /v1/nodes`, by name."""
     return {one["name"]: one for one in node.get("/v1/nodes").json()["members"]}
 
 
 def wait_alive(nodes: list[Peer], *names: str) -> None:
-    """Return once each of `nodes` sees exactly these, all alive."""
+    """Wait until each of `nodes` sees exactly these members, all alive."""
     expected = dict.fromkeys(names, "alive")
     for node in nodes:
 
@@ -35,7 +35,7 @@ def wait_alive(nodes: list[Peer], *names: str) -> None:
 
 @contextlib.contextmanager
 def peers(*peers: Peer) -> Iterator[None]:
-    """Kill these in the end and show their logs when something fails."""
+    """Kill the nodes at the end, and print their logs on a failure."""
     try:
         yield
     except BaseException:
@@ -63,8 +63,8 @@ def test_nodes_rejoin_without_seeds_or_refutations_after_all_were_killed() -> No
         wait_alive(cluster.nodes, "n1", "n2", "n3")
         for node in cluster.nodes:
             now = counts(node)
-            assert now["incarnation"] > before[node.name], "a new life is told from the last one"
-            assert now.get("refutes", 0) == 0, f"{node.name} had to refute what was said of its last life"
+            assert now["incarnation"] > before[node.name], "a restart raises the incarnation"
+            assert now.get("refutes", 0) == 0, f"{node.name} had to refute a report about its previous incarnation"
         cluster.wait_settled()
 
 
@@ -75,8 +75,8 @@ def counts(node: Peer) -> dict[str, int]:
 
 def kill_all_when_known(cluster: Cluster) -> None:
     until(lambda: all(len(members_of(node)) == len(cluster.nodes) for node in cluster.nodes), "all are known")
-    cluster.write("kept", "known")  # a second, in which peers are written down
-    until(lambda: all(node.words("kept") == ["known"] for node in cluster.nodes), "all know the write", SETTLE_S)
+    cluster.write("kept", "known")  # gives the nodes time to save their peers
+    until(lambda: all(node.values("kept") == ["known"] for node in cluster.nodes), "all nodes have the write", SETTLE_S)
     cluster.kill_all()
 
 
@@ -88,14 +88,14 @@ def test_node_finds_moved_peers_through_a_dns_seed() -> None:
         for node in cluster.nodes:
             node.gossip, node.mesh = free_port(), free_port()
         two.options = (*two.options, "--seed", "no-such-name.invalid", "--seed", f"localhost:{one.gossip}")
-        two.spawn()  # before there is anybody
-        until(lambda: "no seed responded" in two.log, "it says whom it waits for", SETTLE_S)
+        two.spawn()  # before any seed is up
+        until(lambda: "no seed responded" in two.log, "it logs that it waits for a seed", SETTLE_S)
         assert "cannot resolve 'no-such-name.invalid'" in two.log
         one.start()
         two.wait_up()
         wait_alive([one, two], "n1", "n2")
         cluster.write("kept", "again")
-        cluster.wait_words("kept", ["known", "again"])
+        cluster.wait_values("kept", ["known", "again"])
 
 
 def test_cluster_forms_over_ipv6() -> None:

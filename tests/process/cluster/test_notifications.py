@@ -1,5 +1,6 @@
-"""People are told of each change once, by whoever leads: three real nodes, a real receiver, and leaders that die."""
+"""The leader sends one notification for each change, also across leader failures."""
 
+from tests.process.daemon import short_timers
 from tests.process.node.alerts.notifications.receiver import Receiver, receiving
 from tests.support.local_cluster import Cluster, running_cluster
 from tests.support.waiting import until
@@ -7,46 +8,46 @@ from tests.support.waiting import until
 PATIENCE_S = 90.0
 
 
-def wait_told(receiver: Receiver, title: str) -> None:
+def wait_notified(receiver: Receiver, title: str) -> None:
     until(lambda: title in receiver.titles, f"{title!r} among {receiver.titles}", PATIENCE_S)
 
 
 def revive(cluster: Cluster, receiver: Receiver, name: str) -> None:
-    """Start the dead node again, and wait until everybody knows, people too."""
+    """Restart the dead node, and wait until its alert's resolution is delivered and recorded."""
     cluster.restart_dead()
-    wait_told(receiver, f"resolved: node-failed:{name}")
+    wait_notified(receiver, f"resolved: node-failed:{name}")
     leader = cluster.wait_settled()
 
-    def is_written_down() -> bool:
+    def is_recorded() -> bool:
         (channel,) = leader.get("/v1/channels").json()["channels"]
         return "firing" not in channel and "waiting" not in channel
 
-    # Who dies between sending and writing that down leaves it to be told again: that is promised, and not meant here.
-    until(is_written_down, "nothing is left to be told", PATIENCE_S)
+    # A leader that dies between sending and recording causes a repeat. That is documented, and not tested here.
+    until(is_recorded, "no notification is pending", PATIENCE_S)
 
 
 def test_each_change_is_notified_once_across_leader_changes() -> None:
-    with receiving() as receiver, running_cluster(3) as cluster:
+    with receiving() as receiver, running_cluster(3, program=short_timers.PROGRAM) as cluster:
         leader = cluster.wait_settled()
         follower = next(one for one in cluster.nodes if one is not leader)
         follower.cli("alerts", "notify", "add", "ops", receiver.address).good()
         follower.cli("alerts", "notify", "test", "ops").good()
         assert receiver.titles == ["test"]
         follower.kill()
-        wait_told(receiver, f"error: node-failed:{follower.name}")
+        wait_notified(receiver, f"error: node-failed:{follower.name}")
         revive(cluster, receiver, follower.name)
-        # Who leads now was told of nothing by the one before but what the log says.
+        # The next leader knows what was sent only from the log.
         leader = cluster.wait_settled()
         leader.kill()
         other = cluster.wait_leader(other_than=leader)
-        wait_told(receiver, f"error: node-failed:{leader.name}")
+        wait_notified(receiver, f"error: node-failed:{leader.name}")
         show = ("alerts", "show", f"node-failed:{leader.name}")
-        until(lambda: "notified: ops" in other.cli(*show).out, "the alert says who was told", PATIENCE_S)
+        until(lambda: "notified: ops" in other.cli(*show).out, "the alert lists the notified channel", PATIENCE_S)
         channel = other.get("/v1/channels").json()["channels"][0]
         assert channel["firing"] == 1, (receiver.titles, other.cli("alerts").out)
         revive(cluster, receiver, leader.name)
-        told = [str(one["notice"]) for one in receiver.came]
-        assert len(set(told)) == len(told), f"something was told twice: {told}"
+        reported = [str(one["notice"]) for one in receiver.came]
+        assert len(set(reported)) == len(reported), f"a notification was sent twice: {reported}"
         assert sorted(receiver.titles) == sorted(
             ["test"]
             + [f"error: node-failed:{one.name}" for one in (follower, leader)]
@@ -60,7 +61,7 @@ def test_each_change_is_notified_once_across_leader_changes() -> None:
 
 
 def test_failed_notification_is_retried_and_silenced_alert_is_not_sent() -> None:
-    with receiving() as receiver, running_cluster(3) as cluster:
+    with receiving() as receiver, running_cluster(3, program=short_timers.PROGRAM) as cluster:
         leader = cluster.wait_settled()
         first, second = (one for one in cluster.nodes if one is not leader)
         leader.cli("alerts", "notify", "add", "ops", receiver.address).good()
@@ -68,26 +69,26 @@ def test_failed_notification_is_retried_and_silenced_alert_is_not_sent() -> None
         leader.cli("alerts", "silence", *silence).good()
         receiver.status = 503
         first.kill()
-        until(lambda: receiver.refused, "a notice is refused", PATIENCE_S)
-        until(lambda: "notify.failed" in leader.cli("--json", "events").out, "that is an event", PATIENCE_S)
+        until(lambda: receiver.refused, "a notification is rejected", PATIENCE_S)
+        until(lambda: "notify.failed" in leader.cli("--json", "events").out, "the failure is an event", PATIENCE_S)
         receiver.status = 200
-        wait_told(receiver, f"error: node-failed:{first.name}")
+        wait_notified(receiver, f"error: node-failed:{first.name}")
         revive(cluster, receiver, first.name)
         second.kill()
         failed = f"node-failed:{second.name}"
-        until(lambda: failed in leader.cli("alerts").out, "it fires", PATIENCE_S)
+        until(lambda: failed in leader.cli("alerts").out, "the alert fires", PATIENCE_S)
         cluster.restart_dead()
-        until(lambda: failed not in leader.cli("alerts").out, "it is over", PATIENCE_S)
+        until(lambda: failed not in leader.cli("alerts").out, "the alert is resolved", PATIENCE_S)
         assert failed not in " ".join(receiver.titles)
 
 
 def test_last_of_three_nodes_notifies_of_quorum_loss() -> None:
-    with receiving() as receiver, running_cluster(3) as cluster:
+    with receiving() as receiver, running_cluster(3, program=short_timers.PROGRAM) as cluster:
         leader = cluster.wait_settled()
         survivor, other = (one for one in cluster.nodes if one is not leader)
         survivor.cli("alerts", "notify", "add", "ops", receiver.address).good()
         cluster.wait_settled()
         leader.kill()
         other.kill()
-        wait_told(receiver, "error: quorum-at-risk:cluster")
+        wait_notified(receiver, "error: quorum-at-risk:cluster")
         assert receiver.titles == ["error: quorum-at-risk:cluster"]

@@ -1,4 +1,4 @@
-"""Certificates of a public CA (Debian's pebble, strict) in a cluster of three: any node proves, every node shows."""
+"""ACME certificates from Pebble in a cluster of three: any node responds to challenges, and every node serves them."""
 
 import socket
 import ssl
@@ -28,7 +28,7 @@ tcp = "{relayed}:80"
 
 
 def shown(number: int, port: int, name: str, roots: str) -> str:
-    """The serial of the certificate that node `number` shows for `name`, empty while `roots` did not sign it."""
+    """Return the serial that node `number` presents for `name`, or an empty string if `roots` did not sign it."""
     context = ssl.create_default_context(cadata=roots)
     try:
         with (
@@ -41,7 +41,7 @@ def shown(number: int, port: int, name: str, roots: str) -> str:
         return ""
 
 
-def answers_at(host: str, port: int) -> bool:
+def responds_at(host: str, port: int) -> bool:
     try:
         with socket.create_connection((host, port), timeout=10) as connection:
             connection.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
@@ -78,31 +78,33 @@ def test_any_node_answers_acme_challenges_and_a_lost_node_delays_no_order(tmp_pa
         first.cli("deploy", service).good()
 
         hosts = [f"127.0.0.{number}" for number in (1, 2, 3)]
-        until(lambda: all(answers_at(host, relayed) for host in hosts), "each node passes on to the one copy", SETTLE_S)
-        vouching = ca.issued_by()
+        until(
+            lambda: all(responds_at(host, relayed) for host in hosts), "each node forwards to the one replica", SETTLE_S
+        )
+        issuing_root = ca.issued_by()
         names = ("one.example", "two.example", "three.example")
 
         def everywhere(name: str) -> set[str]:
-            return {shown(number, tls_port, name, vouching) for number in (1, 2, 3)}
+            return {shown(number, tls_port, name, issuing_root) for number in (1, 2, 3)}
 
-        until(lambda: not any("" in everywhere(name) for name in names), "every node shows all", SETTLE_S)
+        until(lambda: not any("" in everywhere(name) for name in names), "every node serves all certificates", SETTLE_S)
         assert all(len(everywhere(name)) == 1 for name in names), "one certificate for all nodes"
         lost = until(lambda: order_of(first, "lost.example").get("failure"), "the lost domain has failed")
         assert "127.0.0.4" in lost
         assert "open port 80" in lost
         assert "certificate.refused" in first.cli("events", "--json").out
-        until(lambda: "certificate-refused" in first.cli("alerts", "--json").out, "it is an alert")
-        told = first.cli("certs").good().out
-        assert "Pebble" in told
-        assert "lost.example: " in told
+        until(lambda: "certificate-refused" in first.cli("alerts", "--json").out, "the alert fires")
+        reported = first.cli("certs").good().out
+        assert "Pebble" in reported
+        assert "lost.example: " in reported
 
-        # Found again, it is proved in the other way; and what is there is renewed without a gap.
+        # The repaired domain is validated with the other challenge type, and a renewal leaves no gap.
         ca.dns("clear-a", host="lost.example.")
         ca.dns("add-a", host="lost.example.", addresses=["127.0.0.2"])
         before = everywhere("one.example")
         first.cli("certs", "renew", "lost.example", "one.example").good()
-        until(lambda: "" not in everywhere("lost.example"), "every node shows the domain that was lost", SETTLE_S)
-        until(lambda: not before & everywhere("one.example"), "every node shows the next certificate", SETTLE_S)
+        until(lambda: "" not in everywhere("lost.example"), "every node serves the repaired domain", SETTLE_S)
+        until(lambda: not before & everywhere("one.example"), "every node serves the renewed certificate", SETTLE_S)
         assert order_of(first, "lost.example")["failures"] == 0
 
         # A service that is removed and deployed again gets the same certificates.
@@ -115,4 +117,4 @@ def test_any_node_answers_acme_challenges_and_a_lost_node_delays_no_order(tmp_pa
         assert everywhere("two.example") == kept
         first.cli("certs", "off").good()
         assert "no ACME CA is configured" in first.cli("certs").good().out
-        assert "" not in everywhere("one.example"), "what there is is shown on"
+        assert "" not in everywhere("one.example"), "existing certificates are still served"

@@ -1,68 +1,57 @@
-"""Five processes heal their group, and start it anew when it cannot heal: `orca quorum`, `orca quorum recover`."""
+"""Replacement of lost voters, and recovery from a lost quorum: `orca quorum` and `orca quorum recover`."""
 
 import re
-import subprocess
-import sys
-import time
 
-from tests.support.local_cluster import ELECTION_TIMEOUT_S, SETTLE_S, Cluster, Peer, running_cluster
-from tests.support.paths import ROOT
+from tests.process.cluster.availability import assert_writable
+from tests.support.local_cluster import SETTLE_S, Cluster, Peer, running_cluster
 from tests.support.waiting import until
 
 REPLACE_AFTER_S = 3
 CONFIG = f"[cluster]\nvoters = 3\nvoter_replace_after_s = {REPLACE_AFTER_S}\n"
 
 
-def orca(node: Peer, *words: str) -> subprocess.CompletedProcess[str]:
-    """`orca WORDS...` against `node`."""
-    command = [sys.executable, "-m", "orca", *words, "--node", f"http://127.0.0.1:{node.api}"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, cwd=ROOT)
-
-
 def rows(shown: str) -> dict[str, list[str]]:
-    """The table of `orca quorum`: by node its role, state and so on."""
+    """Return the rows of `orca quorum` by node name."""
     lines = [line.replace(" *", "").split() for line in shown.splitlines()[1:]]
     return {line[0]: line[1:] for line in lines if len(line) > 2 and line[0].startswith("n")}
 
 
-def seated(cluster: Cluster, node: Peer) -> list[Peer]:
-    """The nodes that vote, as `node` knows them."""
+def voting_nodes(cluster: Cluster, node: Peer) -> list[Peer]:
+    """Return the voters according to `node`."""
     names = cluster.voters(node)
     return [one for one in cluster.nodes if one.name in names]
 
 
-def test_permanently_lost_voter_is_replaced_and_writes_stall_one_election_at_most() -> None:
+def test_permanently_lost_voter_is_replaced_and_writes_resume_after_an_election() -> None:
     with running_cluster(5, config=CONFIG) as cluster:
         leader = cluster.wait_settled()
         cluster.write("kept", "before")
+        term = leader.quorum()["term"]
         leader.kill()
-        killed_at = time.monotonic()
+        assert_writable(cluster.running, term)
         cluster.write("kept", "after")
-        took_s = time.monotonic() - killed_at
         new_leader = cluster.wait_settled()
-        assert leader.name not in cluster.voters(new_leader), "its seat went to somebody who lives"
-        shown = orca(new_leader, "quorum").stdout
+        assert leader.name not in cluster.voters(new_leader), "a live node has replaced it"
+        shown = new_leader.cli("quorum").out
         table = rows(shown)
         assert sorted(role for role, *_ in table.values()) == ["-", "-", "leader", "voter", "voter"], shown
         assert table[new_leader.name][:2] == ["leader", "alive"], shown
         assert table[leader.name][:2] == ["-", "failed"], shown
         assert "3 of 3 voters alive, 3 wanted" in shown
         assert f"last change: {leader.name} was removed from the Raft group: it has been dead for" in shown
-        cluster.wait_words("kept", ["before", "after"])
-        print(f"first write {took_s:.2f} s after the leader was killed")  # noqa: T201
-        assert took_s < 20 * ELECTION_TIMEOUT_S, "an election, not a time-out of people's patience"
+        cluster.wait_values("kept", ["before", "after"])
 
 
 def test_permanently_lost_quorum_is_recovered_from_a_survivor() -> None:
     with running_cluster(5, config=CONFIG) as cluster:
         leader = cluster.wait_settled()
         cluster.write("kept", "before")
-        cluster.wait_words("kept", ["before"])
-        refused = orca(cluster.nodes[-1], "quorum", "recover", "--yes")
-        assert refused.returncode != 0, "a group that decides is not started anew"
-        assert "lead" in (refused.stdout + refused.stderr), "it says who leads"
+        cluster.wait_values("kept", ["before"])
+        rejected = cluster.nodes[-1].cli("quorum", "recover", "--yes")
+        assert rejected.code != 0, "a working quorum cannot be forced"
+        assert "lead" in (rejected.out + rejected.err), "the error names the leader"
 
-        voters = seated(cluster, leader)
+        voters = voting_nodes(cluster, leader)
         survivors = [node for node in cluster.nodes if node not in voters]
         for node in voters:
             node.kill()
@@ -72,32 +61,30 @@ def test_permanently_lost_quorum_is_recovered_from_a_survivor() -> None:
             SETTLE_S,
         )
 
-        shown = orca(survivors[0], "quorum").stdout
+        shown = survivors[0].cli("quorum").out
         assert "0 of 3 voters alive, 3 wanted" in shown
         assert "no quorum: workloads keep running, but no changes can be made" in shown
         epoch = re.search(r"epoch (\d+)", shown)
-        until(
-            lambda: "quorum-at-risk:cluster" in orca(survivors[0], "alerts").stdout, "that is an alert, too", SETTLE_S
-        )
+        until(lambda: "quorum-at-risk:cluster" in survivors[0].cli("alerts").out, "the alert fires", SETTLE_S)
 
         def recovers() -> bool:
-            done = orca(survivors[0], "quorum", "recover", "--yes")
-            print(done.stdout, done.stderr)  # noqa: T201
-            return done.returncode == 0
+            done = survivors[0].cli("quorum", "recover", "--yes")
+            print(done.out, done.err)  # noqa: T201
+            return done.code == 0
 
-        until(recovers, "the survivor begins anew", SETTLE_S)
+        until(recovers, "the survivor forces a new quorum", SETTLE_S)
         assert epoch is not None
-        assert f"epoch {int(epoch[1]) + 1}," in orca(survivors[0], "quorum").stdout
-        cluster.write("kept", "anew")
-        cluster.wait_words("kept", ["before", "anew"])
+        assert f"epoch {int(epoch[1]) + 1}," in survivors[0].cli("quorum").out
+        cluster.write("kept", "recovered")
+        cluster.wait_values("kept", ["before", "recovered"])
 
         cluster.restart_dead()
         cluster.wait_settled()
-        cluster.wait_words("kept", ["before", "anew"])
+        cluster.wait_values("kept", ["before", "recovered"])
         epochs = {quorum["epoch"] for node in cluster.nodes if (quorum := node.quorum()) is not None}
-        assert len(epochs) == 1, "those who came back follow the new life of the group"
+        assert len(epochs) == 1, "the returning nodes adopt the new epoch"
         cluster.write("kept", "together")
-        cluster.wait_words("kept", ["before", "anew", "together"])
+        cluster.wait_values("kept", ["before", "recovered", "together"])
 
 
 def test_nonvoter_of_two_nodes_can_recover_alone_and_the_other_follows_on_return() -> None:
@@ -105,10 +92,10 @@ def test_nonvoter_of_two_nodes_can_recover_alone_and_the_other_follows_on_return
         leader = cluster.wait_settled(1)
         (other,) = (node for node in cluster.nodes if node is not leader)
         cluster.write("kept", "before")
-        cluster.wait_words("kept", ["before"])
+        cluster.wait_values("kept", ["before"])
         leader.kill()
-        until(lambda: orca(other, "quorum", "recover", "--yes").returncode == 0, "the other begins anew", SETTLE_S)
-        cluster.write("kept", "anew")
+        until(lambda: other.cli("quorum", "recover", "--yes").code == 0, "the non-voter forces a new quorum", SETTLE_S)
+        cluster.write("kept", "recovered")
         leader.start()
-        cluster.wait_words("kept", ["before", "anew"])
-        assert cluster.wait_settled(1) is other, "each led a half of the cluster"
+        cluster.wait_values("kept", ["before", "recovered"])
+        assert cluster.wait_settled(1) is other, "the recovered node remains the leader"

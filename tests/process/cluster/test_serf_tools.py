@@ -1,4 +1,4 @@
-"""Orca nodes and real Serf agents in one cluster: each side's tools show and do what is so."""
+"""Orca nodes and real Serf agents in one cluster, managed with the tools of both."""
 
 import base64
 import select
@@ -24,12 +24,12 @@ RPC_KEY = "for tests only"
 
 
 def members_of(node: Peer) -> dict[str, dict[str, Any]]:
-    """What `orca nodes --json` says, by name."""
+    """Return the members in `orca nodes --json`, by name."""
     return {one["name"]: one for one in node.cli("nodes", "--json").good().json()["members"]}
 
 
 def wait_states(node: Peer, expected: dict[str, str]) -> None:
-    """Return once `orca nodes` on `node` shows exactly these states."""
+    """Wait until `orca nodes` on `node` shows exactly these states."""
 
     def look() -> bool:
         return {name: one["state"] for name, one in members_of(node).items()} == expected
@@ -38,13 +38,13 @@ def wait_states(node: Peer, expected: dict[str, str]) -> None:
 
 
 def kinds_of(node: Peer) -> list[tuple[str, str]]:
-    """What `orca events --cluster` says."""
+    """Return the kind and message of each event in `orca events --cluster`."""
     events = node.cli("events", "--cluster", "--json").good().json()["events"]
     return [(one["kind"], one["message"]) for one in events]
 
 
 def wait_event(node: Peer, kind: str, words: str) -> None:
-    until(lambda: any(k == kind and words in m for k, m in kinds_of(node)), f"{node.name} tells of {words}", SETTLE_S)
+    until(lambda: any(k == kind and words in m for k, m in kinds_of(node)), f"{node.name} reports {words}", SETTLE_S)
 
 
 def test_encrypted_mixed_cluster_is_managed_from_both_orca_and_serf() -> None:
@@ -65,7 +65,7 @@ def test_encrypted_mixed_cluster_is_managed_from_both_orca_and_serf() -> None:
 
 
 def check_columns(one: Peer, real: RealAgent) -> None:
-    """`orca nodes` shows all that the issue of membership asks for, a plain agent included."""
+    """`orca nodes` fills every column, also for a plain agent."""
     until(lambda: members_of(one)[real.name]["rtt_ms"] is not None, "a round trip was measured", SETTLE_S)
     members = members_of(one)
     agent, own, node = members[real.name], members["n1"], members["n2"]
@@ -96,7 +96,7 @@ def check_events(one: Peer, real: RealAgent, other: RealAgent) -> None:
 
 
 def check_rotation(two: Peer, real: RealAgent, key: str) -> None:
-    """`orca gossip keys rotate` replaces the key on agents too; who had it shown is in the audit."""
+    """`orca gossip keys rotate` also replaces the key on agents, and showing the key is audited."""
 
     def rotate() -> bool:
         done = two.cli("gossip", "keys", "rotate")
@@ -113,7 +113,7 @@ def check_rotation(two: Peer, real: RealAgent, key: str) -> None:
 
 
 def check_ends(one: Peer, two: Peer, real: RealAgent, other: RealAgent) -> None:
-    """A graceful leave and a kill are told apart on both sides, with the age of that knowledge."""
+    """Both sides distinguish a graceful leave from a kill, and report the age of that knowledge."""
     assert serf(other.rpc, "leave").returncode == 0
     two.kill()
     killed_at = time.monotonic()
@@ -138,35 +138,35 @@ def test_serf_cli_works_against_a_node() -> None:
         real.wait_state(node.id, "alive")
         assert node.get("/v1/gossip").json()["rpc"] == rpc
 
-        def said(*words: str, timeout_s: float = 60.0) -> str:
+        def output_of(*words: str, timeout_s: float = 60.0) -> str:
             done = serf(rpc, *words, timeout_s=timeout_s)
             assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
             return done.stdout
 
-        assert {line.split()[0] for line in said("members").splitlines()} == {node.id, real.name}
-        assert "zone=z0" in said("members", "-name", node.id)
-        said("event", "deploy", "web")
+        assert {line.split()[0] for line in output_of("members").splitlines()} == {node.id, real.name}
+        assert "zone=z0" in output_of("members", "-name", node.id)
+        output_of("event", "deploy", "web")
         until(lambda: real.has_heard("deploy"), "the agent heard the event", SETTLE_S)
-        assert f"Ack from '{real.name}'" in said("query", "-timeout=2s", "load")
-        said("tags", "-set", "tier=db")
+        assert f"Ack from '{real.name}'" in output_of("query", "-timeout=2s", "load")
+        output_of("tags", "-set", "tier=db")
         until(lambda: "tier=db" in real.line_of(node.id), "the agent knows the new tag")
-        refused = serf(rpc, "tags", "-set", "cluster=other")
-        assert refused.returncode != 0
-        assert "cluster" in refused.stderr + refused.stdout
-        until(lambda: f"{KEY} [2/2]" in " ".join(said("keys", "-list").split()), "both have the key", SETTLE_S)
-        until(lambda: "contacted all live nodes" in said("reachability"), "all are reachable", SETTLE_S)
-        assert f"name = {node.id}" in said("info")
+        rejected = serf(rpc, "tags", "-set", "cluster=other")
+        assert rejected.returncode != 0
+        assert "cluster" in rejected.stderr + rejected.stdout
+        until(lambda: f"{KEY} [2/2]" in " ".join(output_of("keys", "-list").split()), "both have the key", SETTLE_S)
+        until(lambda: "contacted all live nodes" in output_of("reachability"), "all are reachable", SETTLE_S)
+        assert f"name = {node.id}" in output_of("info")
         until(lambda: serf(rpc, "rtt", node.id, real.name).returncode == 0, "a distance is known", SETTLE_S)
         check_monitor(rpc)
         check_keys(rpc)
-        assert "Graceful leave complete" in said("leave")
+        assert "Graceful leave complete" in output_of("leave")
         real.wait_state(node.id, "left")
         assert node.process is not None
-        assert node.process.wait(20) == 0, "a node that left ends, as an agent does"
+        assert node.process.wait(20) == 0, "a node that left exits, as an agent does"
 
 
 def check_monitor(rpc: str) -> None:
-    """`serf monitor` shows what happens."""
+    """`serf monitor` shows events."""
     line = ["serf", "monitor", f"-rpc-addr={rpc}", f"-rpc-auth={RPC_KEY}", "-log-level=debug"]
     with subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environ()) as process:
         assert process.stdout is not None
@@ -182,11 +182,11 @@ def check_monitor(rpc: str) -> None:
 
 
 def check_keys(rpc: str) -> None:
-    """Without the key nothing is answered."""
+    """Requests without the right key are rejected."""
     for key in ("wrong", ""):
-        refused = serf(rpc, "members", key=key)
-        assert refused.returncode != 0
-        assert "uthentication" in refused.stderr + refused.stdout
+        rejected = serf(rpc, "members", key=key)
+        assert rejected.returncode != 0
+        assert "uthentication" in rejected.stderr + rejected.stdout
 
 
 @pytest.mark.parametrize(
@@ -196,7 +196,7 @@ def check_keys(rpc: str) -> None:
         (f'[gossip]\nbackend = "serf"\nkey = "{KEY}"\n', "gossip.key has no effect"),
         ("[gossip.agent]\nport = 7374\n", "gossip.agent is set but unused"),
     ],
-    ids=["an open port without a key", "a key that nobody uses", "an agent that nobody asks"],
+    ids=["an open port without a key", "an unused key", "an unused agent"],
 )
 def test_conflicting_settings_are_rejected_by_name(tmp_path: Path, text: str, words: str) -> None:
     file = tmp_path / "cluster.toml"

@@ -29,7 +29,7 @@ def test_wasm_volume_moves_and_is_removed_and_bad_requests_change_nothing(monkey
         first.cli("deploy", first.file("hello.toml", SERVICE)).good()
         old, new = (one.data / "volumes/default/notes" for one in cluster.nodes)
         (old / "note").write_text("kept")
-        for words, code, text in (
+        for args, code, text in (
             (("move", "notes", "--to", "n2"), 4, "n2 is cordoned"),
             (("move", "notes", "--to", "n9"), 3, "available nodes: n1, n2"),
             (("move", "note", "--to", "n2"), 3, "available volumes: default/notes"),
@@ -40,7 +40,7 @@ def test_wasm_volume_moves_and_is_removed_and_bad_requests_change_nothing(monkey
             (("standby", "notes"), 4, "cannot be paused"),
             (("promote", "notes"), 3, "has no standby"),
         ):
-            done = second.cli("volume", *words)
+            done = second.cli("volume", *args)
             assert (done.code, text in done.err) == (code, True), done
         first.cli("uncordon", "n2").good()
 

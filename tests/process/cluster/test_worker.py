@@ -1,4 +1,4 @@
-"""A node that joined by the token of a worker, as a process: it runs copies and decides nothing."""
+"""A node that joined with a worker token runs replicas but makes no decisions."""
 
 import ssl
 from pathlib import Path
@@ -54,10 +54,10 @@ def test_worker_gets_its_replicas_secrets_but_cannot_vote_or_admit_nodes(tmp_pat
             for node in (worker, founder):
                 assert "PASSWORD=hunter2" in node.through_proxy("/told").text, node.name
             assert cluster.voters(worker) == ["n1"]
-            refused = join(newcomer(tmp_path), founder.make_token(), worker)
-            assert refused.returncode == 7, refused.stderr
-            assert "w1 is a worker and cannot sign certificates" in refused.stderr
-            assert founder.address in refused.stderr, "who can is named"
+            rejected = join(newcomer(tmp_path), founder.make_token(), worker)
+            assert rejected.returncode == 7, rejected.stderr
+            assert "w1 is a worker and cannot sign certificates" in rejected.stderr
+            assert founder.address in rejected.stderr, "the error names a node that can"
             assert known_nodes(founder) == {"n1", "w1"}
         finally:
             worker.kill()
@@ -94,10 +94,14 @@ def test_worker_serves_https_with_cluster_ca_and_user_certificates(tmp_path: Pat
             more = '[service.ingress]\ntls = { certificate = "web.crt", key = "web.key" }'
             (tmp_path / "two.toml").write_text(SERVED.format(domain="two.example", more=more).replace("told", "two", 1))
             founder.cli("deploy", str(tmp_path / "two.toml")).good()
-            until(lambda: serves(port, theirs.client_context(), "two.example"), "the worker has that too", SETTLE_S)
+            until(
+                lambda: serves(port, theirs.client_context(), "two.example"),
+                "the worker serves the user's certificate",
+                SETTLE_S,
+            )
             worker.stop()
             worker.start()
-            until(lambda: serves(port, ours, "one.internal"), "it is certified anew after a restart", SETTLE_S)
+            until(lambda: serves(port, ours, "one.internal"), "it gets a new certificate after a restart", SETTLE_S)
         finally:
             worker.kill()
 

@@ -1,4 +1,4 @@
-"""Readers of a node's events as they come: of its server-sent events, and of `orca events -f`."""
+"""Followers of a node's events: server-sent events, and `orca events -f`."""
 
 import http.client
 import json
@@ -14,7 +14,7 @@ from tests.support.daemon import Node
 from tests.support.waiting import until
 
 SILENCE_S = 30.0
-"""Twice the node's keep-alive: a stream that says nothing for so long is broken."""
+"""Twice the node's keep-alive interval. A stream that is silent for this long is broken."""
 
 
 class EventStream:
@@ -23,9 +23,9 @@ class EventStream:
     def __init__(self, node: Node, query: str, headers: dict[str, str] | None = None) -> None:
         self._connection = http.client.HTTPConnection("127.0.0.1", node.api, timeout=SILENCE_S)
         self._connection.request("GET", f"/v1/events?follow=1&{query}", headers=headers or {})
-        self._answer = self._connection.getresponse()
-        assert self._answer.status == 200, self._answer.read()
-        assert self._answer.headers["content-type"] == "text/event-stream"
+        self._response = self._connection.getresponse()
+        assert self._response.status == 200, self._response.read()
+        assert self._response.headers["content-type"] == "text/event-stream"
 
     def __enter__(self) -> Self:
         return self
@@ -34,9 +34,9 @@ class EventStream:
         self._connection.close()
 
     def events(self) -> Iterator[Any]:
-        """Each event as it comes; its `id` field is checked against its number."""
+        """Yield each event, and check its `id` field against its sequence number."""
         number = ""
-        while line := self._answer.readline():
+        while line := self._response.readline():
             name, _, value = line.decode().rstrip("\n").partition(": ")
             if name == "id":
                 number = value
@@ -46,7 +46,7 @@ class EventStream:
                 yield event
 
     def take(self, is_last: Callable[[Any], bool]) -> list[Any]:
-        """The events up to and with the one of which `is_last` is true."""
+        """Return the events up to and including the first for which `is_last` is true."""
         taken = []
         for event in self.events():
             taken.append(event)
@@ -56,7 +56,7 @@ class EventStream:
 
 
 class Follower:
-    """`orca events -f` in a process of its own; `lines` are what it has printed so far."""
+    """An `orca events -f` process. `lines` is its output so far."""
 
     def __init__(self, process: "subprocess.Popen[bytes]") -> None:
         self.process = process
@@ -72,7 +72,7 @@ class Follower:
         return [json.loads(line)["sequence"] for line in list(self.lines)]
 
     def wait_for(self, sequence: int) -> None:
-        """Return when it has printed the event of that number."""
+        """Wait until the event with this sequence number is printed."""
 
         def is_there() -> bool:
             assert self.process.poll() is None, f"it ended with {self.process.returncode}"
@@ -82,7 +82,7 @@ class Follower:
         until(is_there, f"`orca events -f` prints event {sequence}", 60)
 
     def interrupt(self) -> int:
-        """Ctrl-C; its exit code."""
+        """Send Ctrl-C and return the exit code."""
         self.process.send_signal(signal.SIGINT)
         code = self.process.wait(20)
         self._thread.join(20)
@@ -91,7 +91,7 @@ class Follower:
 
 @contextmanager
 def following(node: Node, *options: str) -> Iterator[Follower]:
-    """`orca --json events -f OPTIONS` against `node`."""
+    """Run `orca --json events -f OPTIONS` against `node`."""
     command = [sys.executable, "-m", "orca", "--json", "events", "-f", *options]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=node.environ()) as process:
         follower = Follower(process)

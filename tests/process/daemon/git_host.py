@@ -1,4 +1,4 @@
-"""A git host on this computer: serves the repositories of a folder to who has the password, by `git http-backend`."""
+"""A local git server that serves a directory of repositories with `git http-backend`."""
 
 import contextlib
 import os
@@ -11,7 +11,7 @@ from threading import Thread
 
 
 class GitHost(ThreadingHTTPServer):
-    """`password` empty: everybody may fetch. `fetched` counts."""
+    """An empty `password` allows anonymous access. `fetched` counts the fetches."""
 
     root: Path
     password = ""
@@ -25,7 +25,7 @@ class _Handler(BaseHTTPRequestHandler):
     server: GitHost
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Log nothing."""
 
     def do_GET(self) -> None:
         self._serve(b"")
@@ -67,7 +67,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def git_host(root: Path) -> Iterator[GitHost]:
-    """It, for the repositories below `root`."""
+    """Serve the repositories below `root`."""
     with GitHost(("127.0.0.1", 0), _Handler) as host:
         host.root = root
         thread = Thread(target=host.serve_forever)

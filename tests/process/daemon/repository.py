@@ -1,4 +1,4 @@
-"""A git repository of a person who deploys from it."""
+"""A user's git repository to deploy from."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.support.daemon import Node
 from tests.support.paths import ROOT
 
-_PERSON = {
+_AUTHOR = {
     f"GIT_{role}_{what}": value
     for role in ("AUTHOR", "COMMITTER")
     for what, value in (("NAME", "Ann"), ("EMAIL", "ann@example.com"))
@@ -19,23 +19,23 @@ _PERSON = {
 
 @dataclass(frozen=True)
 class Pushed:
-    """How a `git push` ended, and what it said."""
+    """The exit code and output of a git command."""
 
     code: int
-    said: str
+    output: str
 
     def good(self) -> str:
-        assert self.code == 0, self.said
-        return self.said
+        assert self.code == 0, self.output
+        return self.output
 
-    def refused(self) -> str:
-        assert self.code, self.said
-        return self.said
+    def rejected(self) -> str:
+        assert self.code, self.output
+        return self.output
 
 
 @dataclass
 class Repository:
-    """One with nothing of this computer's settings."""
+    """A repository that ignores the host's git settings."""
 
     path: Path
     is_new: bool = True
@@ -45,13 +45,13 @@ class Repository:
             self.path.mkdir()
             self.git("init", "--quiet", "--initial-branch=main")
 
-    def run(self, *words: str, more: dict[str, str] | None = None) -> Pushed:
-        """`git WORDS`."""
+    def run(self, *args: str, more: dict[str, str] | None = None) -> Pushed:
+        """Run `git ARGS`."""
         plain = {"HOME": str(self.path.parent), "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0"}
         done = subprocess.run(
-            ["git", *words],
+            ["git", *args],
             cwd=self.path,
-            env={**os.environ, **plain, **_PERSON, **(more or {})},
+            env={**os.environ, **plain, **_AUTHOR, **(more or {})},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             timeout=120,
@@ -59,8 +59,8 @@ class Repository:
         )
         return Pushed(done.returncode, done.stdout.decode())
 
-    def git(self, *words: str) -> str:
-        return self.run(*words).good().strip()
+    def git(self, *args: str) -> str:
+        return self.run(*args).good().strip()
 
     def write(self, files: dict[str, str | bytes]) -> None:
         for name, content in files.items():
@@ -69,21 +69,21 @@ class Repository:
             file.write_bytes(content.encode() if isinstance(content, str) else content)
 
     def commit(self, files: dict[str, str | bytes], subject: str = "a change") -> str:
-        """Commit these files and whatever else has changed; the commit's id."""
+        """Commit these files and all other changes. Return the commit ID."""
         self.write(files)
         self.git("add", "--all")
         self.git("commit", "--quiet", "--allow-empty", "--message", subject)
         return self.git("rev-parse", "HEAD")
 
-    def push(self, node: Node, *words: str, project: str = "shop", token: str = "") -> Pushed:
-        """`git push` of `main`, or what `words` say, to the node's address; with a token, as CI shows one."""
+    def push(self, node: Node, *args: str, project: str = "shop", token: str = "") -> Pushed:
+        """Push `main`, or the given refs, to the node. A token is sent the way CI would send it."""
         shown = f"http.extraHeader=Authorization: Basic {b64encode(f'ci:{token}'.encode()).decode()}"
         settings = ("-c", shown) if token else ()
-        options, refs = [one for one in words if one[0] == "-"], [one for one in words if one[0] != "-"]
+        options, refs = [one for one in args if one[0] == "-"], [one for one in args if one[0] != "-"]
         return self.run(*settings, "push", *options, address_of(node, project), *(refs or ["main"]))
 
     def begin_push(self, node: Node) -> "subprocess.Popen[bytes]":
-        """The same, which goes on, with a process group of its own."""
+        """Start a push in its own process group."""
         command = ["git", "push", address_of(node), "main"]
         return subprocess.Popen(command, cwd=self.path, stderr=subprocess.PIPE, start_new_session=True)
 
@@ -93,7 +93,7 @@ def address_of(node: Node, project: str = "shop") -> str:
 
 
 def add_helper(folder: Path) -> dict[str, str]:
-    """The environment in which git finds `git-remote-orca`, as an installation has it."""
+    """Return an environment in which git finds `git-remote-orca`."""
     folder.mkdir()
     program = folder / "git-remote-orca"
     start = "from orca.cli.git_remote_helper import main; main()"

@@ -1,4 +1,4 @@
-"""A way to a port of this computer on which everything is late, and which can stand still."""
+"""A TCP relay that delays every packet and can be stalled."""
 
 import contextlib
 import select
@@ -14,20 +14,20 @@ PACKET_BYTES = 1400
 
 @contextlib.contextmanager
 def slow_link(port: int, delay_s: float) -> Iterator[tuple[int, threading.Event]]:
-    """A port that leads to `port`, a packet every `delay_s`; and an event without which nothing passes."""
+    """Yield a port that forwards to `port`, one packet every `delay_s`, and an event that stalls it while clear."""
     flowing = threading.Event()
     flowing.set()
 
     class Passing(socketserver.BaseRequestHandler):
         def handle(self) -> None:
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as far:
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as remote:
                 while True:
-                    source = select.select([self.request, far], [], [])[0][0]
+                    source = select.select([self.request, remote], [], [])[0][0]
                     if not (packet := source.recv(PACKET_BYTES)):
                         return
                     pause(delay_s)
                     flowing.wait()
-                    (self.request if source is far else far).sendall(packet)
+                    (self.request if source is remote else remote).sendall(packet)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Passing) as server:
         server.daemon_threads = True

@@ -1,4 +1,4 @@
-"""A program in a terminal, as a person sees it: what it draws, without the sequences that place and colour it."""
+"""Run a program in a pseudo-terminal and read its output without escape sequences."""
 
 import contextlib
 import fcntl
@@ -19,11 +19,11 @@ ORCA = (sys.executable, "-m", "orca")
 WAIT_S = 60.0
 _SEQUENCES = re.compile(r"\x1b(?:\[[0-9;?]*[a-zA-Z]|\][^\x07]*\x07|[=>]|\([AB0])")
 _WHERE = "\x1b[6n"
-"""By this a program asks where the cursor is; a terminal answers."""
+"""The cursor position query, to which a terminal must respond."""
 
 
 class Terminal:
-    """The person's end."""
+    """The user's side of the terminal."""
 
     def __init__(self, master: int, pid: int) -> None:
         self._master = master
@@ -48,34 +48,34 @@ class Terminal:
         self._read_to = self._shown.index(text, self._read_to) + len(text)
 
     def ended(self, wait_s: float = WAIT_S) -> int:
-        """The exit code, once it has ended."""
+        """Wait for the program to exit, and return its exit code."""
         deadline = time.monotonic() + wait_s
         while True:
             done, status = os.waitpid(self.pid, os.WNOHANG)
             if done:
                 return os.waitstatus_to_exitcode(status)
-            assert time.monotonic() < deadline, f"it does not end: {self._shown[-2000:]!r}"
+            assert time.monotonic() < deadline, f"it does not exit: {self._shown[-2000:]!r}"
             self._read()
 
     def _read(self) -> None:
         if not select.select([self._master], [], [], 0.05)[0]:
             return
         with contextlib.suppress(OSError):
-            piece = os.read(self._master, 65536).decode(errors="replace")
-            if _WHERE in piece:
+            chunk = os.read(self._master, 65536).decode(errors="replace")
+            if _WHERE in chunk:
                 os.write(self._master, b"\x1b[1;1R")
-            self._shown += _SEQUENCES.sub("", piece)
+            self._shown += _SEQUENCES.sub("", chunk)
 
 
 @contextlib.contextmanager
 def terminal(
-    *words: str, environ: Mapping[str, str], rows: int = 30, columns: int = 100, program: tuple[str, ...] = ORCA
+    *args: str, environ: Mapping[str, str], rows: int = 30, columns: int = 100, program: tuple[str, ...] = ORCA
 ) -> Iterator[Terminal]:
-    """`orca WORDS`, or another `program`, in a terminal of its own; killed at the end, if it still runs."""
+    """Run `orca ARGS`, or another `program`, in its own terminal. It is killed at the end."""
     pid, master = pty.fork()
     if not pid:
         os.chdir(ROOT)
-        os.execvpe(program[0], [*program, *words], {**environ, "TERM": "xterm"})
+        os.execvpe(program[0], [*program, *args], {**environ, "TERM": "xterm"})
     fcntl.ioctl(master, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
     made = Terminal(master, pid)
     try:

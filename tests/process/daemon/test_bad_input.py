@@ -1,4 +1,4 @@
-"""Input that is cut off, too large or no text: precise words, the right codes, and the node lives."""
+"""Truncated, oversized and binary input gets a precise error and code, and the node keeps running."""
 
 import json
 
@@ -12,7 +12,7 @@ JSON = {"content-type": "application/json"}
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "expected_text"),
     [
         (b'[[service]]\nname = "web', ("service.toml:2",)),
         (b'[[service]]\nname = "web"\nimage = "\xff\xfe"\n', ("service.toml", "UTF-8")),
@@ -25,14 +25,14 @@ JSON = {"content-type": "application/json"}
     ids=["cut off", "no text", "unknown key", "wrong unit", "double name", "empty", "too large"],
 )
 def test_invalid_service_file_is_rejected_with_the_error_location(
-    wasm_node: Node, text: bytes, words: tuple[str, ...]
+    wasm_node: Node, text: bytes, expected_text: tuple[str, ...]
 ) -> None:
     path = wasm_node.file("service.toml", text)
-    for verb in ("deploy", "plan"):
-        done = wasm_node.cli(verb, path)
+    for subcommand in ("deploy", "plan"):
+        done = wasm_node.cli(subcommand, path)
         assert done.code == 2, str(done)[-2000:]
         assert "Traceback" not in done.err
-        for word in words:
+        for word in expected_text:
             assert word.replace('"', "") in done.err.replace('"', ""), str(done)[-2000:]
     assert json.loads(wasm_node.cli("--json", "plan", path).err or "{}") is not None
     assert wasm_node.get("/v1/services").json()["services"] == []

@@ -251,7 +251,7 @@ def test_push_cannot_build_from_files_outside_its_tree(node, project, tmp_path, 
     top = "secrets: {key: {file: link/file}}" if "secrets" in build else ""
     project.compose(build.replace("OUTSIDE", str(outside)), top=top)
     project.commit({"Dockerfile": FROM, "Ignoring": FROM})
-    assert "points outside the pushed files" in project.push(node, project=project.name).refused()
+    assert "points outside the pushed files" in project.push(node, project=project.name).rejected()
 
 
 def test_without_buildx_the_classic_builder_is_used_and_says_what_to_install(project, tmp_path):

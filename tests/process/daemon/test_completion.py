@@ -1,4 +1,4 @@
-"""What the shells of people make of `orca completion`, each shown by that shell itself."""
+"""`orca completion` in real shells."""
 
 import os
 import shutil
@@ -15,7 +15,7 @@ from tests.support.service_files import HELLO_WAT, module
 
 @pytest.fixture(scope="module")
 def environ(wasm_node: Node) -> dict[str, str]:
-    """With a node that runs `hello`, and with `orca` on the path as users have it."""
+    """Return an environment with `orca` on the path and a node that runs `hello`."""
     wasm_node.file("hello.wat", HELLO_WAT)
     wasm_node.cli("deploy", wasm_node.file("service.toml", module())).good()
     wasm_node.cli("restart", "hello").good()

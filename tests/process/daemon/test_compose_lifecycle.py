@@ -96,7 +96,7 @@ def test_one_shots_run_once_and_servers_come_back(node):
     assert runs(node, "seed") == 2
 
 
-def test_servers_with_a_restart_policy_are_healthy_and_follow_it(node, tmp_path):
+def test_servers_with_a_restart_policy_are_healthy_and_follow_it(node):
     routed = {"expose": ["8080"], "labels": {"orca.domain": "no.localhost"}}
     services = {
         "never": shell(f"echo hello > /tmp/index.html; {SERVE}", restart="no", **routed),
@@ -108,7 +108,7 @@ def test_servers_with_a_restart_policy_are_healthy_and_follow_it(node, tmp_path)
     assert state_of(node, "policy/retry") == ("1/1", "healthy")
     assert node.through_proxy("/", host="no.localhost").text == "hello\n"
 
-    release = export_commit("dbbb153", tmp_path)
+    release = export_commit("dbbb153")
     command = [sys.executable, "-m", "orca", "run", "policy/retry", "--", "echo", "hello"]
     env = {**node.environ(), "PYTHONPATH": str(release)}
     assert subprocess.check_output(command, cwd=release, env=env, timeout=90) == b"hello\n"

@@ -31,13 +31,13 @@ class Project:
             document["services"]["a"]["volumes"] = document["services"]["a"].pop("mounts")
         write_files(self.directory, {"compose.yaml": json.dumps(document)})
 
-    def compose(self, *words):
-        done = compose(self.directory, *words)
+    def compose(self, *args):
+        done = compose(self.directory, *args)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    def orca(self, *words):
-        return self.node.cli(*words, cwd=self.directory)
+    def orca(self, *args):
+        return self.node.cli(*args, cwd=self.directory)
 
     def run(self, script, project=None):
         return self.orca("exec", f"{project or self.name}/a", "--", "sh", "-c", script).good().out.strip()
@@ -73,8 +73,8 @@ def with_every_kind_of_volume(project, **settings):
 def test_adoption_keeps_every_kind_of_volume_through_updates_and_removal(project):
     everything = with_every_kind_of_volume(project)
     project.compose("up", "-d")
-    refused = project.orca("deploy")
-    assert (refused.code != 0, "--adopt" in refused.err, project.original()) == (True, True, "running always")
+    rejected = project.orca("deploy")
+    assert (rejected.code != 0, "--adopt" in rejected.err, project.original()) == (True, True, "running always")
     assert "--adopt" in project.orca("plan").good().err
     project.orca("deploy", "--adopt").good()
     assert (project.starts(*everything), project.original()) == ([2, 2, 2, 2], "exited no")
@@ -93,8 +93,8 @@ def test_deploy_warns_of_an_empty_volume_and_adoption_still_brings_the_data(proj
     with_every_kind_of_volume(project)
     project.compose("up", "-d")
     project.compose("down")
-    said = project.orca("deploy").good().err
-    assert f"{project.name}_plain, but Orca starts with empty volumes; `orca deploy --adopt`" in said
+    output = project.orca("deploy").good().err
+    assert f"{project.name}_plain, but Orca starts with empty volumes; `orca deploy --adopt`" in output
     assert project.starts("/plain", "/named") == [1, 2]
     project.run("echo own > /plain/mark")
     project.orca("deploy", "--adopt").good()
@@ -219,8 +219,8 @@ def test_mount_options_reach_the_container(project):
 def test_accented_text_survives_an_ascii_locale(project):
     project.write(environment={"FILE": "é", "SHELL_": "${WORD}"})
     ascii_only = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "WORD": "ñ"}
-    for words in (("plan",), ("plan", "--json"), ("deploy", "--note", "für"), ("history", f"{project.name}/a")):
-        command, env = [sys.executable, "-m", "orca", *words], project.node.environ() | ascii_only
+    for args in (("plan",), ("plan", "--json"), ("deploy", "--note", "für"), ("history", f"{project.name}/a")):
+        command, env = [sys.executable, "-m", "orca", *args], project.node.environ() | ascii_only
         done = subprocess.run(command, cwd=project.directory, env=env, capture_output=True, check=False)
         assert done.returncode == 0, done.stderr
     assert ("für" in done.stdout.decode(), project.run("echo $FILE $SHELL_")) == (True, "é ñ")

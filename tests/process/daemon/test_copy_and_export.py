@@ -38,21 +38,23 @@ volumes: {{data: {{}}}}
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     """A node with Docker and the services, and one without either."""
-    with running_node() as near:
-        made = near.cli("token", "create", "--json").good().json()
-        far = Peer(tmp_path_factory.mktemp("far"), name="far", peers=(made["peer"],), token=made["token"])
-        near.file("shop/conf/app.conf", "setting")
-        near.file("shop/Dockerfile", f"FROM {WEB_IMAGE}\nLABEL orca-test={near.cluster}\n")
-        near.file("shop/compose.yaml", COMPOSE.replace("build: .", f"build: .\n    image: built-{near.cluster}"))
-        near.cli("secrets", "set", "KEY", "--project", "shop", stdin=b"hunter2-value").good()
-        near.cli("deploy", "shop", str(ROOT / "orca" / "examples" / "hello")).good()
+    with running_node() as docker_node:
+        made = docker_node.cli("token", "create", "--json").good().json()
+        other_node = Peer(tmp_path_factory.mktemp("far"), name="far", peers=(made["peer"],), token=made["token"])
+        docker_node.file("shop/conf/app.conf", "setting")
+        docker_node.file("shop/Dockerfile", f"FROM {WEB_IMAGE}\nLABEL orca-test={docker_node.cluster}\n")
+        docker_node.file(
+            "shop/compose.yaml", COMPOSE.replace("build: .", f"build: .\n    image: built-{docker_node.cluster}")
+        )
+        docker_node.cli("secrets", "set", "KEY", "--project", "shop", stdin=b"hunter2-value").good()
+        docker_node.cli("deploy", "shop", str(ROOT / "orca" / "examples" / "hello")).good()
         try:
-            far.start()
-            until(lambda: far.ready("shop/app", 1), "the second node knows the services")
-            yield near, far
+            other_node.start()
+            until(lambda: other_node.ready("shop/app", 1), "the second node knows the services")
+            yield docker_node, other_node
         finally:
-            far.kill()
-            docker("rmi", "-f", f"built-{near.cluster}")
+            other_node.kill()
+            docker("rmi", "-f", f"built-{docker_node.cluster}")
 
 
 @pytest.fixture
@@ -127,15 +129,15 @@ async def test_failed_cp_changes_nothing(here, source, destination, error):
 
 
 def test_tar_stream_is_extracted_and_audited(nodes):
-    near, far = nodes
+    docker_node, other_node = nodes
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         tar.addfile(tarfile.TarInfo("streamed"))
-    far.cli("cp", "-", "app:/data", stdin=archive.getvalue()).good()
-    assert near.cli("cp", "app:/data/streamed", "-").good().out.startswith("streamed\0")
+    other_node.cli("cp", "-", "app:/data", stdin=archive.getvalue()).good()
+    assert docker_node.cli("cp", "app:/data/streamed", "-").good().out.startswith("streamed\0")
     wanted = {("copy_to", "shop/app.1: /data"), ("copy_from", "shop/app.1: /data/streamed")}
     until(
-        lambda: wanted <= {(one["action"], one["subject"]) for one in near.get("/v1/audit").json()["records"]},
+        lambda: wanted <= {(one["action"], one["subject"]) for one in docker_node.get("/v1/audit").json()["records"]},
         "both copies are audited",
     )
 
@@ -149,15 +151,15 @@ async def test_inspect_describes_services_replicas_and_nodes(here, capsys):
 
 
 def test_shell_switches_contexts_redirects_and_asks(nodes, here, monkeypatch):
-    near, far = nodes
+    docker_node, other_node = nodes
     monkeypatch.setenv("XDG_CONFIG_HOME", str(here))
     lines = f"""
-        context add far 127.0.0.1:{far.api} && context use far
+        context add far 127.0.0.1:{other_node.api} && context use far
         status | head 1 > out
         ls -q >> out
         what's wrong with app? > answer
     """
-    assert near.cli("shell", stdin=lines.encode(), cwd=here).good().out == ""
+    assert docker_node.cli("shell", stdin=lines.encode(), cwd=here).good().out == ""
     first, *names = (here / "out").read_text().splitlines()
     assert "seen by far" in first
     assert names == ["hello", "shop/app", "shop/built"]

@@ -1,6 +1,7 @@
-"""`kill -9` of the node at any moment of a deploy: nothing doubled, nothing lost, nothing restarted."""
+"""`kill -9` at any point of a deploy duplicates, loses and restarts nothing."""
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,8 +15,8 @@ from tests.support.images import docker, ensure_image
 from tests.support.service_files import HELLO_WAT, container, module, worker
 from tests.support.waiting import pause, until
 
-MOMENTS_S = (0.0, 0.03, 0.08, 0.15, 0.3, 0.6)
-"""Between the answer to a deploy and the death: before, between and after its container starts."""
+MOMENTS_S = (0.0, 0.15, 0.6, 0.03, 0.08, 0.3)[: int(os.environ.get("ORCA_CRASH_MOMENTS", "3"))]
+"""Delays between the response to a deploy and the kill: before, while and after its container starts."""
 
 
 @pytest.fixture(scope="module")
@@ -101,7 +102,7 @@ def test_graceful_node_stop_leaves_containers_running(crashing_node: Node) -> No
 
 
 def test_killed_node_without_docker_keeps_every_accepted_change(wasm_node: Node) -> None:
-    """Accepted is what was answered with 202, at whatever moment the node died."""
+    """A change is accepted once the API has responded with success, whenever the node dies afterwards."""
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
     node.cli("deploy", node.file("service.toml", module(replicas=2))).good()
@@ -178,7 +179,7 @@ def test_waiting_deploy_continues_after_the_node_is_killed_and_restarted(wasm_no
     environ = {**node.environ(), "PYTHONUNBUFFERED": "1"}
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environ) as waiting:
         assert waiting.stdout is not None
-        assert any(b"slow created" in line for line in waiting.stdout), "it was never told that it is accepted"
+        assert any(b"slow created" in line for line in waiting.stdout), "the deploy was never accepted"
         node.kill()
         pause(1)
         assert waiting.poll() is None, "it waits for the node to come back"

@@ -1,12 +1,15 @@
-"""A service with a schedule on a real node: a run each minute, which is a job with output."""
+"""Scheduled services on a real node. Each run is a job with output."""
 
+import signal
 from typing import Any
 
 import pytest
 
-from tests.support.daemon import Node
-from tests.support.images import WEB_IMAGE
-from tests.support.waiting import until
+from tests.process.daemon import short_timers
+from tests.support.daemon import Node, running_node
+from tests.support.image_app import App
+from tests.support.images import WEB_IMAGE, ensure_image
+from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.docker
 SPEC = f"""
@@ -25,12 +28,34 @@ def runs(node: Node) -> list[Any]:
     return [one for one in node.get("/v1/services").json()["services"] if one["name"].startswith("tick-")]
 
 
-def test_scheduled_service_runs_only_at_its_scheduled_time(node: Node) -> None:
+def skip_to_next_minute(node):
+    node.process.send_signal(signal.SIGUSR1)
+
+
+@pytest.fixture
+def node():
+    ensure_image()
+    with running_node(program=short_timers.PROGRAM) as made:
+        yield made
+
+
+@pytest.fixture
+def app(tmp_path):
+    made = App(tmp_path / "app")
+    yield made
+    made.clean()
+
+
+def test_scheduled_service_runs_only_at_its_scheduled_time(node):
+    skip_to_next_minute(node)
+    pause(1.5)  # into the new minute, so that exactly one run is due after the next skip
     done = node.cli("deploy", node.file("tick.toml", SPEC)).good()
     assert "tick" in done.out
+    assert runs(node) == []
+    skip_to_next_minute(node)
     first = until(lambda: runs(node), "a run at the next minute", timeout_s=75)[0]
     ended = until(
-        lambda: next((one for one in runs(node) if one["rollout"]["state"] == "completed"), None), "it runs to its end"
+        lambda: next((one for one in runs(node) if one["rollout"]["state"] == "completed"), None), "the run completes"
     )
     assert ended["id"] == first["id"]
     assert node.cli("logs", first["name"]).good().out.rstrip().endswith("run of tick")
@@ -39,4 +64,20 @@ def test_scheduled_service_runs_only_at_its_scheduled_time(node: Node) -> None:
     assert len(runs(node)) == 1
     assert node.cli("run", "tick").good().out == "run of tick\n"
     node.cli("rm", "tick", "--yes").good()
-    until(lambda: not runs(node), "its runs go with it")
+    until(lambda: not runs(node), "its runs are removed with it")
+
+
+def test_scheduled_service_is_pinned_by_its_first_run(app, node):
+    def runs():
+        return [
+            one for one in node.get(f"/v1/services?project={app.project}").json()["services"] if one["id"] != app.id
+        ]
+
+    app.source("one")
+    app.service(f'image = "{app.image}"', 'pull = "never"', 'schedule = "* * * * *"')
+    node.cli(*app.args()).good()
+    app.build(app.image)
+    skip_to_next_minute(node)
+    pinned = until(lambda: node.service(app.id)["image_digest"], "the first run pins the service", 90)
+    until(lambda: {one["image_digest"] for one in runs()} == {pinned}, "the run has the same pin")
+    node.cli("rm", "-y", app.id, *(one["id"] for one in runs()))

@@ -1,4 +1,6 @@
-"""The life of a Wasm service by `curl` alone, over TCP and over the unix socket, as the API's document has it."""
+"""The lifecycle of a Wasm service with `curl` alone, over TCP and the Unix socket, as the OpenAPI document describes
+it.
+"""
 
 import hashlib
 import json
@@ -18,11 +20,11 @@ pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is mi
 
 NEWER = "content-type: text/plain\n\nnewer\n"
 NEWER_WAT = program(say(NEWER) + say("asked\n", stream=2, at=1024 + len(NEWER)), f"{NEWER}asked\n")
-"""Answers, and writes a line into its log at each request: its probes see to some."""
+"""Responds, and logs a line for each request, including those of its probes."""
 
 
-class Said(NamedTuple):
-    """What curl got."""
+class CurlResponse(NamedTuple):
+    """The status and body that curl received."""
 
     status: int
     body: bytes
@@ -32,48 +34,48 @@ class Said(NamedTuple):
 
 
 class Curl:
-    """`curl` against one door of a node; remembers each method and path that it used."""
+    """Runs `curl` against one listener of a node, and records each method and path."""
 
-    def __init__(self, node: Node, door: str) -> None:
+    def __init__(self, node: Node, listener: str) -> None:
         socket = ("--unix-socket", str(node.data / "api.sock"))
-        self._door = socket if door == "unix" else ()
-        self._url = "http://localhost" if door == "unix" else f"http://127.0.0.1:{node.api}"
+        self._listener = socket if listener == "unix" else ()
+        self._url = "http://localhost" if listener == "unix" else f"http://127.0.0.1:{node.api}"
         self.used: list[tuple[str, str]] = []
 
-    def __call__(self, method: str, path: str, *options: str, content: bytes | None = None) -> Said:
+    def __call__(self, method: str, path: str, *options: str, content: bytes | None = None) -> CurlResponse:
         self.used.append((method.lower(), path.partition("?")[0]))
         given = () if content is None else ("--data-binary", "@-")
-        how = ("-X", method, *self._door, *options, *given, "-w", "\n%{http_code}")
+        how = ("-X", method, *self._listener, *options, *given, "-w", "\n%{http_code}")
         done = subprocess.run(
             ["curl", "-sS", "--max-time", "30", *how, self._url + path], input=content, capture_output=True, check=True
         )
         body, _, status = done.stdout.rpartition(b"\n")
-        return Said(int(status), body)
+        return CurlResponse(int(status), body)
 
     def streams(self, path: str, expected: bytes) -> bool:
         """Return whether `expected` arrives in a response that does not end."""
-        command = ["curl", "-sSN", "--max-time", "30", *self._door, self._url + path]
+        command = ["curl", "-sSN", "--max-time", "30", *self._listener, self._url + path]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
             received = b""
-            while expected not in received and (piece := process.stdout.read1()):
-                received += piece
+            while expected not in received and (chunk := process.stdout.read1()):
+                received += chunk
             process.kill()
         return expected in received
 
-    def json(self, method: str, path: str, content: Any) -> Said:
+    def json(self, method: str, path: str, content: Any) -> CurlResponse:
         return self(method, path, "-H", "content-type: application/json", content=json.dumps(content).encode())
 
 
-class Life:
-    """One service, by curl alone."""
+class Lifecycle:
+    """One service, managed with curl alone."""
 
-    def __init__(self, node: Node, door: str) -> None:
-        self.curl = Curl(node, door)
-        self.name = f"{door}/curled"
+    def __init__(self, node: Node, listener: str) -> None:
+        self.curl = Curl(node, listener)
+        self.name = f"{listener}/curled"
         self.path = f"/v1/services/{self.name}"
 
     def spec(self, content: str, replicas: int) -> Any:
-        """A service for the body of a deploy; its module is named by its hash."""
+        """Return a spec for a deploy request. The module is identified by its hash."""
         return {
             "name": "curled",
             "project": self.name.partition("/")[0],
@@ -84,36 +86,36 @@ class Life:
             "readiness": {"check": {"type": "http", "path": "/"}, "interval_s": 1},
         }
 
-    def change(self, verb: str, content: Any = None) -> Said:
-        """`POST …/VERB`, with a body only where there is something to say."""
+    def change(self, verb: str, content: Any = None) -> CurlResponse:
+        """Send `POST …/ACTION`, with a body only if there is content."""
         path = f"{self.path}/{verb}"
         return self.curl("POST", path) if content is None else self.curl.json("POST", path, content)
 
-    def accepted(self, said: Said, action: str, revision: int) -> None:
-        assert said.status in {200, 202}, said.body
-        assert said.json()["changes"] == [{"service": self.name, "action": action, "revision": revision}]
-        assert set(said.json()["observation"]) == {"observer", "at_ms", "state_revision", "age_ms"}
+    def accepted(self, reply: CurlResponse, action: str, revision: int) -> None:
+        assert reply.status in {200, 202}, reply.body
+        assert reply.json()["changes"] == [{"service": self.name, "action": action, "revision": revision}]
+        assert set(reply.json()["observation"]) == {"observer", "at_ms", "state_revision", "age_ms"}
 
     def settled(self, is_so: Callable[[Any], bool]) -> Any:
-        """The service's view once its rollout is over and it `is_so`."""
+        """Return the service's view once its rollout is complete and `is_so` accepts it."""
 
         def found() -> Any:
             view = self.curl("GET", self.path).json()["service"]
             return view if view["rollout"]["state"] == "completed" and is_so(view) else None
 
-        return until(found, f"{self.name} comes to rest")
+        return until(found, f"{self.name} settles")
 
     def revisions(self) -> list[tuple[int, bool]]:
         found = self.curl("GET", f"{self.path}/history").json()["revisions"]
         return [(one["revision"], one["is_current"]) for one in found]
 
     def is_read_by_every_path(self) -> None:
-        """What people look at: the whole, its copies, their figures, their output, and what happened."""
+        """Read the status, replicas, statistics, logs and events."""
         status = self.curl("GET", "/v1/status").json()
         assert self.name in [one["id"] for one in status["services"]]
         query = f"?service={self.name}"
-        copies = self.curl("GET", f"/v1/allocations{query}").json()["allocations"]
-        running = {one["id"] for one in copies if one["desired"] == "running"}
+        replicas = self.curl("GET", f"/v1/allocations{query}").json()["allocations"]
+        running = {one["id"] for one in replicas if one["desired"] == "running"}
         assert running == {one["allocation"] for one in self.curl("GET", f"/v1/stats{query}").json()["stats"]}
         assert b"asked" in self.curl("GET", f"/v1/logs{query}").body
         events = self.curl("GET", f"/v1/events{query}&limit=1000").json()["events"]
@@ -142,66 +144,66 @@ def is_full(view: Any) -> bool:
     return bool(view["ready"] == view["replicas"])
 
 
-@pytest.mark.parametrize("door", ["tcp", "unix"])
-def test_service_lifecycle_works_through_curl(wasm_node: Node, door: str) -> None:
-    node, life = wasm_node, Life(wasm_node, door)
-    curl, accepted, settled = life.curl, life.accepted, life.settled
+@pytest.mark.parametrize("listener", ["tcp", "unix"])
+def test_service_lifecycle_works_through_curl(wasm_node: Node, listener: str) -> None:
+    node, lifecycle = wasm_node, Lifecycle(wasm_node, listener)
+    curl, accepted, settled = lifecycle.curl, lifecycle.accepted, lifecycle.settled
 
-    missing = curl.json("POST", "/v1/deploys", {"specs": [life.spec(f"{HELLO_WAT};; unknown", 1)]})
+    missing = curl.json("POST", "/v1/deploys", {"specs": [lifecycle.spec(f"{HELLO_WAT};; unknown", 1)]})
     assert missing.status == 400
     assert "PUT /v1/blobs" in missing.json()["error"]["message"]
     for wat in (HELLO_WAT, NEWER_WAT):
         put = curl("PUT", f"/v1/blobs/{digest_of(wat)}", content=wat.encode())
         assert put.status in {200, 201}, put.body
-    deploy: Any = {"specs": [life.spec(HELLO_WAT, 2)]}
+    deploy: Any = {"specs": [lifecycle.spec(HELLO_WAT, 2)]}
     (planned,) = curl.json("POST", "/v1/plan", deploy).json()["services"]
-    assert (planned["service"], planned["action"]) == (life.name, "create")
-    assert curl("GET", life.path).status == 404
+    assert (planned["service"], planned["action"]) == (lifecycle.name, "create")
+    assert curl("GET", lifecycle.path).status == 404
     accepted(curl.json("POST", "/v1/deploys", deploy), "create", 1)
     settled(is_full)
     assert node.through_proxy("/curled").text == "module\n"
 
     for _ in range(2):  # a retry under the same id changes nothing
-        accepted(life.change("scale", {"replicas": 3, "request_id": f"{door}-scale"}), "update", 2)
+        accepted(lifecycle.change("scale", {"replicas": 3, "request_id": f"{listener}-scale"}), "update", 2)
     before = ready_ids(settled(lambda view: view["ready"] == 3))
-    accepted(life.change("restart"), "update", 3)
+    accepted(lifecycle.change("restart"), "update", 3)
     settled(lambda view: is_full(view) and not before & ready_ids(view))
 
-    deploy = {"specs": [life.spec(NEWER_WAT, 3)], "note": "newer"}
+    deploy = {"specs": [lifecycle.spec(NEWER_WAT, 3)], "note": "newer"}
     (planned,) = curl.json("POST", "/v1/plan", deploy).json()["services"]
     assert (planned["action"], planned["replaces_copies"]) == ("update", True)
     assert [one["key"] for one in planned["fields"]] == ["source.module"]
     accepted(curl.json("POST", "/v1/deploys", deploy), "update", 4)
     settled(is_full)
-    life.is_read_by_every_path()
+    lifecycle.is_read_by_every_path()
     assert node.through_proxy("/curled").text == "newer\n"
 
-    accepted(life.change("rollback", {"revision": 1}), "update", 5)
+    accepted(lifecycle.change("rollback", {"revision": 1}), "update", 5)
     settled(is_full)
     assert node.through_proxy("/curled").text == "module\n"
-    assert life.revisions() == [(5, True), (4, False), (3, False), (2, False), (1, False)]
+    assert lifecycle.revisions() == [(5, True), (4, False), (3, False), (2, False), (1, False)]
 
-    accepted(life.change("stop"), "update", 5)
+    accepted(lifecycle.change("stop"), "update", 5)
     settled(lambda view: view["is_stopped"] and not ready_ids(view))
-    until(lambda: node.through_proxy("/curled").status == 503, "nobody answers")
-    accepted(life.change("start", {}), "update", 5)
+    until(lambda: node.through_proxy("/curled").status == 503, "no replica responds")
+    accepted(lifecycle.change("start", {}), "update", 5)
     settled(is_full)
     assert node.through_proxy("/curled").text == "module\n"
 
-    life.end()
-    assert life.change("stop").json()["error"]["code"] == "not_found"
+    lifecycle.end()
+    assert lifecycle.change("stop").json()["error"]["code"] == "not_found"
     assert node.through_proxy("/curled").status == 404
-    assert_documented(life)
+    assert_documented(lifecycle)
 
 
-def assert_documented(life: Life) -> None:
-    """Each route of a service's life was used and is in the OpenAPI document, with an answer for success."""
-    paths = life.curl("GET", "/v1/openapi.json").json()["paths"]
+def assert_documented(lifecycle: Lifecycle) -> None:
+    """Every lifecycle route was used, and has a success response in the OpenAPI document."""
+    paths = lifecycle.curl("GET", "/v1/openapi.json").json()["paths"]
     service = "/v1/services/{project}/{name}"
     wanted = {("post", f"{service}/{verb}") for verb in ("scale", "stop", "start", "restart", "rollback")}
     wanted |= {("get", service), ("delete", service), ("get", f"{service}/history")}
     wanted |= {("post", "/v1/plan"), ("post", "/v1/deploys"), ("put", "/v1/blobs/{digest}")}
-    used = {(method, path.replace(life.name, "{project}/{name}")) for method, path in life.curl.used}
+    used = {(method, path.replace(lifecycle.name, "{project}/{name}")) for method, path in lifecycle.curl.used}
     used = {(method, "/v1/blobs/{digest}" if path.startswith("/v1/blobs/") else path) for method, path in used}
     assert wanted <= used
     for method, path in sorted(wanted):
@@ -214,9 +216,9 @@ def test_invalid_curl_request_gets_a_descriptive_error(wasm_node: Node) -> None:
     assert as_form.status == 415
     assert "application/json" in as_form.json()["error"]["message"]
     toml = b'[[service]]\nname = "a"\nruntime = "wasm"\nmodule = "a.wat"\n'
-    from_afar = curl("POST", "/v1/deploys", "-H", "content-type: application/toml", content=toml)
-    assert from_afar.status == 422
-    assert "a.wat" in from_afar.body.decode()
+    local_path = curl("POST", "/v1/deploys", "-H", "content-type: application/toml", content=toml)
+    assert local_path.status == 422
+    assert "a.wat" in local_path.body.decode()
     wrong_way = curl("GET", "/v1/services/a/b/stop")
     assert (wrong_way.status, wrong_way.json()["error"]["code"]) == (405, "method_not_allowed")
     wrong_number = curl.json("POST", "/v1/services/a/b/scale", {"replicas": -1})

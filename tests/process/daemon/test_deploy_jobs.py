@@ -1,4 +1,4 @@
-"""A job before a rollout and one after it, with modules: what `orca deploy` waits for and says."""
+"""Wasm jobs before and after a rollout: what `orca deploy` waits for and prints."""
 
 import json
 
@@ -76,5 +76,5 @@ def test_module_runs_once_per_matching_event_and_gets_it_on_stdin(wasm_node: Nod
     assert "scheduled" in node.cli("status").good().out
     assert "runs after each service.s* event" in node.cli("why", "tell").good().out
     node.cli("scale", "seen=1").good()
-    until(lambda: len(runs()) == 2, "another for the next, and none for what the first run did")
+    until(lambda: len(runs()) == 2, "a second run for the next event, and none for the first run's own events")
     node.cli("rm", "tell", "seen", "--yes").good()

@@ -1,4 +1,4 @@
-"""Two operators who deploy at once: the lock lets one in and tells the other who that is."""
+"""Concurrent deploys: the lock admits one and names its holder to the other."""
 
 import json
 import signal
@@ -29,13 +29,13 @@ def service_file(node: Node, which: str) -> str:
     return node.file(f"{which}/service.toml", SPEC.format(which=which))
 
 
-def deploy(node: Node, which: str, *words: str) -> Finished:
-    return node.cli("deploy", service_file(node, which), *words)
+def deploy(node: Node, which: str, *args: str) -> Finished:
+    return node.cli("deploy", service_file(node, which), *args)
 
 
 def test_one_of_two_concurrent_locking_deploys_is_rejected_and_changes_nothing(wasm_node: Node) -> None:
-    words = ("deploy", service_file(wasm_node, "first"), "--lock", "--note", "the first")
-    with subprocess.Popen([sys.executable, "-m", "orca", *words], env=wasm_node.environ()) as first:
+    args = ("deploy", service_file(wasm_node, "first"), "--lock", "--note", "the first")
+    with subprocess.Popen([sys.executable, "-m", "orca", *args], env=wasm_node.environ()) as first:
         until(lambda: wasm_node.get("/v1/locks").json()["locks"], "the first deploy holds the lock")
         first.send_signal(signal.SIGSTOP)  # it keeps the lock however long the others take
         try:
@@ -43,11 +43,11 @@ def test_one_of_two_concurrent_locking_deploys_is_rejected_and_changes_nothing(w
         finally:
             first.send_signal(signal.SIGCONT)
         assert first.wait(PATIENCE_S) == 0
-    for refused in (plain, second):
-        assert refused.code == 4
-        assert "deploys to project default have been locked by" in refused.err
-        assert "(the first)" in refused.err
-        assert "orca lock release default" in refused.err
+    for rejected in (plain, second):
+        assert rejected.code == 4
+        assert "deploys to project default have been locked by" in rejected.err
+        assert "(the first)" in rejected.err
+        assert "orca lock release default" in rejected.err
     assert wasm_node.service("default/locked")["revision"] == 1
     assert "no project is locked" in wasm_node.cli("lock").good().out
     deploy(wasm_node, "second", "--detach").good()

@@ -8,6 +8,7 @@ from simulations.bench.system.incidents.development.incidents import DB, PROXY, 
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.project import Project
 from simulations.bench.system.incidents.services import nginx, service_file
+from tests.process.daemon import short_timers
 from tests.process.node.alerts.notifications.receiver import receiving
 from tests.support.daemon import running_node
 from tests.support.waiting import until
@@ -19,11 +20,11 @@ TRAFFIC = {"front": "/orders", "api": "/orders"}
 @pytest.fixture(scope="module")
 def node():
     load_images(apps.IMAGES)
-    with running_node() as running:
+    with running_node(program=short_timers.PROGRAM) as running:
         yield running
 
 
-def words(finished):
+def output_of(finished):
     return " ".join((finished.out + finished.err).split())
 
 
@@ -49,7 +50,7 @@ def test_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node):
         node.cli("alerts", "notify", "add", "ops", receiver.address, "--project", "shop").good()
         failed = deploy(shop, {**DB, "command": ["postgres", "-c", "shared_buffers=256mb"]}, "60s")
         assert failed.code != 0
-        assert cause in words(failed).partition("diagnosis: shop/db")[2]
+        assert cause in output_of(failed).partition("diagnosis: shop/db")[2]
 
         (alert,) = until(merged, "the errors of api and front are attributed to db", 120)
         assert (alert["root_service"], sorted(alert["affected"])) == ("shop/db", ["shop/api", "shop/front"])
@@ -61,10 +62,10 @@ def test_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node):
 
         commands = (("alerts",), ("alerts", "show", "api"), ("status",), ("status", "api"), ("why", "api"), ("doctor",))
         for command in (*commands, ("ask", "is api ok?"), ("ask", "where does api run?")):
-            assert cause in words(node.cli(*command)), command
+            assert cause in output_of(node.cli(*command)), command
         assert "degraded" in node.cli("status").out
         follow_up = node.cli("shell", stdin=b"which port does postgres use?\nand its logs?\n")
-        assert "shop/db logged" in words(follow_up)
+        assert "shop/db logged" in output_of(follow_up)
 
         until(lambda: receiver.came, "the notification arrives")
         assert cause in receiver.came[0]["message"]
@@ -86,6 +87,6 @@ def test_failed_deploy_says_where_the_container_listens(node):
     blog.deploy_and_wait(catalog())
     failed = deploy(blog, catalog(command="gunicorn --workers 1 app:app"), "20s")
     assert failed.code != 0
-    assert "because it listens on 127.0.0.1:8000, which only the container itself can reach" in words(failed)
-    assert "orca rollback blog/web" in words(failed).partition("diagnosis:")[2]
+    assert "because it listens on 127.0.0.1:8000, which only the container itself can reach" in output_of(failed)
+    assert "orca rollback blog/web" in output_of(failed).partition("diagnosis:")[2]
     blog.remove()

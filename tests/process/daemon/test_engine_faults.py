@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.process.daemon.traffic import constant_requests
+from tests.process.daemon.traffic import SPARSE_S, constant_requests
 from tests.process.node.runtime.test_docker_engine import OwnEngine, needs_own_engine, own_engine
 from tests.support.daemon import Node, running_node
 from tests.support.images import docker, ensure_image
@@ -40,36 +40,36 @@ def node_of(engine: OwnEngine) -> Iterator[Node]:
 
 
 def wait_unavailable(node: Node) -> None:
-    until(lambda: not docker_of(node)["is_available"], "status says that Docker is away")
+    until(lambda: not docker_of(node)["is_available"], "the status reports Docker as unavailable")
 
 
 def docker_of(node: Node) -> Any:
-    """What the node's status says of Docker."""
+    """Return Docker's entry in the node's status."""
     (view,) = node.get("/v1/status").json()["nodes"]
     (found,) = [one for one in view["facts"]["runtimes"] if one["kind"] == "docker"]
     return found
 
 
-def assert_others_go_on(node: Node) -> None:
+def assert_rest_keeps_working(node: Node) -> None:
     for path in ("status", "services", "allocations", "node"):
         assert node.get(f"/v1/{path}").status == 200
     assert node.through_proxy("/hello").text == "module\n"
 
 
-def assert_new_work_is_refused(node: Node, name: str) -> None:
+def assert_new_work_is_rejected(node: Node, name: str) -> None:
     done = node.cli("deploy", "--timeout", "2s", node.file("more.toml", worker(name, "sleep 1000")))
     assert done.code != 0, str(done)
     blocked = node.service(f"default/{name}")
     assert "docker" in str(blocked).lower()
-    told = blocked["blocked"] or " ".join(one["reason"] for one in blocked["allocations"])
-    assert "docker" in told.lower(), blocked
+    reported = blocked["blocked"] or " ".join(one["reason"] for one in blocked["allocations"])
+    assert "docker" in reported.lower(), blocked
 
 
 def assert_commands_return(node: Node) -> None:
     """Commands that need the engine report it as unavailable, and the others complete."""
-    refused = node.cli("--json", "exec", "steady.1", "--", "true")
-    assert refused.code == 5, str(refused)
-    assert json.loads(refused.err)["error"]["code"] == "runtime_unavailable"
+    rejected = node.cli("--json", "exec", "steady.1", "--", "true")
+    assert rejected.code == 5, str(rejected)
+    assert json.loads(rejected.err)["error"]["code"] == "runtime_unavailable"
     logs = node.cli("logs", "steady").good().out
     assert logs.count("cannot read the logs: Docker is not available") == 2
     (stats, _) = node.get("/v1/stats?service=default/steady").json()["stats"]
@@ -79,7 +79,7 @@ def assert_commands_return(node: Node) -> None:
 
 
 def runs(node: Node, engine: OwnEngine) -> dict[str, str]:
-    """When each running container of the node was started."""
+    """Return the start time and PID of each running container."""
     url = f"unix://{engine.socket}"
     form = "{{.State.StartedAt}} {{.State.Pid}}"
     return {one: docker("inspect", "--format", form, one, host=url) for one in node.containers(host=url)}
@@ -87,19 +87,19 @@ def runs(node: Node, engine: OwnEngine) -> dict[str, str]:
 
 def test_stopped_engine_is_reported_and_recovers(engine: OwnEngine, node_of: Node) -> None:
     node, url = node_of, f"unix://{engine.socket}"
-    with constant_requests(node, "/hello") as answers:
+    with constant_requests(node, "/hello", SPARSE_S) as responses:
         engine.stop()
         wait_unavailable(node)
-    assert set(answers) == {"module"}
+    assert set(responses) == {"module"}
     assert docker_of(node)["reason"]
     assert "docker" in node.cli("status").good().out.lower()
-    assert_others_go_on(node)
-    assert_new_work_is_refused(node, "later")
+    assert_rest_keeps_working(node)
+    assert_new_work_is_rejected(node, "later")
     engine.start()
-    until(lambda: docker_of(node)["is_available"], "status says that Docker is back")
+    until(lambda: docker_of(node)["is_available"], "the status reports Docker as available")
     node.wait_ready("default/steady", 2)
     node.wait_ready("default/later", 1)
-    until(lambda: len(node.containers(host=url, every=True)) == 3, "nothing is doubled")
+    until(lambda: len(node.containers(host=url, every=True)) == 3, "no container is duplicated")
     kinds = [one["kind"] for one in node.events()]
     assert "runtime.down" in kinds
     assert kinds.count("runtime.up") >= 2
@@ -111,21 +111,21 @@ def test_hung_engine_is_detected_and_blocks_nothing(engine: OwnEngine, node_of: 
     restarts = [one["restarts"] for one in node.wait_ready("default/steady", 2)]
     assert len(before) >= 2
     last = node.events()[-1]["sequence"]
-    with constant_requests(node, "/hello") as answers:
+    with constant_requests(node, "/hello", SPARSE_S) as responses:
         engine.freeze()
         try:
             wait_unavailable(node)
             assert "within" in docker_of(node)["reason"]
-            assert_others_go_on(node)
+            assert_rest_keeps_working(node)
             assert_commands_return(node)
             node.cli("scale", "hello=2").good()
             assert [one["phase"] for one in node.copies("default/steady")] == ["running", "running"]
         finally:
             engine.thaw()
-        until(lambda: docker_of(node)["is_available"], "status says that Docker answers again")
+        until(lambda: docker_of(node)["is_available"], "the status reports that Docker responds again")
         node.wait_ready("default/steady", 2)
-    assert set(answers) == {"module"}
-    assert runs(node, engine) == before, "what ran all the time was taken over as it is"
+    assert set(responses) == {"module"}
+    assert runs(node, engine) == before, "the running containers were adopted unchanged"
     assert [one["restarts"] for one in node.copies("default/steady")] == restarts
     kinds = [one["kind"] for one in node.events(after=str(last)) if one.get("service") != "default/hello"]
     assert [kind for kind in kinds if kind.startswith("runtime.")] == ["runtime.down", "runtime.up"]

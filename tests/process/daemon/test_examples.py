@@ -34,7 +34,7 @@ services:
 volumes:
   data: {{}}
 """
-"""As people have it: not a word of Orca in it."""
+"""An ordinary Compose file with nothing specific to Orca."""
 EXAMPLES = ROOT / "orca" / "examples"
 IMAGE = "busybox:stable"
 

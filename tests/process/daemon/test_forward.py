@@ -1,4 +1,4 @@
-"""A port of this computer that leads to a service."""
+"""`orca forward` connects a local port to a service."""
 
 import subprocess
 import sys
@@ -14,9 +14,9 @@ def test_forwarded_port_reaches_the_service(wasm_node: Node) -> None:
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)
     node.cli("deploy", node.file("hello.toml", module())).good()
-    refused = node.cli("forward", "nobody", "80")
-    assert refused.code != 0
-    assert "nobody" in refused.err
+    rejected = node.cli("forward", "nobody", "80")
+    assert rejected.code != 0
+    assert "nobody" in rejected.err
     port = free_port()
     command = [sys.executable, "-m", "orca", "forward", "hello", f"{port}:80"]
     with subprocess.Popen(command, env=node.environ(), stdout=subprocess.PIPE, text=True) as forward:
@@ -26,4 +26,4 @@ def test_forwarded_port_reaches_the_service(wasm_node: Node) -> None:
             assert fetch(port, "GET", "/hello").status == 200
         finally:
             forward.terminate()
-    until(lambda: "port 80" in node.cli("audit").good().out, "who connected is written down")
+    until(lambda: "port 80" in node.cli("audit").good().out, "the connection is audited")

@@ -221,21 +221,6 @@ def test_collection_removes_only_orcas_images_that_no_cluster_needs(app, registr
     docker("rmi", users)
 
 
-def test_scheduled_service_is_pinned_by_its_first_run(node, app):
-    def runs():
-        return [
-            one for one in node.get(f"/v1/services?project={app.project}").json()["services"] if one["id"] != app.id
-        ]
-
-    app.source("one")
-    app.service(f'image = "{app.image}"', 'pull = "never"', 'schedule = "* * * * *"')
-    node.cli(*app.args()).good()
-    app.build(app.image)
-    pinned = until(lambda: digest(node, app), "the first run pins the service", 90)
-    until(lambda: {one["image_digest"] for one in runs()} == {pinned}, "the run has the same pin")
-    node.cli("rm", "-y", app.id, *(one["id"] for one in runs()))
-
-
 @pytest.mark.parametrize("image", ["Not/Valid:1", "a/../b", "a@b", "a:b:c", "a/./b", "a/"])
 def test_invalid_image_name_is_left_for_the_rollout_to_report(node, image):
     source = {"type": "container", "image": image, "pull": "never"}

@@ -1,6 +1,5 @@
 """Deploys in a cluster where one node runs the last release without image pinning."""
 
-import subprocess
 import tempfile
 from pathlib import Path
 
@@ -8,10 +7,10 @@ import pytest
 
 from tests.process.daemon.test_image_pinning import BUILD, digest, versions
 from tests.process.daemon.test_registry_logins import DockerPeer
+from tests.support.hosts.releases import export_commit
 from tests.support.image_app import App
 from tests.support.images import ensure_image, remove_by_label
 from tests.support.loopback_registry import needs_registry, running_registries
-from tests.support.paths import ROOT
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.docker, needs_registry]
@@ -21,10 +20,7 @@ ON_OLD_NODE = ("[service.placement]", 'node = "old"')
 @pytest.fixture
 def mixed(tmp_path):
     ensure_image()
-    subprocess.run(
-        ["tar", "-x"], input=subprocess.check_output(["git", "archive", "dbbb153"], cwd=ROOT), cwd=tmp_path, check=True
-    )
-    release = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(tmp_path)}
+    release = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(export_commit("dbbb153"))}
     apps = App(tmp_path / "built"), App(tmp_path / "pulled")
     with tempfile.TemporaryDirectory(prefix="orca-") as one, tempfile.TemporaryDirectory(prefix="orca-") as other:
         old, new = DockerPeer(Path(one), name="old", env=release), DockerPeer(Path(other), name="new")
@@ -52,10 +48,10 @@ def test_changed_images_roll_out_during_an_upgrade_and_are_pinned_after_it(mixed
                 app.service(*lines, *ON_OLD_NODE)
                 if app is pulled:
                     app.publish(tag)
-                said = node.cli(*app.args()).good().err
+                output = node.cli(*app.args()).good().err
                 assert versions(old, app) == [version]
-                assert ("images are not pinned" in said) == (node is new)
-                assert ("older release" in said) == (node is old and app is built)
+                assert ("images are not pinned" in output) == (node is new)
+                assert ("older release" in output) == (node is old and app is built)
             assert "unchanged" in new.cli(*app.args()).good().err
         containers = until(lambda: len(found := old.started_at()) == 2 and found, "the old containers are gone")
         old.stop()

@@ -11,7 +11,7 @@ import pytest
 from tests.process.daemon.test_web import forwarding, socket_of
 from tests.support.daemon import running_node
 from tests.support.http_client import fetch
-from tests.support.images import docker, ensure_image, why_no_docker
+from tests.support.images import docker, ensure_image
 from tests.support.local_cluster import Peer
 from tests.support.waiting import until
 
@@ -67,7 +67,7 @@ def test_audit_log_names_the_user(node):
     assert until(results, "both attempts are audited") == {"user:daemon": "ok", "user:nobody": "unauthorized"}
 
 
-@pytest.mark.skipif(bool(why_no_docker()), reason="needs Docker")
+@pytest.mark.docker
 @pytest.mark.parametrize("options", [(), ("--pid", "host")])
 def test_root_in_a_host_network_container_needs_a_token(node, options):
     script = f"wget -O- http://127.0.0.1:{node.api}/v1/session 2>&1; true"

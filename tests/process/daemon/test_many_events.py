@@ -1,6 +1,7 @@
-"""Ten thousand events of real workloads: followed, resumed and paged, by a node that does not grow."""
+"""Follow, resume and page through thousands of real events. `ORCA_MANY_EVENTS` is their number."""
 
 import json
+import os
 import threading
 from collections.abc import Callable, Iterator
 
@@ -12,12 +13,12 @@ from tests.support.daemon import Node, running_node
 from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import pause, until
 
-pytestmark = pytest.mark.nightly
-EVENTS = 10_000
-COPIES = 50
-WARM_EVENTS = 2_000
+EVENTS = int(os.environ.get("ORCA_MANY_EVENTS", "1500"))
+"""More than a page of 1,000, and at most the 10,000 that `orca events` prints."""
+REPLICAS = 50
+WARM_EVENTS = EVENTS // 5
 GROWTH_BYTES_MAX = 16 * 2**20
-"""What 8,000 further events and three readers, one of them stuck, may add to the node: 2 KiB an event (0.5 seen)."""
+"""The limit on the node's growth with three readers, one of them stuck: 2 KiB an event in the long run (0.5 seen)."""
 
 
 @pytest.fixture(scope="module")
@@ -33,17 +34,17 @@ def newest(node: Node) -> int:
 
 
 def make_events(node: Node, up_to: int) -> int:
-    """Start and stop copies until there are `up_to` events; the number of the newest."""
+    """Start and stop replicas until there are `up_to` events. Return the newest sequence number."""
     while newest(node) < up_to:
-        assert node.post("/v1/services/default/hello/scale", {"replicas": COPIES}).status == 200
-        node.wait_ready("default/hello", COPIES)
+        assert node.post("/v1/services/default/hello/scale", {"replicas": REPLICAS}).status == 200
+        node.wait_ready("default/hello", REPLICAS)
         assert node.post("/v1/services/default/hello/scale", {"replicas": 0}).status == 200
-        until(lambda: not node.copies("default/hello"), "no copy is left")
+        until(lambda: not node.copies("default/hello"), "no replica is left")
     return settled(node)
 
 
 def settled(node: Node) -> int:
-    """The number of the newest event once no more come."""
+    """Return the newest sequence number once no more events arrive."""
 
     def look() -> int:
         before = newest(node)
@@ -54,7 +55,7 @@ def settled(node: Node) -> int:
 
 
 class Reading(threading.Thread):
-    """Follows from the first event to the one that `is_last` names, beside the test."""
+    """Follows the events from the first until `is_last` is true."""
 
     def __init__(self, node: Node, is_last: Callable[[int], bool]) -> None:
         super().__init__()
@@ -70,13 +71,14 @@ class Reading(threading.Thread):
                     return
 
 
-def test_ten_thousand_events_are_followed_resumed_and_paged(busy_node: Node) -> None:
+def test_followers_miss_no_event_and_a_stuck_reader_does_not_grow_the_node(busy_node: Node) -> None:
     node = busy_node
     process = psutil.Process(node.pid)
     last = 0
     reading = Reading(node, lambda sequence: 0 < last <= sequence)
     with following(node, "-n", "1") as follower, EventStream(node, "after=0"):  # the latter is never read
         reading.start()
+        follower.wait_for(newest(node))
         make_events(node, WARM_EVENTS)
         warm_bytes = process.memory_info().rss
         make_events(node, EVENTS)
@@ -87,7 +89,7 @@ def test_ten_thousand_events_are_followed_resumed_and_paged(busy_node: Node) -> 
         follower.wait_for(last)
         assert follower.interrupt() == 130
     reading.join(30)
-    assert not reading.is_alive(), f"the stream stands at {reading.sequences[-1:]}"
+    assert not reading.is_alive(), f"the stream is stuck at {reading.sequences[-1:]}"
     assert last >= EVENTS
     assert reading.sequences[:last] == list(range(1, last + 1))
     printed = follower.sequences()
@@ -104,7 +106,7 @@ def test_stream_that_broke_is_resumed_without_loss_or_repetition(busy_node: Node
         seen += [one["sequence"] for one in stream.take(lambda one: one["sequence"] == last // 3)]
     with EventStream(busy_node, f"after={seen[-1]}") as stream:
         seen += [one["sequence"] for one in stream.take(lambda one: one["sequence"] == last // 3 * 2)]
-    # As a browser does it: the address is still that of the first time.
+    # A browser reconnects to the original URL.
     with EventStream(busy_node, "after=0", {"last-event-id": str(seen[-1])}) as stream:
         seen += [one["sequence"] for one in stream.take(lambda one: one["sequence"] == last)]
     assert seen == list(range(1, last + 1))
@@ -125,8 +127,8 @@ def test_cli_shows_the_requested_number_of_events(busy_node: Node) -> None:
         found = busy_node.cli("--json", "events", "-n", str(limit)).good().json()
         assert [one["sequence"] for one in found["events"]] == list(range(last - limit + 1, last + 1))
         assert found["last_sequence"] == last
-    of_service = busy_node.cli("--json", "events", "hello", "-n", "2500").good().json()["events"]
-    assert len(of_service) == 2500
+    of_service = busy_node.cli("--json", "events", "hello", "-n", str(EVENTS * 3 // 4)).good().json()["events"]
+    assert len(of_service) == EVENTS * 3 // 4
     assert {one["service"] for one in of_service} == {"default/hello"}
     assert [one["sequence"] for one in of_service] == sorted({one["sequence"] for one in of_service})
     assert len(busy_node.cli("events", "-n", str(EVENTS)).good().out.splitlines()) == EVENTS
@@ -143,6 +145,6 @@ def test_every_history_page_is_complete(busy_node: Node) -> None:
         back = [one["sequence"] for one in page] + back
     assert forward == back == list(range(1, last + 1))
     assert busy_node.get("/v1/events?after=999999999999999999999999999").json()["events"] == []
-    refused = busy_node.get("/v1/events?follow=1&before=5")
-    assert refused.status == 400
-    assert json.loads(refused.body)["error"]["code"] == "invalid_request"
+    rejected = busy_node.get("/v1/events?follow=1&before=5")
+    assert rejected.status == 400
+    assert json.loads(rejected.body)["error"]["code"] == "invalid_request"

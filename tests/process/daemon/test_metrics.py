@@ -1,4 +1,4 @@
-"""What a scrape of a node tells, read by the parser of Prometheus' own library."""
+"""A node's metrics, read with the parser of the Prometheus client library."""
 
 import http.client
 
@@ -9,14 +9,14 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.support.daemon import Node
 from tests.support.service_files import HELLO_WAT, module
 
-ASKED = 25
+REQUESTS = 25
 
 
 @pytest.fixture(scope="module")
 def node(wasm_node: Node) -> Node:
     wasm_node.file("hello.wat", HELLO_WAT)
     wasm_node.cli("deploy", wasm_node.file("hello.toml", module("hello", replicas=2, more='health = "/hello"'))).good()
-    for _ in range(ASKED):
+    for _ in range(REQUESTS):
         assert wasm_node.through_proxy("/hello").text == "module\n"
     assert wasm_node.through_proxy("/nothing").status == 404
     return wasm_node
@@ -42,9 +42,9 @@ def test_component_metrics_are_exported_by_name_and_label(node: Node) -> None:
     assert value(found, "orca_service_copies_wanted", service="hello") == 2
     assert value(found, "orca_service_copies_ready", service="hello") == 2
     assert value(found, "orca_service_rollout", service="hello", state="completed") == 1
-    assert value(found, "orca_service_answers", "orca_service_answers_total", service="hello", code="2xx") == ASKED
-    assert value(found, "orca_service_answer_seconds", "orca_service_answer_seconds_count", route="*/hello") == ASKED
-    assert value(found, "orca_service_answer_seconds", "orca_service_answer_seconds_bucket", le="+Inf") == ASKED
+    assert value(found, "orca_service_answers", "orca_service_answers_total", service="hello", code="2xx") == REQUESTS
+    assert value(found, "orca_service_answer_seconds", "orca_service_answer_seconds_count", route="*/hello") == REQUESTS
+    assert value(found, "orca_service_answer_seconds", "orca_service_answer_seconds_bucket", le="+Inf") == REQUESTS
     assert value(found, "orca_proxy_responses", "orca_proxy_responses_total", code="4xx") >= 1
     assert value(found, "orca_wrong_tokens", "orca_wrong_tokens_total", door="api", end="limited") == 0
     assert value(found, "orca_raft_leader") == 1
@@ -94,7 +94,7 @@ def test_counters_are_monotonic(node: Node) -> None:
 def test_content_type_matches_the_exposition_format(node: Node) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", node.api, timeout=10)
     connection.request("GET", "/metrics")
-    answer = connection.getresponse()
-    assert (answer.getheader("content-type") or "").startswith("text/plain; version=")
-    answer.read()
+    response = connection.getresponse()
+    assert (response.getheader("content-type") or "").startswith("text/plain; version=")
+    response.read()
     connection.close()

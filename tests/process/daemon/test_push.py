@@ -1,4 +1,4 @@
-"""Deploys by `git push`, with the real git: what is deployed, who may, and what is refused with which words."""
+"""Deploys with the real `git push`: what is deployed, who may push, and the errors."""
 
 import os
 import secrets
@@ -21,59 +21,59 @@ SERVICE = module(more='health = "/hello"')
 
 
 @pytest.fixture(scope="module")
-def taking() -> Iterator[Node]:
-    """A node that takes small pushes."""
+def small_push_node() -> Iterator[Node]:
+    """A node with a small push size limit."""
     with running_node(needs_docker=False, config=f"[api]\npush_bytes_max = {PACK_BYTES_MAX}\n") as made:
         yield made
 
 
 @pytest.fixture
-def node(taking: Node) -> Iterator[Node]:
-    """It, without services."""
-    yield taking
-    services = [one["id"] for one in taking.get("/v1/services").json()["services"]]
+def node(small_push_node: Node) -> Iterator[Node]:
+    """The same node, with its services removed after each test."""
+    yield small_push_node
+    services = [one["id"] for one in small_push_node.get("/v1/services").json()["services"]]
     if services:
-        taking.cli("rm", "--yes", *services).good()
+        small_push_node.cli("rm", "--yes", *services).good()
 
 
 @pytest.fixture
 def repository(tmp_path: Path) -> Repository:
-    """One whose service answers `module`."""
+    """A repository whose service responds with `module`."""
     made = Repository(tmp_path / "work")
     made.commit({"service.toml": SERVICE, "hello.wat": HELLO_WAT}, "the first one")
     return made
 
 
-def answer(node: Node) -> str:
+def response(node: Node) -> str:
     return node.through_proxy("/hello").text.strip()
 
 
-def token(node: Node, *words: str) -> str:
+def token(node: Node, *args: str) -> str:
     made: str = (
-        node.cli("token", "create", "--api", f"t-{secrets.token_hex(4)}", *words, "--json").good().json()["token"]
+        node.cli("token", "create", "--api", f"t-{secrets.token_hex(4)}", *args, "--json").good().json()["token"]
     )
     return made
 
 
 def test_every_push_is_deployed(node: Node, repository: Repository) -> None:
-    said = repository.push(node).good()
-    assert "remote: deploying" in said
-    assert "the first one" in said
-    assert "remote: shop/hello is healthy, 1/1 ready" in said
-    assert answer(node) == "module"
+    output = repository.push(node).good()
+    assert "remote: deploying" in output
+    assert "the first one" in output
+    assert "remote: shop/hello is healthy, 1/1 ready" in output
+    assert response(node) == "module"
     assert "the first one" in node.cli("history", "shop/hello").good().out
 
     first = repository.git("rev-parse", "HEAD")
     repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")}, "the second one")
     repository.push(node).good()
-    assert answer(node) == "second"
+    assert response(node) == "second"
 
-    # Back to an older commit, without force; and what somebody removed comes again with the same commit.
+    # Pushing an older commit needs no force, and pushing the same commit restores a removed service.
     repository.push(node, f"{first}:refs/heads/main").good()
-    assert answer(node) == "module"
+    assert response(node) == "module"
     node.cli("rm", "--yes", "shop/hello").good()
     repository.push(node, f"{first}:refs/heads/main").good()
-    assert answer(node) == "module"
+    assert response(node) == "module"
     assert [one.name for one in (node.data / "git").iterdir() if one.name.startswith("push-")] == []
 
 
@@ -81,30 +81,30 @@ def test_second_push_transfers_only_new_objects(node: Node, repository: Reposito
     repository.commit({f"assets/{number}": str(number) for number in range(50)})
     repository.push(node).good()
     repository.commit({"note": "small"})
-    said = repository.push(node, "--progress").good()
-    assert "Writing objects: 100% (3/3)" in said
+    output = repository.push(node, "--progress").good()
+    assert "Writing objects: 100% (3/3)" in output
 
 
 def test_invalid_file_rejects_the_push_and_names_the_line(node: Node, repository: Repository) -> None:
     repository.push(node).good()
     repository.commit({"service.toml": SERVICE + "replica = 2\n"})
-    said = repository.push(node).refused()
-    assert "remote rejected" in said
-    assert "service.toml:" in said
-    assert "replica" in said
+    output = repository.push(node).rejected()
+    assert "remote rejected" in output
+    assert "service.toml:" in output
+    assert "replica" in output
     assert node.service("shop/hello")["revision"] == 1
     repository.git("rm", "--quiet", "service.toml")
     repository.commit({})
-    assert "this directory has no service file" in repository.push(node).refused()
+    assert "this directory has no service file" in repository.push(node).rejected()
 
 
 def test_unhealthy_replicas_reject_the_push_and_old_ones_keep_serving(node: Node, repository: Repository) -> None:
     repository.push(node).good()
     repository.commit({"hello.wat": BROKEN_WAT, "service.toml": SERVICE + '[service.deploy]\ndeadline = "5s"\n'})
-    said = repository.push(node).refused()
-    assert "remote: error: shop/hello" in said
-    assert "remote:   revision 1 keeps serving" in said
-    assert answer(node) == "module"
+    output = repository.push(node).rejected()
+    assert "remote: error: shop/hello" in output
+    assert "remote:   revision 1 keeps serving" in output
+    assert response(node) == "module"
 
 
 def test_client_disconnect_ends_its_push_and_unblocks_the_next(node: Node, repository: Repository) -> None:
@@ -112,30 +112,30 @@ def test_client_disconnect_ends_its_push_and_unblocks_the_next(node: Node, repos
     with repository.begin_push(node) as left:
         assert left.stderr is not None
         assert any(b"not ready" in line for line in left.stderr)
-        assert "a push to shop is already in progress" in repository.push(node).refused()
+        assert "a push to shop is already in progress" in repository.push(node).rejected()
         os.killpg(left.pid, signal.SIGINT)
     repository.commit({"hello.wat": HELLO_WAT})
-    until(lambda: repository.push(node).code == 0, "the next push is taken")
-    assert answer(node) == "module"
+    until(lambda: repository.push(node).code == 0, "the next push is accepted")
+    assert response(node) == "module"
     assert not list((node.data / "git" / "shop.git" / "objects").glob("tmp*"))
 
 
 def test_push_works_after_the_repository_cache_is_lost(node: Node, repository: Repository) -> None:
-    """As for a push to another node, which has nothing of it yet."""
+    """The same happens on a first push to another node."""
     repository.push(node).good()
     shutil.rmtree(node.data / "git")
     repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
     repository.push(node).good()
-    assert answer(node) == "second"
+    assert response(node) == "second"
 
 
 def test_unauthorized_push_is_rejected_with_the_reason(node: Node, repository: Repository) -> None:
     viewer, other = token(node, "--role", "viewer"), token(node, "--role", "deployer", "--project", "blog")
-    assert "could not read Username" in repository.push(node, token="orca-api-abcd-" + "a" * 52).refused()
-    assert "is a viewer, but this requires a deployer" in repository.push(node, token=viewer).refused()
-    assert "has no access to project 'shop'" in repository.push(node, token=other).refused()
+    assert "could not read Username" in repository.push(node, token="orca-api-abcd-" + "a" * 52).rejected()
+    assert "is a viewer, but this requires a deployer" in repository.push(node, token=viewer).rejected()
+    assert "has no access to project 'shop'" in repository.push(node, token=other).rejected()
     repository.commit({"service.toml": 'project = "shop"\n' + SERVICE})
-    assert "belongs to project shop" in repository.push(node, project="blog", token=other).refused()
+    assert "belongs to project shop" in repository.push(node, project="blog", token=other).rejected()
     assert node.get("/v1/services").json()["services"] == []
     repository.commit({"service.toml": SERVICE})
     repository.push(node, project="blog", token=other).good()
@@ -148,32 +148,32 @@ def test_unauthorized_push_is_rejected_with_the_reason(node: Node, repository: R
 
 def test_only_main_and_master_are_deployed(node: Node, repository: Repository) -> None:
     repository.git("branch", "feature")
-    said = repository.push(node, "feature").refused()
-    assert "cannot deploy branch feature: only main or master" in said
-    assert "git push REMOTE feature:main" in said
-    assert "received several branches" in repository.push(node, "main", "feature").refused()
+    output = repository.push(node, "feature").rejected()
+    assert "cannot deploy branch feature: only main or master" in output
+    assert "git push REMOTE feature:main" in output
+    assert "received several branches" in repository.push(node, "main", "feature").rejected()
     repository.git("tag", "--annotate", "v1", "--message", "one")
     repository.push(node, "main", "v1").good()
-    assert "received no branch" in repository.push(node, "v1").refused()
+    assert "received no branch" in repository.push(node, "v1").rejected()
 
 
 def test_oversized_push_is_rejected(node: Node, repository: Repository) -> None:
     repository.commit({"large": os.urandom(PACK_BYTES_MAX)})
-    said = repository.push(node).refused()
-    assert "pack exceeds maximum allowed size" in said
+    output = repository.push(node).rejected()
+    assert "pack exceeds maximum allowed size" in output
 
 
 def test_files_of_the_node_are_out_of_reach(node: Node, repository: Repository) -> None:
     secret = node.file("secret.wat", HELLO_WAT)
     repository.commit({"service.toml": SERVICE.replace("hello.wat", secret)})
-    assert "points outside the pushed files" in repository.push(node).refused()
+    assert "points outside the pushed files" in repository.push(node).rejected()
     (repository.path / "link.wat").symlink_to(secret)
     repository.commit({"service.toml": SERVICE.replace("hello.wat", "link.wat")})
-    assert "points outside the pushed files" in repository.push(node).refused()
+    assert "points outside the pushed files" in repository.push(node).rejected()
     (repository.path / "service.toml").unlink()
     (repository.path / "service.toml").symlink_to(node.file("outside.toml", SERVICE))
     repository.commit({})
-    assert "points outside the pushed files" in repository.push(node).refused()
+    assert "points outside the pushed files" in repository.push(node).rejected()
 
 
 def test_push_may_prune_and_an_unknown_option_is_rejected(node: Node, repository: Repository) -> None:
@@ -185,19 +185,19 @@ def test_push_may_prune_and_an_unknown_option_is_rejected(node: Node, repository
     assert node.service("shop/other")
     repository.push(node, "--push-option=prune").good()
     assert node.get("/v1/services/shop/other").status == 404
-    assert "unknown push option 'force'" in repository.push(node, "--push-option=force").refused()
+    assert "unknown push option 'force'" in repository.push(node, "--push-option=force").rejected()
 
 
 @pytest.mark.parametrize("option", ["lock-id", "under"])
 def test_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Repository, option: str) -> None:
     (lock,) = node.cli("--json", "lock", "acquire", "shop").good().json()["locks"]
     try:
-        assert "orca lock release shop" in repository.push(node).refused()
-        repository.push(node, f"--push-option={option}=wrong").refused()
+        assert "orca lock release shop" in repository.push(node).rejected()
+        repository.push(node, f"--push-option={option}=wrong").rejected()
         assert node.get("/v1/services").json()["services"] == []
 
         repository.push(node, f"--push-option={option}={lock['id']}").good()
-        assert answer(node) == "module"
+        assert response(node) == "module"
     finally:
         node.cli("lock", "release", "shop").good()
 
@@ -207,7 +207,7 @@ def test_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_pat
     repository.git("clone", "--quiet", "--depth=1", f"file://{repository.path}", str(tmp_path / "ci"))
     shallow = Repository(tmp_path / "ci", is_new=False)
     shallow.push(node).good()
-    assert answer(node) == "module"
+    assert response(node) == "module"
 
 
 def test_git_remote_helper_connects_to_the_same_node_as_the_cli(
@@ -215,20 +215,20 @@ def test_git_remote_helper_connects_to_the_same_node_as_the_cli(
 ) -> None:
     found = add_helper(tmp_path / "bin") | {"ORCA_NODE": f"unix:{node.data / 'api.sock'}"}
     repository.git("remote", "add", "orca", "orca::shop")
-    said = repository.run("push", "orca", "main", more=found).good()
-    assert "remote: shop/hello is healthy" in said
+    output = repository.run("push", "orca", "main", more=found).good()
+    assert "remote: shop/hello is healthy" in output
     viewer = found | {"ORCA_TOKEN": token(node, "--role", "viewer")}
     repository.commit({"more": "1"})
-    assert "is a viewer, but this requires a deployer" in repository.run("push", "orca", "main", more=viewer).refused()
-    nobody = found | {"ORCA_NODE": "127.0.0.1:1"}
+    assert "is a viewer, but this requires a deployer" in repository.run("push", "orca", "main", more=viewer).rejected()
+    unreachable = found | {"ORCA_NODE": "127.0.0.1:1"}
     assert (
         "cannot connect to a node at http://127.0.0.1:1"
-        in repository.run("push", "orca", "main", more=nobody).refused()
+        in repository.run("push", "orca", "main", more=unreachable).rejected()
     )
 
 
 def test_git_fetch_is_rejected(node: Node, repository: Repository) -> None:
-    assert "fetching is not supported" in repository.run("ls-remote", address_of(node)).refused()
+    assert "fetching is not supported" in repository.run("ls-remote", address_of(node)).rejected()
 
 
 @pytest.mark.docker
@@ -248,10 +248,10 @@ services:
     repository.commit({"compose.yaml": compose, "web/Dockerfile": dockerfile, "web/page": "built\n"})
     try:
         with running_node() as node:
-            said = repository.push(node).good()
-            assert "building orca-test-pushed:1 from web" in said
+            output = repository.push(node).good()
+            assert "building orca-test-pushed:1 from web" in output
             assert node.through_proxy("/built/").text == "built\n"
             repository.commit({"compose.yaml": compose.replace("./web", "/etc")})
-            assert "points outside the pushed files" in repository.push(node).refused()
+            assert "points outside the pushed files" in repository.push(node).rejected()
     finally:
         docker("rmi", "-f", "orca-test-pushed:1")

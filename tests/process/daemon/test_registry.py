@@ -1,4 +1,4 @@
-"""Images of a real registry: fetched with progress and by policy, behind a password, and missing."""
+"""Pulls from a real registry: progress, pull policies, credentials and missing images."""
 
 import json
 import subprocess
@@ -59,7 +59,7 @@ def node(home: Path) -> Iterator[Node]:
 
 
 def service(name: str, image: str, *, pull: str = "missing", more: str = "") -> str:
-    """A web service of a pulled image."""
+    """Return a web service with a pulled image."""
     head = f'[[service]]\nname = "{name}"\nimage = "{image}"\npull = "{pull}"\nport = 8080\n'
     return f'{head}domain = "{name}.example"\nstop_timeout = "1s"\n{more}'
 
@@ -70,15 +70,15 @@ def is_on_engine(image: str) -> bool:
 
 @contextmanager
 def watched_progress(node: Node, name: str) -> Iterator[list[Any]]:
-    """What the API says of a copy's preparation meanwhile."""
+    """Collect the progress that the API reports while the replica is prepared."""
     seen: list[Any] = []
     is_over = threading.Event()
 
     def look() -> None:
         while not is_over.wait(0.02):
-            for copy in node.copies(name):
-                if copy["progress"] is not None and copy["progress"] not in seen[-1:]:
-                    seen.append(copy["progress"])
+            for replica in node.copies(name):
+                if replica["progress"] is not None and replica["progress"] not in seen[-1:]:
+                    seen.append(replica["progress"])
 
     looking = threading.Thread(target=look)
     looking.start()
@@ -103,8 +103,8 @@ def test_missing_image_is_pulled_and_the_progress_is_shown(node: Node, registrie
     assert pulling, seen
     assert all(0 <= one["current"] <= one["total"] for one in seen if one["total"])
     assert [one["current"] for one in pulling] == sorted(one["current"] for one in pulling)
-    (copy,) = node.copies("default/large")
-    assert copy["progress"] is None
+    (replica,) = node.copies("default/large")
+    assert replica["progress"] is None
     node.cli("rm", "-y", "large").good()
 
 
@@ -115,13 +115,13 @@ def test_pull_policy_decides_when_the_registry_is_contacted(node: Node, registri
     assert node.through_proxy("/", "moving.example").text == "one\n"
     kept = docker("images", "-q", "--no-trunc", image)
     registries.push("moving:1", "two")
-    docker("tag", kept.strip(), image)  # pushing took the name away
+    docker("tag", kept.strip(), image)  # the push removed the tag
     node.cli("restart", "moving").good()
     assert node.through_proxy("/", "moving.example").text == "one\n"
     always = node.file("moving.toml", service("moving", image, pull="always"))
     node.cli("deploy", always).good()
     node.cli("restart", "moving").good()
-    until(lambda: node.through_proxy("/", "moving.example").text == "two\n", "the new image answers")
+    until(lambda: node.through_proxy("/", "moving.example").text == "two\n", "the new image responds")
     registries.forget("moving:1")
     never = node.file("never.toml", service("never", image, pull="never", more=DEADLINE))
     done = node.cli("deploy", never)
@@ -179,7 +179,7 @@ async def test_missing_tag_is_image_not_found_to_the_caller(registries: Registri
 
 
 def log_in(home: Path, registry: str, password: str) -> None:
-    """What `docker login` writes, also for a password that the registry refuses."""
+    """Run `docker login` with its configuration in `home`."""
     command = ["docker", "--config", str(home / ".docker"), "login", registry, "-u", USER, "--password-stdin"]
     done = subprocess.run(command, input=password.encode(), capture_output=True, check=False, timeout=60)
     assert done.returncode == 0, done.stderr
@@ -188,7 +188,7 @@ def log_in(home: Path, registry: str, password: str) -> None:
 def test_private_registry_uses_the_login_of_the_nodes_user(
     node: Node, registries: Registries, home: Path, tmp_path: Path
 ) -> None:
-    """Refused, then wrong, then unreadable, then right: each is said, and the last heals by itself."""
+    """Missing, wrong and unreadable credentials are each reported, and correct ones are picked up automatically."""
     log_in(tmp_path, registries.private, PASSWORD)  # beforehand: each missed retry doubles the wait for the next
     right = (tmp_path / ".docker" / "config.json").read_text()
     config = home / ".docker" / "config.json"
@@ -196,18 +196,18 @@ def test_private_registry_uses_the_login_of_the_nodes_user(
     text = service("secret", f"{registries.private}/secret:1")
     node.cli("deploy", "-d", node.file("secret.toml", text)).good()
 
-    def told(words: str) -> None:
-        until(lambda: words in node.copies("default/secret")[0]["reason"], words)
+    def reported(expected_text: str) -> None:
+        until(lambda: expected_text in node.copies("default/secret")[0]["reason"], expected_text)
 
-    told(f"no credentials for {registries.private}")
+    reported(f"no credentials for {registries.private}")
     wrong = json.loads(right)
     wrong["auths"][registries.private]["auth"] = "b3JjYTp3cm9uZw=="  # orca:wrong
     config.write_text(json.dumps(wrong))
-    told(f"the credentials for {registries.private} in {config} were rejected")
+    reported(f"the credentials for {registries.private} in {config} were rejected")
     config.write_text('{"auths": {}, "credsStore": "nowhere"}')
-    told("docker-credential-nowhere not installed")
+    reported("docker-credential-nowhere not installed")
     config.write_text("{no json")
-    told(f"the node's credentials cannot be read: {config}")
+    reported(f"the node's credentials cannot be read: {config}")
     config.write_text(right)
     node.wait_ready("default/secret", timeout_s=120)
     assert node.through_proxy("/", "secret.example").text == "secret\n"

@@ -1,4 +1,4 @@
-"""One-off commands on a real node: output, exit code, what Ctrl-C does, and what stays."""
+"""One-off commands on a real node: output, exit code, Ctrl-C and cleanup."""
 
 import json
 import signal
@@ -32,8 +32,8 @@ def test_run_passes_through_output_and_exit_code(node: Node) -> None:
 def test_run_prints_every_line_once_and_in_order(node: Node) -> None:
     done = node.cli("run", WEB_IMAGE, "--", "sh", "-c", "for i in $(seq 3000); do echo $i; done; sleep 1; echo end")
     assert done.good().out.split() == [*map(str, range(1, 3001)), "end"]
-    pieces = node.cli("--json", "run", WEB_IMAGE, "--", "echo", "once").good().out.splitlines()
-    assert list(map(json.loads, pieces)) == [{"stream": "stdout", "text": "once\n"}, {"exit_code": 0}]
+    chunks = node.cli("--json", "run", WEB_IMAGE, "--", "echo", "once").good().out.splitlines()
+    assert list(map(json.loads, chunks)) == [{"stream": "stdout", "text": "once\n"}, {"exit_code": 0}]
 
 
 def test_run_of_a_service_inherits_its_environment_and_does_not_affect_it(node: Node) -> None:

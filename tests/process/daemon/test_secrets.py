@@ -1,4 +1,4 @@
-"""Secrets of a running node: in the copies that use them, and in clear nowhere else."""
+"""Secrets reach the replicas that use them, and exist in plaintext nowhere else."""
 
 import base64
 import contextlib
@@ -98,12 +98,12 @@ def test_replica_gets_secrets_in_its_environment_and_an_in_memory_file(node: Nod
 
 def test_changed_secret_replaces_replicas_without_failing_a_request(node: Node) -> None:
     before = node.containers(service="shop/web")
-    told = set_secret(node, "shop/db", NEWER)
-    assert "replacing the replicas of shop/web" in told
+    reported = set_secret(node, "shop/db", NEWER)
+    assert "replacing the replicas of shop/web" in reported
     until(lambda: node.through_proxy("/web/env").text == f"pg://u:{NEWER}@db\n", "the new value is served")
     node.wait_rollout("shop/web", "completed")
     assert node.service("shop/web")["revision"] == 2
-    until(lambda: not set(before) & set(node.containers(service="shop/web")), "the old copy is gone")
+    until(lambda: not set(before) & set(node.containers(service="shop/web")), "the old replica is gone")
     assert "shop/db unchanged" in set_secret(node, "shop/db", NEWER)
     assert node.service("shop/web")["revision"] == 2
 
@@ -129,8 +129,11 @@ def test_data_key_rotation_keeps_values_and_replicas(node: Node) -> None:
     node.wait_ready("shop/web")
     assert node.started_at(service="shop/web") == before
     docker("kill", *node.containers(service="shop/web"))
-    until(lambda: node.started_at(service="shop/web") not in ({}, before), "the copy is started anew")
-    until(lambda: node.through_proxy("/web/env").text == f"pg://u:{NEWER}@db\n", "it opened its secrets again")
+    until(lambda: node.started_at(service="shop/web") not in ({}, before), "the replica is restarted")
+    until(
+        lambda: node.through_proxy("/web/env").text == f"pg://u:{NEWER}@db\n",
+        "the node has decrypted the secrets again",
+    )
 
 
 def test_compose_secrets_are_encrypted_before_the_deploy(node: Node) -> None:
@@ -150,16 +153,15 @@ def test_values_are_imported_from_an_env_file(node: Node) -> None:
 
 
 def test_failed_probe_output_is_reported_with_secrets_redacted(node: Node) -> None:
-    """The copy stays, so that the next test looks everywhere else."""
+    """The replica is left running, so that the next test covers it."""
     node.cli("deploy", "--detach", node.file("talker.toml", TALKER)).good()
-    until(lambda: b"nobody takes" in node.get("/v1/allocations").body, "the probe's words are the reason")
+    until(lambda: b"nobody takes" in node.get("/v1/allocations").body, "the probe's output is the reason")
     assert b"nobody takes [redacted]" in node.get("/v1/allocations").body
     assert "nobody takes [redacted]" in " ".join(node.cli("ask", "why is shop/talker down?").good().out.split())
 
 
 def test_secret_plaintext_exists_only_in_replicas_that_use_it(node: Node, tmp_path: Path) -> None:
-    """Log, every answer of the API, store, data directory, the replicated state unpacked, labels, the command lines and
-    environments of processes."""
+    """Search the log, API responses, data directory, decoded state, labels, command lines and environment."""
     values = [PASSWORD, NEWER, TOKEN, "compose-key-of-nobody", "first-of-import", "second-of-import"]
     forms = [form for one in values for form in (one.encode(), base64.b64encode(one.encode()))]
     places: dict[str, bytes] = {"log": node.log.encode()}
@@ -171,7 +173,7 @@ def test_secret_plaintext_exists_only_in_replicas_that_use_it(node: Node, tmp_pa
         if file.is_file():
             places[str(file)] = file.read_bytes()
     places["replicated state"] = clear_text(kept_log(node.data, tmp_path / "copy", node.pid))
-    assert b"shop/db" in places["replicated state"], "it has what the secrets are called"
+    assert b"shop/db" in places["replicated state"], "it contains the secrets' names"
     for container in node.containers(every=True):
         places[f"labels of {container}"] = docker("inspect", "--format", "{{json .Config.Labels}}", container).encode()
     places["environ"] = Path(f"/proc/{node.pid}/environ").read_bytes()
@@ -182,4 +184,4 @@ def test_secret_plaintext_exists_only_in_replicas_that_use_it(node: Node, tmp_pa
     assert not found
     assert len(places) > len(plain) > 20
     limits = Path(f"/proc/{node.pid}/limits").read_text()
-    assert re.search(r"^Max core file size +0 ", limits, re.MULTILINE), "a crash would write what is in memory to disk"
+    assert re.search(r"^Max core file size +0 ", limits, re.MULTILINE), "a core dump would write secrets to disk"

@@ -17,7 +17,7 @@ from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
 PROMPT = "1 of 1 voters"
-"""What a person waits for before typing again: part of the line below the prompt."""
+"""Part of the toolbar, which appears when the shell is ready for input."""
 TAB, CTRL_C, CTRL_D, CTRL_R = "\t", "\x03", "\x04", "\x12"
 
 

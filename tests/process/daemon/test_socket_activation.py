@@ -92,7 +92,6 @@ def test_socket_on_another_address_than_the_ingress_is_explained():
 
 
 @pytest.mark.docker
-@pytest.mark.nightly
 def test_proxy_protocol_header_of_an_ipv4_client_is_ipv4():
     ensure_image()
     port = free_port()

@@ -1,4 +1,4 @@
-"""What keeps a node from starting, and a store that is full: said clearly, and nothing is lost."""
+"""Startup failures, restores and a full store: each is reported clearly, and nothing is lost."""
 
 import os
 import resource
@@ -23,8 +23,10 @@ from tests.support.waiting import until
 
 
 def end_of(node: Node) -> Finished:
-    """How `orca up` ends that cannot start."""
-    done = subprocess.run(node.up_command(), capture_output=True, cwd=ROOT, timeout=30, check=False)
+    """Run an `orca up` that is expected to fail."""
+    done = node.run(
+        node.up_command(), input=b"", timeout=60, cwd=ROOT, env=os.environ, capture_output=True, check=False
+    )
     return Finished(("up",), done.returncode, done.stdout.decode(), done.stderr.decode())
 
 
@@ -39,13 +41,13 @@ def test_second_node_on_a_data_directory_is_rejected(wasm_node: Node) -> None:
 
 
 def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_node: Node) -> None:
-    """Backup, another computer, restore: the service answers with its secret, and the file alone tells nothing."""
+    """After a restore on another host the service has its secret, and the backup file alone reveals nothing."""
     password = "hunter2-of-the-database"
     wasm_node.file("environment.wat", ENVIRONMENT_WAT)
     more = '[service.env]\nPASSWORD = "${secrets.db}"'
     wasm_node.cli("secrets", "set", "db", stdin=password.encode()).good()
     wasm_node.cli("deploy", wasm_node.file("s.toml", module("kept", path="environment.wat", more=more))).good()
-    assert "orca backup key --new" in wasm_node.cli("backup", "create").err, "without a key nobody could open it"
+    assert "orca backup key --new" in wasm_node.cli("backup", "create").err, "a backup needs a recovery key"
     key = wasm_node.file("key", wasm_node.cli("backup", "key", "--new").good().out)
     wasm_node.cli("backup", "create", "file.age").good()
     shown = wasm_node.cli("backup", "inspect", "file.age", "--recovery-key-file", key).good().out
@@ -63,11 +65,11 @@ def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_no
         assert f"PASSWORD={password}\0" in restored.through_proxy("/kept").text
         assert restored.cluster == wasm_node.cluster
         assert [one["name"] for one in restored.get("/v1/nodes").json()["members"]] == [socket.gethostname()]
-        until(lambda: list(saved.glob(f"orca-{restored.cluster}-*.age")), "the cluster saves itself")
-        until(lambda: restored.get("/v1/backups").json()["backups"], "and knows of it")
+        until(lambda: list(saved.glob(f"orca-{restored.cluster}-*.age")), "a scheduled backup is written")
+        until(lambda: restored.get("/v1/backups").json()["backups"], "the backup is listed")
         assert str(saved) in restored.cli("backup", "ls").good().out
         restored.stop()
-        restored.start()  # by the same command, as whatever starts it again does
+        restored.start()  # with the same command, as a service manager would
         restored.stop()
         wasm_node.cli("backup", "create", "other.age").good()
         restored.options = (*restored.options, "--restore", str(wasm_node.directory / "other.age"))
@@ -76,13 +78,13 @@ def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_no
         assert f"{restored.data} is not empty" in again.err
 
 
-@pytest.mark.parametrize("door", ["api", "ingress"])
-def test_port_in_use_is_reported(door: str) -> None:
+@pytest.mark.parametrize("listener", ["api", "ingress"])
+def test_port_in_use_is_reported(listener: str) -> None:
     with socket.socket() as other, running_node(needs_docker=False, start=False) as node:
         other.bind(("127.0.0.1", 0))
         other.listen()
         port = int(other.getsockname()[1])
-        setattr(node, door, port)
+        setattr(node, listener, port)
         done = end_of(node)
         assert done.code == 6, str(done)
         assert str(port) in done.err
@@ -108,7 +110,7 @@ def test_invalid_settings_are_rejected_with_file_and_key(config: str, word: str)
 
 
 def damage(path: Path) -> None:
-    """Overwrite the first two pages, the ones that say where everything is."""
+    """Overwrite the store's first pages, which hold its metadata."""
     with path.open("r+b") as file:
         file.write(os.urandom(16384))
 
@@ -129,7 +131,7 @@ def test_corrupt_store_is_rejected_and_never_treated_as_empty() -> None:
 
 
 def test_command_from_a_newer_release_stops_the_node_and_keeps_its_data_intact() -> None:
-    """As when the node was away while the others were updated: what they decided meanwhile is not skipped."""
+    """A node that was down while the others were upgraded must not skip the entries that they committed."""
     with running_node(needs_docker=False) as node:
         node.file("hello.wat", HELLO_WAT)
         node.cli("deploy", node.file("service.toml", module())).good()
@@ -139,7 +141,7 @@ def test_command_from_a_newer_release_stops_the_node_and_keeps_its_data_intact()
             before = log.load()
             entry = Entry(term=before.hard_state.term, index=LogIndex(before.last_index + 1), payload=payload)
             log.write(LogWrite(entries=(entry,), commit_index=entry.index))
-        for _ in range(2):  # it does not get used to it
+        for _ in range(2):  # a second start fails in the same way
             done = end_of(node)
             assert done.code == 1, str(done)
             assert "teleport_service" in done.err
@@ -158,10 +160,10 @@ def test_full_store_rejects_changes_and_services_keep_running() -> None:
 
         for _ in range(100):
             more = f'labels = {{ filling = "{label}{os.urandom(8).hex()}" }}'
-            refused = node.cli("--json", "deploy", "-d", node.file("big.toml", module("big", more=more)))
-            if refused.code:
+            rejected = node.cli("--json", "deploy", "-d", node.file("big.toml", module("big", more=more)))
+            if rejected.code:
                 break
-        assert "store_full" in refused.out + refused.err, str(refused)
+        assert "store_full" in rejected.out + rejected.err, str(rejected)
         again = node.deploy_text(container("large", more=f'labels = {{ filling = "{label}" }}'))
         assert again.status == 507, again.text
         assert again.json()["error"]["code"] == "store_full"
@@ -189,7 +191,9 @@ def test_node_raises_its_open_file_limit() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))
     try:
-        with running_node(needs_docker=False) as node:
+        with running_node(needs_docker=False, start=False) as node:
+            node.popen = subprocess.Popen  # a child of the fork server would not inherit the limit
+            node.start()
             assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE) == (before[1], before[1])
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)

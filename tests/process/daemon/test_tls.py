@@ -1,4 +1,4 @@
-"""HTTPS of a real node by OpenSSL's client: the CA that a person is given, names, and the ports that are said."""
+"""A real node's HTTPS, tested with OpenSSL's client: the ingress CA, names and ports."""
 
 import http.client
 import re
@@ -36,7 +36,7 @@ def own_view(node: Node) -> Any:
 
 @pytest.fixture(scope="module")
 def secure() -> Iterator[Node]:
-    """A node that serves HTTPS at a port of its own, with a service behind it."""
+    """A node that serves one service over HTTPS."""
     with running_node("--https", str(free_port()), needs_docker=False) as node:
         node.file("hello.wat", HELLO_WAT)
         node.cli("deploy", node.file("service.toml", SERVICE)).good()
@@ -44,22 +44,22 @@ def secure() -> Iterator[Node]:
 
 
 def trusting(node: Node) -> ssl.SSLContext:
-    """What somebody has who was given the CA of the ingress, and no other."""
+    """Return a client context that trusts only the ingress CA."""
     shown = until(lambda: node.cli("ca", "show", "--ingress").out, "the ingress has its CA")
     return ssl.create_default_context(cadata=shown)
 
 
 def get(port: int, context: ssl.SSLContext, name: str) -> bytes:
-    """One request to `name` at a port of this computer, on a connection of its own."""
+    """Send one request for `name` to a loopback port, on a new connection."""
     with (
         socket.create_connection(("127.0.0.1", port), timeout=30) as bare,
         context.wrap_socket(bare, server_hostname=name) as tls,
     ):
         tls.sendall(f"GET / HTTP/1.1\r\nHost: {name}\r\nConnection: close\r\n\r\n".encode())
-        answer = http.client.HTTPResponse(tls)
-        answer.begin()
-        assert answer.status == 200, answer.read()
-        return answer.read()
+        response = http.client.HTTPResponse(tls)
+        response.begin()
+        assert response.status == 200, response.read()
+        return response.read()
 
 
 def is_shown(node: Node, context: ssl.SSLContext, name: str) -> bool:
@@ -102,7 +102,7 @@ def test_tls_follows_domains_as_they_are_deployed_and_removed(secure: Node) -> N
     secure.cli("deploy", secure.file("later.toml", text)).good()
     until(lambda: is_shown(secure, context, "later.internal"), "the later domain has a certificate")
     secure.cli("rm", "later", "--yes").good()
-    until(lambda: not is_shown(secure, context, "later.internal"), "the removed domain is refused")
+    until(lambda: not is_shown(secure, context, "later.internal"), "the removed domain is rejected")
     assert is_shown(secure, context, "secure.internal")
 
 
@@ -110,7 +110,7 @@ def test_ca_is_replaced_immediately(secure: Node) -> None:
     before = trusting(secure)
     shown = secure.cli("ca", "rotate", "--ingress").good().out
     after = ssl.create_default_context(cadata=shown)
-    until(lambda: is_shown(secure, after, "secure.internal"), "certificates of the new CA are shown")
+    until(lambda: is_shown(secure, after, "secure.internal"), "certificates of the new CA are served")
     assert not is_shown(secure, before, "secure.internal")
     assert secure.cli("ca", "show", "--ingress").good().out == shown
 
@@ -119,10 +119,10 @@ def test_certificates_survive_a_restart(secure: Node) -> None:
     context = trusting(secure)
     secure.stop()
     secure.start()
-    until(lambda: is_shown(secure, context, "secure.internal"), "it serves again, by the same CA")
+    until(lambda: is_shown(secure, context, "secure.internal"), "it serves again with the same CA")
 
 
-BROUGHT = """
+USER_CERTIFICATE = """
 [[service]]
 name = "brought"
 runtime = "wasm"
@@ -139,29 +139,32 @@ def test_user_certificate_loads_from_files_and_rotates_through_secrets(secure: N
     certificate, key = theirs.certify("brought.example")
     secure.file("own.crt", certificate)
     secure.file("own.key", key)
-    file = secure.file("brought.toml", BROUGHT.format(certificate="own.crt", key="own.key"))
+    file = secure.file("brought.toml", USER_CERTIFICATE.format(certificate="own.crt", key="own.key"))
     secure.cli("deploy", file).good()
-    until(lambda: is_shown(secure, theirs.client_context(), "brought.example"), "their certificate is shown")
+    until(lambda: is_shown(secure, theirs.client_context(), "brought.example"), "the user's certificate is served")
     assert b"PRIVATE KEY" not in secure.get("/v1/services/default/brought").body
-    copies = secure.service("default/brought")["allocations"]
+    replicas = secure.service("default/brought")["allocations"]
     newer, its_key = later.certify("brought.example")
     secure.cli("secrets", "set", "brought-tls-certificate", stdin=newer).good()
-    until(lambda: "certificate.refused" in secure.cli("events", "--json").out, "a half that does not fit is an event")
-    assert is_shown(secure, theirs.client_context(), "brought.example"), "what was there is shown on"
+    until(
+        lambda: "certificate.refused" in secure.cli("events", "--json").out,
+        "the mismatch of certificate and key is an event",
+    )
+    assert is_shown(secure, theirs.client_context(), "brought.example"), "the previous certificate is still served"
     secure.cli("secrets", "set", "brought-tls-key", stdin=its_key).good()
-    until(lambda: is_shown(secure, later.client_context(), "brought.example"), "the next certificate is shown")
+    until(lambda: is_shown(secure, later.client_context(), "brought.example"), "the new certificate is served")
     after = secure.service("default/brought")["allocations"]
-    assert [one["id"] for one in after] == [one["id"] for one in copies], "no copy was replaced for it"
+    assert [one["id"] for one in after] == [one["id"] for one in replicas], "no replica was replaced"
 
 
 def test_unusable_certificate_is_rejected_before_anything_changes(secure: Node) -> None:
     certificate, key = TestAuthority().certify("other.example")
     secure.file("wrong.crt", certificate)
     secure.file("wrong.key", key)
-    text = BROUGHT.format(certificate="wrong.crt", key="wrong.key").replace('"brought', '"wrong')
-    refused = secure.cli("deploy", secure.file("wrong.toml", text))
-    assert refused.code != 0
-    assert "wrong: the certificate is for other.example, not for wrong.example" in refused.err
+    text = USER_CERTIFICATE.format(certificate="wrong.crt", key="wrong.key").replace('"brought', '"wrong')
+    rejected = secure.cli("deploy", secure.file("wrong.toml", text))
+    assert rejected.code != 0
+    assert "wrong: the certificate is for other.example, not for wrong.example" in rejected.err
     assert secure.get("/v1/services/default/wrong").status == 404
     assert "wrong-tls-key" not in secure.cli("secrets", "ls").good().out
 

@@ -28,8 +28,6 @@ def test_every_tour_command_is_covered_by_a_step() -> None:
 @pytest.mark.docker
 @pytest.mark.usefixtures("_image")
 def test_tour_works_at_the_shell_prompt(node: Node, tmp_path: Path) -> None:
-    for left_by_a_first_try in ("web", "hello"):
-        node.cli("rm", "--yes", left_by_a_first_try)
     lay_out(tmp_path)
     environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path / "state")}
     with screen("shell", environ=environ, rows=50, columns=160, cwd=tmp_path) as shown:

@@ -30,8 +30,8 @@ def socket_of(node):
     return f"unix:{node.data / 'api.sock'}"
 
 
-def on_socket(node, *words):
-    return node.cli("--node", socket_of(node), *words)
+def on_socket(node, *args):
+    return node.cli("--node", socket_of(node), *args)
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""A git host calls, and the branch is deployed: once, and only when the call is signed."""
+"""Git webhooks: a signed request deploys the branch once."""
 
 import base64
 import hashlib
@@ -35,7 +35,7 @@ def host(repository: Repository) -> Iterator[GitHost]:
 
 
 class Hook:
-    """What the git host knows of a webhook."""
+    """A webhook as the git server sees it."""
 
     def __init__(self, node: Node, address: str, secret: str) -> None:
         self.node = node
@@ -61,8 +61,8 @@ def hook(wasm_node: Node, host: GitHost) -> Iterator[Hook]:
     wasm_node.file("hello.wat", HELLO_WAT)
     wasm_node.cli("deploy", "--project", "shop", wasm_node.file("service.toml", SERVICE)).good()
     wasm_node.cli("secrets", "set", "shop/git", stdin=b"s3cret").good()
-    words = ("--domain", DOMAIN, "--project", "shop", "--credentials", "git")
-    made = wasm_node.cli("webhook", "create", host.address("shop/.git"), *words, "--json").good().json()
+    args = ("--domain", DOMAIN, "--project", "shop", "--credentials", "git")
+    made = wasm_node.cli("webhook", "create", host.address("shop/.git"), *args, "--json").good().json()
     yield Hook(wasm_node, made["webhook"]["address"], made["secret"])
     wasm_node.cli("webhook", "rm", "shop").good()
     wasm_node.cli("rm", "--yes", "shop/hello").good()
@@ -73,7 +73,7 @@ def events(node: Node, kind: str) -> list[str]:
     return [one["message"] for one in node.events() if one["kind"] == kind]
 
 
-def answer(node: Node) -> str:
+def response(node: Node) -> str:
     return node.through_proxy("/hello", host=DOMAIN).text.strip()
 
 
@@ -85,16 +85,16 @@ def test_signed_webhook_deploys_changes_and_a_repeat_deploys_nothing(
     commit = repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
     assert hook.call().status == 202
     until(lambda: len(events(node, "webhook.deployed")) > before, "the branch is deployed")
-    assert answer(node) == "second"
+    assert response(node) == "second"
     assert commit[:12] in node.cli("webhook").good().out
     assert "webhook:shop" in node.cli("audit").good().out
 
     node.cli("rollback", "shop/hello").good()
     fetched = host.fetched
     assert hook.call().status == 202
-    until(lambda: host.fetched > fetched, "the node looks again")
+    until(lambda: host.fetched > fetched, "the node fetches again")
     hook.call()
-    assert answer(node) == "module"
+    assert response(node) == "module"
     assert len(events(node, "webhook.deployed")) == before + 1
 
 
@@ -113,11 +113,11 @@ def test_unsigned_webhook_does_nothing(hook: Hook, host: GitHost) -> None:
 def test_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repository) -> None:
     repository.commit({"service.toml": SERVICE + "replica = 2\n"})
     assert hook.call().status == 202
-    (failure,) = until(lambda: events(hook.node, "webhook.failed"), "the failure is told")
+    (failure,) = until(lambda: events(hook.node, "webhook.failed"), "the failure is reported")
     assert failure.startswith("shop: failed to deploy main of http://")
     assert "replica" in failure
     assert "webhook-failed" in hook.node.cli("alerts").good().out
-    assert answer(hook.node) == "module"
+    assert response(hook.node) == "module"
 
 
 def test_gitlab_signs_with_its_own_token_and_revoking_the_creator_disables_the_webhook(hook, host):

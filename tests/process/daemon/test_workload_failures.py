@@ -1,4 +1,4 @@
-"""Workloads that fail: what a person is told, and what heals by itself."""
+"""Failing workloads: what is reported, and what recovers automatically."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.process.daemon.traffic import constant_requests, failures
+from tests.process.daemon.traffic import SPARSE_S, constant_requests, failures
 from tests.support.commands import Finished
 from tests.support.daemon import Node
 from tests.support.images import WEB_IMAGE, docker
@@ -24,13 +24,13 @@ DEADLINE = '[service.deploy]\ndeadline = "30s"\n'
 LINE = "0123456789" * 7
 FLOOD_BYTES = 100 * 2**20
 LOG_BYTES_MAX = 3 * 11 * 2**20
-"""What Orca lets the engine keep of a container's output: three files of 10 MiB."""
+"""The engine keeps at most three log files of 10 MiB for a container."""
 
 HANG = (
     "mkdir -p /tmp/www/cgi-bin; printf '#!/bin/sh\\nexec sleep 1000\\n' > /tmp/www/cgi-bin/hang; "
     "chmod +x /tmp/www/cgi-bin/hang; exec httpd -f -p 8080 -h /tmp/www"
 )
-"""A web server that takes a request of this path and never answers it."""
+"""A web server that accepts requests for one path and never responds."""
 
 REASONS: dict[str, tuple[str, str, int | None]] = {
     "noimage": (
@@ -52,23 +52,23 @@ REASONS: dict[str, tuple[str, str, int | None]] = {
 }
 """Phase, reason and exit code of each service that cannot become healthy.
 
-Of one that is killed for want of memory a busy engine sometimes tells the end before the cause.
+A busy engine sometimes reports the exit of a container before the OOM kill that caused it.
 """
 
 BETWEEN_TRIES = {"preparing", "starting"}
-"""Where a copy that is tried again and again may be seen, too; its reason stays."""
+"""Other phases of a replica that is being retried. Its reason stays the same."""
 
 
 class Failed(NamedTuple):
-    """One deploy of all the services that fail, of one that floods its log, and of a good one."""
+    """One deploy of all the failing services and one that floods its log, next to a healthy one."""
 
     done: Finished
     port: int
-    answers: list[str]
+    responses: list[str]
 
 
 def bad_services(port: int) -> str:
-    """All of `REASONS`, and `floods`, which is well."""
+    """Return the services in `REASONS`, and `floods`, which is healthy."""
     return "".join(
         (
             worker("noimage", "true", more=DEADLINE).replace(WEB_IMAGE, "orca-test-missing:9"),
@@ -90,15 +90,15 @@ def bad_services(port: int) -> str:
 
 @pytest.fixture(scope="module")
 def failed(node: Node) -> Iterator[Failed]:
-    """All of them at once, while a good service is asked for all the time."""
+    """Deploy them all at once, while a healthy service gets requests."""
     node.cli("deploy", node.file("good.toml", container("good"))).good()
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
         port = int(other.getsockname()[1])
-        with constant_requests(node, "/good/") as answers:
+        with constant_requests(node, "/good/", SPARSE_S) as responses:
             done = node.cli("--json", "deploy", node.file("bad.toml", bad_services(port)))
-        yield Failed(done, port, answers)
+        yield Failed(done, port, responses)
     names = (*REASONS, "floods", "good")
     node.cli("rm", "-y", *names).good()
     until(lambda: not node.containers(every=True), "no container is left")
@@ -106,8 +106,8 @@ def failed(node: Node) -> Iterator[Failed]:
 
 def test_failed_deploy_has_its_exit_code_and_names_what_failed(failed: Failed) -> None:
     assert failed.done.code == 1, str(failed.done)
-    told = {one["service"] for one in failed.done.json()["wait"]["failures"]}
-    assert told == {f"default/{name}" for name in REASONS}
+    reported = {one["service"] for one in failed.done.json()["wait"]["failures"]}
+    assert reported == {f"default/{name}" for name in REASONS}
     assert json.loads(failed.done.err)["error"]["code"] == "deploy_failed"
 
 
@@ -117,22 +117,22 @@ def test_service_that_fails_has_its_phase_reason_and_exit_code(node: Node, faile
     pattern = pattern.replace("PORT", str(failed.port))
     failures = {one["service"]: one for one in failed.done.json()["wait"]["failures"]}
     failure = failures[f"default/{name}"]
-    (copy,) = failure["unhealthy"]
-    assert (copy["slot"], copy["exit_code"]) == (0, exit_code)
-    assert copy["phase"] == phase or (phase == "backoff" and copy["phase"] in BETWEEN_TRIES)
-    assert re.fullmatch(pattern, copy["reason"]), copy["reason"]
+    (replica,) = failure["unhealthy"]
+    assert (replica["slot"], replica["exit_code"]) == (0, exit_code)
+    assert replica["phase"] == phase or (phase == "backoff" and replica["phase"] in BETWEEN_TRIES)
+    assert re.fullmatch(pattern, replica["reason"]), replica["reason"]
     # It may live long enough to be ready.
-    told = rf"{name}\.1 is \w+ \(({pattern})\)|(does not stay up|keeps crashing): ({pattern})"
+    reported = rf"{name}\.1 is \w+ \(({pattern})\)|(does not stay up|keeps crashing): ({pattern})"
     between_crashes = rf"{name}\.1 is running \(restarts: \d+, last exit code {exit_code}\)"
-    assert re.search(f"{told}|{between_crashes}", failure["message"]), failure["message"]
+    assert re.search(f"{reported}|{between_crashes}", failure["message"]), failure["message"]
     assert failure["serving"] is None
-    assert (copy["restarts"] > 0) == (phase == "backoff")
+    assert (replica["restarts"] > 0) == (phase == "backoff")
 
     def is_shown() -> bool:
         (shown,) = node.cli("--json", "ps", name).good().json()["allocations"]
         return re.fullmatch(pattern, shown["reason"]) is not None
 
-    until(is_shown, f"`orca ps` shows {pattern}")  # while a copy runs again for a moment it has no reason
+    until(is_shown, f"`orca ps` shows {pattern}")  # a replica has no reason while it briefly runs again
     events = node.events(service=f"default/{name}")
     assert any(re.search(pattern, one["message"]) and one["severity"] != "info" for one in events), events
 
@@ -140,11 +140,11 @@ def test_service_that_fails_has_its_phase_reason_and_exit_code(node: Node, faile
 def test_oom_kill_is_reported_as_out_of_memory(node: Node, failed: Failed) -> None:
     assert failed.done.code == 1
 
-    def is_told() -> bool:
+    def is_reported() -> bool:
         events = node.events(service="default/eater")
         return any("ended: out of memory (exit code 137)" in one["message"] for one in events)
 
-    until(is_told, "an event names memory")
+    until(is_reported, "an event names memory")
 
 
 def test_failure_outcome_includes_the_last_log_lines(failed: Failed) -> None:
@@ -156,13 +156,13 @@ def test_failure_outcome_includes_the_last_log_lines(failed: Failed) -> None:
 
 
 def test_healthy_service_serves_every_request_beside_failing_ones(failed: Failed) -> None:
-    assert not failures(failed.answers)
-    assert len(failed.answers) > 20
+    assert not failures(failed.responses)
+    assert len(failed.responses) > 20
 
 
 def test_container_that_prints_100_megabytes_stays_healthy_with_a_bounded_log(node: Node, failed: Failed) -> None:
-    (copy,) = node.wait_ready("default/floods")
-    assert (copy["restarts"], copy["reason"]) == (0, "")
+    (replica,) = node.wait_ready("default/floods")
+    assert (replica["restarts"], replica["reason"]) == (0, "")
     (one,) = node.containers(service="default/floods")
     until(lambda: "sleep 1000" in docker("top", one), "everything is printed", 60)
     path = Path(docker("inspect", "--format", "{{.LogPath}}", one).strip())
@@ -172,27 +172,27 @@ def test_container_that_prints_100_megabytes_stays_healthy_with_a_bounded_log(no
     assert node.through_proxy("/good/").status == 200
 
 
-def heal(node: Node, name: str, hurt: str) -> None:
-    """Deploy, hurt and wait for the copy to be another run that is ready."""
+def heal(node: Node, name: str, disruption: str) -> None:
+    """Deploy a service, disrupt its container, and wait for a new run that is ready."""
     node.cli("deploy", node.file("service.toml", container(name, say=name))).good()
     (before,) = node.started_at(service=f"default/{name}").items()
-    if hurt == "exit":
+    if disruption == "exit":
         docker("exec", before[0], "kill", "-TERM", "1")
         docker("kill", "--signal", "TERM", before[0])
     else:
-        docker(*hurt.split(), before[0])
+        docker(*disruption.split(), before[0])
 
     def healed() -> bool:
         now = node.started_at(service=f"default/{name}")
         return len(now) == 1 and before not in now.items() and node.through_proxy(f"/{name}/").status == 200
 
-    until(healed, f"healed after {hurt}")
+    until(healed, f"healed after {disruption}")
 
 
-@pytest.mark.parametrize("hurt", ["kill", "rm -f", "stop -t 0"])
-def test_manually_disrupted_container_recovers(node: Node, hurt: str) -> None:
-    name = f"hurt-{hurt.split(maxsplit=1)[0]}"
-    heal(node, name, hurt)
+@pytest.mark.parametrize("disruption", ["kill", "rm -f", "stop -t 0"])
+def test_manually_disrupted_container_recovers(node: Node, disruption: str) -> None:
+    name = f"hurt-{disruption.split(maxsplit=1)[0]}"
+    heal(node, name, disruption)
     assert len(node.containers(service=f"default/{name}", every=True)) == 1
     node.cli("rm", "-y", name).good()
 
@@ -205,7 +205,7 @@ def test_service_that_ends_with_exit_code_0_is_started_again(node: Node) -> None
         events = node.events(service="default/brief")
         return [one.get("exit_code", 0) for one in events if one["kind"] == "allocation.exited"]
 
-    until(lambda: exits()[:1] == [0], "its end with exit code 0 is told")
+    until(lambda: exits()[:1] == [0], "its exit with code 0 is reported")
     node.cli("rm", "-y", "brief").good()
 
 
@@ -222,22 +222,24 @@ failure_threshold = 4
 
 
 def test_liveness_probe_restarts_a_replica_only_after_the_startup_probe_passes(node: Node) -> None:
-    """It takes three seconds to be up, where liveness would have it killed after one."""
+    """It takes three seconds to start, which is longer than its liveness probe allows."""
     script = "sleep 3; mkdir -p /tmp/www/lively && echo up | tee /tmp/www/lively/up /tmp/www/lively/index.html"
     serve = f"{script} && exec httpd -f -p 8080 -h /tmp/www"
     node.cli("deploy", node.file("service.toml", container("lively", command=serve, more=LIVELY))).good()
-    (copy,) = node.wait_ready("default/lively")
-    assert copy["restarts"] == 0, [event["message"] for event in node.events(service="default/lively")]
+    (replica,) = node.wait_ready("default/lively")
+    assert replica["restarts"] == 0, [event["message"] for event in node.events(service="default/lively")]
     (one,) = node.containers(service="default/lively")
     docker("exec", one, "sh", "-c", "rm /tmp/www/lively/up")
 
     def restarted() -> Any:
-        (copy,) = node.copies("default/lively")
-        return copy if copy["restarts"] == 1 and copy["is_ready"] else None
+        (replica,) = node.copies("default/lively")
+        return replica if replica["restarts"] == 1 and replica["is_ready"] else None
 
-    until(restarted, "liveness had it started again")
-    told = [event["message"] for event in node.events(service="default/lively")]
-    assert any("is being restarted: liveness probe failed: HTTP 404" in message for message in told), "\n".join(told)
+    until(restarted, "the liveness probe has restarted it")
+    reported = [event["message"] for event in node.events(service="default/lively")]
+    assert any("is being restarted: liveness probe failed: HTTP 404" in message for message in reported), "\n".join(
+        reported
+    )
     node.cli("rm", "-y", "lively").good()
 
 

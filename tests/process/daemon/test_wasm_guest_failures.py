@@ -1,4 +1,4 @@
-"""Wasm guests that misbehave: the exact status and reason of each, while another service goes on serving."""
+"""Misbehaving Wasm guests: the status and reason of each, while another service keeps serving."""
 
 import time
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import psutil
 import pytest
 
-from tests.process.daemon.traffic import constant_requests, failures
+from tests.process.daemon.traffic import SPARSE_S, constant_requests, failures
 from tests.process.node.runtime.wasm.guests import (
     EATER,
     HEAD,
@@ -23,10 +23,11 @@ from tests.process.node.runtime.wasm.test_linking import KEY_VALUE, importing
 from tests.process.node.runtime.wasm.test_requests import COMPONENT
 from tests.support.daemon import Node, running_node
 from tests.support.service_files import HELLO_WAT, module
+from tests.support.waiting import until
 
 MEGABYTES = 100
 GROWTH_BYTES_MAX = 64 * 2**20
-"""What the node may grow by while guests write 100 MB at a time."""
+"""The limit on the node's growth while guests write 100 MB at a time."""
 
 UNREACHABLE = "wasm trap: wasm `unreachable` instruction executed"
 LITTLE = '[service.resources]\nmemory = "16Mi"\n'
@@ -40,7 +41,7 @@ GUESTS = {
     "headless": (flooding(MEGABYTES), ""),
     "exits": (exiting(9), ""),
 }
-ANSWERS = {
+RESPONSES = {
     "traps": (500, "500 the guest trapped", UNREACHABLE),
     "loops": (504, "504 the guest took too long", "it exceeded its time limit"),
     "eats": (500, "500 the guest ran out of memory", "out of memory (limit 16777216 bytes)"),
@@ -59,7 +60,7 @@ JOBS = {
     "jobexits": (exiting(9), "", 9, "exit code 9"),
     "jobeats": (EATER, LITTLE, 134, f"out of memory (limit 16777216 bytes): {UNREACHABLE} (exit code 134)"),
 }
-REFUSALS = {
+REJECTIONS = {
     "cut.wasm": (b"\x00asm\x01\x00\x00\x00 and then no module", "wasmtime rejected the module: failed to parse"),
     "text.wasm": (b"hello, I am a text", "not WebAssembly in binary or text format: expected `(`"),
     "empty.wasm": (b"", "not WebAssembly in binary or text format"),
@@ -71,7 +72,7 @@ REFUSALS = {
 
 @pytest.fixture(scope="module")
 def guests() -> Iterator[Node]:
-    """A node with all guests, and one that behaves."""
+    """A node with all the misbehaving guests and a healthy one."""
     with running_node(needs_docker=False) as node:
         node.file("good.wat", HELLO_WAT)
         text = module("good", path="good.wat")
@@ -84,27 +85,28 @@ def guests() -> Iterator[Node]:
 
 @pytest.fixture(autouse=True)
 def _others_are_served(guests: Node) -> Iterator[None]:
-    """Whatever a test does, the guest that behaves answers every request meanwhile and after it."""
-    with constant_requests(guests, "/good") as answers:
+    """The healthy guest must respond to every request during and after each test."""
+    with constant_requests(guests, "/good", SPARSE_S / 4) as responses:
+        until(lambda: responses, "the first request is served")
         yield
-        count = len(answers)
+        count = len(responses)
         assert guests.through_proxy("/good").text == "module\n"
-    assert not failures(answers)
+    assert not failures(responses)
     assert count > 0
-    assert set(answers) == {"module"}
+    assert set(responses) == {"module"}
     assert guests.answers()
 
 
-@pytest.mark.parametrize("name", sorted(ANSWERS))
+@pytest.mark.parametrize("name", sorted(RESPONSES))
 def test_failing_guest_fails_only_its_own_request_with_a_reason(guests: Node, name: str) -> None:
-    status, body, reason = ANSWERS[name]
+    status, body, reason = RESPONSES[name]
     for _ in range(2):
         reply = guests.through_proxy(f"/{name}")
         assert (reply.status, reply.text.strip()) == (status, body)
     log = guests.cli("logs", name).good().out
     assert log.count(reason) == 2, log
-    (copy,) = guests.copies(f"default/{name}")
-    assert (copy["phase"], copy["is_ready"], copy["restarts"], copy["reason"]) == ("running", True, 0, "")
+    (replica,) = guests.copies(f"default/{name}")
+    assert (replica["phase"], replica["is_ready"], replica["restarts"], replica["reason"]) == ("running", True, 0, "")
 
 
 def test_guest_that_loops_is_cut_off_at_its_deadline(guests: Node) -> None:
@@ -135,8 +137,13 @@ def test_failed_job_reports_its_exit_reason(guests: Node, name: str) -> None:
     done = guests.cli("deploy", guests.file(f"{name}.toml", text))
     assert done.code == 1, str(done)
     assert f"error: {name}: {name}.1 failed: {reason}" in done.err
-    (copy,) = guests.copies(f"default/{name}")
-    assert (copy["phase"], copy["exit_code"], copy["reason"], copy["restarts"]) == ("failed", exit_code, reason, 0)
+    (replica,) = guests.copies(f"default/{name}")
+    assert (replica["phase"], replica["exit_code"], replica["reason"], replica["restarts"]) == (
+        "failed",
+        exit_code,
+        reason,
+        0,
+    )
     failed = [one for one in guests.events(service=f"default/{name}") if one["kind"] == "allocation.failed"]
     assert [one["message"] for one in failed] == [f"{name}.1 failed permanently: {reason}"]
     assert failed[0]["severity"] == "error"
@@ -146,40 +153,40 @@ def test_job_that_prints_100_megabytes_succeeds_with_a_bounded_log(guests: Node)
     guests.file("prints.wat", flooding(MEGABYTES))
     text = '[[service]]\nname = "prints"\nruntime = "wasm"\nmodule = "prints.wat"\nrestart = "never"\n'
     guests.cli("deploy", guests.file("prints.toml", text)).good()
-    (copy,) = guests.copies("default/prints")
-    assert (copy["phase"], copy["exit_code"], copy["reason"]) == ("completed", 0, "")
+    (replica,) = guests.copies("default/prints")
+    assert (replica["phase"], replica["exit_code"], replica["reason"]) == ("completed", 0, "")
     assert 0 < len(guests.cli("--json", "logs", "prints").good().out) < 64 * 2**20
     guests.cli("rm", "-y", "prints").good()
 
 
 def test_invalid_module_file_is_reported_with_the_reason(guests: Node) -> None:
     text = ""
-    for file, (content, _) in REFUSALS.items():
+    for file, (content, _) in REJECTIONS.items():
         guests.file(file, content)
         text += module(file.partition(".")[0], path=file, more='[service.deploy]\ndeadline = "3s"')
     done = guests.cli("--json", "deploy", guests.file("refused.toml", text))
     assert done.code == 1, str(done)
     outcome = done.json()["wait"]
-    told = {one["service"]: one for one in outcome["failures"]}
-    for file, (_, reason) in REFUSALS.items():
+    reported = {one["service"]: one for one in outcome["failures"]}
+    for file, (_, reason) in REJECTIONS.items():
         name = file.partition(".")[0]
-        failure = told[f"default/{name}"]
+        failure = reported[f"default/{name}"]
         assert file in failure["message"]
         assert reason in failure["message"]
-        (copy,) = failure["unhealthy"]
-        assert copy["reason"].startswith(f"{file}: ")
-        assert copy["exit_code"] is None
+        (replica,) = failure["unhealthy"]
+        assert replica["reason"].startswith(f"{file}: ")
+        assert replica["exit_code"] is None
         assert guests.through_proxy(f"/{name}").status == 503
-    guests.cli("rm", "-y", *(one.partition(".")[0] for one in REFUSALS)).good()
+    guests.cli("rm", "-y", *(one.partition(".")[0] for one in REJECTIONS)).good()
 
 
 def test_unsupported_import_fails_the_deploy_and_the_old_revision_keeps_serving(guests: Node) -> None:
     guests.file("app.wat", COMPONENT)
     guests.cli("deploy", guests.file("app.toml", module("app", path="app.wat"))).good()
     guests.file("app.wat", importing(KEY_VALUE))
-    with constant_requests(guests, "/app") as answers:
+    with constant_requests(guests, "/app") as responses:
         done = guests.cli("deploy", guests.file("app.toml", module("app", path="app.wat")))
     assert done.code == 1, str(done)
     assert "app.wat: the component imports wasi:keyvalue/store@0.2.0-draft" in done.err
-    assert set(answers) == {"/app"}
+    assert set(responses) == {"/app"}
     guests.cli("rm", "-y", "app").good()

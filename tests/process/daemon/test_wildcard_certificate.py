@@ -1,4 +1,4 @@
-"""A wildcard from a public CA (Debian's pebble): proved in DNS by a program of the operator's, renewed by itself."""
+"""A wildcard certificate from Pebble, validated by the operator's DNS hook and renewed automatically."""
 
 import json
 import ssl
@@ -60,8 +60,8 @@ def test_wildcard_is_validated_by_a_dns_hook_and_renewed_before_expiry(tmp_path:
         def issued() -> int:
             return node.cli("events", "--json").good().out.count('"certificate.issued"')
 
-        until(is_shown, "the wildcard is shown")
-        until(lambda: issued() >= 2, "the next one came by itself")
+        until(is_shown, "the wildcard certificate is served")
+        until(lambda: issued() >= 2, "the certificate is renewed")
         assert is_shown()
-        said = (tmp_path / "dns.log").read_text().splitlines()
-        assert said[:2] == ["add _acme-challenge.wild.example", "remove _acme-challenge.wild.example"]
+        output = (tmp_path / "dns.log").read_text().splitlines()
+        assert output[:2] == ["add _acme-challenge.wild.example", "remove _acme-challenge.wild.example"]

@@ -1,4 +1,4 @@
-"""`--json` of every verb against a running node: one document of the documented shape, and the exit code."""
+"""`--json` of every subcommand against a running node: one document of the documented type, and the exit code."""
 
 import json
 import signal
@@ -38,14 +38,14 @@ SAYING_WAT = answer("content-type: text/plain\n\nsaid\n")
 
 
 def decoded(text: str, shape: type[T]) -> T:
-    """`text` as a `shape`, which has to know every key and value of it."""
+    """Decode `text` as `shape`, which must account for every key and value."""
     value = msgspec.json.decode(text, type=shape)
     assert json.loads(msgspec.json.encode(value)) == json.loads(text)
     return value
 
 
 def shown(node: Node, shape: type[T], *args: str, code: int = 0) -> T:
-    """The one document that `orca --json ARGS` prints; nothing else is said."""
+    """Return the one document that `orca --json ARGS` prints, and assert that there is no other output."""
     done = node.cli("--json", *args)
     assert done.code == code, str(done)
     assert done.err == ""
@@ -54,8 +54,8 @@ def shown(node: Node, shape: type[T], *args: str, code: int = 0) -> T:
     return decoded(done.out, shape)
 
 
-def refused(node: Node, *args: str, code: int) -> Any:
-    """The error that `orca --json ARGS` says on stderr, with an empty stdout."""
+def error_of(node: Node, *args: str, code: int) -> Any:
+    """Return the error that `orca --json ARGS` prints on stderr, and assert that stdout is empty."""
     done = node.cli("--json", *args)
     assert done.code == code, str(done)
     assert done.out == ""
@@ -66,7 +66,7 @@ def refused(node: Node, *args: str, code: int) -> Any:
 
 
 def change_of(outcome: ChangeOutcome) -> tuple[ChangeAction, int]:
-    """Action and revision of the one service that changed, which has to have come to rest well."""
+    """Return the action and revision of the one changed service, whose rollout must have succeeded."""
     assert outcome.wait is not None
     assert outcome.wait.failures == ()
     (change,) = outcome.changes
@@ -100,10 +100,10 @@ def test_read_commands_show_the_service(wasm_node: Node) -> None:
     status = shown(node, StatusReply, "status")
     assert [(one.id, one.ready) for one in status.services] == [("default/hello", 2)]
     assert [one.facts.accepts_work for one in status.nodes] == [True]
-    copies = shown(node, ReplicaList, "ps", "hello").allocations
-    assert [(one.slot, one.is_ready) for one in copies] == [(0, True), (1, True)]
+    replicas = shown(node, ReplicaList, "ps", "hello").allocations
+    assert [(one.slot, one.is_ready) for one in replicas] == [(0, True), (1, True)]
     stats = shown(node, StatsReply, "stats", "hello").stats
-    assert {one.allocation for one in stats} == {one.id for one in copies}
+    assert {one.allocation for one in stats} == {one.id for one in replicas}
     events = shown(node, EventsReply, "events", "hello").events
     assert [one.kind for one in events].count(EventKind.SERVICE_DEPLOYED) == 2
     versions = shown(node, Versions, "version")
@@ -155,7 +155,7 @@ def test_write_commands_report_their_result(wasm_node: Node) -> None:
     assert node.through_proxy("/hello").text == "module\n"
     (quota,) = shown(node, QuotasReply, "quota", "set", "default", "--copies", "3").quotas
     assert (quota.copies, quota.copies_taken) == (3, 2)
-    assert refused(node, "scale", "hello=5", code=4)["code"] == "quota_exceeded"
+    assert error_of(node, "scale", "hello=5", code=4)["code"] == "quota_exceeded"
     assert "2 of 3" in node.cli("quota").good().out
     shown(node, QuotasReply, "quota", "rm", "default")
     detached = shown(node, ChangeOutcome, "scale", "-d", "hello=1")
@@ -186,13 +186,13 @@ def test_write_commands_report_their_result(wasm_node: Node) -> None:
     ],
 )
 def test_errors_are_one_document_on_stderr(wasm_node: Node, args: tuple[str, ...], code: int, name: str) -> None:
-    assert refused(wasm_node, *args, code=code)["code"] == name
+    assert error_of(wasm_node, *args, code=code)["code"] == name
 
 
 def test_problems_of_a_file_have_file_line_and_key(wasm_node: Node) -> None:
     path = wasm_node.file("wrong.toml", '[[service]]\nname = "web"\nimage = "a"\nreplicsa = 2\nport = "x"\n')
-    for verb in ("deploy", "plan"):
-        error = refused(wasm_node, verb, path, code=2)
+    for subcommand in ("deploy", "plan"):
+        error = error_of(wasm_node, subcommand, path, code=2)
         assert error["code"] == "invalid_spec"
         places = {(one["file"].rpartition("/")[2], one["line"], one["key"]) for one in error["problems"]}
         assert {("wrong.toml", 4, "service[0].replicsa"), ("wrong.toml", 5, "service[0].port")} <= places
@@ -213,15 +213,15 @@ def test_deploy_that_fails_shows_its_outcome_and_the_error(wasm_node: Node) -> N
 
 
 def test_every_command_reports_an_unreachable_node() -> None:
-    with running_node(needs_docker=False, start=False) as nobody:
-        path = nobody.file("service.toml", '[[service]]\nname = "a"\nimage = "a"\n')
+    with running_node(needs_docker=False, start=False) as absent:
+        path = absent.file("service.toml", '[[service]]\nname = "a"\nimage = "a"\n')
         for args in (("status",), ("ps",), ("events", "-f"), ("logs", "a"), ("deploy", path), ("rm", "-y", "a")):
-            error = refused(nobody, *args, code=5)
+            error = error_of(absent, *args, code=5)
             assert error["code"] == "node_unreachable"
-            assert str(nobody.api) in error["message"]
-        versions = shown(nobody, Versions, "version")
+            assert str(absent.api) in error["message"]
+        versions = shown(absent, Versions, "version")
     assert (versions.client, versions.node) == (VERSION, "")
-    assert str(nobody.api) in versions.problem
+    assert str(absent.api) in versions.problem
 
 
 def test_up_reports_the_node_and_errors_as_json() -> None:
@@ -257,7 +257,7 @@ def test_exec_reports_output_by_stream_and_exit_code(node: Node) -> None:
         ("stderr", "oh\n", None),
         (None, None, 7),
     ]
-    assert refused(node, "exec", "sleeper.9", "--", "true", code=3)["code"] == "not_found"
+    assert error_of(node, "exec", "sleeper.9", "--", "true", code=3)["code"] == "not_found"
     missing = node.cli("--json", "exec", "sleeper", "--", "/no/such")
     assert missing.code != 0
     assert "/no/such" in missing.out + missing.err

@@ -1,4 +1,4 @@
-"""`orca demo --keep`: the node stays, answers, and ends the way the demonstration says."""
+"""`orca demo --keep` leaves a working node, and prints a command that removes it."""
 
 import contextlib
 import json
@@ -24,7 +24,7 @@ from tests.support.waiting import until
 
 
 class Kept:
-    """A demonstration that has ended, its words, and the shell that its user has."""
+    """The shell of a user who runs the demo."""
 
     def __init__(self, home: Path, **environ: str) -> None:
         self.home = home
@@ -36,7 +36,7 @@ class Kept:
         self.environ = {**os.environ, "PATH": path, "PYTHONPATH": str(ROOT), "TMPDIR": str(home), **environ}
 
     def run(self, line: str) -> str:
-        """What a command line prints that succeeds."""
+        """Run a command line that must succeed, and return its output."""
         done = subprocess.run(
             ["sh", "-c", line], capture_output=True, text=True, timeout=150, env=self.environ, check=False, cwd=ROOT
         )
@@ -44,7 +44,7 @@ class Kept:
         return done.stdout
 
     def processes(self) -> list[int]:
-        """The nodes whose data directory is below `home`."""
+        """Return the PIDs of the nodes whose data directory is below `home`."""
         found = []
         for process in psutil.process_iter(["pid", "cmdline"]):
             if any(str(self.home) in part for part in process.info["cmdline"] or ()):
@@ -71,9 +71,9 @@ def kept_in_a_home(**environ: str) -> Iterator[Kept]:
 
 def test_kept_node_without_docker_responds_and_stops_as_documented() -> None:
     with kept_in_a_home(DOCKER_HOST="unix:///nowhere/docker.sock") as kept:
-        told = json.loads(kept.run("orca --json demo --keep"))
-        node = told["node"]
-        assert set(told) == {"answers", "healed_s", "status", "node"}
+        reported = json.loads(kept.run("orca --json demo --keep"))
+        node = reported["node"]
+        assert set(reported) == {"answers", "healed_s", "status", "node"}
         assert kept.processes() == [node["process"]]
         kept.environ["ORCA_NODE"] = node["api"]
         status = json.loads(kept.run("orca --json status"))
@@ -87,14 +87,14 @@ def test_kept_node_without_docker_responds_and_stops_as_documented() -> None:
 @pytest.mark.docker
 def test_kept_node_with_a_container_responds_and_stops_as_documented() -> None:
     with kept_in_a_home() as kept:
-        said = kept.run("orca demo --keep")
-        going_on = re.search(r"export (ORCA_NODE)=(\S+); orca status", said)
-        ending = re.search(r"to clean up: (.*)", said)
-        proxy = re.search(r"proxy http://127\.0\.0\.1:(\d+)", said)
-        assert going_on is not None, said
-        assert ending is not None, said
-        assert proxy is not None, said
-        kept.environ[going_on[1]] = going_on[2]
+        output = kept.run("orca demo --keep")
+        export_line = re.search(r"export (ORCA_NODE)=(\S+); orca status", output)
+        ending = re.search(r"to clean up: (.*)", output)
+        proxy = re.search(r"proxy http://127\.0\.0\.1:(\d+)", output)
+        assert export_line is not None, output
+        assert ending is not None, output
+        assert proxy is not None, output
+        kept.environ[export_line[1]] = export_line[2]
         status = json.loads(kept.run("orca --json status"))
         cluster = status["cluster"]
         assert {one["id"]: one["ready"] for one in status["services"]} == {"default/hello": 2, "default/box": 1}

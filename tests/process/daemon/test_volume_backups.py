@@ -1,4 +1,4 @@
-"""What is in a volume, saved and put back by commands, on a real node with Docker."""
+"""Volume backup and restore on a real node with Docker."""
 
 from pathlib import Path
 
@@ -37,9 +37,9 @@ def test_volume_is_backed_up_while_running_and_restored_once_stopped(node: Node)
     node.cli("deploy", node.file("orca.toml", SERVICE)).good()
     key = node.file("key", node.cli("backup", "key", "--new").good().out)
     file = str(node.directory / "books.age")
-    refused = node.cli("backup", "volume", "books", file)
-    assert refused.code
-    assert "ledger.1 may write" in refused.err
+    rejected = node.cli("backup", "volume", "books", file)
+    assert rejected.code
+    assert "ledger.1 may write" in rejected.err
     failed = node.cli("backup", "volume", "books", file, "--before", "echo no room >&2; exit 3")
     assert "exited with code 3 in ledger.1: no room" in failed.err
     node.cli("backup", "volume", "books", file, "--before", "echo 12.50 > /data/dump").good()
@@ -53,5 +53,5 @@ def test_volume_is_backed_up_while_running_and_restored_once_stopped(node: Node)
     node.cli(*restore, "--overwrite").good()
     node.cli("start", "ledger").good()
     assert node.cli("exec", "ledger", "--", "sh", "-c", "ls /data; cat /data/dump").good().out == "dump\nlog\n12.50\n"
-    told = [one["action"] for one in node.get("/v1/audit").json()["records"]]
-    assert {"save_volume", "restore_volume"} <= set(told)
+    reported = [one["action"] for one in node.get("/v1/audit").json()["records"]]
+    assert {"save_volume", "restore_volume"} <= set(reported)
