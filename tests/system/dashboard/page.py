@@ -1,4 +1,4 @@
-"""Drive the dashboard as a user does: by visible text, waiting for each step. Elements are found anew on every try."""
+"""Drive the dashboard as a user does: by visible text, waiting for each step. Elements are looked up on every try."""
 
 import contextlib
 

@@ -75,7 +75,7 @@ def test_ingress_on_udp_port_53_works_beside_service_discovery(hosts, host, clie
         server.bind(("", 53))
         for entry, outsider in (hosts, reversed(hosts)):
             until(lambda entry=entry: entry.network.run("ss", "-Hlnu", "sport = 53"), "the ingress has port 53")
-            asked = thread.submit(outsider.host.run, sys.executable, "-c", query, entry.address)
+            asked = thread.submit(outsider.network.run, sys.executable, "-c", query, entry.address)
             packet, peer = server.recvfrom(512)
             server.sendto(packet[:2] + b"from the replica", peer)
             assert "from the replica" in asked.result()
