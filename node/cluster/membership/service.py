@@ -1,5 +1,6 @@
 """The backend-independent membership service that the rest of the node uses."""
 
+import logging
 import math
 import random
 from collections.abc import Callable
@@ -61,7 +62,12 @@ from orca.model.node import NodeFacts
 from orca.model.units import WallMs
 
 _log = structlog.get_logger("orca.gossip")
-_LEVELS: Final = {MessageLevel.DEBUG: _log.debug, MessageLevel.INFO: _log.info, MessageLevel.WARNING: _log.warning}
+# Not `_log`'s methods: looking one up at import would bind it to structlog's default configuration.
+_LEVELS: Final = {
+    MessageLevel.DEBUG: logging.DEBUG,
+    MessageLevel.INFO: logging.INFO,
+    MessageLevel.WARNING: logging.WARNING,
+}
 _LIVE_STATUSES: Final = (MemberStatus.ALIVE, MemberStatus.LEAVING)
 SEED_RETRY_FIRST_S: Final = 0.5
 SEED_RETRY_MAX_S: Final = 15.0
@@ -178,7 +184,7 @@ class Membership:
                 if self._is_ours(NodeId(node)):
                     self.send_frame(NodeId(node), payload)
             case LogMessage(message=message, level=level):
-                _LEVELS[level](message)
+                _log.log(_LEVELS[level], message)
             case NameLost(owner=owner):
                 self._events.name_lost(owner)
             case Left():
