@@ -24,6 +24,7 @@ from node.runtime.docker.external_stop_detection import ExitHistory
 from node.runtime.docker.hooks import POST_START_S, run_hooks
 from node.runtime.docker.image_inventory import ImageInventory
 from node.runtime.docker.image_transfer import ImageTransfer
+from node.runtime.docker.kernel_oom_log import KernelOomLog
 from node.runtime.docker.listening_sockets import read_listeners
 from node.runtime.docker.logs import read_lines
 from node.runtime.docker.network_request import resolver_body
@@ -133,6 +134,7 @@ class DockerRuntime:
         self._resolv_conf = ResolvConfFiles(None if spool_dir is None else spool_dir / "resolv-conf")
         self.exits = ExitHistory(self._engine, instance_filter(cluster, node))
         self.files = ContainerFiles(self._engine, self._require)
+        self._oom_log = KernelOomLog()
         self._samples = StatsSampler(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
         self._records: dict[AllocationId, Record] = {}
@@ -175,17 +177,18 @@ class DockerRuntime:
             task_status.started()
 
         try:
-            async with trio.open_nursery() as nursery:
-                self._nursery = nursery
-                nursery.start_soon(lead)
-                nursery.start_soon(self._report_slow_start, report)
-                pause_s = RECONNECT_MIN_S
-                while True:
-                    was_up, lost = await self._follow_engine(nursery, publish, report)
-                    self.calls.close(lost)
-                    report(RuntimeState(kind=self.kind, is_available=False, reason=lost))
-                    pause_s = RECONNECT_MIN_S if was_up else min(pause_s * 2, RECONNECT_MAX_S)
-                    await trio.sleep(pause_s)
+            with self._oom_log.following():
+                async with trio.open_nursery() as nursery:
+                    self._nursery = nursery
+                    nursery.start_soon(lead)
+                    nursery.start_soon(self._report_slow_start, report)
+                    pause_s = RECONNECT_MIN_S
+                    while True:
+                        was_up, lost = await self._follow_engine(nursery, publish, report)
+                        self.calls.close(lost)
+                        report(RuntimeState(kind=self.kind, is_available=False, reason=lost))
+                        pause_s = RECONNECT_MIN_S if was_up else min(pause_s * 2, RECONNECT_MAX_S)
+                        await trio.sleep(pause_s)
         finally:
             self._nursery = None
             self.calls.close("the runtime was stopped")
@@ -297,6 +300,8 @@ class DockerRuntime:
         """Return whether the container was OOM-killed, inspecting it after an unexpected SIGKILL."""
         if record.is_oom_killed or exit_code != SIGKILL_EXIT_CODE or record.is_ending:
             return record.is_oom_killed and exit_code != 0
+        if self._oom_log.has_killed(record.container):
+            return True
         target = self._engine.target(f"/containers/{record.container}/json")
         try:
             return read_instance(await self._engine.get_json(target, timeout_s=INSPECT_TIMEOUT_S)).is_oom_killed
@@ -419,6 +424,7 @@ class DockerRuntime:
 
     async def _start(self, record: Record) -> None:
         record.is_ending = False
+        self._oom_log.forget(record.container)
         await self.calls.change("start", record.allocation, lambda client: client.start(record.container))
 
     async def _repair(self, record: Record, refusal: DockerApiError) -> Record:
@@ -510,7 +516,7 @@ class DockerRuntime:
             except DockerApiError:
                 return  # It was removed after it was listed.
             if entry.is_running or entry.allocation not in found:
-                found[entry.allocation] = read_instance(reply)
+                found[entry.allocation] = self._read_instance(reply)
 
         async with trio.open_nursery() as nursery:
             for entry in listed:
@@ -530,7 +536,14 @@ class DockerRuntime:
 
     async def status(self, allocation: AllocationId) -> Instance:
         """Return the status of one container."""
-        return read_instance(await self._inspect_record(allocation))
+        return self._read_instance(await self._inspect_record(allocation))
+
+    def _read_instance(self, reply: dict[str, Any]) -> Instance:
+        """Convert an inspected container, adding an OOM kill that the engine has missed."""
+        instance = read_instance(reply)
+        if instance.exit_code == SIGKILL_EXIT_CODE and self._oom_log.has_killed(reply["Id"]):
+            return msgspec.structs.replace(instance, is_oom_killed=True, detail=OUT_OF_MEMORY)
+        return instance
 
     async def running_image(self, allocation: AllocationId) -> LocalImage | None:
         """Return the image that a container was created from, wherever its tag points now."""
