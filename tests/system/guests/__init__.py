@@ -1,0 +1,1 @@
+"""Tests in QEMU guests that have their own kernel, systemd and Docker."""
