@@ -43,7 +43,8 @@ RUNS_KEPT: Final = 10
 _NAME: Final = re.compile(r".*-run-[0-9a-f]{6}")
 _POLL_S: Final = 0.2
 _REMOVAL_S: Final = 10.0
-_LAST_LINES_S: Final = 10.0
+_LOG_SILENCE_S: Final = 30.0
+"""The longest wait for the next of a finished run's remaining lines."""
 
 ShowLine = Callable[[LogRecord], None]
 
@@ -127,7 +128,8 @@ async def run_to_completion(client: NodeClient, spec: ServiceSpec, show: ShowLin
             nursery.start_soon(output.follow)
             wait = await wait_for(client, (goal,), report)
             nursery.cancel_scope.cancel()
-        await output.read_rest()
+        if not await output.read_rest():
+            report(SpecWarning(text="the output may be incomplete: the node did not send the rest of the log"))
     finally:
         with trio.move_on_after(_REMOVAL_S, shield=True):
             await _remove(client, spec.id)
@@ -163,15 +165,18 @@ class _Output:
                 await self._read(is_followed=True)
             await trio.sleep(_POLL_S)
 
-    async def read_rest(self) -> None:
-        """Read the final lines, if the node can provide them."""
-        with trio.move_on_after(_LAST_LINES_S):
-            try:
-                await self._read(is_followed=False)
-            except (NotFoundError, NodeUnreachableError, NotAvailableError):
-                return  # the exit code matters more
+    async def read_rest(self) -> bool:
+        """Read the remaining lines, however long that takes while they keep coming. Return whether all were read."""
+        # An error is not raised, because the exit code matters more.
+        with (
+            trio.move_on_after(_LOG_SILENCE_S) as silence,
+            suppress(NotFoundError, NodeUnreachableError, NotAvailableError),
+        ):
+            await self._read(is_followed=False, silence=silence)
+            return True
+        return False
 
-    async def _read(self, *, is_followed: bool) -> None:
+    async def _read(self, *, is_followed: bool, silence: trio.CancelScope | None = None) -> None:
         # Lines can share a millisecond, so re-read the last one and deduplicate by content.
         again = self._at_last_ms.copy()
         last_ms = self._last_ms
@@ -188,6 +193,8 @@ class _Output:
                 if record.at_ms == self._last_ms:
                     self._at_last_ms[key] += 1
                 self._show(record)
+                if silence is not None:
+                    silence.relative_deadline = _LOG_SILENCE_S
 
 
 def runs_to_prune(services: Iterable[ServiceView], project: ProjectName) -> tuple[ServiceId, ...]:
