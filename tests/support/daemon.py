@@ -76,6 +76,12 @@ class Node:
         until(self.answers, "the node's API responds")
         self.cluster = self.get("/v1/status").json()["cluster"]
 
+    def run_up(self) -> Finished:
+        """Run an `orca up` that is expected to fail."""
+        options = {"input": b"", "timeout": PATIENCE_S, "cwd": ROOT, "env": {**os.environ, **self.env}}
+        done = self.run(self.up_command(), capture_output=True, check=False, **options)
+        return Finished(("up",), done.returncode, done.stdout.decode(), done.stderr.decode())
+
     def answers(self) -> bool:
         assert self.process is not None
         assert self.process.poll() is None, f"the node ended with {self.process.returncode}:\n{self.log}"

@@ -8,6 +8,17 @@ from pathlib import Path
 from tests.support.images import WEB_IMAGE, docker
 
 
+def list_images(*args):
+    """Return the output of `docker images ARGS`, which fails on the containerd store while any image is deleted."""
+    for _ in range(10):
+        try:
+            return docker("images", *args)
+        except subprocess.CalledProcessError as error:
+            if b"not found" not in error.stderr:
+                raise
+    return docker("images", *args)
+
+
 @dataclass
 class App:
     """Source and service file in `path`."""
@@ -49,14 +60,7 @@ class App:
         return digest
 
     def images(self):
-        listing = ("images", "-aq", "--no-trunc", "--filter", f"label=test.app={self.project}")
-        for _ in range(10):
-            try:
-                return set(docker(*listing).split())
-            except subprocess.CalledProcessError as error:
-                if b"not found" not in error.stderr:  # the containerd store cannot list while it deletes an image
-                    raise
-        return set(docker(*listing).split())
+        return set(list_images("-aq", "--no-trunc", "--filter", f"label=test.app={self.project}").split())
 
     def clean(self):
         containers = docker("ps", "-aq", "--filter", f"label=test.app={self.project}").split()

@@ -1,6 +1,7 @@
 """Debian's `docker-registry` on the loopback interface, with and without a password."""
 
 import contextlib
+import hashlib
 import io
 import json
 import os
@@ -20,6 +21,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.http_client import fetch
+from tests.support.image_app import list_images
 from tests.support.images import busybox_tar, docker
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -69,7 +71,7 @@ class Registries:
 
     def clean(self) -> None:
         """Remove the images of these registries from the engine, including untagged layers."""
-        found = docker("images", "-aq", "--filter", f"label={_LABEL}={self.open}").split()
+        found = list_images("-aq", "--filter", f"label={_LABEL}={self.open}").split()
         if found:
             subprocess.run(["docker", "rmi", "-f", *found], capture_output=True, check=False, timeout=60)
 
@@ -158,8 +160,12 @@ def unusable_registry() -> Iterator[str]:
             self.send_response(429 if is_limited else 200)
             self.send_header("content-type", "application/json" if is_limited else index_type)
             self.send_header("content-length", str(len(body)))
+            self.send_header("docker-content-digest", f"sha256:{hashlib.sha256(body).hexdigest()}")
             self.end_headers()
-            self.wfile.write(body)
+            if self.command == "GET":
+                self.wfile.write(body)
+
+        do_HEAD = do_GET  # noqa: N815 - the containerd store resolves tags with HEAD
 
         def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the name in the base class
             pass

@@ -13,7 +13,15 @@ import trio
 
 from node.runtime.docker.engine_connection import Engine, deadline
 from node.runtime.docker.errors import DockerApiError, as_error
-from node.runtime.docker.image_ownership_tags import Hold, holds_in, is_own_name, name_hash, names_to_remove
+from node.runtime.docker.image_ownership_tags import (
+    Hold,
+    holds_in,
+    is_own_name,
+    keep_tag,
+    keep_tags_in,
+    name_hash,
+    names_to_remove,
+)
 from node.runtime.docker.response_parser import read_image
 from node.runtime.docker.sdk_threads import QUERY_TIMEOUT_S, SdkPool
 from node.runtime.image_identity import LocalImage
@@ -22,6 +30,8 @@ from orca.model.image_pin import ImagePin
 from orca.model.image_reference import parse_reference
 
 REMOVAL_TIMEOUT_S: Final = 120.0
+LIST_RETRIES: Final = 10
+LIST_RETRY_S: Final = 0.1
 
 
 class ImageInventory:
@@ -44,7 +54,7 @@ class ImageInventory:
 
     async def ids(self) -> set[str]:
         """List every image, intermediate ones included."""
-        return {one["Id"] for one in await self._call("GET", "/images/json", {"all": "1"})}
+        return {one["Id"] for one in await self._list({"all": "1"})}
 
     async def find(self, image: str, pin: ImagePin) -> LocalImage | None:
         """Return the pinned image, even if its name `image` has been moved or removed."""
@@ -55,7 +65,7 @@ class ImageInventory:
                 return found
         if not pin.fingerprint:
             return None
-        listed = [one["Id"] for one in await self._call("GET", "/images/json", {"all": "1"})]
+        listed = [one["Id"] for one in await self._list({"all": "1"})]
         self._fingerprints = {one: self._fingerprints[one] for one in listed if one in self._fingerprints}
         for one in listed:
             if self._fingerprints.get(one, pin.fingerprint) == pin.fingerprint and (found := await self.inspect(one)):
@@ -66,13 +76,16 @@ class ImageInventory:
 
     async def count_base_layers(self, layers: Sequence[str]) -> int:
         """Count the leading `layers` that an archive may omit. The containerd store needs all of them."""
-        if "io.containerd" in str((await self._call("GET", "/info")).get("DriverStatus")):
+        if await self._is_containerd_store():
             return 0
         longest = 0
-        for listed in await self._call("GET", "/images/json"):
+        for listed in await self._list():
             if image := await self.inspect(listed["Id"]):
                 longest = max(longest, sum(takewhile(bool, map(operator.eq, image.layers, layers))))
         return longest
+
+    async def _is_containerd_store(self) -> bool:
+        return "io.containerd" in str((await self._call("GET", "/info")).get("DriverStatus"))
 
     @staticmethod
     def is_own_name(image: LocalImage, name: str) -> bool:
@@ -84,7 +97,14 @@ class ImageInventory:
         self._used_at[image.fingerprint] = trio.current_time()
         wanted = {one._replace(owner=self._owner, fingerprint=image.fingerprint).tag for one in holds_in(image.tags)}
         for tag in sorted(wanted - set(image.tags)):
-            await self._tag(image, tag)
+            await self._tag(image.id, tag)
+
+    async def keep(self, image: LocalImage) -> None:
+        """Keep a user's image from being deleted when its name is rebuilt. The classic store never does that."""
+        self._used_at[image.fingerprint] = trio.current_time()
+        tag = keep_tag(self._owner, image.fingerprint)
+        if not holds_in(image.tags) and tag not in image.tags and await self._is_containerd_store():
+            await self._tag(image.id, tag)
 
     async def adopt(self, image: LocalImage, name: str, before: Collection[str], needed_by: str = "") -> None:
         """Mark an image that Orca just built, pulled or loaded as `name`, unless a user had it `before`."""
@@ -94,7 +114,7 @@ class ImageInventory:
         ancestors = known[0].ancestors if known else await self._count_intermediates(image)
         hold = Hold(self._owner, needed_by or image.fingerprint, name_hash(parse_reference(name).name), ancestors)
         self._used_at[hold.fingerprint] = trio.current_time()
-        await self._tag(image, hold.tag)
+        await self._tag(image.id, hold.tag)
 
     async def _count_intermediates(self, image: LocalImage) -> int:
         count = 0
@@ -108,7 +128,7 @@ class ImageInventory:
         present = await self.inspect(name)
         if not reference.digest and (present is None or self.is_own_name(present, name)):
             await self.adopt(image, name, before=(image.id,))
-            await self._tag(image, reference.name)
+            await self._tag(image.id, reference.name)
 
     @asynccontextmanager
     async def building(self) -> AsyncIterator[None]:
@@ -120,9 +140,10 @@ class ImageInventory:
             self._builds -= 1
 
     async def held(self) -> list[LocalImage]:
-        """List the images that any node holds."""
-        listed = await self._call("GET", "/images/json")
-        found = [await self.inspect(one["Id"]) for one in listed if holds_in(one.get("RepoTags") or ())]
+        """List the images that any node holds, or that this node keeps."""
+        listed = {one["Id"]: one.get("RepoTags") or () for one in await self._list()}
+        marked = [one for one, tags in listed.items() if holds_in(tags) or keep_tags_in(tags, self._owner)]
+        found = [await self.inspect(one) for one in marked]
         return [one for one in found if one is not None]
 
     async def release_unused(self, held: Sequence[LocalImage], cutoff: float) -> list[str]:
@@ -132,18 +153,32 @@ class ImageInventory:
         """
         released = []
         for image in held:
+            for tag in keep_tags_in(image.tags, self._owner):
+                if self._has_expired(image.fingerprint, cutoff):
+                    await self._stop_keeping(tag)
             for hold in holds_in(image.tags):
-                if hold.owner != self._owner or not self._has_expired(hold, cutoff):
+                if hold.owner != self._owner or not self._has_expired(hold.fingerprint, cutoff):
                     continue
                 in_use = {one["ImageID"] for one in await self._call("GET", "/containers/json", {"all": "1"})}
                 present = await self.inspect(image.id)
-                if present is not None and image.id not in in_use and self._has_expired(hold, cutoff):
+                if present is not None and image.id not in in_use and self._has_expired(hold.fingerprint, cutoff):
                     await self._release(present, hold)
                     released.append(image.id)
         return released
 
-    def _has_expired(self, hold: Hold, cutoff: float) -> bool:
-        return self._used_at.setdefault(hold.fingerprint, trio.current_time()) < cutoff and not self._builds
+    def _has_expired(self, fingerprint: str, cutoff: float) -> bool:
+        return self._used_at.setdefault(fingerprint, trio.current_time()) < cutoff and not self._builds
+
+    async def _stop_keeping(self, tag: str) -> None:
+        """Remove a keep tag, but not the user's image, which becomes untagged if it has no other name."""
+        named = {one["Id"]: set(one.get("RepoTags") or ()) for one in await self._list()}
+        if {tag} in named.values():
+            # Removing an image's last name deletes the image. Moving the name to another image does not.
+            other = next((one for one, tags in named.items() if tags - {tag, "<none>:<none>"}), None)
+            if other is None:
+                return
+            await self._tag(other, tag)
+        await self._remove(tag)
 
     async def _release(self, image: LocalImage, hold: Hold) -> None:
         for name in names_to_remove(image, hold):
@@ -155,12 +190,20 @@ class ImageInventory:
                 return
             image = parent
 
+    async def _list(self, query: dict[str, str] | None = None) -> Any:
+        """List images. The containerd store responds with 404 if any image is deleted while it lists them."""
+        for _ in range(LIST_RETRIES):
+            if (listed := await self._call("GET", "/images/json", query, tolerate=(404,))) is not None:
+                return listed
+            await trio.sleep(LIST_RETRY_S)
+        return await self._call("GET", "/images/json", query)
+
     async def _remove(self, name: str) -> bool:
         return await self._call("DELETE", f"/images/{name}", {"noprune": "1"}, tolerate=(404, 409)) is not None
 
-    async def _tag(self, image: LocalImage, name: str) -> None:
+    async def _tag(self, image_id: str, name: str) -> None:
         repository, _, tag = name.rpartition(":")
-        await self._call("POST", f"/images/{image.id}/tag", {"repo": repository, "tag": tag})
+        await self._call("POST", f"/images/{image_id}/tag", {"repo": repository, "tag": tag})
 
     async def _call(
         self, method: str, path: str, query: dict[str, str] | None = None, *, tolerate: tuple[int, ...] = ()

@@ -2,6 +2,9 @@
 
 All of the bookkeeping is in the tags, so nodes and clusters that share an engine see each other's holds, and a crash
 loses nothing. An image that was on the engine before Orca needed it never gets a hold and is never removed.
+
+The containerd store deletes an image when a build takes over its last name. A user's image that a revision is pinned to
+therefore gets a keep tag there, which gives Orca no right to remove the image or its other names.
 """
 
 import hashlib
@@ -13,6 +16,7 @@ from node.runtime.image_identity import LocalImage
 from orca.model.image_reference import HOLD_REGISTRY
 
 _HOLD: Final = re.compile(rf"{re.escape(HOLD_REGISTRY)}/(.+):([0-9a-f]{{64}})-([0-9a-f]{{12}})-(\d+)")
+_KEEP_SUFFIX: Final = "-kept"
 
 
 class Hold(NamedTuple):
@@ -36,6 +40,16 @@ class Hold(NamedTuple):
 def name_hash(name: str) -> str:
     """Shorten an image name to fit into a tag."""
     return hashlib.sha256(name.encode()).hexdigest()[:12]
+
+
+def keep_tag(owner: str, fingerprint: str) -> str:
+    """Return the name by which `owner` keeps a user's image. Older releases do not take it for a hold."""
+    return f"{HOLD_REGISTRY}/{owner}:{fingerprint}{_KEEP_SUFFIX}"
+
+
+def keep_tags_in(tags: Iterable[str], owner: str) -> list[str]:
+    """Pick the keep tags of `owner` out of an image's tags."""
+    return [tag for tag in tags if tag.startswith(f"{HOLD_REGISTRY}/{owner}:") and tag.endswith(_KEEP_SUFFIX)]
 
 
 def holds_in(tags: Iterable[str]) -> list[Hold]:

@@ -112,6 +112,8 @@ class Images:
         if pin.digest:
             if found := await self._inventory.find(image, pin):
                 await self._inventory.hold(found)
+                if pin.is_local:  # no registry could supply it again
+                    await self._inventory.keep(found)
                 return
         elif policy is not PullPolicy.ALWAYS:
             try:

@@ -4,6 +4,7 @@
 """
 
 import os
+import queue
 import random
 import signal
 import subprocess
@@ -11,6 +12,7 @@ import threading
 import time
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from tests.process.cluster.relay import JOIN, relay_to
 from tests.support.local_cluster import SETTLE_S, Cluster, Peer, allow_more_time, running_cluster
@@ -82,17 +84,12 @@ def test_invalid_join_tokens_are_rejected_with_a_reason_and_change_nothing(tmp_p
         assert not [one for one in secrets if one in founder.log + stranger.log]
 
 
-def begin_join(peer: Peer, token: str, port: int) -> "subprocess.Popen[bytes]":
+def begin_join(peer, token, port):
     """Start `orca join --join-only` through `port`."""
     peer.peers, peer.token = (f"127.0.0.1:{port}",), token
+    command, env = [*peer.up_command(), "--join-only"], {**os.environ, "ORCA_JOIN_TOKEN": token}
     with (peer.directory / "log").open("ab") as log:
-        return subprocess.Popen(
-            [*peer.up_command(), "--join-only"],
-            cwd=ROOT,
-            stdout=log,
-            stderr=log,
-            env={**os.environ, "ORCA_JOIN_TOKEN": token},
-        )
+        return peer.popen(command, cwd=ROOT, stdout=log, stderr=log, env=env)
 
 
 def is_one_node_with_one_use(founder: Peer, peer: Peer, token: str) -> None:
@@ -110,15 +107,19 @@ def test_joiner_killed_at_every_step_joins_once_and_uses_the_token_once(tmp_path
     with running_cluster(1) as cluster, relay_to("127.0.0.1", cluster.nodes[0].mesh) as relay:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
         token = founder.make_token()
+        started = queue.SimpleQueue()
+        relay.on_step = lambda: started.get().kill()
         try:
             for step, what in enumerate(JOIN, 1):
-                process = begin_join(peer, token, relay.port)
-                listing = Path(f"/proc/{process.pid}/cmdline").read_bytes()
-                assert token.encode() not in listing, "the process list does not show the token"
-                relay.at, relay.on_step = step, process.kill
+                relay.at = step
+                started.put(process := begin_join(peer, token, relay.port))
                 assert process.wait(SETTLE_S) == -signal.SIGKILL, f"it dies when {what}: {peer.log[-2000:]}"
                 assert known_nodes(founder) == ({"n1", "new"} if step == len(JOIN) else {"n1"}), what
-            assert begin_join(peer, token, relay.port).wait(SETTLE_S) == 0, peer.log[-2000:]
+            with mock.patch.object(peer, "popen", subprocess.Popen):  # a forked process has its parent's command line
+                process = begin_join(peer, token, relay.port)
+            listing = Path(f"/proc/{process.pid}/cmdline").read_bytes()
+            assert token.encode() not in listing, "the process list does not show the token"
+            assert process.wait(SETTLE_S) == 0, peer.log[-2000:]
             assert relay.steps >= len(JOIN), "the test covered every step"
             is_one_node_with_one_use(founder, peer, token)
         finally:
@@ -250,9 +251,9 @@ def test_leaving_node_hands_over_its_vote_and_rejoins_as_the_same_node() -> None
         cluster.wait_settled()
         others = cluster.running
         until(lambda: leader.name not in known_nodes(others[0]), "it is no longer a member", SETTLE_S)
-        failed = subprocess.run(leader.up_command(), cwd=ROOT, capture_output=True, text=True, timeout=30, check=False)
-        assert failed.returncode == 7
-        assert "has left it" in failed.stderr
+        failed = leader.run_up()
+        assert failed.code == 7
+        assert "has left it" in failed.err
         leader.peers, leader.token = (others[0].address,), others[0].make_token()
         leader.start()
         assert leader.get("/v1/node").json()["facts"]["id"] == before

@@ -14,6 +14,7 @@ import pytest
 from tests.process.daemon.repository import Repository
 from tests.process.daemon.test_push import token
 from tests.support.daemon import running_node
+from tests.support.image_app import list_images
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.loopback_registry import PASSWORD, USER, needs_registry, running_registries
 from tests.support.waiting import until
@@ -54,7 +55,7 @@ def node(tmp_path_factory):
     ensure_image()
     with running_node(env={"TMPDIR": str(tmp_path_factory.mktemp("scratch"))}) as made:
         yield made
-        held = docker("images", "-q", f"orca.invalid/{made.cluster}/*".lower()).split()
+        held = list_images("-q", f"orca.invalid/{made.cluster}/*".lower()).split()
     subprocess.run(["docker", "rmi", "-f", *held], capture_output=True, check=False)
 
 
@@ -158,7 +159,7 @@ def test_failed_or_interrupted_build_leaves_nothing_behind(node, project):
 
     project.write({"Dockerfile": f'{FROM}RUN ["sleep", "{seconds}"]\n'})
     command = [sys.executable, "-m", "orca", "deploy", str(project.path)]
-    with subprocess.Popen(command, env=node.environ(), stderr=subprocess.DEVNULL) as deploy:
+    with subprocess.Popen(command, env=node.environ()) as deploy:
         try:
             until(is_sleeping, "the step runs")
             assert leftovers(node)
@@ -261,7 +262,7 @@ def test_without_buildx_the_classic_builder_is_used_and_says_what_to_install(pro
         project.compose("{labels: [a=b]}")
         assert "using Docker's classic builder" in project.deploy(node).good().err
         assert project.shell(node, "ls -A /src") == ["word"]
-        image = docker("images", "-q", f"{project.name}-app").strip()
+        image = list_images("-q", f"{project.name}-app").strip()
         assert docker("inspect", "--format", "{{.Config.Labels.a}}", image).strip() == "b"
         for build in (".", "{network: none}"):
             project.write({"Dockerfile": f"{FROM}RUN --mount=type=cache,target=/cache true\n"})

@@ -161,9 +161,10 @@ def test_failing_healthcheck_stops_traffic_and_kills_only_on_request(node):
 def test_healthcheck_of_an_image_gates_dependents(node):
     ensure_image(CHECKED_IMAGE, changes=["HEALTHCHECK --interval=1h --retries=30 CMD wget -qO- http://127.0.0.1:8080/"])
     late = f"sleep 3; echo ready > /tmp/index.html; {SERVE}"
+    held = f"until test -f /out/release; do sleep 0.1; done; echo ready > /tmp/index.html; {SERVE}"
     services = {
         "db": shell(late, image=CHECKED_IMAGE),
-        "tuned": shell(late, image=CHECKED_IMAGE, healthcheck={"interval": "200ms", "retries": 1}),
+        "tuned": counted(node, "tuned", held, image=CHECKED_IMAGE, healthcheck={"interval": "200ms", "retries": 1}),
         "off": shell("sleep 999", image=CHECKED_IMAGE, healthcheck={"disable": True}),
         "app": counted(
             node,
@@ -172,6 +173,9 @@ def test_healthcheck_of_an_image_gates_dependents(node):
             depends_on={name: {"condition": "service_healthy"} for name in ("db", "tuned", "off")},
         ),
     }
+    node.cli("deploy", "-d", node.file("image/compose.yaml", yaml.safe_dump({"services": services}))).good()
+    wait_for(node, "image/tuned", health="unhealthy")
+    node.file("out/release", "")
     deploy(node, "image", **services).good()
     wait_for(node, "image/app", phase="completed")
     assert ((node.directory / "out/seen").read_text(), runs(node, "app")) == ("ready\nready\n", 1)

@@ -18,6 +18,7 @@ import psutil
 import pytest
 
 from tests.support.http_client import fetch
+from tests.support.image_app import list_images
 from tests.support.images import docker
 from tests.support.paths import ROOT
 from tests.support.waiting import until
@@ -101,11 +102,11 @@ def test_kept_node_with_a_container_responds_and_stops_as_documented() -> None:
         assert fetch(int(proxy[1]), "GET", "/", headers={"host": "box.example"}).status == 200
         image = next(one["workload"] for one in status["services"] if one["name"] == "box")
         running = docker("ps", "--filter", f"label=orca.cluster={cluster}", "--format", "{{.Image}}")
-        assert running == docker("images", "-q", image)
+        assert running == list_images("-q", image)
         assert image.startswith("orca-demo-")
         kept.run(ending[1])
         kept.assert_nothing_is_left()
         for kind in ("ps -aq", "network ls -q", "volume ls -q"):
             assert docker(*kind.split(), "--filter", f"label=orca.cluster={cluster}") == "", kind
-        assert docker("images", "-q", image) == ""
-        assert cluster not in docker("images", "--format", "{{.Repository}}")
+        assert list_images("-q", image) == ""
+        assert cluster not in list_images("--format", "{{.Repository}}")

@@ -8,7 +8,8 @@ import pytest
 
 from tests.support.daemon import Node
 from tests.support.http_client import fetch
-from tests.support.images import docker, ensure_image
+from tests.support.image_app import list_images
+from tests.support.images import ensure_image
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 
@@ -41,7 +42,7 @@ IMAGE = "busybox:stable"
 
 @pytest.fixture(scope="module")
 def _demo_image() -> Iterator[None]:
-    had = bool(docker("images", "-q", IMAGE))
+    had = bool(list_images("-q", IMAGE))
     ensure_image(IMAGE)
     yield
     if not had:

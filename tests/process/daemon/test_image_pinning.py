@@ -2,13 +2,15 @@
 
 import hashlib
 import json
+from unittest import mock
 
 import pytest
 
+from node.runtime.docker.image_inventory import ImageInventory
 from tests.process.daemon.repository import Repository
 from tests.support.daemon import running_node
 from tests.support.http_client import fetch
-from tests.support.image_app import App
+from tests.support.image_app import App, list_images
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.loopback_registry import needs_registry, running_registries, self_signed_registry
 from tests.support.waiting import pause, until
@@ -168,7 +170,8 @@ def test_repushed_tag_is_deployed_and_rollback_pulls_the_old_digest(node, app):
 
 
 @needs_registry
-def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry):
+def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry, monkeypatch):
+    monkeypatch.setenv("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")  # or the containerd store pushes an index for each image
     port, media = int(registry.rpartition(":")[2]), "application/vnd.docker.distribution.manifest"
     own, entries = docker("version", "--format", "{{.Server.Arch}}").strip(), []
     accepted = f"{media}.v2+json, application/vnd.oci.image.manifest.v1+json"
@@ -219,6 +222,26 @@ def test_collection_removes_only_orcas_images_that_no_cluster_needs(app, registr
         second.cli("rm", "-y", app.id).good()
         until(lambda: app.images() == before, "the pulled image is collected")
     docker("rmi", users)
+
+
+def test_users_image_outlives_its_rebuilt_tag_and_the_service(app):
+    with running_node(config=QUICK_COLLECTION) as node:
+        app.source("one")
+        first = app.build(app.image)
+        app.service(f'image = "{app.image}"', 'pull = "never"')
+        node.cli(*app.args()).good()
+        app.source("two")
+        second = app.build(app.image)
+        node.cli("rm", "-y", app.id).good()
+        until(lambda: not list_images("-q", f"orca.invalid/{node.cluster}/*"), "the node removes its tags")
+        assert {first, second} <= app.images()
+
+
+async def test_image_listing_that_races_with_a_deletion_is_repeated(autojump_clock):
+    inventory = ImageInventory(None, None, "cluster", "node")
+    with mock.patch.object(inventory, "_call", side_effect=[None, None, [{"Id": "sha256:1"}]]) as call:
+        assert await inventory.ids() == {"sha256:1"}
+    assert call.call_args.kwargs == {"tolerate": (404,)}
 
 
 @pytest.mark.parametrize("image", ["Not/Valid:1", "a/../b", "a@b", "a:b:c", "a/./b", "a/"])

@@ -86,7 +86,7 @@ def test_request_from_another_node_is_not_treated_as_a_local_user(node):
 def test_orca_web_port_does_not_grant_its_users_permissions():
     with running_node(config="[api]\ntls = true\n", needs_docker=False, start=False) as node:
         with (node.directory / "log").open("ab") as log:
-            node.process = subprocess.Popen(node.up_command(), stdout=log, stderr=log, env=node.environ())
+            node.process = node.popen(node.up_command(), cwd=node.directory, stdout=log, stderr=log, env=node.environ())
         until(lambda: "cluster CA created" in node.log, "the node starts")
         assert b"user:root" in subprocess.check_output(["curl", "-sk", f"https://127.0.0.1:{node.api}/v1/session"])
         with forwarding(node, "--node", socket_of(node)) as (port, code):

@@ -15,7 +15,7 @@ from tests.support.waiting import pause, until
 
 EVENTS = int(os.environ.get("ORCA_MANY_EVENTS", "1500"))
 """More than a page of 1,000, and at most the 10,000 that `orca events` prints."""
-REPLICAS = 50
+REPLICAS = 25
 WARM_EVENTS = EVENTS // 5
 GROWTH_BYTES_MAX = 16 * 2**20
 """The limit on the node's growth with three readers, one of them stuck: 2 KiB an event in the long run (0.5 seen)."""

@@ -15,6 +15,7 @@ from orca.errors import ImageNotFoundError
 from tests.process.node.runtime.docker_subject import DockerSubject
 from tests.support.contracts.runtime import ignore_progress, running
 from tests.support.daemon import Node, running_node
+from tests.support.image_app import list_images
 from tests.support.images import docker
 from tests.support.loopback_registry import (
     PASSWORD,
@@ -65,7 +66,7 @@ def service(name: str, image: str, *, pull: str = "missing", more: str = "") -> 
 
 
 def is_on_engine(image: str) -> bool:
-    return bool(docker("images", "-q", image).strip())
+    return bool(list_images("-q", image).strip())
 
 
 @contextmanager
@@ -113,7 +114,7 @@ def test_pull_policy_decides_when_the_registry_is_contacted(node: Node, registri
     path = node.file("moving.toml", service("moving", image))
     node.cli("deploy", path).good()
     assert node.through_proxy("/", "moving.example").text == "one\n"
-    kept = docker("images", "-q", "--no-trunc", image)
+    kept = list_images("-q", "--no-trunc", image)
     registries.push("moving:1", "two")
     docker("tag", kept.strip(), image)  # the push removed the tag
     node.cli("restart", "moving").good()

@@ -12,27 +12,17 @@ import pytest
 from consensus.log_store_interface import Entry, LogWrite
 from node.api.openapi import make_document
 from orca.model.ids import LogIndex
-from tests.support.commands import Finished
 from tests.support.daemon import Node, running_node
 from tests.support.node.api.endpoints import ROUTES
-from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.replicated import open_log, state_in
 from tests.support.service_files import ENVIRONMENT_WAT, HELLO_WAT, container, module
 from tests.support.waiting import until
 
 
-def end_of(node: Node) -> Finished:
-    """Run an `orca up` that is expected to fail."""
-    done = node.run(
-        node.up_command(), input=b"", timeout=60, cwd=ROOT, env=os.environ, capture_output=True, check=False
-    )
-    return Finished(("up",), done.returncode, done.stdout.decode(), done.stderr.decode())
-
-
 def test_second_node_on_a_data_directory_is_rejected(wasm_node: Node) -> None:
     second = Node(wasm_node.directory, options=("--no-docker",))
-    done = end_of(second)
+    done = second.run_up()
     assert done.code == 6, str(done)
     assert str(wasm_node.pid) in done.err
     assert str(wasm_node.data) in done.err
@@ -73,7 +63,7 @@ def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_no
         restored.stop()
         wasm_node.cli("backup", "create", "other.age").good()
         restored.options = (*restored.options, "--restore", str(wasm_node.directory / "other.age"))
-        again = end_of(restored)
+        again = restored.run_up()
         assert again.code == 4, str(again)
         assert f"{restored.data} is not empty" in again.err
 
@@ -85,7 +75,7 @@ def test_port_in_use_is_reported(listener: str) -> None:
         other.listen()
         port = int(other.getsockname()[1])
         setattr(node, listener, port)
-        done = end_of(node)
+        done = node.run_up()
         assert done.code == 6, str(done)
         assert str(port) in done.err
         assert "Traceback" not in done.err
@@ -103,7 +93,7 @@ def test_port_in_use_is_reported(listener: str) -> None:
 )
 def test_invalid_settings_are_rejected_with_file_and_key(config: str, word: str) -> None:
     with running_node(needs_docker=False, start=False, config=config) as node:
-        done = end_of(node)
+        done = node.run_up()
         assert done.code == 2, str(done)
         assert word in done.err
         assert "Traceback" not in done.err
@@ -123,7 +113,7 @@ def test_corrupt_store_is_rejected_and_never_treated_as_empty() -> None:
         (store,) = node.data.rglob("data.mdb")
         damage(store)
         before = store.read_bytes()
-        done = end_of(node)
+        done = node.run_up()
         assert done.code == 6, str(done)
         assert str(node.data) in done.err
         assert "Traceback" not in done.err
@@ -142,7 +132,7 @@ def test_command_from_a_newer_release_stops_the_node_and_keeps_its_data_intact()
             entry = Entry(term=before.hard_state.term, index=LogIndex(before.last_index + 1), payload=payload)
             log.write(LogWrite(entries=(entry,), commit_index=entry.index))
         for _ in range(2):  # a second start fails in the same way
-            done = end_of(node)
+            done = node.run_up()
             assert done.code == 1, str(done)
             assert "teleport_service" in done.err
             assert "update this node" in done.err

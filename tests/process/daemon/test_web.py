@@ -20,7 +20,7 @@ def bearer(secret):
 def tls_node():
     with running_node(config="[api]\ntls = true\ntrust_loopback = false\n", needs_docker=False, start=False) as node:
         with (node.directory / "log").open("ab") as log:
-            node.process = subprocess.Popen(node.up_command(), stdout=log, stderr=log, env=node.environ())
+            node.process = node.popen(node.up_command(), cwd=node.directory, stdout=log, stderr=log, env=node.environ())
         until(lambda: "node is up" in node.log, "the node starts")
         until(lambda: on_socket(node, "ca", "show", "--json").json()["authorities"], "the cluster has a CA")
         yield node
