@@ -69,12 +69,11 @@ def assert_same_responses(hosts):
 
 def test_any_node_accepts_changes_and_all_return_the_same_responses(hosts):
     first = hosts[0]
-    (first.directory / "hello.wat").write_text(HELLO_WAT)
-    path = first.directory / "service.toml"
-    path.write_text(SERVICE)
     for host in hosts:
-        assert host.orca("plan", str(path)).code == 0
-    hosts[1].orca("deploy", str(path)).good()
+        host.path("hello.wat").write_text(HELLO_WAT)
+        host.path("service.toml").write_text(SERVICE)
+        host.orca("plan", "service.toml").good()
+    hosts[1].orca("deploy", "service.toml").good()
     for host in hosts:
         until(lambda host=host: ready(host, 3), f"{host.name} sees three ready replicas")
         assert len({replica["node"] for replica in replicas(host)}) == 3
@@ -99,12 +98,8 @@ def test_any_node_accepts_changes_and_all_return_the_same_responses(hosts):
 
 
 def test_each_node_proxies_to_a_replica_on_another_node(hosts):
-    first = hosts[0]
-    path = first.directory / "lone.toml"
-    path.write_text(
-        SERVICE.replace('"hello"', '"lone"').replace("/hello", "/lone").replace("replicas = 3", "replicas = 1")
-    )
-    first.orca("deploy", str(path)).good()
+    lone = SERVICE.replace('"hello"', '"lone"').replace("/hello", "/lone").replace("replicas = 3", "replicas = 1")
+    hosts[0].deploy(lone)
     for host in hosts:
         responses = {host.request("/lone") for _ in range(5)}
         assert responses == {"module\n"}, f"{host.name}: {responses}"
@@ -139,10 +134,11 @@ def test_doctor_reports_open_links_and_a_remedy_for_a_closed_one(hosts):
 def keys(hosts):
     """The credentials for a node on another host. Only n2 listens on the network."""
     first = hosts[0]
-    path = first.directory / "ca.pem"
-    path.write_text("".join(one["certificate"] for one in first.json("ca", "show")["authorities"]))
+    authorities = "".join(one["certificate"] for one in first.json("ca", "show")["authorities"])
+    for host in hosts:
+        host.path("ca.pem").write_text(authorities)
     token = first.json("token", "create", "--api", "me", "--role", "viewer")["token"]
-    return {"ORCA_TOKEN": token, "ORCA_CA": str(path)}
+    return {"ORCA_TOKEN": token, "ORCA_CA": "ca.pem"}
 
 
 def test_shell_connects_to_another_host_or_reports_what_is_missing(hosts, keys):
