@@ -20,7 +20,7 @@ from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream
 from node.proxy.datagram_relay import datagram_socket, relay_datagrams
 from node.proxy.route_table import Target
-from node.proxy.socket_pairs import connection_pair
+from node.proxy.socket_pairs import open_connection_pair
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError, PeerProtocolError, RuntimeUnavailableError
 from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
@@ -58,9 +58,11 @@ class RemoteReplicas:
 
     async def dial(self, target: Target) -> trio.SocketStream:
         """Connect to `target` on another node. Raises OSError."""
+        ours, theirs = await open_connection_pair()
         if self._nursery is None or target.node is None:
+            ours.socket.close()
+            theirs.socket.close()
             raise OSError("connections to other nodes are not available")
-        ours, theirs = connection_pair()
         call = _DialAttempt()
         self._nursery.start_soon(self._run_tunnel, target.node, target, theirs, call)
         try:

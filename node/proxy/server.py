@@ -33,7 +33,7 @@ from node.proxy.route_table import RouteTable, Target
 from node.proxy.shared_state import ProxyState, ProxyStats
 from node.proxy.slow_path import ClientConnection
 from node.proxy.sni_table import CertificateTable
-from node.proxy.socket_pairs import connection_pair
+from node.proxy.socket_pairs import open_connection_pair
 from node.proxy.tcp_passthrough import OpenDatagramPort, OpenPort, PassthroughPorts, TcpPassthrough
 from node.proxy.tls_listener import TlsListener, receive_initial
 from node.proxy.tls_server_socket import HTTP2, TlsSocket, suppress_sni_tracebacks
@@ -116,8 +116,12 @@ class ProxyServer:
         stream = await self._reach(target)
         if not target.speaks_http2:
             return stream
+        try:
+            ours, theirs = await open_connection_pair()
+        except BaseException:
+            stream.socket.close()
+            raise
         assert self._nursery is not None, "request before the proxy was started"
-        ours, theirs = connection_pair()
         self._nursery.start_soon(self._bridge_http2, theirs, stream)
         return ours
 

@@ -26,7 +26,7 @@ from node.proxy.route_table import RoutedService, Target, build_route_table
 from node.proxy.server import ProxyServer
 from node.proxy.setup import make_single_proxy
 from node.proxy.sni_table import Chain, build_certificate_table
-from node.proxy.socket_pairs import connection_pair
+from node.proxy.socket_pairs import open_connection_pair
 from node.proxy.tls_server_socket import TlsSocket
 from node.proxy.workers.accept_balancing import AcceptBalancer
 from node.proxy.workers.ipc_channel import Channel
@@ -166,7 +166,7 @@ class WorkerProcess:
         if not isinstance(connected, TlsSocket):
             self._channel.send(PassedOn(peer=peer, received=received, is_secure=is_secure(connected)), connected)
             return
-        ours, theirs = (bare_socket(one) for one in connection_pair())
+        ours, theirs = map(bare_socket, await open_connection_pair())
         self._channel.send(PassedOn(peer=peer, received=received, is_secure=True), theirs)
         client, inner = (
             BufferedSocket(connected, ClientGoneError, _SECURE_IDLE_S),
