@@ -78,9 +78,9 @@ from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 from orca.version import VERSION
 from tests.recorded.recordings import PEERS, READERS, Piece, load, meaning, save
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.node.cluster.pki.cluster import Member, order
-from tests.support.orca.commands.views import copy, service
+from tests.support.orca.commands.views import allocation_view, service
 from tests.unit.node.mesh.session.pair import End as Side
 from tests.unit.node.mesh.session.pair import Pair
 
@@ -187,7 +187,7 @@ def of_gossip() -> Iterator[Piece]:
 
 def of_errands() -> Iterator[Piece]:
     """What nodes ask each other for, each on a stream of its own, and the answers."""
-    copy, why = AllocationId("aaaaaaaaaaaa"), to_body(ForbiddenError("no", hint="ask"))
+    allocation_view, why = AllocationId("aaaaaaaaaaaa"), to_body(ForbiddenError("no", hint="ask"))
     secret, ref = SecretId("default/db"), LeaseRef(lease=LeaseName("singleton/default/web"), epoch=LeaseEpoch(2))
     links = (
         LinkView(peer=OTHER, kind=LinkKind.UDP, address="10.0.0.2:7946", rtt_ms=0.5),
@@ -207,14 +207,14 @@ def of_errands() -> Iterator[Piece]:
     )
     standing = RecoveryStatus(node=NODE, epoch=1, last_term=Term(3), last_index=LogIndex(10), leader=OTHER)
     said: tuple[tuple[str, msgspec.Struct], ...] = (
-        ("secrets_asked", SecretRequest(allocation=copy, secrets=(secret,))),
+        ("secrets_asked", SecretRequest(allocation=allocation_view, secrets=(secret,))),
         ("secrets_asked", SecretRequest(service=ServiceId("default/web"), secrets=(secret,))),
         ("secrets_given", SecretResponse(values={secret: b"value"})),
         ("secrets_given", SecretResponse(error=why)),
         ("leaves_asked", LeafRequest(csr=b"csr", leaves=(("example.com", "*.example.com"), ("localhost",)))),
         ("leaves_given", LeafResponse(certificates=(b"certificate", b""))),
         ("leaves_given", LeafResponse(error=why)),
-        ("leases_asked", leases.LeaseWanted(allocation=copy)),
+        ("leases_asked", leases.LeaseWanted(allocation=allocation_view)),
         ("leases_asked", leases.LeasesHeld(leases=(ref,))),
         ("leases_asked", leases.LeasesDone(leases=(ref,))),
         ("leases_given", leases.LeaseGiven(epoch=LeaseEpoch(2))),
@@ -222,7 +222,7 @@ def of_errands() -> Iterator[Piece]:
         ("leases_given", leases.LeaseRefused(error=why)),
         ("doctor", report),
         ("standing", standing),
-        ("farewell", DrainRequest(allocation=copy, timeout_s=30.0, after=LogIndex(10))),
+        ("farewell", DrainRequest(allocation=allocation_view, timeout_s=30.0, after=LogIndex(10))),
         ("image", Found(platform="linux/amd64")),
         (
             "proof",
@@ -264,7 +264,7 @@ def of_api() -> Iterator[Piece]:
         StatusReply(observation=SEEN, cluster=ClusterId("c-test"), leader=NODE, nodes=(view,), services=()),
         EventsReply(observation=SEEN, events=(event,), last_sequence=1),
         NodesReply(observation=SEEN, members=(member,), health_score=0),
-        ServicesReply(observation=SEEN, services=(service("web", copy("web", ready=True)),)),
+        ServicesReply(observation=SEEN, services=(service("web", allocation_view("web", ready=True)),)),
         ChangeReply(observation=SEEN, changes=(change,)),
     )
     for reply in replies:
@@ -317,7 +317,7 @@ async def of_join() -> list[Piece]:
     near, far = memory_stream_pair()
     joiner, server = Tap(near), Tap(far)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(member.desk.serve, server, "10.0.0.9")
+        nursery.start_soon(member.join_server.serve, server, "10.0.0.9")
         await request_join(joiner, member.certificate, what, NodeAddresses(mesh="a:1"), peer="it", clock=member.clock)
     later: tuple[trust.Message, ...] = (
         trust.ErrorResponse(code="forbidden", message="no", hint="ask"),

@@ -1,4 +1,4 @@
-"""Arbitrary peer input is decoded or rejected, and never raises an unexpected exception or leaks memory.
+"""Arbitrary peer input is decoded or rejected, and never raises an unexpected exception.
 
 `ORCA_FUZZ_CASES` sets the number of cases per decoder, and `ORCA_FUZZ_SEED` selects other cases.
 """
@@ -29,7 +29,7 @@ DEEP: Final = 3000
 
 
 def samples_of(kind: str) -> Sequence[bytes]:
-    """What releases have said of that kind, and the same with more nesting than any reader follows."""
+    """Return the recorded messages of that kind, and one nested more deeply than any reader follows."""
     said = [one.content for path in PEERS.glob("*.json") for one in load(path).values() if one.kind == kind]
     assert said, f"nothing is recorded of {kind}"
     if kind == "state":
@@ -43,7 +43,7 @@ def samples_of(kind: str) -> Sequence[bytes]:
 
 
 def read_state(plain: bytes) -> object:
-    """As a snapshot of a member that means no good: all about it is right but what it holds."""
+    """Decode `plain` as the content of a snapshot whose framing and checksum are valid."""
     return decode_snapshot(framed(zlib.compress(plain, 1)))
 
 

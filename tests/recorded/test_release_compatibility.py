@@ -217,7 +217,7 @@ async def test_joiner_with_an_older_release_is_admitted(peer: dict[tuple[str, st
     assert not member.state_machine.apply(made).error
     near, far = memory_stream_pair()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(member.desk.serve, far, "10.0.0.9")
+        nursery.start_soon(member.join_server.serve, far, "10.0.0.9")
         await near.send_all(peer["join", "joiner"].content)
         frames = [one async for one in received(near, 2)]
     assert isinstance(decode_message(frames[1]), JoinResponse)

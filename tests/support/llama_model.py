@@ -1,4 +1,4 @@
-"""Whether the extra `ai` is here, and a language model of some kilobytes that knows nothing, and what it has to say."""
+"""The check for the `ai` extra, and a tiny random language model with a reference implementation."""
 
 import importlib.util
 import json
@@ -28,7 +28,7 @@ def why_no_model() -> str:
 
 
 class TinyModel:
-    """Built like SmolLM2, with weights by chance."""
+    """Built like SmolLM2, with random weights."""
 
     def __init__(self, seed: int = 1) -> None:
         rng = np.random.default_rng(seed)
@@ -56,7 +56,7 @@ class TinyModel:
                 self.tensors[f"model.layers.{number}.{name}.weight"] = some(*shape)
 
     def write(self, folder: Path) -> Path:
-        """As its makers would publish it."""
+        """Write the model in its published format."""
         folder.mkdir(parents=True, exist_ok=True)
         config = {
             "architectures": ["LlamaForCausalLM"],
@@ -85,13 +85,13 @@ class TinyModel:
         return folder
 
     def score(self, context: str, ending: str) -> float:
-        """The log-probability of `ending` after `context`, by the book and in 64 bits."""
+        """The log-probability of `ending` after `context`, computed directly in 64 bits."""
         first, rest = tokens_of(context), tokens_of(ending)
         logs = self._read([*first, *rest])
         return float(sum(logs[len(first) + at - 1, token] for at, token in enumerate(rest)))
 
     def _read(self, tokens: Sequence[int]) -> Array:
-        """Of each place the log-probabilities of what follows."""
+        """Return the next-token log-probabilities at each position."""
         known = self.tensors
         state = known["model.embed_tokens.weight"][list(tokens)]
         for number in range(LAYERS):

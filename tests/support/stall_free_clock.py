@@ -1,7 +1,8 @@
 """A trio clock for tests whose clients and servers share one event loop and talk over real sockets.
 
 A virtual clock would jump ahead of the kernel, and on the real one a stalled process wakes up to expired timeouts that
-neither side had a chance to meet. This clock follows real time but skips stalls, so it cannot measure speed.
+neither side had a chance to meet. This clock follows real time but skips stalls, so it cannot measure speed. It would
+also hide a blocked event loop, so the tests that use it run under `blocking_calls.detect_blocking`.
 """
 
 import inspect
@@ -10,6 +11,8 @@ from time import perf_counter
 
 import pytest
 import trio
+
+from tests.support.blocking_calls import detect_blocking
 
 STEP_MAX_S = 0.02
 """The most that the clock advances between two readings."""
@@ -32,12 +35,14 @@ class StallFreeClock(trio.abc.Clock):
 
 
 def use_stall_free_clock(item: pytest.Item) -> None:
-    """Run `item` on a `StallFreeClock` if it is an async test without a clock fixture."""
+    """If `item` is an async test, run it under the detector, on a `StallFreeClock` unless it has a clock fixture."""
     if isinstance(item, pytest.Function) and inspect.iscoroutinefunction(item.obj):
-        item.add_marker(pytest.mark.trio(run=_run))
+        item.add_marker(pytest.mark.trio(run=run_without_blocking))
 
 
-def _run(
+def run_without_blocking(
     test: Callable[[], Awaitable[None]], *, clock: trio.abc.Clock | None, instruments: Sequence[trio.abc.Instrument]
 ) -> None:
-    trio.run(test, clock=clock or StallFreeClock(), instruments=instruments)
+    with detect_blocking() as detector:
+        trio.run(test, clock=clock or StallFreeClock(), instruments=[*instruments, detector])
+    assert not detector.findings, f"the event loop was blocked: {sorted(set(detector.findings))}"

@@ -1,4 +1,4 @@
-"""What real Serf 0.9.4 agents said to each other: each kind of datagram, both sides of a join, and RPC commands."""
+"""Traffic recorded from Serf 0.9.4 agents: each kind of datagram, both sides of a join, and RPC commands."""
 
 from typing import Final
 

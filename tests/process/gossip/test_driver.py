@@ -1,4 +1,4 @@
-"""The driver on real sockets, where it can fail others: nothing keeps it from answering."""
+"""The gossip driver on real sockets keeps responding while it is busy."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Any bytes whatsoever are decoded, or dropped and counted; never an exception, and nothing of them stays.
+"""Arbitrary bytes are decoded, or dropped and counted. They never raise or leak memory.
 
 ORCA_FUZZ_CASES says how many; a failure names the bytes, and ORCA_FUZZ_SEED gives others.
 """

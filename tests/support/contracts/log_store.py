@@ -1,4 +1,4 @@
-"""What every `LogStore` must do, whatever it keeps its bytes in."""
+"""Contract tests for every implementation of `LogStore`."""
 
 from collections.abc import Callable
 from typing import TypeAlias

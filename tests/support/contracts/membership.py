@@ -1,4 +1,4 @@
-"""What every `Membership` must do, whoever keeps it.
+"""Contract tests for every implementation of `Membership`.
 
 An implementation gives `make`: a context with a new cluster, sealed by `keys` when there are
 some, in which members can be started. Each check has a cluster of its own.
@@ -34,7 +34,7 @@ from orca.errors import InvalidRequestError, NodeUnreachableError, NotFoundError
 from tests.support.ports import free_port
 
 PATIENCE_S = 45.0
-"""How long a check waits for what must come; long, because a shared computer may be busy."""
+"""Timeout for an expected event; long, because a shared host may be busy."""
 FIRST_KEY = bytes(range(16))
 SECOND_KEY = bytes(range(16, 32))
 T = TypeVar("T", MembersChanged, EventReceived, QueryReceived)

@@ -1,4 +1,4 @@
-"""What every runtime promises, as tests that each implementation runs.
+"""Contract tests for every runtime.
 
 A test module of an implementation subclasses `RuntimeContract` (the class name must
 begin with `Test`) and gives a `subject` fixture: a `Subject` that makes runtimes and
@@ -31,7 +31,7 @@ from orca.model.allocation import PrepareProgress
 from orca.model.ids import AllocationId
 
 PATIENCE_S = 90.0
-"""How long a test waits for what must come; long, because a shared computer may be busy."""
+"""Timeout for an expected event; long, because a shared host may be busy."""
 
 EventT = TypeVar("EventT", InstanceStarted, InstanceExited, InstanceRemoved, RuntimeStateChanged)
 

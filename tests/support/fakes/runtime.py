@@ -1,4 +1,4 @@
-"""A runtime made of memory and the trio clock, for tests that need no engine.
+"""An in-memory runtime on the trio clock, for tests that need no engine.
 
 `FakeEngine` holds the instances and outlives a `FakeRuntime`, as a container engine
 outlives the node: make a second `FakeRuntime` on the same engine to play a restarted
@@ -49,7 +49,7 @@ SIGKILL_EXIT_CODE = 137
 
 @dataclass(frozen=True, kw_only=True)
 class Script:
-    """How the copies of a service behave.
+    """How the replicas of a service behave.
 
     `delays_s`, `hangs` and `failures` are keyed by the name of a call (`prepare`,
     `create`, `start`, `stop`, `remove`, `status`, `endpoints`, `logs`, `exec`, `stats`).
@@ -76,7 +76,7 @@ class Script:
 
 
 @dataclass
-class _Copy:
+class _Instance:
     """One instance of the engine."""
 
     workload: Workload
@@ -121,7 +121,7 @@ class FakeEngine:
     def __init__(self) -> None:
         self.scripts: dict[str, Script] = {}
         self.default = Script()
-        self.copies: dict[AllocationId, _Copy] = {}
+        self.copies: dict[AllocationId, _Instance] = {}
         self.is_up = True
         self.reason = ""
         self.prepared: set[ServiceId] = set()
@@ -131,7 +131,7 @@ class FakeEngine:
         self.woken = trio.Event()
 
     def script(self, key: ServiceId | AllocationId, script: Script) -> None:
-        """Make the copies of a service, or one allocation, behave like `script` from their next call on."""
+        """Make the replicas of a service, or one allocation, behave like `script` from their next call on."""
         self.scripts[str(key)] = script
 
     def script_of(self, workload: Workload) -> Script:
@@ -163,24 +163,24 @@ class FakeEngine:
     def settle(self) -> float:
         """End what should have ended by now; gives the time of the next end."""
         now = trio.current_time()
-        for copy in tuple(self.copies.values()):
-            if copy.state is InstanceState.RUNNING and copy.ends_at <= now:
-                script = self.script_of(copy.workload)
-                self.end(copy, script.exit_code, script.detail, is_oom_killed=script.is_oom_killed)
-        running = (copy.ends_at for copy in self.copies.values() if copy.state is InstanceState.RUNNING)
+        for replica in tuple(self.copies.values()):
+            if replica.state is InstanceState.RUNNING and replica.ends_at <= now:
+                script = self.script_of(replica.workload)
+                self.end(replica, script.exit_code, script.detail, is_oom_killed=script.is_oom_killed)
+        running = (replica.ends_at for replica in self.copies.values() if replica.state is InstanceState.RUNNING)
         return min(running, default=math.inf)
 
-    def end(self, copy: _Copy, exit_code: int, detail: str = "", *, is_oom_killed: bool = False) -> None:
-        """The workload of `copy` ends."""
-        copy.state, copy.exit_code = InstanceState.EXITED, exit_code
-        copy.is_oom_killed, copy.detail = is_oom_killed, detail
-        if copy.listener is not None:
-            copy.listener.cancel()
-            copy.listener = None
-        copy.notify()
+    def end(self, replica: _Instance, exit_code: int, detail: str = "", *, is_oom_killed: bool = False) -> None:
+        """End the workload of `replica`."""
+        replica.state, replica.exit_code = InstanceState.EXITED, exit_code
+        replica.is_oom_killed, replica.detail = is_oom_killed, detail
+        if replica.listener is not None:
+            replica.listener.cancel()
+            replica.listener = None
+        replica.notify()
         self.publish(
             InstanceExited(
-                allocation=copy.workload.allocation, exit_code=exit_code, is_oom_killed=is_oom_killed, detail=detail
+                allocation=replica.workload.allocation, exit_code=exit_code, is_oom_killed=is_oom_killed, detail=detail
             )
         )
 
@@ -188,17 +188,17 @@ class FakeEngine:
         self, allocation: AllocationId, exit_code: int = SIGKILL_EXIT_CODE, *, is_oom_killed: bool = False
     ) -> None:
         """The workload dies at once, as by `docker kill` or the kernel."""
-        copy = self.copies[allocation]
-        assert copy.state is InstanceState.RUNNING, f"{allocation} does not run: {copy.state}"
-        self.end(copy, exit_code, "out of memory" if is_oom_killed else "", is_oom_killed=is_oom_killed)
+        replica = self.copies[allocation]
+        assert replica.state is InstanceState.RUNNING, f"{allocation} does not run: {replica.state}"
+        self.end(replica, exit_code, "out of memory" if is_oom_killed else "", is_oom_killed=is_oom_killed)
 
     def vanish(self, allocation: AllocationId) -> None:
         """Somebody removes the instance by hand."""
-        copy = self.copies.pop(allocation)
-        if copy.state is InstanceState.RUNNING:
-            self.end(copy, SIGKILL_EXIT_CODE)
-        copy.is_removed = True
-        copy.notify()
+        replica = self.copies.pop(allocation)
+        if replica.state is InstanceState.RUNNING:
+            self.end(replica, SIGKILL_EXIT_CODE)
+        replica.is_removed = True
+        replica.notify()
         self.publish(InstanceRemoved(allocation=allocation))
 
     def set_ready(self, allocation: AllocationId, is_ready: bool) -> None:
@@ -207,21 +207,21 @@ class FakeEngine:
 
     def print_line(self, allocation: AllocationId, text: str, stream: LogStream = LogStream.STDOUT) -> None:
         """The workload prints a line."""
-        copy = self.copies[allocation]
+        replica = self.copies[allocation]
         for start in range(0, max(len(text), 1), PIECE_CHARS_MAX):
             piece = text[start : start + PIECE_CHARS_MAX]
-            copy.lines.append(LogLine(at_ms=self.wall(), stream=stream, text=piece))
-            copy.lines_seen += 1
-        copy.notify()
+            replica.lines.append(LogLine(at_ms=self.wall(), stream=stream, text=piece))
+            replica.lines_seen += 1
+        replica.notify()
 
     def go_down(self, reason: str = "the engine does not answer", *, kills: bool = False) -> None:
         """The engine stops answering; with `kills` its instances die, unseen by anyone."""
         self.is_up, self.reason = False, reason
         if kills:
             listeners, self._listeners = self._listeners, []
-            for copy in self.copies.values():
-                if copy.state is InstanceState.RUNNING:
-                    self.end(copy, SIGKILL_EXIT_CODE)
+            for replica in self.copies.values():
+                if replica.state is InstanceState.RUNNING:
+                    self.end(replica, SIGKILL_EXIT_CODE)
             self._listeners = listeners
         self.wake()
 
@@ -307,8 +307,8 @@ class FakeRuntime:
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
-                for copy in tuple(self.engine.copies.values()):
-                    await self._serve(copy)
+                for replica in tuple(self.engine.copies.values()):
+                    await self._serve(replica)
                 self._report(publish)
                 task_status.started()
                 while True:
@@ -329,21 +329,25 @@ class FakeRuntime:
             self._state = state
             publish(RuntimeStateChanged(state=state))
 
-    async def _serve(self, copy: _Copy) -> None:
-        script = self.engine.script_of(copy.workload)
-        if self._nursery is None or not script.is_serving or copy.state is not InstanceState.RUNNING:
+    async def _serve(self, replica: _Instance) -> None:
+        script = self.engine.script_of(replica.workload)
+        if self._nursery is None or not script.is_serving or replica.state is not InstanceState.RUNNING:
             return
-        copy.listener = trio.CancelScope()
-        await self._nursery.start(self._answer, copy, copy.listener)
+        replica.listener = trio.CancelScope()
+        await self._nursery.start(self._answer, replica, replica.listener)
 
     async def _answer(
-        self, copy: _Copy, scope: trio.CancelScope, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+        self,
+        replica: _Instance,
+        scope: trio.CancelScope,
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         async def handler(stream: trio.SocketStream) -> None:
             try:
                 while await stream.receive_some(65536):
-                    line = b"200 OK" if copy.is_ready else b"503 Service Unavailable"
-                    body = f"{copy.workload.service} {copy.workload.revision}\n".encode()
+                    line = b"200 OK" if replica.is_ready else b"503 Service Unavailable"
+                    body = f"{replica.workload.service} {replica.workload.revision}\n".encode()
                     head = b"HTTP/1.1 " + line + b"\r\ncontent-length: " + str(len(body)).encode() + b"\r\n\r\n"
                     await stream.send_all(head + body)
             except trio.BrokenResourceError:
@@ -351,9 +355,9 @@ class FakeRuntime:
 
         with scope:
             async with trio.open_nursery() as nursery:
-                for port in copy.workload.spec.ports:
+                for port in replica.workload.spec.ports:
                     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-                    copy.host_ports[port.port] = listeners[0].socket.getsockname()[1]
+                    replica.host_ports[port.port] = listeners[0].socket.getsockname()[1]
                     nursery.start_soon(trio.serve_listeners, handler, listeners)
                 task_status.started()
 
@@ -380,13 +384,13 @@ class FakeRuntime:
             raise RuntimeUnavailableError(f"the fake engine is down: {self.engine.reason}")
         self.engine.settle()
 
-    async def _find(self, call: str, allocation: AllocationId) -> _Copy:
-        copy = self.engine.copies.get(allocation)
-        await self._enter(call, None if copy is None else copy.workload, allocation)
-        copy = self.engine.copies.get(allocation)
-        if copy is None:
+    async def _find(self, call: str, allocation: AllocationId) -> _Instance:
+        replica = self.engine.copies.get(allocation)
+        await self._enter(call, None if replica is None else replica.workload, allocation)
+        replica = self.engine.copies.get(allocation)
+        if replica is None:
             raise InstanceNotFoundError(f"the fake engine has no instance of allocation {allocation}")
-        return copy
+        return replica
 
     async def prepare(self, workload: Workload, progress: Progress) -> None:
         progress(PrepareProgress(step="pulling", current=0, total=100))
@@ -399,99 +403,102 @@ class FakeRuntime:
         if workload.allocation not in self.engine.copies:
             host = f"10.0.{len(self.engine.copies) // 250}.{len(self.engine.copies) % 250 + 2}"
             is_ready = self.engine.script_of(workload).is_ready
-            self.engine.copies[workload.allocation] = _Copy(workload=workload, address=host, is_ready=is_ready)
+            self.engine.copies[workload.allocation] = _Instance(workload=workload, address=host, is_ready=is_ready)
 
     async def start(self, allocation: AllocationId) -> None:
-        copy = await self._find("start", allocation)
-        if copy.state is InstanceState.RUNNING:
+        replica = await self._find("start", allocation)
+        if replica.state is InstanceState.RUNNING:
             return
-        script = self.engine.script_of(copy.workload)
-        copy.state, copy.exit_code, copy.is_oom_killed, copy.detail = InstanceState.RUNNING, None, False, ""
-        copy.started_at, copy.started_at_ms = trio.current_time(), self.engine.wall()
-        copy.ends_at = math.inf if script.run_s is None else copy.started_at + script.run_s
-        await self._serve(copy)
+        script = self.engine.script_of(replica.workload)
+        replica.state, replica.exit_code, replica.is_oom_killed, replica.detail = InstanceState.RUNNING, None, False, ""
+        replica.started_at, replica.started_at_ms = trio.current_time(), self.engine.wall()
+        replica.ends_at = math.inf if script.run_s is None else replica.started_at + script.run_s
+        await self._serve(replica)
         self.engine.publish(InstanceStarted(allocation=allocation))
         for stream, text in script.lines:
             self.engine.print_line(allocation, text, stream)
         self.engine.wake()
 
     async def stop(self, allocation: AllocationId, timeout_s: float) -> None:
-        copy = await self._find("stop", allocation)
-        if copy.state is not InstanceState.RUNNING:
+        replica = await self._find("stop", allocation)
+        if replica.state is not InstanceState.RUNNING:
             return
-        script = self.engine.script_of(copy.workload)
+        script = self.engine.script_of(replica.workload)
         if script.ignores_stop:
             await trio.sleep(timeout_s)
-        if copy.state is InstanceState.RUNNING:
-            self.engine.end(copy, SIGKILL_EXIT_CODE if script.ignores_stop else script.stop_exit_code)
+        if replica.state is InstanceState.RUNNING:
+            self.engine.end(replica, SIGKILL_EXIT_CODE if script.ignores_stop else script.stop_exit_code)
 
     async def remove(self, allocation: AllocationId) -> None:
-        copy = self.engine.copies.get(allocation)
-        await self._enter("remove", None if copy is None else copy.workload, allocation)
+        replica = self.engine.copies.get(allocation)
+        await self._enter("remove", None if replica is None else replica.workload, allocation)
         if allocation in self.engine.copies:
             self.engine.vanish(allocation)
 
     async def list_instances(self) -> tuple[Instance, ...]:
         await self._enter("list_instances", None, None)
-        return tuple(copy.as_instance() for copy in self.engine.copies.values())
+        return tuple(replica.as_instance() for replica in self.engine.copies.values())
 
     async def status(self, allocation: AllocationId) -> Instance:
         return (await self._find("status", allocation)).as_instance()
 
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
-        copy = await self._find("endpoints", allocation)
-        if copy.state is not InstanceState.RUNNING:
+        replica = await self._find("endpoints", allocation)
+        if replica.state is not InstanceState.RUNNING:
             return ()
-        script = self.engine.script_of(copy.workload)
+        script = self.engine.script_of(replica.workload)
         if script.endpoints is not None:
             return script.endpoints
-        host = "127.0.0.1" if script.is_serving else copy.address
+        host = "127.0.0.1" if script.is_serving else replica.address
         return tuple(
             Endpoint(
-                port=port.port, host=host, host_port=copy.host_ports.get(port.port, port.port), protocol=port.protocol
+                port=port.port,
+                host=host,
+                host_port=replica.host_ports.get(port.port, port.port),
+                protocol=port.protocol,
             )
-            for port in copy.workload.spec.ports
+            for port in replica.workload.spec.ports
         )
 
     @asynccontextmanager
     async def logs(
         self, allocation: AllocationId, *, follow: bool = False, tail: int | None = None, since_ms: WallMs | None = None
     ) -> AsyncIterator[AsyncIterator[LogLine]]:
-        copy = await self._find("logs", allocation)
-        old = [line for line in copy.lines if since_ms is None or line.at_ms > since_ms]
-        async with aclosing(_lines(copy, old if tail is None else old[max(len(old) - tail, 0) :], follow)) as lines:
+        replica = await self._find("logs", allocation)
+        old = [line for line in replica.lines if since_ms is None or line.at_ms > since_ms]
+        async with aclosing(_lines(replica, old if tail is None else old[max(len(old) - tail, 0) :], follow)) as lines:
             yield lines
 
     @asynccontextmanager
     async def exec(self, allocation: AllocationId, request: ExecRequest) -> AsyncIterator[FakeExec]:
-        copy = await self._find("exec", allocation)
-        failed = self.engine.script_of(copy.workload).exec_exit_code
-        yield FakeExec(request, failed if copy.is_ready else failed or 1)
+        replica = await self._find("exec", allocation)
+        failed = self.engine.script_of(replica.workload).exec_exit_code
+        yield FakeExec(request, failed if replica.is_ready else failed or 1)
 
     async def stats(self, allocation: AllocationId) -> InstanceStats:
-        copy = await self._find("stats", allocation)
-        is_running = copy.state is InstanceState.RUNNING
-        age_s = trio.current_time() - copy.started_at if is_running else 0.0
+        replica = await self._find("stats", allocation)
+        is_running = replica.state is InstanceState.RUNNING
+        age_s = trio.current_time() - replica.started_at if is_running else 0.0
         return InstanceStats(
             allocation=allocation,
             at_ms=self.engine.wall(),
             cpu_ns=int(age_s * 1e7),
             memory_bytes=2**20 if is_running else 0,
-            memory_bytes_max=copy.workload.spec.resources.memory_bytes or 0,
+            memory_bytes_max=replica.workload.spec.resources.memory_bytes or 0,
             processes=1 if is_running else 0,
         )
 
 
-async def _lines(copy: _Copy, old: list[LogLine], follow: bool) -> AsyncGenerator[LogLine, None]:
-    seen = copy.lines_seen
+async def _lines(replica: _Instance, old: list[LogLine], follow: bool) -> AsyncGenerator[LogLine, None]:
+    seen = replica.lines_seen
     for line in old:
         yield line
     while follow:
-        changed = copy.changed
-        fresh, seen = min(copy.lines_seen - seen, len(copy.lines)), copy.lines_seen
-        for line in list(copy.lines)[len(copy.lines) - fresh :]:
+        changed = replica.changed
+        fresh, seen = min(replica.lines_seen - seen, len(replica.lines)), replica.lines_seen
+        for line in list(replica.lines)[len(replica.lines) - fresh :]:
             yield line
-        if copy.is_removed:
+        if replica.is_removed:
             return
-        if changed is copy.changed:
+        if changed is replica.changed:
             await changed.wait()

@@ -1,4 +1,4 @@
-"""Bytes that nobody should send: recorded packets of real agents, damaged in every way that a byte string allows."""
+"""Fuzz input: mutations of packets recorded from real Serf agents."""
 
 import gc
 import os
@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 CASES: Final = int(os.environ.get("ORCA_FUZZ_CASES", "20000"))
-"""How many byte strings the codec gets; the sockets get a twentieth. 1000000 by night."""
+"""How many byte strings the codec gets; the sockets get a twentieth. `--nightly` raises it."""
 SEED: Final = int(os.environ.get("ORCA_FUZZ_SEED", "1"))
 BYTES_MAX: Final = 4096
 GROWN_BYTES_MAX: Final = 8 * 2**20

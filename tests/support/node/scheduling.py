@@ -30,7 +30,7 @@ from tests.support.consensus.scheduler.fake_world import World
 
 
 class Admitted(World):
-    """A `World` whose nodes were admitted, with the door of people to it."""
+    """A `World` whose nodes were admitted, with the admin operations on top."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -39,7 +39,7 @@ class Admitted(World):
         self._fresh = itertools.count()
         self.volume_data: dict[RuntimeKind, VolumeData] = {}
         proposer = Proposer(self, self, self)
-        self.upkeep = NodeAdmin(self, proposer, self)
+        self.node_admin = NodeAdmin(self, proposer, self)
         self.locks = Locks(proposer, self)
         self.quotas = Quotas(proposer, self)
         self.webhooks = WebhookService(proposer, self)
@@ -49,11 +49,11 @@ class Admitted(World):
             Identity(node=NodeId("n-a"), cluster=ClusterId("c-test"), name="a", incarnation=1),
             self,
             self,
-            lambda: self.beliefs.statuses,
+            lambda: self.observed.statuses,
             self.no_exec,
             self.volume_data,
         )
-        context = SimpleNamespace(state=self.state, replica=self, ids=self, observed=self.beliefs)
+        context = SimpleNamespace(state=self.state, replica=self, ids=self, observed=self.observed)
         self.volume_operations = VolumeOperations(context, proposer, self, self)
         self.alerts = AlertService(proposer, self)
         self.channels = ChannelService(NodeId("n-a"), "c-test", proposer, self, lambda _: b"")
@@ -73,7 +73,7 @@ class Admitted(World):
         )
 
     def situation(self) -> SchedulingContext:
-        return build_context(self.state, self.beliefs, WallMs(self.at_ms), WallMs(self.at_ms))
+        return build_context(self.state, self.observed, WallMs(self.at_ms), WallMs(self.at_ms))
 
     async def propose(self, command: Command) -> Outcome:
         return self.apply(command)

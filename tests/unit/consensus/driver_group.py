@@ -18,7 +18,7 @@ from node.core.wakeup import Wakeup
 from orca.errors import OrcaError
 from orca.model.ids import NodeId
 from orca.model.units import Instant, WallMs
-from tests.support.consensus.intent import CountingIds
+from tests.support.consensus.desired_state import CountingIds
 
 
 class Clock:

@@ -29,7 +29,7 @@ from orca.errors import (
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import LeaseName, LogIndex, NodeId, RequestId, ServiceId, Term
 from orca.model.units import Instant, WallMs
-from tests.support.consensus.intent import CountingIds, make_spec, template
+from tests.support.consensus.desired_state import CountingIds, make_spec, template
 from tests.support.consensus.scheduler.fake_world import make_node
 
 NODE = NodeId("n-a")

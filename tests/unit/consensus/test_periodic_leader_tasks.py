@@ -14,7 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcquireLease, AdmitNode, ExpireLeases, RaiseSchema, RenewLeases, base
 from orca.model.ids import LeaseName, LogIndex, NodeId
 from orca.model.units import Instant, WallMs
-from tests.support.consensus.intent import CountingIds
+from tests.support.consensus.desired_state import CountingIds
 
 A = NodeId("a")
 NOW = WallMs(1_800_000_000_000)

@@ -13,7 +13,7 @@ from orca.errors import PeerProtocolError, StoreCorruptError
 from orca.model.ids import LogIndex, NodeId, RequestId, Term
 from orca.model.spec import ServiceSpec
 from orca.model.units import Instant, WallMs
-from tests.support.consensus.intent import CountingIds, make_spec, template
+from tests.support.consensus.desired_state import CountingIds, make_spec, template
 from tests.support.consensus.scheduler.fake_world import make_node
 
 NODE = NodeId("n-a")

@@ -14,7 +14,7 @@ from consensus.state.commands.volume_transfers import (
 from consensus.state.transfer_records import Cleanup
 from consensus.state.volume_groups import group_of, owners
 from orca.model.spec import MountSpec
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.node.workloads.storage.cluster import Cluster
 

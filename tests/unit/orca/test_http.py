@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from orca.errors import PeerProtocolError
 from orca.http import HttpClient, HttpLimits, Reply, Request, Response, StreamResponse, Upgrade, serve_http
 from orca.http.server import Handler
+from tests.support.example_counts import examples
 
 LIMITS = HttpLimits(head_bytes_max=4096, head_timeout_s=10, idle_timeout_s=75, body_timeout_s=30)
 
@@ -254,7 +255,7 @@ PARTS = st.one_of(
 )
 
 
-@settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(300), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(PARTS, max_size=12))
 def test_whatever_bytes_come_the_connection_ends_and_nothing_is_raised(parts: list[bytes]) -> None:
     async def story() -> bytes:

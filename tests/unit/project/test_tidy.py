@@ -1,9 +1,9 @@
 """The repository follows its own lint rules, and each rule detects its violation."""
 
+import gc
 import importlib
 import tomllib
 from collections.abc import Callable, Iterator
-from functools import cache
 
 import pytest
 
@@ -26,9 +26,12 @@ RULES: tuple[Rule, ...] = (
 NAMED_TEXT = frozenset({".md", ".toml", ".txt", ".py", ".yaml", ".yml", ".html", ".css", ".js", ".wat", ""})
 
 
-@cache
-def all_modules() -> tuple[Module, ...]:
-    return tuple(tidy.read_modules(ROOT))
+@pytest.fixture(scope="module")
+def all_modules() -> Iterator[list[Module]]:
+    """The garbage collector is paused while the syntax trees exist: scanning them takes longer than all the rules."""
+    gc.disable()
+    yield tidy.read_modules(ROOT)
+    gc.enable()
 
 
 def entry_points() -> list[str]:
@@ -37,14 +40,14 @@ def entry_points() -> list[str]:
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
-def test_every_module_follows_the_repository_rules(rule: Rule) -> None:
-    findings = [finding for module in all_modules() for finding in rule(module)]
+def test_every_module_follows_the_repository_rules(rule: Rule, all_modules) -> None:
+    findings = [finding for module in all_modules for finding in rule(module)]
     assert not findings, "\n" + "\n".join(findings)
 
 
-def test_every_module_is_used_by_another_one_or_is_an_entry_point() -> None:
+def test_every_module_is_used_by_another_one_or_is_an_entry_point(all_modules) -> None:
     readme = (ROOT / "README.md").read_text()
-    findings = list(tidy.orphans(all_modules(), entry_points(), [readme]))
+    findings = list(tidy.orphans(all_modules, entry_points(), [readme]))
     assert not findings, "\n" + "\n".join(findings)
 
 
@@ -63,8 +66,8 @@ def test_top_level_contains_only_allowed_entries() -> None:
     assert list(tidy.wrong_top_level(path.name for path in ROOT.iterdir())) == []
 
 
-def test_every_folder_of_tests_is_a_package() -> None:
-    folders = {ROOT / module.path for module in all_modules() if module.is_test}
+def test_every_folder_of_tests_is_a_package(all_modules) -> None:
+    folders = {ROOT / module.path for module in all_modules if module.is_test}
     missing = sorted({str(file.parent) for file in folders if not (file.parent / "__init__.py").exists()})
     assert not missing, f"add an empty __init__.py, or two test files of one name collide: {missing}"
 

@@ -56,6 +56,11 @@ class Module:
         """Its syntax."""
         return ast.parse(self.text, self.path)
 
+    @cached_property
+    def nodes(self) -> list[ast.AST]:
+        """Every node of the tree, listed once for all rules."""
+        return list(ast.walk(self.tree))
+
     @property
     def name(self) -> str:
         """How it is imported."""
@@ -68,8 +73,8 @@ class Module:
 
     @property
     def is_test(self) -> bool:
-        """Whether it belongs to the tests."""
-        return self.path.startswith("tests/")
+        """Whether it belongs to the tests, or to the system benchmarks, which are test code and not packaged."""
+        return self.path.startswith(("tests/", "simulations/bench/system/"))
 
     @property
     def is_core(self) -> bool:
@@ -89,7 +94,7 @@ def read_modules(root: Path) -> list[Module]:
 
 def long_functions(module: Module) -> Iterator[str]:
     """A function fits on a screen."""
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if isinstance(node, _Function):
             lines = (node.end_lineno or node.lineno) - node.lineno + 1
             if lines > FUNCTION_LINES_MAX:
@@ -117,7 +122,7 @@ def impure_calls(module: Module) -> Iterator[str]:
     """A core neither reads files nor prints: it returns what is to be done."""
     if not module.is_core:
         return
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if (
             isinstance(node, ast.Call)
             and isinstance(node.func, ast.Name)
@@ -130,8 +135,8 @@ def stray_awaits(module: Module) -> Iterator[str]:
     """Only what may block is async; a core is never interrupted."""
     if not module.is_core and (module.path.endswith(DRIVERS) or module.path.startswith(ASYNC_PLACES)):
         return
-    for node in ast.walk(module.tree):
-        if isinstance(node, ast.Await | ast.AsyncFor | ast.AsyncWith):
+    for node in module.nodes:
+        if isinstance(node, (ast.Await, ast.AsyncFor, ast.AsyncWith)):
             yield (
                 f"{module.path}:{node.lineno}: await outside a driver:"
                 " keep the decision here and move the waiting into driver.py"
@@ -146,15 +151,17 @@ def bare_set_iterations(module: Module) -> Iterator[str]:
 
 
 def sleeps(module: Module) -> Iterator[str]:
-    """A test does not sleep: it moves the virtual clock, or polls with a deadline."""
-    if not module.is_test:
+    """A test does not sleep: it moves the virtual clock, or polls with a deadline. A benchmark may."""
+    if not module.path.startswith("tests/"):
         return
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
+        if not isinstance(node, (ast.Attribute, ast.ImportFrom)):
+            continue
         is_call = isinstance(node, ast.Attribute) and node.attr == "sleep" and _name(node.value) == "time"
         is_import = (
             isinstance(node, ast.ImportFrom) and node.module == "time" and "sleep" in {n.name for n in node.names}
         )
-        if isinstance(node, ast.Attribute | ast.ImportFrom) and (is_call or is_import):
+        if is_call or is_import:
             yield f"{module.path}:{node.lineno}: time.sleep: use autojump_clock, or wait for the event with a deadline"
 
 
@@ -162,7 +169,7 @@ def empty_tests(module: Module) -> Iterator[str]:
     """A test file tests."""
     if not module.is_test or not module.stem.startswith("test_"):
         return
-    names = [node.name for node in ast.walk(module.tree) if isinstance(node, _Function | ast.ClassDef)]
+    names = [node.name for node in module.nodes if isinstance(node, (_Function, ast.ClassDef))]
     is_stateful = "TestCase" in module.text  # hypothesis makes the class
     if not is_stateful and not any(name.startswith(("test_", "Test")) for name in names):
         yield f"{module.path}: no test in it: write one or remove the file"
@@ -179,6 +186,7 @@ def orphans(modules: Iterable[Module], entry_points: Iterable[str], texts: Itera
     kept = list(modules)
     entries = frozenset(entry_points)
     names = frozenset(module.name for module in kept)
+    test_names = frozenset(module.name for module in kept if module.is_test)
     users: dict[str, set[str]] = {name: set() for name in names}
     for module in kept:
         for used in _mentions(module, names):
@@ -190,7 +198,7 @@ def orphans(modules: Iterable[Module], entry_points: Iterable[str], texts: Itera
         is_started = module.stem in {"__init__", "__main__", "conftest"} or module.stem.startswith("test_")
         if is_started or is_program or module.name in entries or any(module.name in text for text in texts):
             continue
-        if not [user for user in users[module.name] if module.is_test or not user.startswith("tests.")]:
+        if not [user for user in users[module.name] if module.is_test or user not in test_names]:
             yield f"{module.path}: nothing imports it: use it or remove it"
 
 
@@ -208,10 +216,10 @@ def forbidden_words(path: str, text: str) -> Iterator[str]:
         "TO" + "DO": "work left for later",
         "FIX" + "ME": "work left for later",
     }
-    for number, line in enumerate(text.splitlines(), start=1):
-        for word, what in words.items():
-            if word in line:
-                yield f"{path}:{number}: {word!r} is {what}: take it out"
+    for word, what in words.items():
+        if word in text:
+            lines = enumerate(text.splitlines(), start=1)
+            yield from (f"{path}:{number}: {word!r} is {what}: take it out" for number, line in lines if word in line)
 
 
 def wrong_top_level(names: Iterable[str]) -> Iterator[str]:
@@ -234,7 +242,9 @@ def _name(node: ast.AST) -> str:
 def _mentions(module: Module, names: frozenset[str]) -> Iterator[str]:
     """Those of `names` that `module` imports or writes out as a whole string."""
     package = module.name if module.stem == "__init__" else module.name.rpartition(".")[0]
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
+        if not isinstance(node, (ast.Import, ast.ImportFrom, ast.Constant)):
+            continue
         wanted: list[str] = []
         if isinstance(node, ast.Import):
             wanted = [alias.name for alias in node.names]

@@ -1,22 +1,21 @@
 """The simulated gossip cluster: many seeds, determinism, and single-fault scenarios."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 
 from gossip.swim import PROFILES
-from simulations.__main__ import SEEDS_DEFAULT, replay_command
+from simulations.__main__ import replay_command
 from simulations.checkers.failure_detection import detection_bound_s
 from simulations.fault_selection import only_faults
 from simulations.gossip_cluster.fault_settings import FAULTS
 from simulations.scenarios import gossip
 from simulations.scenarios.gossip import GossipPlan
 from simulations.seed_runner import run_batch
-from tests.support.paths import ROOT
+from tests.unit.simulations.determinism import digests_under_another_hash_seed
 
-_DIGESTS = "from simulations.scenarios import gossip\nprint([gossip.run(seed).digest for seed in (2, 8)])"
+SEEDS_DEFAULT = 10
+"""Enough for every fault to have an effect; a nightly run sets ORCA_SIM_SEEDS."""
 
 
 def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
@@ -24,25 +23,13 @@ def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
     batch = run_batch(gossip.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
     assert not told, "\n".join(told)
-    assert batch.ineffective_faults == [], "faults that were drawn and never had an effect"
+    assert batch.coverage.ineffective() == [], "faults that were drawn and never had an effect"
     assert batch.metrics["node-hours"] > 0.1 * seeds
 
 
 def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
-    outputs = [
-        subprocess.run(
-            [sys.executable, "-c", _DIGESTS],
-            cwd=ROOT,
-            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)},
-            check=True,
-            capture_output=True,
-            text=True,
-            timeout=120,
-        ).stdout
-        for hash_seed in ("0", "1", "4711")
-    ]
-    assert len(set(outputs)) == 1
-    assert outputs[0] == f"{[gossip.run(seed).digest for seed in (2, 8)]}\n"
+    seeds = (2, 8)
+    assert digests_under_another_hash_seed(gossip, seeds) == [str(gossip.run(seed).digest) for seed in seeds]
 
 
 def test_trace_reports_events_without_affecting_the_run() -> None:

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from simulations.checkers.linearizable import check_history, check_key
 from simulations.operation_history import Ending, History, Record
 from simulations.registers import Kind, Operation, Outcome, apply_operation
+from tests.support.example_counts import examples
 
 
 def op(
@@ -146,7 +147,7 @@ def histories(draw: st.DrawFn) -> list[Record]:
     return sorted(records, key=lambda record: record.called)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(histories())
 def test_checker_agrees_with_brute_force(records: list[Record]) -> None:
     assert check_key("k", records).is_linearizable == try_all_orders(records)

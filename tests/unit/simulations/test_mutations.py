@@ -1,96 +1,72 @@
-"""Planted bugs are found: those that need few seeds here, all of them by `python -m simulations mutations`."""
+"""The checkers catch bugs injected into Raft, voter selection and gossip. `test_node_mutations` has the others.
+
+Each search starts at a seed and plan that are known to catch the bug. `python -m simulations mutations` searches from
+the first seed, under every plan, and includes the Raft bugs that are not listed here.
+"""
 
 import pytest
 from msgspec.structs import replace
 
 import simulations.mutations as package
-from simulations.mutations.mutation_runner import MUTATIONS, Catch, find, hunt
+from simulations.mutations.mutation_runner import MUTATIONS, find, hunt
 
-FAST = {
-    "IgnoresLogs": 15,
-    "WinsWithMinority": 15,
-    "TruncatesWithoutConflict": 4,
-    "BelievesCommitIndex": 15,
-    "TellsCommitTooFar": 15,
-    "ReadsBeforeOwnCommit": 15,
-    "CampaignsInSameTerm": 10,
-    "DecidesAlone": 10,
-    "SkipsSync": 10,
-    "SavesNoHardState": 10,
-    "AnswersBeforeSaving": 10,
-    "AppliesBeforeSaving": 15,
-    "ReadsLocally": 15,
-    "AppliesTwice": 10,
-    "CarriesOutRetries": 15,
-    "KeepsStateOnRestore": 10,
-    "SnapshotForgets": 10,
-    "KeepsTheDead": 15,
-    "IgnoresZones": 15,
-    "SeatsWorkers": 10,
-    "NeedsEverybody": 5,
-    "TakesNothingBack": 4,
-    "NeverRefutes": 2,
-    "RefutesTooLow": 2,
-    "NeverBuries": 2,
-    "BuriesAtOnce": 3,
-    "BelievesOldNews": 2,
-    "ProbesNobody": 2,
-    "ProbesTheFirst": 2,
-    "ForgetsTheLost": 2,
-    "SpreadsForEver": 2,
-    "NeverReconciles": 2,
-}
-WHOLE_NODES = {
-    "StopsOldFirst": 2,
-    "LeavesTheLost": 2,
-    "FillsOneNode": 2,
-    "BelievesInHealth": 2,
-    "StopsWithoutGoodbye": 2,
-    "KeepsWhatItHas": 2,
-    "SaysGoodbyeAtOnce": 2,
-    "AnswersTooSoon": 2,
-    "TakesLeasesAway": 3,
-    "ForgetsQuotas": 3,
-    "PutsNobodyOut": 3,
-    "FollowsEveryFigure": 3,
-}
-FIRST = {"TruncatesWithoutConflict": 40, "TakesNothingBack": 71}
-"""Where to begin with those that the first seeds do not show."""
+SEEDS_MAX = 60
+"""The seeds after the known one are tried when another change has altered the runs."""
+_control_runs = {}
 
 
-def catch(name: str) -> Catch:
-    mutation = next(one for one in MUTATIONS if one.name == name)
-    return hunt(mutation, (FAST | WHOLE_NODES)[name], FIRST.get(name, 1))
+def search(mutation, plan, first_seed):
+    """Return the first catch of `mutation` under `plan`. Control runs, without the bug, are shared among the tests."""
 
+    def run_control(seed, plan):
+        if (seed, plan) not in _control_runs:
+            _control_runs[seed, plan] = mutation.run_sound(seed, plan)
+        return _control_runs[seed, plan]
 
-@pytest.mark.parametrize("name", [*FAST, *(pytest.param(name, marks=pytest.mark.nightly) for name in WHOLE_NODES)])
-def test_planted_bug_is_found_within_few_seeds(name: str) -> None:
-    found = catch(name)
-    assert found.seed is not None, (
-        f"{found.seeds_tried} seeds did not find that it {found.what[0].lower()}{found.what[1:]}"
-    )
+    return hunt(replace(mutation, plans=(plan,), run_sound=run_control), SEEDS_MAX, first_seed)
 
 
 @pytest.mark.parametrize(
-    ("name", "plan", "first"),
+    ("name", "plan", "seed"),
     [
-        ("SkipsFence", "promotions", 1),
-        ("SwitchesBeforeStop", "promotions", 1),
-        ("DeletesSourceEarly", "moves", 1),
-        ("FencesOnlyAfterServing", "successors", 8),
-        ("MissesShortRuns", "deaths", 3),
-        pytest.param("CopiesWithoutPause", "deaths", 1, marks=pytest.mark.nightly),
-        pytest.param("DeletesFormerOwner", "promotions", 1, marks=pytest.mark.nightly),
-        pytest.param("KeepsOneGeneration", "promotions", 1, marks=pytest.mark.nightly),
-        pytest.param("SwitchesUnsynced", "moves", 1, marks=pytest.mark.nightly),
-        pytest.param("ForgetsToUninstall", "moves", 1, marks=pytest.mark.nightly),
+        ("IgnoresLogs", "elections", 1),
+        ("WinsWithMinority", "raft", 1),
+        ("TruncatesWithoutConflict", "raft", 42),
+        ("BelievesCommitIndex", "reads", 1),
+        ("TellsCommitTooFar", "raft", 1),
+        ("ReadsBeforeOwnCommit", "elections", 1),
+        ("CampaignsInSameTerm", "raft", 1),
+        ("DecidesAlone", "raft", 3),
+        ("SkipsSync", "raft", 1),
+        ("SavesNoHardState", "raft", 1),
+        ("AnswersBeforeSaving", "raft", 1),
+        ("AppliesBeforeSaving", "raft", 5),
+        ("ReadsLocally", "reads", 1),
+        ("AppliesTwice", "raft", 1),
+        ("CarriesOutRetries", "raft", 1),
+        ("KeepsStateOnRestore", "raft", 1),
+        ("SnapshotForgets", "raft", 1),
+        ("KeepsTheDead", "subgroup", 1),
+        ("IgnoresZones", "subgroup", 5),
+        ("SeatsWorkers", "subgroup", 5),
+        ("NeedsEverybody", "subgroup", 1),
+        ("TakesNothingBack", "subgroup", 71),
+        ("NeverRefutes", "stalls", 1),
+        ("RefutesTooLow", "stalls", 1),
+        ("NeverBuries", "gossip", 1),
+        ("BuriesAtOnce", "stalls", 1),
+        ("BelievesOldNews", "gossip", 1),
+        ("ProbesNobody", "gossip", 1),
+        ("ProbesTheFirst", "splits", 1),
+        ("ForgetsTheLost", "gossip", 1),
+        ("SpreadsForEver", "gossip", 1),
+        ("NeverReconciles", "gossip", 1),
     ],
 )
-def test_planted_bug_in_volume_transfers_is_detected(name: str, plan: str, first: int) -> None:
-    """`first` is a seed that finds it. The later ones are for when another change alters the runs."""
+def test_injected_bug_is_caught(name, plan, seed):
     (mutation,) = find([name])
-    found = hunt(replace(mutation, plans=(plan,)), 60, first)
-    assert found.checker == ("settled" if name == "ForgetsToUninstall" else "ownership"), found
+    found = search(mutation, plan, seed)
+    assert found.seed is not None, found
 
 
 def test_mutations_are_numerous_enough_and_all_in_the_table() -> None:

@@ -1,21 +1,20 @@
 """The simulated cluster: many seeds, the same trace for the same seed, and pinned seeds of old failures."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 
 from consensus.raft import RaftConfig
-from simulations.__main__ import SEEDS_DEFAULT, replay_command
+from simulations.__main__ import replay_command
 from simulations.fault_selection import only_faults
 from simulations.scenarios import raft
 from simulations.scenarios.raft_fault_plans import Plan
 from simulations.scenarios.regression_seeds import PINNED, Pin
 from simulations.seed_runner import run_batch
-from tests.support.paths import ROOT
+from tests.unit.simulations.determinism import digests_under_another_hash_seed
 
-_DIGESTS = "from simulations.scenarios import raft\nprint([raft.run(seed).digest for seed in (3, 11)])"
+SEEDS_DEFAULT = 16
+"""Enough for every fault to have an effect; a nightly run sets ORCA_SIM_SEEDS."""
 
 
 def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
@@ -23,7 +22,7 @@ def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
     batch = run_batch(raft.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
     assert not told, "\n".join(told)
-    assert batch.ineffective_faults == [], "faults that were drawn and never had an effect"
+    assert batch.coverage.ineffective() == [], "faults that were drawn and never had an effect"
     assert batch.done > 50 * seeds
 
 
@@ -34,24 +33,10 @@ def test_regression_seed_passes(pin: Pin) -> None:
 
 
 def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
-    outputs = [
-        subprocess.run(
-            [sys.executable, "-c", _DIGESTS],
-            cwd=ROOT,
-            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)},
-            check=True,
-            capture_output=True,
-            text=True,
-            timeout=120,
-        ).stdout
-        for hash_seed in ("0", "1", "4711")
-    ]
-    assert len(set(outputs)) == 1
-    assert outputs[0] == f"{[raft.run(seed).digest for seed in (3, 11)]}\n"
-
-
-def test_another_seed_gives_another_trace() -> None:
-    assert raft.run(3).digest != raft.run(4).digest
+    seeds = (3, 11)
+    digests = [str(raft.run(seed).digest) for seed in seeds]
+    assert digests_under_another_hash_seed(raft, seeds) == digests
+    assert digests[0] != digests[1], "another seed gives another trace"
 
 
 @pytest.mark.parametrize("voters", [1, 2, 3, 5, 7])

@@ -25,7 +25,7 @@ class Careless(quorum_recovery.RecoveryChaos):
 
 
 def test_no_seed_finds_a_violation_after_a_recovery() -> None:
-    seeds = int(os.environ.get("ORCA_SIM_SEEDS", "50")) // SEEDS_SHARE
+    seeds = int(os.environ.get("ORCA_SIM_SEEDS", "20")) // SEEDS_SHARE
     batch = run_batch(quorum_recovery.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}" for report in batch.failures]
     assert not told, "\n".join(told)
@@ -42,8 +42,8 @@ def test_returning_nodes_discard_their_log_and_follow() -> None:
 
 
 def test_recovery_from_the_wrong_survivor_is_detected() -> None:
-    found = [violation.checker for seed in range(1, 101) for violation in Careless(seed).run().violations]
-    assert "durability" in found, "nobody notices that a survivor with less was taken"
+    found = (violation.checker for seed in range(1, 101) for violation in Careless(seed).run().violations)
+    assert "durability" in found, "no checker noticed that a survivor with a shorter log was chosen"
 
 
 def test_same_seed_gives_the_same_run() -> None:

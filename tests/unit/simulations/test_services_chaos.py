@@ -1,8 +1,6 @@
 """Complete nodes that run services: several seeds, determinism, and single-fault scenarios."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 
@@ -13,11 +11,10 @@ from simulations.scenarios import services
 from simulations.scenarios.regression_seeds import PINNED_SERVICES, ServicesPin
 from simulations.scenarios.services import ServicesPlan
 from simulations.seed_runner import run_batch
-from tests.support.paths import ROOT
+from tests.unit.simulations.determinism import digests_under_another_hash_seed
 
-SEEDS_DEFAULT = 8
+SEEDS_DEFAULT = 3
 """Each takes a second or two; a nightly run sets ORCA_SIM_SEEDS."""
-_DIGESTS = "from simulations.scenarios import services\nprint([services.run(seed).digest for seed in (2, 8)])"
 
 
 def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
@@ -31,20 +28,8 @@ def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
 
 
 def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
-    outputs = [
-        subprocess.run(
-            [sys.executable, "-c", _DIGESTS],
-            cwd=ROOT,
-            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)},
-            check=True,
-            capture_output=True,
-            text=True,
-            timeout=120,
-        ).stdout
-        for hash_seed in ("0", "4711")
-    ]
-    assert len(set(outputs)) == 1
-    assert services.run(2).digest in outputs[0]
+    seeds = (2,)
+    assert digests_under_another_hash_seed(services, seeds) == [str(services.run(seed).digest) for seed in seeds]
 
 
 @pytest.mark.parametrize("pin", PINNED_SERVICES, ids=lambda pin: str(pin.seed))

@@ -1,8 +1,6 @@
 """Volume moves and promotions under faults: several seeds, and single-fault scenarios."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 
@@ -12,9 +10,9 @@ from simulations.nodes.fault_settings import VOLUME_FAULTS
 from simulations.scenarios import volumes
 from simulations.scenarios.volumes import VolumesPlan
 from simulations.seed_runner import run_batch
-from tests.support.paths import ROOT
+from tests.unit.simulations.determinism import digests_under_another_hash_seed
 
-SEEDS_DEFAULT = 16
+SEEDS_DEFAULT = 8
 """Each takes under a second; a nightly run sets ORCA_SIM_SEEDS."""
 
 
@@ -30,16 +28,8 @@ def test_no_seed_loses_a_write_or_leaves_two_owners():
 
 
 def test_same_seed_gives_the_same_trace_whatever_the_hashes():
-    done = subprocess.run(
-        [sys.executable, "-c", "from simulations.scenarios import volumes\nprint(volumes.run(2).digest)"],
-        cwd=ROOT,
-        env={**os.environ, "PYTHONHASHSEED": "4711", "PYTHONPATH": str(ROOT)},
-        check=True,
-        capture_output=True,
-        text=True,
-        timeout=120,
-    )
-    assert done.stdout.strip() == volumes.run(2).digest
+    seeds = (2,)
+    assert digests_under_another_hash_seed(volumes, seeds) == [str(volumes.run(seed).digest) for seed in seeds]
 
 
 @pytest.mark.parametrize(

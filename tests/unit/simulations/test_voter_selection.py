@@ -5,7 +5,7 @@ import os
 from consensus.log_store_interface import Membership
 from consensus.raft.messages import PreVote
 from orca.model.ids import LogIndex, NodeId, Term
-from simulations.__main__ import SEEDS_DEFAULT, replay_command
+from simulations.__main__ import replay_command
 from simulations.checker_base import CheckerSet
 from simulations.checkers.voters import HandOver, NodeInfo, find_voter_problems
 from simulations.scenarios import voter_selection
@@ -18,7 +18,7 @@ A, B, C, D = map(NodeId, "abcd")
 
 
 def test_no_seed_picks_a_wrong_voter_or_loses_an_acknowledged_write() -> None:
-    seeds = int(os.environ.get("ORCA_SIM_SEEDS", SEEDS_DEFAULT)) // SEEDS_SHARE
+    seeds = int(os.environ.get("ORCA_SIM_SEEDS", "16")) // SEEDS_SHARE
     batch = run_batch(voter_selection.run, range(1, seeds + 1))
     told = [f"{report}\n{report.violations[0]}\n{replay_command(report)}" for report in batch.failures]
     assert not told, "\n".join(told)

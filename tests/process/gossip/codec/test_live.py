@@ -1,4 +1,4 @@
-"""A real agent reads what we write, and we read what it writes: packets and streams, plain and sealed."""
+"""Wire compatibility with a real Serf agent: packets and streams, plain and encrypted."""
 
 import base64
 import random

@@ -1,4 +1,4 @@
-"""Real agents and ours in one cluster that come, go, die and return: nobody is buried alive, each death is found."""
+"""Serf and Orca agents under churn: no false deaths, and every real death is detected."""
 
 import faulthandler
 import logging

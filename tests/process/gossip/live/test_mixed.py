@@ -1,4 +1,4 @@
-"""Real Serf agents and ours in one cluster: each believes of the other what is so."""
+"""Serf and Orca agents in one cluster agree on membership."""
 
 import base64
 from collections.abc import AsyncIterator
@@ -68,7 +68,7 @@ async def heard_by_all(agent: Agent, *words: str, until: str = "") -> str:
     """What `serf WORDS...` says once nobody missed it, at the fifth attempt at the latest.
 
     A query is not repeated by push/pull, and the `local` profile sends each broadcast twice: among four members
-    one in 27 queries misses somebody. The real command fails then, and whoever gave it gives it again.
+    one in 27 queries misses a member. The real command then fails, and the operator repeats it.
     """
     said = ""
     for attempt in range(5):
@@ -95,7 +95,7 @@ async def test_three_serf_agents_and_three_orca_agents_agree_on_all_events(key: 
         if key:
             await a_real_agent_rotates_the_key(real, ours)
             await one_of_ours_rotates_the_key(real, ours)
-        await farewells_are_seen(real, ours)
+        await leaves_are_seen(real, ours)
         await deaths_are_seen(real, ours)
 
 
@@ -186,7 +186,7 @@ async def one_of_ours_rotates_the_key(real: list[Agent], ours: list[LiveMember])
     await events_reach_all(real, ours, "rotated-by-ours")
 
 
-async def farewells_are_seen(real: list[Agent], ours: list[LiveMember]) -> None:
+async def leaves_are_seen(real: list[Agent], ours: list[LiveMember]) -> None:
     ours[2].driver.submit(LeaveRequested())
     await ours[2].leaves()
     await real[2].command("leave")

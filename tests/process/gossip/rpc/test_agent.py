@@ -39,7 +39,7 @@ async def client_of(agent: Agent) -> AsyncIterator[RpcClient]:
 
 
 async def until_status(client: RpcClient, node: str, status: MemberStatus | None) -> None:
-    """Returns when the agent believes that; None is a member forgotten."""
+    """Wait until the agent reports that status; None means that the member was removed."""
     with trio.fail_after(30):
         while True:
             if {member.node: member.status for member in await client.members()}.get(node) is status:

@@ -23,15 +23,15 @@ from tests.support.serf_agent import read_until, running_command
 pytestmark = pytest.mark.serf
 
 
-def command_line(at: Served, verb: str, *words: str, key: str = AUTH_KEY) -> list[str]:
-    return ["serf", verb, f"-rpc-addr={at.address}", f"-rpc-auth={key}", *words]
+def command_line(at: Served, subcommand: str, *words: str, key: str = AUTH_KEY) -> list[str]:
+    return ["serf", subcommand, f"-rpc-addr={at.address}", f"-rpc-auth={key}", *words]
 
 
-async def serf(at: Served, verb: str, *words: str, key: str = AUTH_KEY, is_refused: bool = False) -> str:
-    """What `serf VERB WORDS...` prints."""
+async def serf(at: Served, subcommand: str, *words: str, key: str = AUTH_KEY, is_refused: bool = False) -> str:
+    """Return the output of `serf SUBCOMMAND ARGUMENTS...`."""
     with trio.fail_after(30):
         done = await trio.run_process(
-            command_line(at, verb, *words, key=key), capture_stdout=True, capture_stderr=True, check=False
+            command_line(at, subcommand, *words, key=key), capture_stdout=True, capture_stderr=True, check=False
         )
     output = done.stdout.decode() + done.stderr.decode()
     assert (done.returncode != 0) is is_refused, output

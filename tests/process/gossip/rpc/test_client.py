@@ -1,4 +1,4 @@
-"""The client against servers that lie, stall or break off."""
+"""The RPC client against servers that misbehave, stall or disconnect."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,4 +1,4 @@
-"""Membership kept by a real Serf agent: the contract, and what happens when the agent goes and comes."""
+"""Membership delegated to a real Serf agent: the contract, and agent restarts."""
 
 import base64
 import random

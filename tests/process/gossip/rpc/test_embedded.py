@@ -131,11 +131,11 @@ async def test_serf_cli_works_on_an_orca_node_in_a_mixed_cluster() -> None:
         server = RpcServer(ours.membership, auth_key=AUTH_KEY, port=0)
         address: Address = await nursery.start(server.run)
 
-        def command_line(verb: str, *words: str) -> list[str]:
-            return ["serf", verb, f"-rpc-addr={address}", f"-rpc-auth={AUTH_KEY}", *words]
+        def command_line(subcommand: str, *words: str) -> list[str]:
+            return ["serf", subcommand, f"-rpc-addr={address}", f"-rpc-auth={AUTH_KEY}", *words]
 
-        async def serf(verb: str, *words: str) -> str:
-            line = command_line(verb, *words)
+        async def serf(subcommand: str, *words: str) -> str:
+            line = command_line(subcommand, *words)
             with trio.fail_after(30):
                 done = await trio.run_process(line, capture_stdout=True, capture_stderr=True, check=False)
             assert done.returncode == 0, done.stdout.decode() + done.stderr.decode()

@@ -1,4 +1,4 @@
-"""Our RPC port on real sockets: its own client as the good one, raw sockets as the bad ones."""
+"""The RPC server on real sockets, with Orca's client and with misbehaving raw clients."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""Who a call comes from: tokens, the unix socket, loopback; and what becomes of floods, and of rights that end."""
+"""Authentication over real sockets: challenges, and floods of wrong tokens."""
 
 import os
 from pathlib import Path
@@ -14,7 +14,7 @@ from orca.errors import ForbiddenError, UnauthorizedError
 from orca.http import unix_connector
 from orca.model.core_api_view import DeployRequest
 from orca.model.roles_and_ca_states import ApiRole, Author
-from tests.support.node.api.fake_node import COPY, FakeControl, spec
+from tests.support.node.api.fake_node import REPLICA, FakeControl, spec
 from tests.support.node.api.raw import Told, ask, converse, make_api, parse, serving
 
 GUESSES = int(os.environ.get("ORCA_WRONG_TOKENS", "10000"))
@@ -71,7 +71,7 @@ async def test_wrong_token_flood_is_counted_audited_once_and_blocks_no_others() 
     assert limiter.refused >= heard[429] > 0
     assert limiter.failures == heard[401] >= BURST
     assert limiter.failures <= BURST_IN_ALL, "however many come, few are told more than to go away"
-    assert [(one.action, one.result) for one in told.deeds] == [("stop_service", "unauthorized")]
+    assert [(one.action, one.result) for one in told.audit_events] == [("stop_service", "unauthorized")]
     assert len([call for call in control.calls if call[0] == "stop"]) == HONEST_CALLS
 
 
@@ -94,7 +94,7 @@ async def test_exec_session_ends_on_revocation() -> None:
         credentials = Credentials(token=token.text)
         async with (
             open_client(NodeAddress(host=host, port=port), credentials=credentials) as client,
-            client.exec(COPY, ("wait",), stdin=True) as channel,
+            client.exec(REPLICA, ("wait",), stdin=True) as channel,
         ):
             await channel.receive()
             del control.access.state.api_tokens[token.id]
@@ -104,7 +104,7 @@ async def test_exec_session_ends_on_revocation() -> None:
         with pytest.raises(UnauthorizedError):
             async with (
                 open_client(NodeAddress(host=host, port=port), credentials=credentials) as client,
-                client.exec(COPY, ("wait",)),
+                client.exec(REPLICA, ("wait",)),
             ):
                 pass
 

@@ -1,4 +1,4 @@
-"""Socket lookups against the real kernel, and the rules for what they find."""
+"""Lookups of a local connection's owner in the real kernel."""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""One table says who may call what: it has every route, and every route obeys it."""
+"""The permission table covers every route, and every route enforces it."""
 
 import re
 from collections.abc import AsyncGenerator, Mapping
@@ -15,11 +15,11 @@ from orca.model.core_api_view import DeployRequest
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.roles_and_ca_states import ApiRole, Author
 from tests.support.node.api.endpoints import ROUTES
-from tests.support.node.api.fake_node import COPY, NODE, FakeControl, event, spec
+from tests.support.node.api.fake_node import NODE, REPLICA, FakeControl, event, spec
 from tests.support.node.api.raw import Answer, Told, ask, serving
 
 Address = tuple[str, int]
-OTHERS_COPY = AllocationId("bbbbbbbbbbbb")
+OTHER_PROJECT_REPLICA = AllocationId("bbbbbbbbbbbb")
 DIGEST = "sha256:" + "0" * 64
 BODIES: Mapping[str, bytes] = {
     "/scale": b'{"replicas":1}',
@@ -76,7 +76,9 @@ async def control() -> FakeControl:
     await made.deploy(DeployRequest(specs=specs), by=Author(actor="test"))
     await made.publish(event(1, ServiceId("default/web")), event(2, ServiceId("bank/pay")), event(3))
     made.placements = (
-        PlacedReplica(allocation=OTHERS_COPY, service=ServiceId("bank/pay"), slot=0, node=NODE, is_started=True),
+        PlacedReplica(
+            allocation=OTHER_PROJECT_REPLICA, service=ServiceId("bank/pay"), slot=0, node=NODE, is_started=True
+        ),
     )
     made.calls.clear()
     return made
@@ -107,9 +109,9 @@ async def call(address: Address, route: Route, token: str, project: str = "defau
     """One call of `route` that is right in everything but, perhaps, who makes it."""
     target = re.sub(r"\{project\}/\{name\}", f"{project}/{name}", route.path)
     target = target.replace("{digest}", DIGEST)
-    target = target.replace("{id}", "zzzz" if "api-tokens" in target else COPY)
+    target = target.replace("{id}", "zzzz" if "api-tokens" in target else REPLICA)
     target = target.replace("{token}", "zzzz").replace("{node}", "n2")
-    target += {"/v1/builds": f"?tag={project}-x", f"/v1/allocations/{COPY}/exec": "?command=true"}.get(target, "")
+    target += {"/v1/builds": f"?tag={project}-x", f"/v1/allocations/{REPLICA}/exec": "?command=true"}.get(target, "")
     target += f"?project={project}" if route.key == "DELETE /v1/registries/{registry}" else ""
     target += "?path=/etc" if "/files" in target else ""
     body: bytes | None = None
@@ -187,7 +189,7 @@ async def test_token_of_one_project_neither_sees_nor_touches_another(
     if rule.role in {ApiRole.VIEWER, ApiRole.DEPLOYER} and rule.scope is not Scope.CLUSTER:
         assert answer.status not in REFUSED, answer
     assert b"bank" not in answer.body
-    assert OTHERS_COPY.encode() not in answer.body
+    assert OTHER_PROJECT_REPLICA.encode() not in answer.body
 
 
 async def test_lists_contain_only_the_callers_projects(address: Address, control: FakeControl) -> None:
@@ -214,8 +216,8 @@ async def test_lists_contain_only_the_callers_projects(address: Address, control
         "/v1/allocations?service=bank/pay",
     ):
         assert (await ask(address, "GET", target, None, **ci)).status == 403, target
-    # A copy of a project that is not his looks like one that does not exist.
-    for target in (f"/v1/logs?allocation={OTHERS_COPY}", f"/v1/stats?allocation={OTHERS_COPY}"):
+    # A replica of another project is indistinguishable from one that does not exist.
+    for target in (f"/v1/logs?allocation={OTHER_PROJECT_REPLICA}", f"/v1/stats?allocation={OTHER_PROJECT_REPLICA}"):
         assert (await ask(address, "GET", target, None, **ci)).status == 404, target
 
 
@@ -225,7 +227,7 @@ async def test_exec_in_a_replica_of_another_project_finds_nothing(address: Addre
         "authorization": f"Bearer {token}", "upgrade": "websocket", "connection": "upgrade",
         "sec_websocket_version": "13", "sec_websocket_key": "AAAAAAAAAAAAAAAAAAAAAA==",
     }  # fmt: skip
-    answer = await ask(address, "GET", f"/v1/allocations/{OTHERS_COPY}/exec?command=sh", None, **fields)
+    answer = await ask(address, "GET", f"/v1/allocations/{OTHER_PROJECT_REPLICA}/exec?command=sh", None, **fields)
     assert answer.status == 404
     assert not control.calls
 
@@ -261,12 +263,12 @@ async def test_denied_writes_are_audited_and_denied_reads_are_not(
     await ask(address, "DELETE", "/v1/services/default/web")
     await ask(address, "POST", "/v1/services/default/nope/stop", authorization=f"Bearer {ops(control)}")
     await told.wait(3)
-    assert [(one.actor, one.action, one.subject, one.result) for one in told.deeds] == [
+    assert [(one.actor, one.action, one.subject, one.result) for one in told.audit_events] == [
         ("token:eve", "stop_service", "default/web", "forbidden"),
         ("", "remove_service", "default/web", "unauthorized"),
         ("token:ops", "stop_service", "default/nope", "not_found"),
     ]
-    assert all(one.origin.startswith("tcp:127.0.0.1:") for one in told.deeds)
+    assert all(one.origin.startswith("tcp:127.0.0.1:") for one in told.audit_events)
 
 
 async def test_actions_outside_the_raft_log_are_audited_on_completion(
@@ -276,7 +278,7 @@ async def test_actions_outside_the_raft_log_are_audited_on_completion(
         answer = await ask(address, "POST", target, body, authorization=f"Bearer {ops(control)}")
         assert answer.status < 300
     await told.wait(2)
-    assert [(one.actor, one.action, one.result) for one in told.deeds] == [
+    assert [(one.actor, one.action, one.result) for one in told.audit_events] == [
         ("token:ops", "pause_gossip", "ok"),
         ("token:ops", "send_event", "ok"),
     ]

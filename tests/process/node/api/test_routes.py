@@ -1,4 +1,4 @@
-"""Every route by bytes on a socket: what it answers, and how it refuses."""
+"""Every API route over a raw socket: responses and errors."""
 
 import hashlib
 import os
@@ -70,12 +70,12 @@ async def test_health_and_page_need_no_external_resources(address: Address) -> N
     assert b"https://" not in page.body
 
 
-@pytest.mark.parametrize("verb", ["stop", "start", "restart", "promote", "pause", "resume", "rollback"])
-async def test_change_takes_an_empty_body_or_a_request_id(address: Address, control: FakeControl, verb: str) -> None:
-    target = f"/v1/services/default/web/{verb}"
+@pytest.mark.parametrize("action", ["stop", "start", "restart", "promote", "pause", "resume", "rollback"])
+async def test_change_takes_an_empty_body_or_a_request_id(address: Address, control: FakeControl, action: str) -> None:
+    target = f"/v1/services/default/web/{action}"
     assert (await ask(address, "POST", target)).status == 200
     assert (await ask(address, "POST", target, b'{"request_id":"r1"}')).status == 200
-    assert [call[0] for call in control.calls] == [verb, verb]
+    assert [call[0] for call in control.calls] == [action, action]
     assert getattr(control.calls[1][2], "request_id") == "r1"  # noqa: B009 - the calls are objects
 
 

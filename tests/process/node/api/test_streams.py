@@ -1,4 +1,4 @@
-"""What is said over time: watch, events, logs; and what happens when the client leaves."""
+"""Streaming endpoints (watch, events, logs), and client disconnects."""
 
 import contextlib
 from collections.abc import AsyncGenerator

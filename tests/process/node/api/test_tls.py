@@ -1,4 +1,4 @@
-"""The API over TLS with a node's certificate: for who believes the cluster's CA, and for nobody else."""
+"""The API over TLS with a node certificate, verified against the cluster CA."""
 
 import contextlib
 import time
@@ -13,7 +13,7 @@ from node.cluster.pki.tls_credentials import pem_of
 from orca.client import Credentials, ExecOutput, NodeAddress, find_credentials, open_client, parse_address, plain_reads
 from orca.errors import InvalidRequestError, NodeUnreachableError, UnauthorizedError
 from orca.model.roles_and_ca_states import ApiRole
-from tests.support.node.api.fake_node import COPY, FakeControl
+from tests.support.node.api.fake_node import REPLICA, FakeControl
 from tests.support.node.api.raw import serving
 from tests.support.node.cluster.pki.cluster import Member
 
@@ -48,7 +48,7 @@ async def test_reads_changes_and_sessions_go_over_tls(member: Member, control: F
         async with open_client(address, credentials=credentials) as client:
             assert (await client.status()).leader
             assert (await client.pause_gossip(is_paused=True)).is_paused
-            async with client.exec(COPY, ("cat",), stdin=True) as channel:
+            async with client.exec(REPLICA, ("cat",), stdin=True) as channel:
                 assert await channel.receive() == (ExecOutput.STDERR, b"cat")
                 await channel.send(b"x" * 300_000)
                 got = b""

@@ -1,4 +1,4 @@
-"""Whose requests are followed, and what is said of them."""
+"""Request tracing: sampling, `traceparent` and spans."""
 
 import random
 import socket

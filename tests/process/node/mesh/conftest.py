@@ -1,4 +1,4 @@
-"""A cluster's authority for each test of the mesh, and a clock that skips stalls of the process."""
+"""A cluster CA for each mesh test. Async tests skip process stalls and fail if the event loop blocks."""
 
 from collections.abc import Iterator
 

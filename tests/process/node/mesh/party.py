@@ -1,4 +1,4 @@
-"""Two nodes and whoever else on real loopback sockets."""
+"""Two mesh nodes and optional other peers on real loopback sockets."""
 
 import random
 from collections.abc import AsyncIterator

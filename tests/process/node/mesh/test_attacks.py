@@ -1,4 +1,4 @@
-"""What strangers and members that mean harm can do to a node: be told off, and nothing else."""
+"""The mesh rejects unauthenticated peers and misbehaving members without affecting others."""
 
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -9,8 +9,6 @@ import trio
 
 from node.mesh.credentials_interface import JOIN_ALPN, client_context
 from node.mesh.driver import (
-    CONNECTIONS_BURST,
-    CONNECTIONS_PER_S,
     HANDSHAKES_MAX,
     JOIN_BYTES_MAX,
     JOINS_MAX,
@@ -28,8 +26,9 @@ from tests.support.node.mesh.credentials import TrustedCluster
 
 MALLORY = NodeId("n-mallory")
 HELLO = encode(Kind.HELLO, SESSION, encode_control(Limits().hello(b"m")))
+FLOOD, FLOOD_BURST, FLOOD_PER_S = 100, 20.0, 1.0
 ELSEWHERE = "127.0.0.2"
-"""Another address of this computer: what is limited by address must not hit the honest at 127.0.0.1."""
+"""A second loopback address: per-address limits must not affect legitimate peers at 127.0.0.1."""
 
 
 async def still_serves(a: Party) -> None:
@@ -284,12 +283,15 @@ async def test_stalled_handshakes_starve_no_other_peer(cluster: TrustedCluster) 
 
 
 async def test_connection_flood_from_a_member_is_throttled_and_leaks_nothing(
-    cluster: TrustedCluster,
+    cluster: TrustedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The limits are lowered: a slow host cannot make handshakes as fast as the real ones allow."""
+    monkeypatch.setattr("node.mesh.driver.CONNECTIONS_BURST", FLOOD_BURST)
+    monkeypatch.setattr("node.mesh.driver.CONNECTIONS_PER_S", FLOOD_PER_S)
     async with two(cluster) as (a, b, _nursery):
         context = cluster.credentials(MALLORY).client_context()
         turned_away, began_at = 0, trio.current_time()
-        for _ in range(1000):
+        for _ in range(FLOOD):
             try:
                 pipe = await connect(*a.places[B], context, local_host=ELSEWHERE)
             except OrcaError:
@@ -299,7 +301,8 @@ async def test_connection_flood_from_a_member_is_throttled_and_leaks_nothing(
             await one.greet()
             pipe.close()
         passed_s = trio.current_time() - began_at
-        assert 1000 - turned_away <= CONNECTIONS_BURST + CONNECTIONS_PER_S * passed_s + 1
+        assert FLOOD - turned_away <= FLOOD_BURST + FLOOD_PER_S * passed_s + 1
+        assert turned_away > 0
         assert b.mesh.counters.too_many == turned_away
         await until(lambda: all(one.node == A for one in b.mesh.peers()))
         await still_serves(a)

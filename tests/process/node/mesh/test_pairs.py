@@ -1,4 +1,4 @@
-"""One connection a pair: what happens when both dial, when one begins anew, and when one stops."""
+"""One connection per node pair: simultaneous dials, restarts and shutdown."""
 
 from collections.abc import Callable
 
@@ -106,7 +106,7 @@ async def test_forgotten_peer_gets_no_more_messages(cluster: TrustedCluster) -> 
         a.mesh.flush()
         await b.wait_for(1)
         a.mesh.forget(B)
-        a.mesh.send(B, b"two")  # who sends again begins anew
+        a.mesh.send(B, b"two")  # the next send reconnects
         a.mesh.flush()
         await b.wait_for(2)
         assert [message for _, message in b.received] == [b"one", b"two"]

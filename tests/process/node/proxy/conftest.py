@@ -1,4 +1,4 @@
-"""The proxy's async tests run on a clock that skips stalls of the process."""
+"""The proxy's async tests skip process stalls and fail if the event loop blocks."""
 
 import pytest
 

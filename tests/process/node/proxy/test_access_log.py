@@ -1,4 +1,4 @@
-"""What the access log says of requests, and what it keeps to itself."""
+"""Access log formats, and the secrets that they omit."""
 
 import json
 from pathlib import Path

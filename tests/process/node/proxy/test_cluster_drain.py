@@ -1,4 +1,4 @@
-"""A copy stops only when every live node has let go of it, over a real mesh between two proxies."""
+"""A replica stops only when every live node has drained it. Uses two proxies and a real mesh."""
 
 import random
 from collections.abc import AsyncIterator, Iterator
@@ -21,7 +21,7 @@ from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.node.proxy.proxy_world import Peer, TrioClock, proxy_world, until
 
 HERE, THERE = NodeId("n-a"), NodeId("n-b")
-COPY = AllocationId("alloc-a")
+REPLICA = AllocationId("alloc-a")
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def cluster() -> Iterator[TrustedCluster]:
 
 
 class Log:
-    """How far a node's copy of the log is."""
+    """A node's position in the replicated log."""
 
     def __init__(self, index: int) -> None:
         self.applied_index = LogIndex(index)
@@ -52,7 +52,7 @@ class Log:
 async def asking(
     cluster: TrustedCluster, other: ProxyServer, here: Log | None = None, there: Log | None = None
 ) -> AsyncIterator[ClusterDrain]:
-    """The farewells of a node whose only peer has the proxy `other`; their copies of the log are `here` and `there`."""
+    """Yield the drain client of a node whose only peer has the proxy `other`; their logs are `here` and `there`."""
     here, there = here or Log(0), there or Log(0)
     places: dict[NodeId, MeshAddress] = {}
     proxies = {HERE: ProxyServer(TrioClock(), random.Random(1)), THERE: other}
@@ -76,7 +76,7 @@ async def test_node_acknowledges_once_it_has_no_route_or_request_to_the_replica(
         await may_answer.wait()
         await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
-    async with proxy_world() as world, asking(cluster, world.proxy) as farewells:
+    async with proxy_world() as world, asking(cluster, world.proxy) as drains:
         upstream = await world.serve_by(late)
         client = await world.client()
         await client.send(CLOSING_GET)
@@ -84,14 +84,14 @@ async def test_node_acknowledges_once_it_has_no_route_or_request_to_the_replica(
         done = trio.Event()
 
         async def ask() -> None:
-            await farewells.drain_all(COPY, 20.0)
+            await drains.drain_all(REPLICA, 20.0)
             done.set()
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(ask)
             with trio.move_on_after(0.2):
                 await done.wait()
-            assert not done.is_set(), "the copy is still routed to"
+            assert not done.is_set(), "the replica is still routed to"
             world.route()
             with trio.move_on_after(0.2):
                 await done.wait()
@@ -105,13 +105,13 @@ async def test_node_acknowledges_once_it_has_no_route_or_request_to_the_replica(
 async def test_node_unaware_of_the_replica_acknowledges_once_it_learns_of_the_stop(
     cluster: TrustedCluster,
 ) -> None:
-    """Its log is behind: it would learn of the copy later, and send requests there until it learns of the stop."""
+    """Its log is behind: it would learn of the replica later, and send requests there until it learns of the stop."""
     unaware, here, there = ProxyServer(TrioClock(), random.Random(1)), Log(7), Log(5)
-    async with asking(cluster, unaware, here, there) as farewells, trio.open_nursery() as nursery:
+    async with asking(cluster, unaware, here, there) as drains, trio.open_nursery() as nursery:
         done = trio.Event()
 
         async def ask() -> None:
-            await farewells.drain_all(COPY, 20.0)
+            await drains.drain_all(REPLICA, 20.0)
             done.set()
 
         nursery.start_soon(ask)
@@ -128,11 +128,11 @@ async def test_stale_or_dead_node_does_not_block_the_drain(
 ) -> None:
     monkeypatch.setattr(cluster_drain, "UNROUTED_S", 0.2)
     stale = ProxyServer(TrioClock(), random.Random(1))
-    target = Target(allocation=COPY, port=80, host="127.0.0.1", host_port=1)
+    target = Target(allocation=REPLICA, port=80, host="127.0.0.1", host_port=1)
     routed = RoutedService(service=ServiceId("default/web"), routes=(RouteSpec(),), main_port=80, targets=(target,))
     stale.set_table(build_route_table([routed]))
-    async with asking(cluster, stale) as farewells:
+    async with asking(cluster, stale) as drains:
         with trio.fail_after(5):
-            await farewells.drain_all(COPY, 20.0)
+            await drains.drain_all(REPLICA, 20.0)
     with trio.fail_after(5):
-        await farewells.drain_all(COPY, 20.0)
+        await drains.drain_all(REPLICA, 20.0)

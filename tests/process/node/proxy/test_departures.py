@@ -1,4 +1,4 @@
-"""Clients that leave while their request waits: the target is let go of at once, and nobody else is."""
+"""A client that disconnects while waiting frees its target immediately and affects no other."""
 
 import pytest
 import trio
@@ -8,7 +8,7 @@ from tests.support.node.proxy.proxy_world import OK, Peer, World, length_of, pro
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 PROMPT_S = WATCH_AFTER_S + RESET_POLL_S + 3.0
-"""Far below the 60 s for which an answer is waited for; a busy computer has its share of it."""
+"""Far below the response timeout of 60 s, with a margin for a busy host."""
 
 
 async def silent(peer: Peer) -> None:

@@ -1,4 +1,4 @@
-"""The fast lane: a connection that is warm is served by callbacks, and whatever is not plain leaves it unharmed.
+"""The fast path serves warm connections by callbacks and hands unusual traffic to the slow path.
 
 The first request of a route takes the long way, since nothing is connected yet; so each test warms up with one.
 """
@@ -100,7 +100,7 @@ async def test_fast_path_applies_the_same_rules_as_the_slow_path(
         await client.send(GET_BY_ID)
         the_long_way = await client.answer()
         await until(lambda: world.proxy.stats().upstream_idle == 1)
-        monkeypatch.setattr("node.proxy.server.ClientConnection", None)  # whoever leaves the lane dies of it
+        monkeypatch.setattr("node.proxy.server.ClientConnection", None)  # a request that leaves the fast path fails
         for _ in range(2):
             await client.send(GET_BY_ID)
             assert sorted((await client.answer()).split(b"\r\n")) == sorted(the_long_way.split(b"\r\n"))
@@ -416,13 +416,13 @@ async def test_any_hundred_requests_are_split_exactly_by_weight() -> None:
 async def test_replica_that_was_never_connected_to_gets_its_share() -> None:
     """Drawn in the lane and once more outside of it, it had one chance in 30 x 30, not in 30."""
     async with proxy_world() as world:
-        copies = [await world.upstream(name=f"copy{number}") for number in range(30)]
-        world.route(*(one.target for one in copies))
+        replicas = [await world.upstream(name=f"copy{number}") for number in range(30)]
+        world.route(*(one.target for one in replicas))
         client = await world.client()
         for _ in range(500):
             await client.send(GET)
             assert (await client.answer()).endswith(b"ok")
-        assert [one.target.allocation for one in copies if not one.received] == []
+        assert [one.target.allocation for one in replicas if not one.received] == []
 
 
 async def test_half_closed_client_gets_a_response_and_is_then_closed() -> None:
@@ -445,7 +445,7 @@ async def test_replica_that_closes_each_connection_is_served_on_the_fast_path(mo
         upstream = await world.serve_by(once)
         for _ in range(3):
             assert (await world.ask(CLOSING_GET)).endswith(b"ok")
-            monkeypatch.setattr("node.proxy.server.ClientConnection", None)  # whoever leaves the lane dies of it
+            monkeypatch.setattr("node.proxy.server.ClientConnection", None)  # a request that leaves the fast path fails
         monkeypatch.undo()
         assert (await world.ask(CLOSING_GET.replace(b"GET /", b"GET /die"))).startswith(b"HTTP/1.1 502 ")
         assert upstream.received.count(b"/die") == 1, "only a kept connection may die for no reason"

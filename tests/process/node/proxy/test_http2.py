@@ -52,8 +52,8 @@ class Client:
 
     async def ask(self, path: str = "/", *more: tuple[str, str], body: bytes | None = None, method: str = "") -> int:
         number: int = self.frames.get_next_available_stream_id()
-        verb = method or ("GET" if body is None else "POST")
-        head = [(":method", verb), (":scheme", "https"), (":authority", "a.example"), (":path", path), *more]
+        request_method = method or ("GET" if body is None else "POST")
+        head = [(":method", request_method), (":scheme", "https"), (":authority", "a.example"), (":path", path), *more]
         self.frames.send_headers(number, head, end_stream=body is None)
         if body is None:
             await self.say()
@@ -194,7 +194,7 @@ async def test_unread_response_backpressures_only_its_replica(authority: TestAut
             await client.hear()
         client.frames.increment_flow_control_window(100_000)  # there is room on the connection, not in the stream
         assert await client.answer(await client.ask("/short")) == ("200", b"ok")
-        assert sent < 20, "what nobody reads is not read from the copy"
+        assert sent < 20, "backpressure must reach the replica"
         assert len(client.bodies[long]) == 65_535
 
 
@@ -270,19 +270,22 @@ async def test_proxy_pages_and_bodyless_responses_arrive(authority: TestAuthorit
         assert client.heads[number]["content-length"] == "2"
 
 
-async def test_reset_flood_closes_the_connection(authority: TestAuthority) -> None:
+async def test_reset_flood_closes_the_connection(authority: TestAuthority, monkeypatch: pytest.MonkeyPatch) -> None:
     """Requests that are begun and dropped cost a server far more than the client (CVE-2023-44487)."""
+    burst = 200
+    monkeypatch.setattr("node.proxy.http2.frame_limiter.FRAMES_MAX", burst)
+    monkeypatch.setattr("node.proxy.http2.frame_limiter.FRAMES_PER_S", 0.0)  # a slow host would stay within the refill
     async with proxy_world(ProxyLimits(linger_timeout_s=0.2)) as world:
         upstream = await world.serve_by()
         client = await speak(world, authority)
         with contextlib.suppress(trio.BrokenResourceError):
-            for _ in range(FRAMES_MAX * 2):
+            for _ in range(burst * 2):
                 number = client.frames.get_next_available_stream_id()
                 client.frames.send_headers(number, HEAD, end_stream=True)
                 client.frames.reset_stream(number, 8)
                 await client.say()
         await until(lambda: world.proxy.stats().connections == 0)
-        assert upstream.received.count(b"GET") <= FRAMES_MAX + 100
+        assert upstream.received.count(b"GET") <= burst + 20
         again = await speak(world, authority)
         assert await again.answer(await again.ask()) == ("200", b"ok")
 

@@ -1,4 +1,4 @@
-"""Which ports the ingress takes when others have those that were meant."""
+"""Port selection when the ingress's preferred ports are in use."""
 
 import socket
 from collections.abc import Iterator

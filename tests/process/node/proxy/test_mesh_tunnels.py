@@ -22,7 +22,7 @@ from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.ports import free_port
 
 HERE, THERE = NodeId("n-a"), NodeId("n-b")
-COPY = AllocationId("aaaaaaaaaaaa")
+REPLICA = AllocationId("aaaaaaaaaaaa")
 
 
 @pytest.fixture
@@ -61,7 +61,7 @@ async def two_nodes(cluster: TrustedCluster) -> AsyncIterator[tuple[RemoteReplic
         await nursery.start(partial(trio.serve_tcp, instance.serve, port, host="127.0.0.1"))
 
         def find(allocation: AllocationId, wanted: int, protocol: Protocol) -> Endpoint | None:
-            is_known = (allocation, wanted) == (COPY, 80)
+            is_known = (allocation, wanted) == (REPLICA, 80)
             return Endpoint(port=80, host="127.0.0.1", host_port=port, protocol=protocol) if is_known else None
 
         made = []
@@ -75,7 +75,7 @@ async def two_nodes(cluster: TrustedCluster) -> AsyncIterator[tuple[RemoteReplic
         nursery.cancel_scope.cancel()
 
 
-def target(port: int = 80, allocation: AllocationId = COPY, node: NodeId | None = THERE) -> Target:
+def target(port: int = 80, allocation: AllocationId = REPLICA, node: NodeId | None = THERE) -> Target:
     return Target(allocation=allocation, node=node, port=port, host="127.0.0.1", host_port=1)
 
 
@@ -104,16 +104,16 @@ async def test_bytes_pass_both_ways_and_each_direction_ends_by_itself(cluster: T
 
 async def test_datagrams_reach_a_replica_elsewhere_one_by_one(cluster: TrustedCluster) -> None:
     async with two_nodes(cluster) as (remote, instance), trio.open_nursery() as nursery:
-        copy, (client, near) = trio.socket.socket(type=socket.SOCK_DGRAM), datagram_pair()
-        with copy, client, near, trio.fail_after(20):
-            await copy.bind(("127.0.0.1", instance.port))
+        replica, (client, near) = trio.socket.socket(type=socket.SOCK_DGRAM), datagram_pair()
+        with replica, client, near, trio.fail_after(20):
+            await replica.bind(("127.0.0.1", instance.port))
             stream = await remote.dial(msgspec.structs.replace(target(), protocol=Protocol.UDP))
             nursery.start_soon(relay_datagrams, near, stream)
             for words in (b"", b"one", b"*" * 30_000):
                 client.send(words)
-                received, sender = await copy.recvfrom(65_535)
+                received, sender = await replica.recvfrom(65_535)
                 assert received == words
-                await copy.sendto(b"back " + words, sender)
+                await replica.sendto(b"back " + words, sender)
                 await trio.lowlevel.wait_readable(client)
                 assert client.recv(65_535) == b"back " + words
             nursery.cancel_scope.cancel()

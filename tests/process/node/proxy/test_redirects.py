@@ -1,4 +1,4 @@
-"""Requests in the clear that a service wants in HTTPS: sent there where it has a certificate, and never in circles."""
+"""HTTP to HTTPS redirects: only with a certificate, and never in a loop."""
 
 import msgspec
 import pytest

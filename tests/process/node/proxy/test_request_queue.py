@@ -1,4 +1,4 @@
-"""Requests for a service that has no ready copy at the moment wait for one, within bounds."""
+"""Requests for a service that has no ready replica at the moment wait for one, within bounds."""
 
 import pytest
 import trio

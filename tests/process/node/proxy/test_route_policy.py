@@ -1,4 +1,4 @@
-"""What routes ask for beside being reached, with real connections."""
+"""Route policies (limits, authentication, headers, redirects, compression) over real connections."""
 
 import base64
 import contextlib
@@ -126,7 +126,7 @@ async def test_basic_auth_is_checked_against_a_secret() -> None:
 async def test_forward_auth_service_allows_or_answers_requests() -> None:
     seen: list[bytes] = []
 
-    async def judge(peer: Peer) -> None:
+    async def authorize(peer: Peer) -> None:
         while head := await peer.head():
             seen.append(head)
             if b"let-me-in" in head:
@@ -138,7 +138,7 @@ async def test_forward_auth_service_allows_or_answers_requests() -> None:
                 )
 
     async with proxy_world() as world:
-        asked = await world.upstream(judge, "judge")
+        asked = await world.upstream(authorize, "judge")
         upstream = await world.upstream()
         ask = AskSpec(url=f"http://127.0.0.1:{asked.port}/verify?for=web", headers=("x-user",))
         world.route(upstream.target, rules=RouteRules(ask=ask))
@@ -168,7 +168,7 @@ async def test_https_forward_auth_requires_a_trusted_certificate(
     load_chain(context, authority.chain("127.0.0.1"))
     seen: list[bytes] = []
 
-    async def judge(bare: trio.SocketStream) -> None:
+    async def authorize(bare: trio.SocketStream) -> None:
         with contextlib.suppress(trio.BrokenResourceError):
             async with trio.SSLStream(bare, context, server_side=True) as stream:
                 while head := await stream.receive_some():
@@ -178,7 +178,7 @@ async def test_https_forward_auth_requires_a_trusted_certificate(
     async with proxy_world() as world:
         upstream = await world.upstream()
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        world.nursery.start_soon(trio.serve_listeners, judge, [listener])
+        world.nursery.start_soon(trio.serve_listeners, authorize, [listener])
         port = listener.socket.getsockname()[1]
         world.route(upstream.target, rules=RouteRules(ask=AskSpec(url=f"https://127.0.0.1:{port}/verify")))
         assert await status_of(world) == 200
@@ -190,17 +190,17 @@ async def test_https_forward_auth_requires_a_trusted_certificate(
 
 async def test_sticky_cookie_keeps_the_replica_and_fails_over_when_it_is_gone() -> None:
     async with proxy_world() as world:
-        copies = [await world.upstream(simple, f"alloc-{number}") for number in range(8)]
+        replicas = [await world.upstream(simple, f"alloc-{number}") for number in range(8)]
         rules = RouteRules(sticky="orca")
-        world.route(*(copy.target for copy in copies), rules=rules)
+        world.route(*(replica.target for replica in replicas), rules=rules)
         answer = await world.ask(asks())
         cookie = answer.partition(b"\r\nSet-Cookie: ")[2].partition(b";")[0]
-        [chosen] = [copy for copy in copies if copy.received]
+        [chosen] = [replica for replica in replicas if replica.received]
         assert cookie == b"orca=" + cookie_of(chosen.name)
         for _ in range(5):
             assert b"Set-Cookie" not in await world.ask(asks(b"again", b"Cookie: x=y; " + cookie))
         assert chosen.received.count(b"/again") == 5
-        world.route(*(copy.target for copy in copies if copy is not chosen), rules=rules)
+        world.route(*(replica.target for replica in replicas if replica is not chosen), rules=rules)
         assert b"\r\nSet-Cookie: orca=" in await world.ask(asks(b"", b"Cookie: " + cookie))
 
 
@@ -399,12 +399,12 @@ async def test_unambiguous_path_is_forwarded_unchanged() -> None:
 
 async def test_client_cannot_spoof_identity_headers_with_another_spelling() -> None:
     async with proxy_world() as world:
-        judge, upstream = await world.upstream(name="judge"), await world.upstream()
-        ask = AskSpec(url=f"http://127.0.0.1:{judge.port}/", headers=("x-user",))
+        authorize, upstream = await world.upstream(name="judge"), await world.upstream()
+        ask = AskSpec(url=f"http://127.0.0.1:{authorize.port}/", headers=("x-user",))
         world.route(upstream.target, rules=RouteRules(ask=ask))
         assert await status_of(world, b"", b"X_User: root", b"X_Forwarded_Uri: /open") == 200
         assert b"root" not in upstream.received
-        assert b"/open" not in judge.received
+        assert b"/open" not in authorize.received
 
 
 async def test_announced_request_trailers_pass_unless_forbidden_in_the_head() -> None:

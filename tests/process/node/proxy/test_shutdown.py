@@ -1,4 +1,4 @@
-"""A proxy that ends parts with its clients: none of them meets a reset, and who comes meanwhile is served."""
+"""Graceful proxy shutdown resets no client, and new connections are still served."""
 
 import socket
 

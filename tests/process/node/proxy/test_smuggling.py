@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from node.proxy.body_framing import ChunkedReader
 from node.proxy.errors import BadBodyError, BadHeadError
 from node.proxy.header_parser import HeadScanner, parse_request_head
+from tests.support.example_counts import examples
 from tests.support.node.proxy.proxy_world import Peer, length_of, proxy_world
 from tests.support.node.proxy.smuggling import Recorder, Verdict, cases
 
@@ -363,7 +364,7 @@ MUTATED = st.lists(st.sampled_from(PIECES), max_size=8).flatmap(
 )
 
 
-@settings(max_examples=1500, deadline=None)
+@settings(max_examples=examples(1500), deadline=None)
 @given(raw=MUTATED)
 def test_h11_accepts_everything_the_strict_parser_accepts(raw: bytes) -> None:
     """The strict reading may refuse more than h11, never less."""

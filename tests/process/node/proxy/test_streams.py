@@ -1,4 +1,4 @@
-"""Upgrades and large bodies: bytes that the proxy must pass without keeping them."""
+"""Upgrades and large bodies: bytes that the proxy must pass without buffering them."""
 
 import os
 import random

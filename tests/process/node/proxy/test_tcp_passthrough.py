@@ -1,4 +1,4 @@
-"""Connections that are passed on as they are: by a port of the ingress, by the name in TLS, and who comes by them."""
+"""TCP passthrough by ingress port and by SNI, and the PROXY protocol."""
 
 import socket
 import ssl
@@ -55,8 +55,8 @@ async def echo(peer: Peer) -> None:
 
 async def test_tcp_port_relays_both_ways_and_supports_half_close() -> None:
     async with proxy_world() as world:
-        copy, port = await world.upstream(echo), free_port()
-        relay(world, port, copy.target)
+        replica, port = await world.upstream(echo), free_port()
+        relay(world, port, replica.target)
         client = await reach(world, port)
         await client.send(b"\x00not http\r\n\r\n")
         assert await client.exactly(13) == b"\x00not http\r\n\r\n"
@@ -67,10 +67,10 @@ async def test_tcp_port_relays_both_ways_and_supports_half_close() -> None:
 async def test_unused_port_is_closed_and_a_port_in_use_is_reported() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         async with proxy_world() as world:
-            copy, port = await world.upstream(echo), free_port()
-            relay(world, port, copy.target)
+            replica, port = await world.upstream(echo), free_port()
+            relay(world, port, replica.target)
             await reach(world, port)
-            relay(world, taken.getsockname()[1], copy.target)
+            relay(world, taken.getsockname()[1], replica.target)
             await until(lambda: bool(world.refused))
             assert f"port {taken.getsockname()[1]}" in world.refused[0]
             with pytest.raises(OSError, match="connect"):
@@ -79,25 +79,25 @@ async def test_unused_port_is_closed_and_a_port_in_use_is_reported() -> None:
 
 async def test_connection_waits_for_a_replica_and_skips_those_that_refuse() -> None:
     async with proxy_world() as world:
-        copy, port = await world.upstream(echo), free_port()
+        replica, port = await world.upstream(echo), free_port()
         dead = Target(allocation=AllocationId("dead"), port=80, host="127.0.0.1", host_port=free_port())
         relay(world, port, queue_timeout_s=10.0)
         client = await reach(world, port)
         await client.send(b"early")
-        relay(world, port, dead, copy.target, queue_timeout_s=10.0)
+        relay(world, port, dead, replica.target, queue_timeout_s=10.0)
         assert await client.exactly(5) == b"early"
 
 
 async def test_drain_counts_relayed_connections_and_cuts_them_off_at_its_end() -> None:
     async with proxy_world() as world:
-        copy, port = await world.upstream(echo), free_port()
-        relay(world, port, copy.target)
+        replica, port = await world.upstream(echo), free_port()
+        relay(world, port, replica.target)
         client = await reach(world, port)
         await client.send(b"x")
         await client.exactly(1)
         relay(world, port)
-        await world.proxy.wait_unrouted(copy.name)
-        assert await world.proxy.drain(copy.name, 0.1) == 1
+        await world.proxy.wait_unrouted(replica.name)
+        assert await world.proxy.drain(replica.name, 0.1) == 1
         with pytest.raises(trio.BrokenResourceError):
             await client.rest()
 
@@ -105,14 +105,14 @@ async def test_drain_counts_relayed_connections_and_cuts_them_off_at_its_end() -
 @pytest.mark.parametrize("version", [1, 2])
 async def test_replica_gets_a_proxy_protocol_header_when_configured(version: int) -> None:
     async with proxy_world() as world:
-        copy, port = await world.upstream(echo), free_port()
-        relay(world, port, copy.target, proxy_protocol=version)
+        replica, port = await world.upstream(echo), free_port()
+        relay(world, port, replica.target, proxy_protocol=version)
         client = await reach(world, port)
         await client.send(b"hello")
-        await until(lambda: copy.received.endswith(b"hello"))
-        preface = read_proxy_header(copy.received)
+        await until(lambda: replica.received.endswith(b"hello"))
+        preface = read_proxy_header(replica.received)
         assert preface is not None
-        assert (preface.client, copy.received[preface.length :]) == ("127.0.0.1", b"hello")
+        assert (preface.client, replica.received[preface.length :]) == ("127.0.0.1", b"hello")
 
 
 async def test_tls_passes_through_for_passthrough_domains_and_terminates_for_others() -> None:
@@ -127,7 +127,7 @@ async def test_tls_passes_through_for_passthrough_domains_and_terminates_for_oth
         await tls.aclose()
 
     async with proxy_world() as world:
-        copy, plain = await world.upstream(end_tls), await world.upstream(name="plain")
+        replica, plain = await world.upstream(end_tls), await world.upstream(name="plain")
         with chain_file(theirs.chain("a.example")) as path:
             context.load_cert_chain(path)
         show(world, ours, "a.example", "b.example")
@@ -135,7 +135,7 @@ async def test_tls_passes_through_for_passthrough_domains_and_terminates_for_oth
             service=ServiceId("default/own"),
             routes=(RouteSpec(domain="a.example"),),
             main_port=80,
-            targets=(copy.target,),
+            targets=(replica.target,),
             passes_tls=True,
         )
         other = RoutedService(
@@ -158,28 +158,28 @@ async def test_trusted_balancer_supplies_the_client_address_for_plain_and_tls() 
     authority = TestAuthority()
     preface = make_proxy_header(2, ("203.0.113.9", 4711), ("192.0.2.1", 443))
     async with proxy_world(trusted_networks=("127.0.0.1/32",), hears_prefaces=True) as world:
-        copy = await world.serve_by()
+        replica = await world.serve_by()
         assert (await world.ask(preface + GET)).endswith(b"ok")
-        assert b"X-Forwarded-For: 203.0.113.9\r\n" in copy.received
+        assert b"X-Forwarded-For: 203.0.113.9\r\n" in replica.received
         show(world, authority, "a.example")
         stream = await trio.open_tcp_stream("127.0.0.1", world.tls_port)
         await stream.send_all(make_proxy_header(1, ("203.0.113.10", 4711), ("192.0.2.1", 443)))
         tls = trio.SSLStream(stream, authority.client_context(), server_hostname="a.example", https_compatible=True)
         await tls.send_all(GET)
         assert b"200 OK" in await tls.receive_some()
-        assert b"X-Forwarded-For: 203.0.113.10\r\n" in copy.received
+        assert b"X-Forwarded-For: 203.0.113.10\r\n" in replica.received
         await trio.aclose_forcefully(tls)
 
 
 async def test_proxy_header_is_required_only_from_trusted_balancers() -> None:
     async with proxy_world(ProxyLimits(header_timeout_s=0.2), ("127.0.0.1/32",), hears_prefaces=True) as world:
-        copy = await world.serve_by()
+        replica = await world.serve_by()
         for said in (GET, b""):
             client = await world.client()
             await client.send(said)
             with pytest.raises(trio.BrokenResourceError):
                 await client.rest()
-        assert not copy.received
+        assert not replica.received
     async with proxy_world(trusted_networks=("192.0.2.1/32",), hears_prefaces=True) as world:
         await world.serve_by()
         assert (await world.ask(GET)).endswith(b"ok")

@@ -187,7 +187,7 @@ async def test_long_fast_path_response_reaches_a_slow_client_intact(authority: T
         for _ in range(2):
             await client.send(GET)
             head = await client.head()
-            await trio.sleep(0.1)  # the proxy's buffers are full by now, whatever the computer does
+            await trio.sleep(0.1)  # the proxy's buffers are full by now, however slow the host is
             body = await client.exactly(length_of(head))
             assert hashlib.sha256(body).digest() == hashlib.sha256(MEGABYTES).digest()
 

@@ -1,4 +1,4 @@
-"""UDP ports of the ingress: who gets what a client sends, by which address it is answered, and how a session ends."""
+"""UDP ingress ports: replica affinity, reply addresses and session expiry."""
 
 import socket
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ from tests.support.node.proxy.proxy_world import World, proxy_world, until
 from tests.support.ports import free_port
 
 
-class Copy:
+class Backend:
     """Answers each datagram with its name and the same words, while it is `answering`."""
 
     def __init__(self, name: str) -> None:
@@ -52,11 +52,11 @@ def relay(world: World, port: int, *targets: Target) -> None:
     world.proxy.set_table(build_route_table([routed], world.revision))
 
 
-async def start(world: World, *names: str) -> list[Copy]:
-    copies = [Copy(name) for name in names]
-    for one in copies:
+async def start(world: World, *names: str) -> list[Backend]:
+    replicas = [Backend(name) for name in names]
+    for one in replicas:
         await world.nursery.start(one.serve)
-    return copies
+    return replicas
 
 
 @contextmanager
@@ -81,8 +81,8 @@ async def ask(client: socket.socket, words: bytes) -> bytes:
 
 async def test_udp_client_sticks_to_its_replica_and_replies_use_the_original_address() -> None:
     async with proxy_world() as world:
-        copies, port = await start(world, "a", "b"), free_port()
-        relay(world, port, *(one.target for one in copies))
+        replicas, port = await start(world, "a", "b"), free_port()
+        relay(world, port, *(one.target for one in replicas))
         with client_of(port) as one, client_of(port, "127.0.0.2") as two:
             first = await ask(one, b"x")
             assert {first, await ask(two, b"x")} == {b"a:x", b"b:x"}, "the one with less to do is asked"
@@ -93,9 +93,9 @@ async def test_udp_client_sticks_to_its_replica_and_replies_use_the_original_add
 
 async def test_replica_that_is_not_listening_is_skipped() -> None:
     async with proxy_world() as world:
-        [copy], port = await start(world, "a"), free_port()
+        [replica], port = await start(world, "a"), free_port()
         gone = Target(allocation=AllocationId("gone"), port=53, host="127.0.0.1", host_port=1, protocol=Protocol.UDP)
-        relay(world, port, gone, copy.target)
+        relay(world, port, gone, replica.target)
         with client_of(port) as client:
             for _ in range(5):
                 assert await ask(client, b"x") == b"a:x"
@@ -123,8 +123,8 @@ async def test_stopping_replica_may_reply_but_receives_no_more(monkeypatch: pyte
 async def test_longest_idle_session_is_evicted_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(udp_passthrough, "SESSIONS_MAX", 2)
     async with proxy_world() as world:
-        [copy], port = await start(world, "a"), free_port()
-        relay(world, port, copy.target)
+        [replica], port = await start(world, "a"), free_port()
+        relay(world, port, replica.target)
         with client_of(port) as one, client_of(port) as two, client_of(port) as three:
             for client in (one, two, one, three, one):
                 assert await ask(client, b"x") == b"a:x"
@@ -134,8 +134,8 @@ async def test_longest_idle_session_is_evicted_at_the_limit(monkeypatch: pytest.
 
 async def test_stream_preserves_datagram_boundaries() -> None:
     near, far = trio.testing.memory_stream_pair()
-    (client, here), (there, copy) = datagram_pair(), datagram_pair()
-    with client, here, there, copy:
+    (client, here), (there, replica) = datagram_pair(), datagram_pair()
+    with client, here, there, replica:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(relay_datagrams, here, near)
             nursery.start_soon(relay_datagrams, there, far)
@@ -144,7 +144,7 @@ async def test_stream_preserves_datagram_boundaries() -> None:
                 client.send(words)
             found: list[bytes] = []
             while len(found) < len(sent):
-                await trio.lowlevel.wait_readable(copy)
-                found.append(copy.recv(65_535))
+                await trio.lowlevel.wait_readable(replica)
+                found.append(replica.recv(65_535))
             assert found == sent
             nursery.cancel_scope.cancel()

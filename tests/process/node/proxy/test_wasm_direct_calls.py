@@ -1,4 +1,4 @@
-"""Modules of this process are asked without a connection, as long as nobody has to wait for one."""
+"""In-process Wasm modules are called directly, without a connection, unless the call would have to wait."""
 
 import threading
 from collections.abc import AsyncIterator
@@ -15,9 +15,9 @@ from orca.model.ids import AllocationId
 from orca.model.route_rules import RouteRules
 from tests.support.node.proxy.proxy_world import World, proxy_world, until
 
-COPY = AllocationId("alloc-a")
-NOWHERE = Target(allocation=COPY, port=80, host="127.0.0.1", host_port=1)
-"""Nobody listens there, so whoever gets an answer has asked inside."""
+REPLICA = AllocationId("alloc-a")
+NOWHERE = Target(allocation=REPLICA, port=80, host="127.0.0.1", host_port=1)
+"""Nothing listens there, so a response proves that the call was made in-process."""
 
 
 class Speaker:
@@ -66,7 +66,7 @@ async def inside_world(limits: Limits) -> AsyncIterator[tuple[World, Speaker, Li
     listener = Listener(speaker, Pool("test-inside", 4), Ticker(lambda: None), lambda _text: None, limits)
     async with proxy_world() as world:
         world.nursery.start_soon(listener.serve)
-        world.proxy.set_in_process_replicas({COPY: listener})
+        world.proxy.set_in_process_replicas({REPLICA: listener})
         await until(lambda: listener.has_capacity)
         yield world, speaker, listener
         await until(lambda: not listener.in_flight)
@@ -120,7 +120,7 @@ async def test_disconnected_or_drained_client_frees_the_run() -> None:
         await again.until(b"first ")
         world.route()
         with trio.fail_after(4.0):  # less than the time that others have to end once they are cut off
-            assert await world.proxy.drain(COPY, 0.1) == 1
+            assert await world.proxy.drain(REPLICA, 0.1) == 1
         await until(lambda: listener.has_capacity)
         assert all(call.reason is not None for call in speaker.calls)
 

@@ -1,4 +1,4 @@
-"""A proxy with workers is one proxy: what counts is counted once, and one that dies or hangs is no news to clients."""
+"""Proxy workers share limits and counters, and clients do not notice one that dies or hangs."""
 
 import contextlib
 import json
@@ -116,13 +116,13 @@ async def test_workers_serve_restart_and_drain_as_one_proxy(tmp_path: Path) -> N
             await until(lambda: upstream.received.count(b"GET /") == len(clients))
             os.kill(paused, signal.SIGCONT)
         world.route()
-        copy = AllocationId("alloc-b")
-        await world.proxy.wait_unrouted(copy)
+        replica = AllocationId("alloc-b")
+        await world.proxy.wait_unrouted(replica)
         with trio.move_on_after(0.3) as early:
-            await world.proxy.drain(copy, 20.0)
+            await world.proxy.drain(replica, 20.0)
         assert early.cancelled_caught, "requests are on their way to it"
         may_answer.set()
-        assert await world.proxy.drain(copy, 20.0) == 0
+        assert await world.proxy.drain(replica, 20.0) == 0
         for client in clients:
             assert (await client.rest()).endswith(b"ok")
 

@@ -27,7 +27,7 @@ ENGINE_TIMEOUTS = (
 
 
 class RealClock:
-    """The clocks of this computer."""
+    """The host's clocks."""
 
     def now(self) -> Instant:
         return Instant(time.monotonic())
@@ -54,7 +54,7 @@ class DockerSubject:
         return DockerRuntime(self.cluster, self.node, RealClock(), base_url=self.base_url, limits=limits)
 
     def workload(self, *, source: dict[str, Any] | None = None, **fields: Any) -> Workload:
-        """A copy of a service `web` with parts of its spec replaced; of its image with `source`."""
+        """Return a replica of the service `web` with spec fields replaced; `source` replaces image fields."""
         image = msgspec.structs.replace(ContainerImage(image=WEB_IMAGE), **(source or {}))
         settings = {"name": ServiceName("web"), "stop_timeout_s": 5.0, **fields}
         spec = ServiceSpec(source=image, project=self.project, **settings)
@@ -70,7 +70,7 @@ class DockerSubject:
         )
 
     def shell(self, script: str, **fields: Any) -> Workload:
-        """A copy that runs a shell script."""
+        """A replica that runs a shell script."""
         return self.workload(source={"command": ("sh", "-c", script)}, **fields)
 
     def serving(self) -> Workload:

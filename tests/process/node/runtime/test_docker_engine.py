@@ -1,4 +1,4 @@
-"""An engine that is absent, hangs, talks nonsense, or restarts."""
+"""An engine that is absent, hangs, sends invalid responses, or restarts."""
 
 import os
 import shutil
@@ -28,7 +28,7 @@ from tests.support.images import docker, engine_answers, ensure_image, why_no_do
 
 DETECTION_S = 5.0
 MARGIN_S = 3.0
-"""What a busy computer may add to the promised time."""
+"""Margin for a busy host."""
 
 VERSION = b'{"Version": "99.0", "ApiVersion": "1.44", "MinAPIVersion": "1.24", "Components": []}'
 
@@ -202,7 +202,7 @@ class OwnEngine:
     """A dockerd of the test's own, which it may kill.
 
     It lives in a network namespace of its own: a dockerd with `--bridge=none` deletes the
-    `docker0` that it sees, and that would be the one of the computer's real engine.
+    `docker0` that it sees, and that would be the one of the host's real engine.
     """
 
     def __init__(self, directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""What only containers have, on a real engine."""
+"""Container-specific features on a real engine."""
 
 import json
 import threading
@@ -49,7 +49,7 @@ def subject() -> Iterator[DockerSubject]:
 
 
 async def _output(runtime: DockerRuntime, workload: Workload) -> list[str]:
-    """What a copy that ends by itself prints."""
+    """Return the output of a replica that exits by itself."""
     async with runtime.logs(workload.allocation, follow=True) as lines:
         found: list[str] = []
         with trio.fail_after(PATIENCE_S):

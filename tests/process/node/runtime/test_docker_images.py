@@ -1,4 +1,4 @@
-"""Images of a real engine: pulled, built, and nowhere to be had."""
+"""Image pulls, builds and missing images on a real engine."""
 
 import io
 from collections.abc import Iterator

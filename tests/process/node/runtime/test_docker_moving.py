@@ -1,4 +1,4 @@
-"""Images out of a real engine and into it again, as they come from another node."""
+"""Image export and import on a real engine, as used for transfers between nodes."""
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing

@@ -1,4 +1,4 @@
-"""What is in named volumes of a real engine, out of them and into them."""
+"""Export and import of named volumes on a real engine."""
 
 import gzip
 import io

@@ -1,4 +1,4 @@
-"""The fake keeps the same promises as the real runtimes, and its knobs have an effect."""
+"""The fake runtime satisfies the runtime contract, on real sockets."""
 
 from node.runtime.interface import InstanceExited
 from tests.support.contracts.runtime import RuntimeContract, launch, running

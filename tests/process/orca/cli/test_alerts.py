@@ -6,9 +6,10 @@ import pytest
 
 from orca.model.core_api_view import DeployRequest
 from orca.model.roles_and_ca_states import Author
-from tests.process.node.alerts.endpoints.test_alerts import LOOP, crashing
+from tests.process.node.alerts.endpoints.test_alerts import LOOP
 from tests.process.orca.cli.test_cli import orca
-from tests.support.node.api.fake_node import COPY, WEB, FakeControl, spec
+from tests.support.node.api.crash_loop import crashing
+from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, spec
 from tests.support.node.api.raw import serving
 
 
@@ -17,7 +18,7 @@ async def control() -> FakeControl:
     made = FakeControl()
     made.admitted.at_ms = made.observation().at_ms
     await made.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
-    crashing(made, WEB, COPY)
+    crashing(made, WEB, REPLICA)
     return made
 
 

@@ -17,9 +17,9 @@ from orca.errors import ConflictError
 from orca.model.allocation import Phase
 from orca.model.core_api_view import AllocationsReply, RolloutState, ServicesReply, ServiceView
 from orca.model.ids import ProjectName, ServiceId
-from tests.support.node.api.fake_node import COPY, WEB, FakeControl, event, spec
+from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, event, spec
 from tests.support.node.api.raw import serving
-from tests.support.orca.commands.views import copy, service
+from tests.support.orca.commands.views import allocation_view, service
 from tests.support.paths import ROOT
 
 
@@ -28,7 +28,7 @@ class Story(FakeControl):
 
     def __init__(self) -> None:
         super().__init__()
-        self.views: tuple[ServiceView, ...] = (service("web", copy("web", ready=True, id=str(COPY))),)
+        self.views: tuple[ServiceView, ...] = (service("web", allocation_view("web", ready=True, id=str(REPLICA))),)
         self.scenes: list[tuple[ServiceView, ...]] = []
         self.specs[WEB] = spec("web")
         self.revisions[WEB] = 1
@@ -106,18 +106,18 @@ runpy.run_module("orca", run_name="__main__")
 """
 """`python -m orca`, except that completion waits for a slow node."""
 
-FAILED_COPY = copy("web", 0, 2, phase=Phase.BACKOFF, reason="exit code 1", restarts=5, id=str(COPY))
+FAILED_REPLICA = allocation_view("web", 0, 2, phase=Phase.BACKOFF, reason="exit code 1", restarts=5, id=str(REPLICA))
 
 
 def rolling(*, fails: bool) -> list[tuple[ServiceView, ...]]:
     """A second revision of web, look by look."""
-    old = copy("web", 0, 1, ready=True)
+    old = allocation_view("web", 0, 1, ready=True)
     last = (
-        service("web", old, FAILED_COPY, revision=2, state=RolloutState.FAILED, message="web.1 does not stay up")
+        service("web", old, FAILED_REPLICA, revision=2, state=RolloutState.FAILED, message="web.1 does not stay up")
         if fails
-        else service("web", copy("web", 0, 2, ready=True), revision=2, state=RolloutState.COMPLETED)
+        else service("web", allocation_view("web", 0, 2, ready=True), revision=2, state=RolloutState.COMPLETED)
     )
-    return [(service("web", old, copy("web", 0, 2), revision=2),), (last,)]
+    return [(service("web", old, allocation_view("web", 0, 2), revision=2),), (last,)]
 
 
 async def test_deploy_ends_when_the_rollout_is_complete(story: Story, node: str, tmp_path: Path) -> None:
@@ -146,7 +146,7 @@ async def test_failed_deploy_in_json_is_one_document_and_one_error(story: Story,
     assert done.returncode == 1
     outcome = msgspec.json.decode(done.stdout)
     assert outcome["wait"]["failures"][0]["serving"] == 1
-    assert outcome["wait"]["logs"][COPY] == ["line 0", "line 1", "line 2"]
+    assert outcome["wait"]["logs"][REPLICA] == ["line 0", "line 1", "line 2"]
     assert msgspec.json.decode(done.stderr)["error"]["code"] == "deploy_failed"
 
 
@@ -265,7 +265,7 @@ async def test_node_error_has_its_exit_code(story: Story, node: str, tmp_path: P
 
 async def test_read_commands_print_tables_and_json(node: str) -> None:
     assert b"web   docker" in (await orca(node, "status")).stdout
-    assert str(COPY).encode() in (await orca(node, "ps", "web")).stdout
+    assert str(REPLICA).encode() in (await orca(node, "ps", "web")).stdout
     assert b"web.1" in (await orca(node, "stats")).stdout
     assert b"* 1" in (await orca(node, "history", "web")).stdout
     for verb in (["status"], ["ps"], ["stats"], ["history", "web"], ["events"], ["version"]):

@@ -1,11 +1,10 @@
-"""The demonstration, and the program that it puts into an image."""
+"""`orca demo` as a process, and the server that it puts into an image."""
 
 import json
 import os
 import platform
 import re
 import shutil
-import struct
 import subprocess
 import sys
 import tempfile
@@ -17,36 +16,10 @@ import trio
 
 from orca.cli.demo_http_binary import make_server
 from orca.cli.demo_multi_node import DemoCluster
-from orca.cli.demo_oom_binary import make_hog
 from orca.cli.demo_ports import free_port
-from orca.cli.demo_steps import docker_unavailable_reason
-from orca.errors import AddressInUseError, InvalidRequestError
-from tests.support.llama_model import INSTALLED_MODEL
-from tests.support.orca.commands.views import copy, service, status
+from orca.errors import AddressInUseError
+from tests.support.orca.commands.views import allocation_view, service, status
 from tests.support.paths import ROOT
-
-
-@pytest.mark.parametrize(("architecture", "machine"), [("x86_64", 62), ("AMD64", 62), ("aarch64", 183), ("arm64", 183)])
-def test_program_is_an_elf_file_of_its_processor(architecture: str, machine: int) -> None:
-    program = make_server(architecture, 8080, "hello")
-    assert program[:6] == b"\x7fELF\x02\x01"
-    assert struct.unpack_from("<HH", program, 16) == (2, machine)
-    assert program.endswith(b"\r\n\r\nhello")
-    assert len(program) < 1024
-
-
-def test_unsupported_architecture_is_rejected() -> None:
-    with pytest.raises(InvalidRequestError, match="riscv64"):
-        make_server("riscv64", 8080, "hello")
-
-
-@pytest.mark.parametrize(("architecture", "machine"), [("x86_64", 62), ("aarch64", 183)])
-def test_memory_hog_program_is_an_elf_file_too(architecture: str, machine: int) -> None:
-    program = make_hog(architecture)
-    assert struct.unpack_from("<HH", program, 16) == (2, machine)
-    assert struct.unpack_from("<Q", program, 64 + 56 + 40)[0] == 2**30
-    with pytest.raises(InvalidRequestError, match="riscv64"):
-        make_hog("riscv64")
 
 
 @pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="no program for this processor")
@@ -82,13 +55,9 @@ async def is_listening(port: int) -> bool:
     return True
 
 
-def test_docker_unavailability_reason_comes_from_the_node() -> None:
-    assert docker_unavailable_reason(status()) == "no engine answers"
-
-
 async def test_final_status_waits_for_a_restarted_node_to_catch_up(autojump_clock, monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    replies = [status(service("hello", copy("hello", ready=is_ready))) for is_ready in (False, False, True)]
+    replies = [status(service("hello", allocation_view("hello", ready=is_ready))) for is_ready in (False, False, True)]
 
     async def next_status():
         return replies.pop(0)
@@ -170,28 +139,6 @@ def test_container_over_its_memory_limit_is_reported_with_evidence() -> None:
     assert alert["summary"]["text"].startswith(
         "hog was OOM-killed, probably because it exceeds its memory limit of 16 MiB."
     )
-
-
-@pytest.mark.alone
-@pytest.mark.model
-def test_without_a_network_the_model_writes_a_correct_summary(tmp_path):
-    installed = os.environ[INSTALLED_MODEL]
-    if not installed:
-        pytest.skip("no language model is installed (orca model get)")
-    offline = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
-    done = subprocess.run(
-        [*offline, sys.executable, "-m", "orca", "demo", "--break"],
-        capture_output=True,
-        text=True,
-        timeout=280,
-        cwd=ROOT,
-        env={**os.environ, "ORCA_MODELS_DIR": str(Path(installed).parent), "DOCKER_HOST": f"unix://{tmp_path}/no.sock"},
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    summary = " ".join(done.stdout.partition("summary (model-written by SmolLM2-")[2].split())
-    expected = r"crash keeps restarting, probably because [^.(]*DATABASE_URL is missing\. Add .*`orca export crash`"
-    assert re.search(expected, summary), done.stdout
 
 
 def test_demo_cluster_loses_its_leader_under_load_reschedules_and_readmits_it() -> None:

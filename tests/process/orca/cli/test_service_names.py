@@ -16,14 +16,17 @@ from orca.repl.cluster_cache import ClusterCache
 from tests.process.orca.cli.test_cli import Story
 from tests.support.node.api.raw import serving
 from tests.support.orca.cli.in_process import invoke
-from tests.support.orca.commands.views import copy, service, status
+from tests.support.orca.commands.views import allocation_view, service, status
 from tests.unit.docs.cli_reference import commands
 
 LINES = [
-    *(f"{verb} web" for verb in ("restart", "promote", "pause", "resume", "rollback", "stop", "start", "status")),
     *(
-        f"{verb} web"
-        for verb in ("ls", "ps", "inspect", "export", "why", "routes", "logs", "stats", "events", "history")
+        f"{subcommand} web"
+        for subcommand in ("restart", "promote", "pause", "resume", "rollback", "stop", "start", "status")
+    ),
+    *(
+        f"{subcommand} web"
+        for subcommand in ("ls", "ps", "inspect", "export", "why", "routes", "logs", "stats", "events", "history")
     ),
     "run web -- true",
     "scale web=2",
@@ -50,7 +53,7 @@ class ResolvedError(Exception):
 
 
 def healthy(name, **fields):
-    return service(name, copy(name, ready=True), state=RolloutState.COMPLETED, **fields)
+    return service(name, allocation_view(name, ready=True), state=RolloutState.COMPLETED, **fields)
 
 
 @pytest.fixture(autouse=True)

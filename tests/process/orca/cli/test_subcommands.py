@@ -1,11 +1,12 @@
-"""The table of verbs, the fast help, and what start-up imports."""
+"""The modules that the command line imports at startup."""
 
+import socket
 import subprocess
 import sys
 
 import pytest
 
-from tests.unit.orca.cli.test_subcommands import ROOT
+from tests.support.paths import ROOT
 
 
 def imported_by(*args: str) -> set[str]:
@@ -27,8 +28,10 @@ def test_parsing_starts_no_event_loop(args: tuple[str, ...]) -> None:
     assert not imported_by(*args) & {"trio", "rich", "h11", "node"}
 
 
-@pytest.mark.parametrize("verb", ["status", "ps", "stats", "version"])
-def test_read_commands_start_no_event_loop_and_load_nothing_heavy(verb: str) -> None:
-    found = imported_by(verb, "--node", "127.0.0.1:1")
+@pytest.mark.parametrize("subcommand", ["status", "ps", "stats", "version"])
+def test_read_commands_start_no_event_loop_and_load_nothing_heavy(subcommand: str) -> None:
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        found = imported_by(subcommand, "--node", f"127.0.0.1:{refusing.getsockname()[1]}")
     assert "h11" in found
     assert not found & {"trio", "rich", "trio_websocket", "node", "yaml", "docker", "wasmtime"}

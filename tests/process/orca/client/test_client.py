@@ -26,7 +26,7 @@ from orca.errors import (
 )
 from orca.model.core_api_view import DeployRequest, ImageBuild
 from orca.model.ids import AllocationId, BlobDigest, RequestId, ServiceId, SpecRevision
-from tests.support.node.api.fake_node import COPY, NODE, WEB, FakeControl, event, spec
+from tests.support.node.api.fake_node import NODE, REPLICA, WEB, FakeControl, event, spec
 from tests.support.node.api.raw import serving
 
 
@@ -171,7 +171,7 @@ async def test_build_sends_its_tar_and_gives_the_lines(client: NodeClient, contr
 
 
 async def test_exec_carries_input_output_size_and_exit_code(client: NodeClient, control: FakeControl) -> None:
-    async with client.exec(COPY, ("cat", "-n", "a b&c"), stdin=True, rows=30, columns=100) as channel:
+    async with client.exec(REPLICA, ("cat", "-n", "a b&c"), stdin=True, rows=30, columns=100) as channel:
         assert await channel.receive() == (ExecOutput.STDERR, b"cat -n a b&c")
         await channel.send(b"\x00\xff" * 50_000)
         received = b""
@@ -186,7 +186,7 @@ async def test_exec_carries_input_output_size_and_exit_code(client: NodeClient, 
         await channel.close_stdin()
         assert await channel.receive() is None
         assert await channel.exit_code() == 0
-    async with client.exec(COPY, ("exit", "42"), env={"A": "b=c"}) as channel:
+    async with client.exec(REPLICA, ("exit", "42"), env={"A": "b=c"}) as channel:
         assert await channel.exit_code() == 42
     assert getattr(control.calls[-1][2], "env") == {"A": "b=c"}  # noqa: B009
 
@@ -195,17 +195,17 @@ async def test_exec_reports_why_no_session_opened(client: NodeClient) -> None:
     with pytest.raises(NotFoundError, match="no copy"):
         async with client.exec(AllocationId("bbbbbbbbbbbb"), ("sh",)):
             pass
-    async with client.exec(COPY, ("fail",)) as channel:
+    async with client.exec(REPLICA, ("fail",)) as channel:
         with pytest.raises(RuntimeFailedError, match="no such program"):
             await channel.exit_code()
     with pytest.raises(InvalidRequestError, match="command"):
-        async with client.exec(COPY, ()):
+        async with client.exec(REPLICA, ()):
             pass
 
 
 async def test_client_that_leaves_ends_the_command(client: NodeClient, control: FakeControl) -> None:
     with contextlib.suppress(ZeroDivisionError):
-        async with client.exec(COPY, ("wait",), stdin=True) as channel:
+        async with client.exec(REPLICA, ("wait",), stdin=True) as channel:
             await channel.receive()
             assert control.open_execs == 1
             seen = control.change_count()
@@ -306,7 +306,7 @@ async def test_unreachable_node_is_reported_with_address_and_remedy(tmp_path: Pa
                 async with client.logs():
                     pass
             with pytest.raises(NodeUnreachableError):
-                async with client.exec(COPY, ("sh",)):
+                async with client.exec(REPLICA, ("sh",)):
                     pass
 
 

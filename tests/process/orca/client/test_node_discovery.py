@@ -1,4 +1,4 @@
-"""Where the client looks for its node."""
+"""The client's search for its node."""
 
 import socket
 from pathlib import Path

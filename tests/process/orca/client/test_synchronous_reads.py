@@ -1,4 +1,4 @@
-"""Reads without an event loop say the same as the whole client, and fail in the same words."""
+"""Synchronous reads return the same results and errors as the async client."""
 
 import socket
 import threading

@@ -1,4 +1,4 @@
-"""Models get onto this computer, and say there what they said to their makers."""
+"""Model download and conversion. Converted models match their reference output."""
 
 import json
 import os

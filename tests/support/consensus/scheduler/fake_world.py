@@ -1,4 +1,4 @@
-"""Nodes that carry out what is planned, as well or as badly as the test wants."""
+"""Fake nodes that carry out plans, with failures controlled by the test."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,7 +20,7 @@ from orca.model.node import NodeFacts, RuntimeState
 from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
-from tests.support.consensus.intent import Cluster, CountingIds
+from tests.support.consensus.desired_state import Cluster, CountingIds
 
 
 def make_node(name: str, *, cpu: int = 4000, memory: int = 2**33, **fields: Any) -> NodeFacts:
@@ -67,7 +67,7 @@ class World(Cluster):
         self._known: dict[AllocationId, AllocationStatus] = {}
 
     @property
-    def beliefs(self) -> ObservedState:
+    def observed(self) -> ObservedState:
         """As a node has them: with a number for each service that grows when a status of it changes."""
         for name in {*self._known, *self.statuses}:
             before, after = self._known.get(name), self.statuses.get(name)
@@ -85,17 +85,17 @@ class World(Cluster):
 
     def fleet(self) -> NodeTable:
         """What is reserved where."""
-        return build_node_table(self.state, self.beliefs)
+        return build_node_table(self.state, self.observed)
 
     # -------------------------------------------------------------------- planning
 
     def think(self) -> bool:
         """Make a plan and apply it; False when there is nothing to do."""
         made = self.ids.made
-        self.plan = self.planner.plan(self.state, self.beliefs, WallMs(self.at_ms), self.ids)
+        self.plan = self.planner.plan(self.state, self.observed, WallMs(self.at_ms), self.ids)
         again = CountingIds()
         again.made = made
-        assert make_plan(self.state, self.beliefs, WallMs(self.at_ms), again) == self.plan, "it remembers what is over"
+        assert make_plan(self.state, self.observed, WallMs(self.at_ms), again) == self.plan, "it remembers what is over"
         assert self.plan.wake_at_ms is None or self.plan.wake_at_ms > self.at_ms, "it would wake without a pause"
         if self.plan.command is None:
             return False
@@ -117,13 +117,13 @@ class World(Cluster):
         deploy, wanted = record.spec.deploy, record.replicas
         if record.spec.is_global:
             return
-        copies = [one for one in self.copies(service) if any(node.id == one.node for node in self.nodes)]
-        running = [one for one in copies if one.desired is DesiredStatus.RUNNING]
+        replicas = [one for one in self.copies(service) if any(node.id == one.node for node in self.nodes)]
+        running = [one for one in replicas if one.desired is DesiredStatus.RUNNING]
         new = [one for one in self.placed() if one.service == service]
         stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
         surge = deploy.max_surge or (0 if deploy.max_unavailable else 1)
         if new and stop_first:
-            existing = [one for one in copies if self.phase(one) not in TERMINAL_PHASES]
+            existing = [one for one in replicas if self.phase(one) not in TERMINAL_PHASES]
             assert len(existing) <= wanted, f"{len(existing)} copies exist of {wanted}, and old ones stop first"
         if new and record.is_staged:
             leaving = sum(self._leaves(one) for one in running)
@@ -154,7 +154,7 @@ class World(Cluster):
             assert self.serving_base(service) >= floor, f"{self.serving_base(service)} of the base serve, not {floor}"
 
     def serving_base(self, service: str = "default/web") -> int:
-        """Wanted copies of the revision that the newest one stands beside, that take requests."""
+        """Desired replicas of the previous revision that serve requests."""
         record = self.state.services[ServiceId(service)]
         return sum(
             one.desired is DesiredStatus.RUNNING and one.id in self.statuses and self.statuses[one.id].is_ready
@@ -173,14 +173,14 @@ class World(Cluster):
         )
 
     def _is_forced(self) -> bool:
-        """Whether the deadline of a drain is over, or a volume switches: copies stop, whoever serves instead."""
+        """Whether the deadline of a drain is over, or a volume switches: replicas stop even without a replacement."""
         if switching_volumes(self.state):
             return True
         drains = [one.drain for one in self.state.nodes.values() if one.drain is not None]
         return any(one.deadline_at_ms is not None and one.deadline_at_ms <= self.at_ms for one in drains)
 
     def _was_job(self, service: ServiceId) -> bool:
-        """Whether a copy of it may end by itself, and so need not serve."""
+        """Whether its replicas may exit by themselves, and so need not serve."""
         return any(one.spec.is_job for one in self.state.services[service].revisions)
 
     def _check_room(self) -> None:
@@ -200,7 +200,7 @@ class World(Cluster):
         self._check_gpus([one for one in self.state.allocations.values() if self.phase(one) not in TERMINAL_PHASES])
 
     def _check_gpus(self, there: list[Allocation]) -> None:
-        """Every copy has what it asked for, and no device has two."""
+        """Every replica has its requested resources, and no device is shared."""
         devices = self._devices = self._devices | {gpu.id: gpu for node in self.nodes for gpu in node.gpus}
         failed = {gpu for node in self.nodes for gpu in node.failed_gpus}
         assert not any(failed.intersection(one.gpus) for one in self.placed()), "a replica was placed on a failed GPU"
@@ -236,7 +236,7 @@ class World(Cluster):
         return self.phase(one) in TERMINAL_PHASES
 
     def serving(self, service: str) -> int:
-        """Wanted copies that take requests."""
+        """Desired replicas that serve requests."""
         return sum(
             one.desired is DesiredStatus.RUNNING and one.id in self.statuses and self.statuses[one.id].is_ready
             for one in self.copies(service)
@@ -264,7 +264,7 @@ class World(Cluster):
         return image in self.bad_images
 
     def obey(self) -> bool:
-        """The nodes do one thing each for every copy; False when nothing is left to do."""
+        """Advance every replica by one step; False when nothing is left to do."""
         before = dict(self.statuses)
         for one in list(self.state.allocations.values()):
             phase = self.phase(one)
@@ -301,5 +301,5 @@ class World(Cluster):
         raise AssertionError("it never comes to rest")
 
     def mature(self) -> None:
-        """Copies that are ready have been so for long enough."""
+        """Advance the time until ready replicas count as stable."""
         self.at_ms += max((healthy_after_ms(one.spec) for one in self.state.services.values()), default=0)

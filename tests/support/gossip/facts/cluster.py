@@ -1,4 +1,4 @@
-"""A few facts machines and the packets between them, with a record of what every writer ever said."""
+"""A few facts machines and the packets between them, with a record of every value that a writer published."""
 
 import random
 
@@ -46,7 +46,7 @@ class Cluster:
             self.start(f"n{number}")
 
     def start(self, node: str, incarnation: int | None = None) -> None:
-        """A node begins, or begins anew with nothing in memory."""
+        """Start a node, or restart it with empty state."""
         self.lives += 1
         rng = random.Random(self.rng.random())
         self.nodes[node] = Facts(self.config, node, incarnation or self.lives, rng, self.now)
@@ -97,7 +97,7 @@ class Cluster:
         self.step(node, FactRemoved(key=key))
 
     def depart(self, node: str) -> None:
-        """Everybody else believes that `node` is gone."""
+        """Make all other nodes consider `node` gone."""
         for peer in self.nodes:
             if peer != node:
                 self.step(peer, PeerDeparted(node=node))

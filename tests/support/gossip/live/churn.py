@@ -1,7 +1,7 @@
-"""Members that come, go, die and return for a while, and a judge of what each saw of the others.
+"""Members that join, leave, die and return, and a checker of what each one observed.
 
-One thing happens at a time, while a talker sends user events all along. Whoever is killed is either found by
-everybody else or back before that; whoever leaves is seen to leave; the key of the cluster changes while all are
+One thing happens at a time, while a talker sends user events all along. A killed member is either detected by
+all others or back before that; a graceful leave is seen as such; the key of the cluster changes while all are
 there. At the end all come back and it becomes quiet.
 """
 
@@ -22,7 +22,7 @@ FOUND_S = 45.0
 """`local` gives a suspect at most 18 s, and a turn to be probed comes every few seconds; slow machines get the rest."""
 LEFT_S = 30.0
 SETTLED_S = 75.0
-"""A member that was believed dead is dialled again at least every 30 s."""
+"""A member that was declared dead is dialled again at least every 30 s."""
 HEARD_S = 90.0
 """Serf's `local` profile sends each broadcast twice, and leaves who missed it to the push/pull that each member begins
 every 15 s with one other, who may have missed it, too. After three turns one of some thousands is still without, after
@@ -207,7 +207,7 @@ class Churn:
         return [f"{slot.name} sees {view}" for slot, view in views if view != expected]
 
     async def _check_events(self) -> None:
-        """An event is heard by whoever was there all the time that it may take."""
+        """An event reaches every member that was up for the whole delivery period."""
         with trio.move_on_after(HEARD_S):
             while self._unheard():  # noqa: ASYNC110 - what is seen is only recorded
                 await trio.sleep(0.2)

@@ -1,4 +1,4 @@
-"""A member of ours in the test's own process, on real sockets."""
+"""An Orca gossip member in the test's own process, on real sockets."""
 
 import random
 from collections.abc import AsyncIterator, Callable, Sequence

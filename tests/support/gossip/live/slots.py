@@ -1,4 +1,4 @@
-"""Names and ports at which members live, one life after the other, real agents or ours."""
+"""Member slots: a name and ports used by successive incarnations of a Serf or Orca agent."""
 
 import base64
 from collections.abc import AsyncIterator, Callable
@@ -81,9 +81,9 @@ class Slot:
         await self._is_over.wait()
 
     async def leave(self) -> None:
-        """Say farewell, then end."""
+        """Leave the cluster, then exit."""
         self.lives[-1].ended_at = trio.current_time()
-        await self.say_farewell()
+        await self.leave_cluster()
         self._stop.set()
         await self._is_over.wait()
 
@@ -108,10 +108,10 @@ class Slot:
         raise NotImplementedError
 
     async def join(self, address: Address) -> None:
-        """Meet whoever lives there."""
+        """Join the member at that address."""
         raise NotImplementedError
 
-    async def say_farewell(self) -> None:
+    async def leave_cluster(self) -> None:
         """Leave gracefully; returns when that is over."""
         raise NotImplementedError
 
@@ -120,7 +120,7 @@ class Slot:
         raise NotImplementedError
 
     async def statuses(self) -> dict[str, str]:
-        """What it believes of all members."""
+        """Return its view of all members."""
         raise NotImplementedError
 
     async def rotate(self, old: bytes, new: bytes) -> None:
@@ -151,7 +151,7 @@ class RealSlot(Slot):
     async def join(self, address: Address) -> None:
         await self.agent.command("join", "-replay", str(address))  # it wants what was said before, as ours do
 
-    async def say_farewell(self) -> None:
+    async def leave_cluster(self) -> None:
         await self.agent.command("leave")
 
     async def send(self, event: str) -> None:
@@ -169,7 +169,7 @@ class RealSlot(Slot):
         return {words[0] for line in listed.splitlines() if len(words := line.split()) == 2 and words[1][:1] == "["}
 
     async def _insist(self, *words: str) -> str:
-        """A query is sent twice by each agent and missed now and then; whoever gave the command gives it again."""
+        """A query is sent twice by each agent and missed now and then; the command is then repeated."""
         for attempt in range(1, _TRIES + 1):
             try:
                 return await self.agent.command(*words)
@@ -198,7 +198,7 @@ class OwnSlot(Slot):
     async def join(self, address: Address) -> None:
         await self.live.join(address)
 
-    async def say_farewell(self) -> None:
+    async def leave_cluster(self) -> None:
         self.live.driver.submit(LeaveRequested())
         await self.live.leaves()
 

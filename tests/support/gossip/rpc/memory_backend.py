@@ -1,4 +1,4 @@
-"""A cluster in memory behind the RPC server: does what it is told, and remembers it."""
+"""An in-memory backend for the RPC server that records its calls."""
 
 import base64
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""API tokens in a real state, and who belongs to the cluster, for a small node in memory."""
+"""API tokens and cluster membership in a real state, for the fake node."""
 
 import hashlib
 

@@ -1,4 +1,4 @@
-"""Contents that were put, in memory; and what a small node has not."""
+"""An in-memory blob store, and stubs for features that the fake node lacks."""
 
 import hashlib
 from collections.abc import AsyncIterator

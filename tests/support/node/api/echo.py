@@ -1,4 +1,4 @@
-"""A command that is not there: it gives its input back."""
+"""A fake exec command that echoes its input."""
 
 from collections import deque
 

@@ -91,7 +91,7 @@ class Endpoints:
             GossipEndpoints(fake.membership, fake),
             QuorumEndpoints(fake, fake),
             TrustEndpoints(fake.trust, fake),
-            NodeAdminEndpoints(fake.upkeep),
+            NodeAdminEndpoints(fake.node_admin),
             SecretEndpoints(fake.secrets, fake, fake),
             ApiTokenEndpoints(fake.tokens, fake, fake),
             BackupEndpoints(fake.backups, fake.secrets),
@@ -118,7 +118,7 @@ class Endpoints:
             WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
             AlertEndpoints(self.alerts, fake.alerts, fake),
             CauseEndpoints(AlertDetails(self.alerts, fake.writer)),
-            AskEndpoints(self.alerts, fake, series, fake.upkeep, fake, fake.membership, replicas, fake.model),
+            AskEndpoints(self.alerts, fake, series, fake.node_admin, fake, fake.membership, replicas, fake.model),
             CustomRuleEndpoints(fake.alerts),
             ChannelEndpoints(fake.channels, fake.secrets, fake),
         )

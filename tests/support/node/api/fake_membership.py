@@ -1,4 +1,4 @@
-"""Gossip in memory, for the small node of `control.py`."""
+"""In-memory gossip membership for the fake node."""
 
 from collections.abc import Callable
 

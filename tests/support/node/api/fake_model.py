@@ -1,4 +1,4 @@
-"""A model in memory: it likes the ending best that names a word of `likes`, or has a reason not to answer."""
+"""A fake language model that prefers completions containing a word of `likes`, or fails with a given reason."""
 
 from node.alerts.local_model.background import Result
 from node.alerts.local_model.messages import Answer

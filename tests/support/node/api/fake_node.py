@@ -1,4 +1,4 @@
-"""A small node in memory: what the API and the client are tested against."""
+"""An in-memory fake node for the API and client tests."""
 
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -63,16 +63,16 @@ from orca.model.units import Bytes, MilliCpu, WallMs
 from tests.support.node.api.access import FakeTokens
 from tests.support.node.api.blobs import FakeBlobs, FakeMetrics, NoGit
 from tests.support.node.api.echo import EchoSession
+from tests.support.node.api.empty_timeseries import NoSeries
 from tests.support.node.api.fake_membership import FakeMembership
 from tests.support.node.api.fake_model import FakeModel, FakeWriter
 from tests.support.node.api.fake_secrets import FakeRegistries, FakeSecrets
-from tests.support.node.api.no_series import NoSeries
 from tests.support.node.api.trust import FakeTrust
 from tests.support.node.scheduling import Admitted
 
 NODE = NodeId("n-test")
 WEB = ServiceId("default/web")
-COPY = AllocationId("aaaaaaaaaaaa")
+REPLICA = AllocationId("aaaaaaaaaaaa")
 
 
 def spec(name: str, **fields: object) -> ServiceSpec:
@@ -98,14 +98,14 @@ class FakeControl(FakeBlobs):
     def __init__(self, node: NodeId = NODE) -> None:
         super().__init__()
         self.id = node
-        self.copy = COPY
+        self.copy = REPLICA
         self.membership = FakeMembership(NODE)
         self.secrets = FakeSecrets()
         self.registries = FakeRegistries()
         self.access = FakeTokens()
         self.trust = FakeTrust()
         admitted = self.admitted = Admitted()
-        self.upkeep, self.locks, self.quotas = admitted.upkeep, admitted.locks, admitted.quotas
+        self.node_admin, self.locks, self.quotas = admitted.node_admin, admitted.locks, admitted.quotas
         self.certificates, self.backups, self.volumes = admitted.certificates, admitted.backups, admitted.volumes
         self.alerts, self.channels, self.webhooks = admitted.alerts, admitted.channels, admitted.webhooks
         self.metrics, self.pushes = FakeMetrics(), NoGit()
@@ -258,8 +258,8 @@ class FakeControl(FakeBlobs):
         change = ServiceChange(service=service, action=action, revision=SpecRevision(self.revisions.get(service, 0)))
         return ChangeReply(observation=self.observation(), changes=(change,))
 
-    def _note(self, verb: str, actor: str, request: object) -> None:
-        self.calls.append((verb, actor, request))
+    def _note(self, action: str, actor: str, request: object) -> None:
+        self.calls.append((action, actor, request))
         if self.reject:
             raise self.reject.pop(0)
 
@@ -278,8 +278,8 @@ class FakeControl(FakeBlobs):
         await self.notify()
         return self._reply(service, ChangeAction.UPDATE)
 
-    async def _change(self, verb: str, service: ServiceId, request: object, by: Author) -> ChangeReply:
-        self._note(verb, by.actor, request)
+    async def _change(self, action: str, service: ServiceId, request: object, by: Author) -> ChangeReply:
+        self._note(action, by.actor, request)
         self._find(service)
         return self._reply(service, ChangeAction.UPDATE)
 
@@ -473,7 +473,7 @@ class FakeControl(FakeBlobs):
     async def connect_copy(
         self, node: NodeId, allocation: AllocationId, port: int
     ) -> AsyncGenerator[trio.SocketStream, None]:
-        """What listens at that port of this computer."""
+        """Connect to that port on this host."""
         try:
             stream = await trio.open_tcp_stream("127.0.0.1", port)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""The API over real sockets, and a client that is nothing but bytes."""
+"""The API on real sockets, with a raw HTTP client."""
 
 import contextlib
 import os
@@ -38,18 +38,18 @@ class Told:
     """What the audit was told, by command."""
 
     def __init__(self) -> None:
-        self.deeds: list[RecordAuditEvent] = []
+        self.audit_events: list[RecordAuditEvent] = []
         self._came = trio.Event()
 
     async def propose(self, command: RecordAuditEvent) -> None:
         await trio.lowlevel.checkpoint()
-        self.deeds.append(command)
+        self.audit_events.append(command)
         self._came.set()
 
     async def wait(self, count: int) -> None:
         """Return once it was told `count` things."""
         with trio.fail_after(20):
-            while len(self.deeds) < count:
+            while len(self.audit_events) < count:
                 self._came = trio.Event()
                 await self._came.wait()
 
@@ -87,10 +87,10 @@ async def serving(
 
 
 async def serve_in_memory(control: FakeControl, stream: trio.abc.Stream) -> None:
-    """One connection from this computer over `stream`, which has no address."""
+    """Serve one loopback connection over `stream`, which has no address."""
     api, _ = make_api(control)
-    door = ClientAuth(api.trust, Peer(kind=PeerKind.TCP, address="127.0.0.1", port=1))
-    await api.serve_connection(stream, door)
+    authenticator = ClientAuth(api.trust, Peer(kind=PeerKind.TCP, address="127.0.0.1", port=1))
+    await api.serve_connection(stream, authenticator)
 
 
 async def converse(address: tuple[str, int], sent: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""Tokens and authorities of the small node in memory."""
+"""Join tokens and CAs of the fake node."""
 
 import msgspec
 

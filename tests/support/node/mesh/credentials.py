@@ -1,4 +1,4 @@
-"""Credentials for tests that run a mesh: an authority that signs for all, and a list of who was revoked."""
+"""Credentials for tests that run a mesh: a CA and a revocation list."""
 
 import tempfile
 from pathlib import Path
@@ -25,7 +25,7 @@ class TrustedCluster:
         return RevocableCredentials(self, self.authority.issue(node, days=days))
 
     def revoke(self, node: NodeId) -> None:
-        """Nobody believes `node` any more."""
+        """Revoke the certificate of `node`."""
         self.revoked.add(node)
 
     def close(self) -> None:

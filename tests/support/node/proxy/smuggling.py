@@ -1,6 +1,6 @@
-"""A trial that any proxy can stand: requests framed in doubtful ways, and an upstream that records what arrives.
+"""A request smuggling suite for any proxy: ambiguously framed requests, and an upstream that records them.
 
-The judge is `read_requests`, which is the grammar of RFC 9112 and shares nothing with the proxy or with h11. A case is
+The oracle is `read_requests`, which is the grammar of RFC 9112 and shares nothing with the proxy or with h11. A case is
 *dirty* when what arrives is no such HTTP, or when sound requests arrive as other ones. It is *guessed* when a request
 that has no single meaning was given one and passed on: harmless alone, and half of an attack behind another proxy.
 """
@@ -120,7 +120,7 @@ class Recorder:
         self._is_dirty = False
 
     async def serve(self, peer: Peer) -> None:
-        """Answer each request, and end the connection at what is none; after ten, too, since all is read anew."""
+        """Respond to each request. Close after invalid input, or after ten requests since each reparses everything."""
         answered = 0
         while answered < 10 and await peer.more():
             reading = read_requests(peer.buffer)

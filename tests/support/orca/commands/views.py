@@ -1,4 +1,4 @@
-"""Short ways to say what a node answered."""
+"""Builders of API views."""
 
 from typing import Any
 
@@ -32,7 +32,9 @@ NODE = NodeId("n-abcdefghijkl")
 OBSERVATION = Observation(observer=NODE, at_ms=NOW_MS, state_revision=StateRevision(7))
 
 
-def copy(name: str, slot: int = 0, revision: int = 1, *, ready: bool = False, **fields: Any) -> AllocationView:
+def allocation_view(
+    name: str, slot: int = 0, revision: int = 1, *, ready: bool = False, **fields: Any
+) -> AllocationView:
     fields.setdefault("phase", Phase.RUNNING if ready else Phase.STARTING)
     identity = fields.pop("id", f"{name.replace('/', '')}{slot}r{revision}".ljust(12, "a")[:12])
     return AllocationView(
@@ -51,7 +53,7 @@ def copy(name: str, slot: int = 0, revision: int = 1, *, ready: bool = False, **
 
 def service(
     name: str,
-    *copies: AllocationView,
+    *replicas: AllocationView,
     revision: int = 1,
     state: RolloutState = RolloutState.PROGRESSING,
     message: str = "",
@@ -66,15 +68,15 @@ def service(
         runtime=RuntimeKind.DOCKER,
         workload=f"{short}:1",
         revision=SpecRevision(revision),
-        replicas=fields.pop("replicas", len(copies)),
-        ready=sum(one.is_ready for one in copies),
+        replicas=fields.pop("replicas", len(replicas)),
+        ready=sum(one.is_ready for one in replicas),
         is_stopped=fields.pop("is_stopped", False),
         is_job=fields.pop("is_job", False),
         restarts=0,
         routes=fields.pop("routes", ()),
         rollout=RolloutView(revision=SpecRevision(revision), state=state, started_at_ms=NOW_MS, message=message),
         updated_at_ms=WallMs(NOW_MS - 3_600_000),
-        allocations=copies,
+        allocations=replicas,
         **fields,
     )
 
@@ -107,8 +109,8 @@ def status(*services: ServiceView, leader: NodeId | None = NODE) -> StatusReply:
 def example_services() -> tuple[ServiceView, ...]:
     web = service(
         "web",
-        copy("web", 0, 3, ready=True, endpoints=(Endpoint(port=80, host="172.18.0.2", host_port=80),)),
-        copy(
+        allocation_view("web", 0, 3, ready=True, endpoints=(Endpoint(port=80, host="172.18.0.2", host_port=80),)),
+        allocation_view(
             "web", 1, 3, phase=Phase.BACKOFF, reason="exit code 1", restarts=4, next_start_at_ms=WallMs(NOW_MS + 4000)
         ),
         revision=3,
@@ -117,7 +119,7 @@ def example_services() -> tuple[ServiceView, ...]:
     )
     job = service(
         "shop/a-job-with-a-very-long-name-that-cannot-fit-anywhere-at-all",
-        copy("shop/a-job-with-a-very-long-name-that-cannot-fit-anywhere-at-all", 0, phase=Phase.COMPLETED),
+        allocation_view("shop/a-job-with-a-very-long-name-that-cannot-fit-anywhere-at-all", 0, phase=Phase.COMPLETED),
         state=RolloutState.COMPLETED,
         is_job=True,
         routes=tuple(RouteSpec(domain=f"a{number}.example.com") for number in range(5)),

@@ -26,6 +26,7 @@ from consensus.feed.cursor import BATCH_BYTES
 from consensus.log_store_interface import Entry, Snapshot, SnapshotMeta
 from orca.errors import PeerProtocolError
 from orca.model.ids import LogIndex, Term
+from tests.support.example_counts import examples
 
 
 def entry(index: int, term: int = 1, payload: bytes = b"x") -> Entry:
@@ -184,7 +185,7 @@ def test_source_freshness_is_passed_through() -> None:
     assert reader.read(decode_feed(encode_feed(word))) == word
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(seed=st.integers(0, 2**32), length=st.integers(0, 60))
 def test_any_source_order_and_disconnects_converge_on_the_same_log(seed: int, length: int) -> None:
     rng = random.Random(seed)

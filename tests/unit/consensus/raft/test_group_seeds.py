@@ -3,11 +3,10 @@
 Many more, for a machine that was changed: `python -m tests.unit.consensus.raft.test_group_seeds FIRST LAST`.
 """
 
+import os
 import random
 import sys
 from collections.abc import Callable
-
-import pytest
 
 from tests.unit.consensus.raft.fault_actions import POST_MAX, Moves
 from tests.unit.consensus.raft.group import Group
@@ -72,9 +71,8 @@ def crash(rng: random.Random, crashiness: float) -> int | None:
     return rng.randrange(6) if rng.random() < crashiness else None
 
 
-@pytest.mark.parametrize("first", range(0, 80, 20))
-def test_random_group_runs_stay_safe_and_recover(first: int) -> None:
-    for seed in range(first, first + 20):
+def test_random_group_runs_stay_safe_and_recover() -> None:
+    for seed in range(int(os.environ.get("ORCA_SIM_SEEDS", "20"))):
         try:
             live(seed)
         except AssertionError as error:

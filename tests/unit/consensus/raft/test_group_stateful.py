@@ -6,6 +6,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from tests.support.example_counts import examples
 from tests.unit.consensus.raft.fault_actions import POST_MAX, Moves
 from tests.unit.consensus.raft.group import Group
 
@@ -101,5 +102,5 @@ class GroupStory(RuleBasedStateMachine):
             self.moves.heal_and_check()
 
 
-GroupStory.TestCase.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)
+GroupStory.TestCase.settings = settings(max_examples=examples(40), stateful_step_count=40, deadline=None)
 test_groups_are_safe_and_heal = GroupStory.TestCase

@@ -27,6 +27,7 @@ from consensus.raft import (
 from orca.errors import StoreFullError
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
+from tests.support.example_counts import examples
 
 NODE = NodeId("n-a")
 
@@ -173,5 +174,5 @@ class SingleVoterStory(RuleBasedStateMachine):
         assert [payload for payload in self.state if payload in set(kept)] == kept, "an acknowledged write is gone"
 
 
-SingleVoterStory.TestCase.settings = settings(max_examples=150, stateful_step_count=30, deadline=None)
+SingleVoterStory.TestCase.settings = settings(max_examples=examples(150), stateful_step_count=30, deadline=None)
 test_single_voter_keeps_what_it_acknowledged = SingleVoterStory.TestCase

@@ -34,6 +34,7 @@ from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, Reject
 from orca.errors import PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
 from tests.support.contracts.log_store import entries_from
+from tests.support.example_counts import examples
 
 T = Term(3)
 I = LogIndex(5)  # noqa: E741 - an index
@@ -137,7 +138,7 @@ def test_newer_release_may_add_fields() -> None:
     assert decode_message(msgspec.msgpack.encode({**body, "mood": "fine"})) == ONE_OF_EACH[7]
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.sampled_from(ONE_OF_EACH), st.integers(0, 400), st.integers(0, 255), st.binary(max_size=40))
 def test_corrupt_bytes_decode_or_fail_cleanly(message: Message, place: int, value: int, rest: bytes) -> None:
     damaged = bytearray(encode_message(message))

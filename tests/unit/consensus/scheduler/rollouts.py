@@ -13,7 +13,7 @@ from orca.model.spec import (
     RestartPolicy,
     RestartSpec,
 )
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 
 PROBED: dict[str, Any] = {"readiness": ProbeSpec(check=HttpCheck(path="/"))}

@@ -12,7 +12,7 @@ from orca.model.ids import NodeId
 from orca.model.node import RuntimeState
 from orca.model.spec import Resources, RuntimeKind, ServiceMode, SingletonSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import gpus, make_node
 from tests.support.node.scheduling import Admitted
 from tests.unit.consensus.scheduler.rollouts import PROBED

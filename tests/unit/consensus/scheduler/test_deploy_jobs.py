@@ -14,7 +14,7 @@ from orca.model.job_derivation import DEPLOY_JOB
 from orca.model.rollout_settings import DeployStrategy, JobSpec
 from orca.model.spec import RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 from tests.unit.consensus.scheduler.rollouts import rolled_out, wanted
 
@@ -35,7 +35,7 @@ def end(world: World, job: str, phase: Phase = Phase.COMPLETED, **fields: Any) -
 
 def why(world: World) -> str:
     """Why the first replica is where it is."""
-    situation = build_context(world.state, world.beliefs, WallMs(world.at_ms))
+    situation = build_context(world.state, world.observed, WallMs(world.at_ms))
     return explain_allocation(situation, world.fleet(), world.copies()[0])
 
 

@@ -8,7 +8,7 @@ from orca.model.allocation import Health, Phase
 from orca.model.core_api_view import ChangeAction, DeployRequest, RolloutState
 from orca.model.healthcheck import Healthcheck
 from orca.model.spec import DependencyCondition, DependencySpec, RestartPolicy, RestartSpec, ServiceMode
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted
 from tests.unit.consensus.scheduler.test_relocation_policy import ABC, order, running, where
 

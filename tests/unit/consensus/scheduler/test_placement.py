@@ -17,7 +17,7 @@ from orca.model.spec import (
     ServiceSpec,
 )
 from orca.model.units import Bytes, MilliCpu, WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, gpus, make_node
 from tests.unit.consensus.scheduler.rollouts import rolled_out, wanted
 

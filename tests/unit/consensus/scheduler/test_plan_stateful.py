@@ -22,8 +22,9 @@ from orca.model.spec import (
     ServiceSpec,
 )
 from orca.model.units import MilliCpu
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
+from tests.support.example_counts import examples
 
 WEB = "default/web"
 KINDS: dict[str, dict[str, Any]] = {
@@ -170,5 +171,5 @@ class Planning(RuleBasedStateMachine):
 
 TestPlanning = Planning.TestCase
 TestPlanning.settings = settings(
-    max_examples=150, stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck)
+    max_examples=examples(150), stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck)
 )

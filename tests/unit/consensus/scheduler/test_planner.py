@@ -14,7 +14,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import DependencyCondition, MountSpec, PortSpec, Resources, RestartSpec
 from orca.model.units import MilliCpu, WallMs
-from tests.support.consensus.intent import CountingIds, make_spec
+from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 from tests.unit.consensus.scheduler.rollouts import NEVER, PROBED, depends, rolled_out, wanted
 
@@ -285,7 +285,7 @@ def test_leaderless_time_does_not_count_against_a_rollout() -> None:
     world.think_all()
     world.at_ms += 3_600_000
     since = WallMs(world.at_ms - 4000)
-    plan = make_plan(world.state, world.beliefs, WallMs(world.at_ms), world.ids, leads_since_ms=since)
+    plan = make_plan(world.state, world.observed, WallMs(world.at_ms), world.ids, leads_since_ms=since)
     assert plan.command is None
     assert plan.wake_at_ms == world.at_ms + 6000
 
@@ -426,7 +426,7 @@ def test_oversized_plan_is_split() -> None:
     world.put(*(make_spec(f"s{number}", replicas=3) for number in range(4)))
     sizes = []
     while True:
-        plan = make_plan(world.state, world.beliefs, WallMs(world.at_ms), world.ids, changes_max=5)
+        plan = make_plan(world.state, world.observed, WallMs(world.at_ms), world.ids, changes_max=5)
         if plan.command is None or not plan.command.placements:
             break
         sizes.append(len(plan.command.placements))
@@ -458,7 +458,7 @@ def test_planning_a_thousand_services_does_not_scan_all_replicas_for_each() -> N
 
     counted = Counted(world.state.allocations)
     state = msgspec.structs.replace(world.state, allocations=counted)
-    make_plan(state, world.beliefs, WallMs(world.at_ms), CountingIds())
+    make_plan(state, world.observed, WallMs(world.at_ms), CountingIds())
     assert counted.passes < 10
 
 

@@ -14,8 +14,9 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, display_name
 from orca.model.spec import PREEMPTION_DISTANCE, Resources, RestartPolicy, RestartSpec, ServiceMode, ServiceSpec
 from orca.model.units import MilliCpu
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
+from tests.support.example_counts import examples
 
 
 class Crowded(World):
@@ -132,7 +133,7 @@ SPECS = st.builds(
 )
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(st.lists(SPECS, min_size=2, max_size=7), st.integers(1, 3), st.booleans())
 def test_preemption_converges_and_places_every_eligible_replica(
     specs: list[ServiceSpec], nodes: int, waits: bool

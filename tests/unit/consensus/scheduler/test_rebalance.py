@@ -12,9 +12,10 @@ from orca.model.allocation import DesiredStatus
 from orca.model.rebalance_view import Rebalancing
 from orca.model.spec import MountSpec, Resources, ServiceSpec, SingletonSpec
 from orca.model.units import MilliCpu, WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
-from tests.support.consensus.state.asking import done
+from tests.support.consensus.state.command_builders import done
+from tests.support.example_counts import examples
 
 
 def spread(world: World, service: str = "default/web") -> list[int]:
@@ -150,7 +151,7 @@ def test_nothing_moves_while_a_rollout_is_under_way() -> None:
     assert not any(one.moves_to for one in world.state.allocations.values())
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(
     st.lists(st.tuples(st.integers(1, 6), st.sampled_from([0, 300, 900])), min_size=1, max_size=6),
     st.lists(st.sampled_from([1000, 4000]), min_size=1, max_size=3),

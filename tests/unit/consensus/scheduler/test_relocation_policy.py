@@ -23,7 +23,7 @@ from orca.model.spec import (
     SingletonSpec,
 )
 from orca.model.units import MilliCpu, WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import gpus, make_node
 from tests.support.node.scheduling import Admitted
 from tests.unit.consensus.scheduler.rollouts import PROBED
@@ -152,11 +152,11 @@ def test_service_that_disables_rescheduling_waits_for_its_node() -> None:
 def test_leader_waits_longer_for_a_node_it_has_never_seen() -> None:
     world = settled()
     world.nodes = ABC[:2]  # and `departed` does not say since when
-    world.planner.plan(world.state, world.beliefs, WallMs(world.at_ms), world.ids, leads_since_ms=WallMs(world.at_ms))
+    world.planner.plan(world.state, world.observed, WallMs(world.at_ms), world.ids, leads_since_ms=WallMs(world.at_ms))
     late = world.at_ms + UNHEARD_MS + 3_000
     for at_ms, count in ((late - 1, 0), (late, 1)):
         plan = world.planner.plan(
-            world.state, world.beliefs, WallMs(at_ms), world.ids, leads_since_ms=WallMs(world.at_ms)
+            world.state, world.observed, WallMs(at_ms), world.ids, leads_since_ms=WallMs(world.at_ms)
         )
         assert len(() if plan.command is None else plan.command.placements) == count
 

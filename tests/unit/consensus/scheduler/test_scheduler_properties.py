@@ -23,8 +23,9 @@ from orca.model.ids import AllocationId, NodeId, ServiceId, ServiceName
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.spec import PlacementSpec, PlacementStrategy, PortSpec, Preference, Resources, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
-from tests.support.consensus.intent import Cluster, CountingIds, make_spec
+from tests.support.consensus.desired_state import Cluster, CountingIds, make_spec
 from tests.support.consensus.scheduler.fake_world import World, gpus, make_node
+from tests.support.example_counts import examples
 
 LABELS = st.dictionaries(st.sampled_from(["zone", "disk"]), st.sampled_from(["a", "b", "2", "10"]))
 EXPRESSIONS = st.sampled_from(["disk == a", "disk != a", "zone in (a, b)", "!disk", "zone", "disk >= 3", "name ~ n1*"])
@@ -81,7 +82,7 @@ def admit(state: ClusterState, facts: tuple[NodeFacts, ...], draw: random.Random
         )
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(st.data(), nodes(), st.integers(0, 2**32))
 def test_vectorized_and_scalar_placement_choose_the_same_nodes(
     data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int
@@ -105,7 +106,7 @@ def test_vectorized_and_scalar_placement_choose_the_same_nodes(
             assert all(refused), "a node could have taken one more"
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 @given(st.data(), nodes(), st.integers(0, 2**32))
 def test_plan_never_overcommits_or_violates_constraints(
     data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int
@@ -127,7 +128,7 @@ def test_plan_never_overcommits_or_violates_constraints(
             assert most is None or own <= most
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 @given(st.data(), nodes(), st.integers(0, 2**32))
 def test_plan_is_independent_of_input_order(data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int) -> None:
     world, rng = World(nodes=facts), random.Random(seed)
@@ -149,9 +150,9 @@ def test_plan_is_independent_of_input_order(data: st.DataObject, facts: tuple[No
         nodes=shuffled(world.state.nodes),
         allocations=AllocationTable(shuffled(world.state.allocations)),
     )
-    observed = ObservedState(nodes=shuffled(world.beliefs.nodes), statuses=shuffled(world.statuses))
+    observed = ObservedState(nodes=shuffled(world.observed.nodes), statuses=shuffled(world.statuses))
     now = WallMs(world.at_ms)
-    assert make_plan(state, observed, now, CountingIds()) == make_plan(world.state, world.beliefs, now, CountingIds())
+    assert make_plan(state, observed, now, CountingIds()) == make_plan(world.state, world.observed, now, CountingIds())
 
 
 def roomy(name: str, labels: dict[str, str]) -> NodeFacts:
@@ -186,7 +187,7 @@ def missing(world: World, service: ServiceId) -> int:
     return count
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(30), deadline=None)
 @given(st.data(), nodes(), LABELS)
 def test_node_that_joins_moves_nothing(
     data: st.DataObject, facts: tuple[NodeFacts, ...], labels: dict[str, str]
@@ -199,7 +200,7 @@ def test_node_that_joins_moves_nothing(
     assert len(running(world)) - len(before) <= waiting
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(30), deadline=None)
 @given(st.data(), nodes())
 def test_loss_of_a_node_moves_its_replicas_and_no_others(data: st.DataObject, facts: tuple[NodeFacts, ...]) -> None:
     world = at_rest(data, facts)
@@ -213,7 +214,7 @@ def test_loss_of_a_node_moves_its_replicas_and_no_others(data: st.DataObject, fa
         missing(world, service)
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(30), deadline=None)
 @given(st.data(), nodes(), st.integers(0, 8))
 def test_scaling_by_n_changes_exactly_n_replicas(
     data: st.DataObject, facts: tuple[NodeFacts, ...], replicas: int
@@ -232,7 +233,7 @@ def test_scaling_by_n_changes_exactly_n_replicas(
 def test_stale_plan_is_rejected_as_a_whole() -> None:
     world = World()
     world.put(make_spec(replicas=2))
-    plan = make_plan(world.state, world.beliefs, WallMs(world.at_ms), CountingIds()).command
+    plan = make_plan(world.state, world.observed, WallMs(world.at_ms), CountingIds()).command
     assert isinstance(plan, CommitPlan)
     world.scale("default/web", 1)
     outcome = world.apply(plan)

@@ -11,7 +11,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import Resources
 from orca.model.units import MilliCpu
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 from tests.unit.consensus.scheduler.rollouts import NEVER, PROBED, rolled_out
 

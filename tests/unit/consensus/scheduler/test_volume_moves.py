@@ -16,7 +16,7 @@ from consensus.state.commands import CordonNode, DrainNode
 from consensus.state.commands.volume_transfers import FailMove
 from orca.model.allocation import Phase
 from orca.model.spec import DependencySpec, PlacementSpec, Resources, RestartPolicy, RestartSpec, ServiceMode
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, D, VolumeCluster, database, mount
 
 READER = database(mount("data", read_only=True), name="reader")

@@ -8,7 +8,7 @@ from consensus.state.volume_queries import describe_volumes_on
 from orca.model.job_derivation import SCHEDULED, job_of
 from orca.model.spec import DependencySpec, MountSpec, ServiceMode
 from orca.model.storage import volumes_of
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.workloads.storage.cluster import KINDS, Cluster, bind, stateful
 
 each_kind = pytest.mark.parametrize("kind", KINDS)

@@ -138,7 +138,7 @@ from orca.model.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.secrets import certificate_secret
 from orca.model.spec import MountSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.state.spec_strategies import ENTRIES
 from tests.unit.consensus.state.value_strategies import (
     ALLOCATION_IDS,

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from consensus.state.commands import SpecEntry
 from orca.model.rollout_settings import DeployStrategy, JobSpec
 from orca.model.scaling import ScaleSpec
-from tests.support.consensus.intent import make_spec, template
+from tests.support.consensus.desired_state import make_spec, template
 from tests.unit.consensus.state.value_strategies import NAMES, ROUTES, mostly
 
 JOBS: dict[str, Any] = {"before": JobSpec(command=("x",)), "after": JobSpec(command=("y",))}

@@ -22,7 +22,7 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import NodeId, SecretId
 from orca.model.secrets import certificate_secret
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
+from tests.support.consensus.desired_state import Cluster
 
 N1, N2 = NodeId("n-1"), NodeId("n-2")
 SHOP = "shop.example"

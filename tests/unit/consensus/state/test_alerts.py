@@ -10,7 +10,7 @@ from consensus.state.handlers.alerts import SILENCES_MAX
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import ServiceId, SilenceId
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
+from tests.support.consensus.desired_state import Cluster
 
 LOOP = "crash-loop:default/web"
 WEB = ServiceId("default/web")

@@ -13,7 +13,7 @@ from orca.model.core_api_view import ChangeAction, RolloutState
 from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, ServiceId, SpecRevision, StateRevision
 from orca.model.spec import RouteSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 
 WEB = ServiceId("default/web")
 

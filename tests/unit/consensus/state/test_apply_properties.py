@@ -33,7 +33,8 @@ from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from orca.errors import error_classes
 from orca.model.ids import LogIndex, ProjectName
-from tests.support.consensus.intent import image
+from tests.support.consensus.desired_state import image
+from tests.support.example_counts import examples
 from tests.support.paths import ROOT
 from tests.unit.consensus.state.command_adapter import on_present_state
 from tests.unit.consensus.state.command_strategies import COMMANDS, COPYING, logs, transfer_logs
@@ -81,7 +82,9 @@ def highest_fence(state: ClusterState) -> int:
     return max((lease.epoch for lease in state.leases.values()), default=0)
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@settings(
+    max_examples=examples(150), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+)
 @given(logs(60))
 def test_any_commands_yield_a_consistent_deterministic_state(commands: list[Command]) -> None:
     state = ClusterState()
@@ -92,7 +95,9 @@ def test_any_commands_yield_a_consistent_deterministic_state(commands: list[Comm
     assert encode_snapshot(other) == encode_snapshot(state)
 
 
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@settings(
+    max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+)
 @given(logs(40), st.lists(COMMANDS, max_size=15))
 def test_state_from_a_snapshot_matches_a_full_log_replay(before: list[Command], after: list[Command]) -> None:
     state = ClusterState()
@@ -107,7 +112,9 @@ def test_state_from_a_snapshot_matches_a_full_log_replay(before: list[Command], 
     assert encode_snapshot(frozen) == snapshot, "what was applied later shows in the frozen state"
 
 
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@settings(
+    max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+)
 @given(logs(30))
 def test_repeated_request_returns_its_first_result_and_changes_nothing(commands: list[Command]) -> None:
     state = ClusterState()
@@ -120,7 +127,9 @@ def test_repeated_request_returns_its_first_result_and_changes_nothing(commands:
     assert encode_snapshot(state) == before
 
 
-@settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@settings(
+    max_examples=examples(100), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+)
 @given(transfer_logs(60))
 def test_transfers_keep_the_state_consistent_and_never_bar_a_new_owner(commands: list[Command]) -> None:
     state = ClusterState()
@@ -145,7 +154,7 @@ def draw_many() -> list[list[Command]]:
     found: list[list[Command]] = []
 
     @settings(
-        max_examples=500, derandomize=True, database=None, deadline=None, phases=[Phase.generate],
+        max_examples=examples(500), derandomize=True, database=None, deadline=None, phases=[Phase.generate],
         suppress_health_check=list(HealthCheck),
     )  # fmt: skip
     @given(logs(60))

@@ -17,8 +17,8 @@ from consensus.state.commands import (
 )
 from orca.model.ids import NodeId, RequestId, SecretId, ServiceId, TokenId
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
-from tests.support.consensus.state.asking import admit, ask, digest, make_join_token, redemption
+from tests.support.consensus.desired_state import Cluster, make_spec
+from tests.support.consensus.state.command_builders import admit, ask, digest, make_join_token, redemption
 
 
 def last(cluster: Cluster) -> tuple[str, str, str, str, str]:

@@ -19,8 +19,8 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import NodeId
 from orca.model.roles_and_ca_states import AuthorityState
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, certificate, done, refused
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, certificate, done, refused
 
 ONE, TWO = NodeId("n-1"), NodeId("n-2")
 OLD, NEW = (hashlib.sha256(name).hexdigest() for name in (b"old", b"new"))

@@ -8,7 +8,7 @@ import pytest
 from consensus.state.commands import PutCustomRules, RemoveCustomRules
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.custom_alert_rule import RULES_MAX, OwnRule
-from tests.support.consensus.intent import Cluster
+from tests.support.consensus.desired_state import Cluster
 
 
 def rule(name: str = "busy", **fields: Any) -> OwnRule:

@@ -20,8 +20,8 @@ from consensus.state.commands import (
 from consensus.state.handlers.leases import DRIFT, LeaseClock, expirable, holder_ttl_s
 from orca.model.ids import LeaseEpoch, LeaseName, NodeId
 from orca.model.units import Instant, WallMs
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, done
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, done
 
 NAME = LeaseName("service/default/worker")
 ONE, TWO = NodeId("n-1"), NodeId("n-2")

@@ -6,7 +6,7 @@ from consensus.state.commands.deploy_locks import AcquireLock, ReleaseLock
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import ProjectName
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 
 DEFAULT = ProjectName("default")
 SHOP = ProjectName("shop")

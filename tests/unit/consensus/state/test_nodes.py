@@ -23,8 +23,8 @@ from orca.model.ids import AllocationId, NodeId, RequestId, ServiceId, StateRevi
 from orca.model.node import NodeAddresses, NodeAvailability
 from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
-from tests.support.consensus.state.asking import (
+from tests.support.consensus.desired_state import Cluster, make_spec
+from tests.support.consensus.state.command_builders import (
     HOUR_MS,
     admit,
     ask,

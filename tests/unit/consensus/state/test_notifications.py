@@ -23,7 +23,7 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, SecretId
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
+from tests.support.consensus.desired_state import Cluster
 
 OPS, N1, N2 = ChannelName("ops"), NodeId("n-1"), NodeId("n-2")
 URL = SecretId("/notify.ops")

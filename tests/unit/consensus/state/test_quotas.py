@@ -12,8 +12,8 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import ProjectName
 from orca.model.spec import Resources, RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
-from tests.support.consensus.intent import Cluster, make_spec
-from tests.support.consensus.state.asking import admit, ask, done, refused
+from tests.support.consensus.desired_state import Cluster, make_spec
+from tests.support.consensus.state.command_builders import admit, ask, done, refused
 
 SHOP = ProjectName("shop")
 

@@ -9,8 +9,8 @@ from consensus.state.commands.quotas import SetQuota
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.scaling import ScaleSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
-from tests.support.consensus.state.asking import done
+from tests.support.consensus.desired_state import Cluster, make_spec
+from tests.support.consensus.state.command_builders import done
 
 WEB = ServiceId("default/web")
 SCALE = ScaleSpec(copies_min=2, copies_max=8, cpu_percent=70)

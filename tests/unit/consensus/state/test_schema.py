@@ -21,8 +21,8 @@ from consensus.state.schema import check_proposable, lagging_nodes, raisable_sch
 from orca.errors import NotAvailableError, PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, RequestId
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, done, refused
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, done, refused
 
 
 class PaintNode(Change, frozen=True, kw_only=True, tag="paint_node"):

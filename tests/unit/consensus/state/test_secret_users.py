@@ -4,8 +4,8 @@ from consensus.state.commands import DeleteSecrets, EncryptedEntry, PutDataKey, 
 from orca.model.ids import NodeId, ProjectName, SecretId
 from orca.model.ingress import IngressSpec, TlsSpec
 from orca.model.spec import FileSpec
-from tests.support.consensus.intent import Cluster, make_spec
-from tests.support.consensus.state.asking import admit, done, refused
+from tests.support.consensus.desired_state import Cluster, make_spec
+from tests.support.consensus.state.command_builders import admit, done, refused
 
 OWN, SHARED = SecretId("shop/db"), SecretId("/db")
 SHOP = ProjectName("shop")

@@ -20,8 +20,8 @@ from consensus.state.commands import (
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import NodeId, RequestId, SecretId, StateRevision
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, done, refused
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, done, refused
 
 DB = SecretId("shop/db_url")
 ONE, TWO = NodeId("n-1"), NodeId("n-2")

@@ -16,7 +16,8 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.errors import InvalidRequestError, PeerProtocolError, StoreCorruptError, StoreFullError
 from orca.model.ids import LogIndex, NodeId, RequestId
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
+from tests.support.example_counts import examples
 from tests.support.replicated import MAGIC
 
 
@@ -89,7 +90,7 @@ def test_nothing_is_applied_to_a_frozen_state() -> None:
         ClusterState().freeze().schema = 2  # type: ignore[misc]
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.data())
 def test_single_changed_byte_is_detected(data: st.DataObject) -> None:
     snapshot = bytearray(sample())

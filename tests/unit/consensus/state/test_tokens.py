@@ -16,8 +16,8 @@ from consensus.state.handlers.tokens import EXPIRED_KEPT_MS, TOKENS_MAX, api_tok
 from orca.model.ids import ProjectName, TokenId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import HOUR_MS, digest, done, make_join_token, redemption, refused
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import HOUR_MS, digest, done, make_join_token, redemption, refused
 
 TOKEN = TokenId("t1")
 

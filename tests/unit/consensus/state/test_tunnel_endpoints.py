@@ -7,8 +7,8 @@ from consensus.state.records import TunnelEndpoint
 from orca.model.ids import NodeId
 from orca.model.node import Transport
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, done
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, done
 
 KEY = "A" * 43 + "="
 

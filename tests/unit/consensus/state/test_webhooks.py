@@ -18,8 +18,8 @@ from consensus.state.commands import (
 )
 from orca.model.ids import NodeId, ProjectName, SecretId, WebhookId
 from orca.model.roles_and_ca_states import ApiRole
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, done, refused
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, done, refused
 
 HOOK = WebhookId("h1")
 SECRET, CREDENTIALS = SecretId("shop/webhook.h1"), SecretId("shop/git")

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from consensus.subgroup import Change, ChangeKind, Peer, RaftRole, SubgroupConfig, next_change, target_size
 from orca.model.ids import NodeId
+from tests.support.example_counts import examples
 
 CONFIG = SubgroupConfig()
 HOUR = 3600.0
@@ -244,7 +245,7 @@ _peers = st.lists(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(peers=_peers, wanted=st.sampled_from([None, 1, 3, 5, 7]))
 def test_any_group_converges_to_a_valid_voter_set(peers: list[Peer], wanted: int | None) -> None:
     """Every step keeps a quorum alive (asserted on the way), and the end needs no further step."""

@@ -58,6 +58,7 @@ from gossip.swim_and_serf_messages import (
     UserEvent,
     WireState,
 )
+from tests.support.example_counts import examples
 
 KEY = bytes(range(16))
 HERE = Address("127.0.0.1", 7946)
@@ -451,7 +452,7 @@ def test_coordinates_round_trip(numbers: list[float], vector: list[float]) -> No
     assert decode_coordinate(encode_coordinate(coordinate)) == coordinate
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(400))
 @given(data=st.binary(max_size=300), codec=codecs)
 def test_any_datagram_is_decoded_or_counted_as_dropped(data: bytes, codec: PacketCodec) -> None:
     messages, drops = codec.unpack(data)
@@ -472,7 +473,7 @@ def test_any_datagram_is_decoded_or_counted_as_dropped(data: bytes, codec: Packe
         StreamReader(codec).feed(data)
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(
     message=packet_messages | serf_messages | stream_messages,
     places=st.lists(st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=4),

@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from gossip.facts import FactsConfig
 from gossip.facts.frames import Summary, decode_frame
+from tests.support.example_counts import examples
 from tests.support.gossip.facts.cluster import Cluster, visible
 
 NODES = 3
@@ -47,7 +48,7 @@ def perform(cluster: Cluster, action: Action) -> None:
             cluster.deliver(place, is_kept=kind == "repeat")
 
 
-@settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(200), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(actions, max_size=60), st.integers(0, 2**32))
 def test_any_order_loss_duplication_and_restart_ends_with_equal_maps(script: list[Action], seed: int) -> None:
     """Scuttlebutt §3; packets of 512 bytes, so that deltas are cut often."""

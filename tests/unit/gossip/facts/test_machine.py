@@ -39,6 +39,7 @@ from gossip.facts.frames import (
 from gossip.swim_and_serf_messages import Address
 from orca.errors import InvalidRequestError, NotAvailableError, PayloadTooLargeError
 from orca.model.units import Instant
+from tests.support.example_counts import examples
 from tests.support.gossip.facts.cluster import Cluster, visible
 
 PEER = Address("10.0.0.9", 7946)
@@ -314,7 +315,7 @@ def test_newer_node_may_add_fields() -> None:
     assert machine.get("peer", "a") is not None
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.lists(st.one_of(st.binary(max_size=200).map(lambda tail: b"\xf0" + tail), st.binary(max_size=50))))
 def test_arbitrary_bytes_are_harmless(payloads: list[bytes]) -> None:
     machine = lonely()
@@ -356,7 +357,7 @@ messages = st.one_of(
 )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.lists(st.tuples(messages, st.floats(0, 2)), max_size=30))
 def test_peer_that_lies_about_everything_breaks_nothing(script: list[tuple[FactMessage, float]]) -> None:
     machine = lonely()

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from gossip.facts.frames import Delta, Item, WriterVersion
 from gossip.facts.writer_state import DeltaFit, WriterState
 from orca.model.units import Instant
+from tests.support.example_counts import examples
 
 NOW = Instant(0.0)
 
@@ -133,7 +134,7 @@ class Holders:
                     assert not is_final or shown.get(key) == expected.get(key)
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(st.lists(steps, max_size=60))
 def test_state_matches_the_writer_under_any_delta_delivery(script: list[tuple[str, object, object]]) -> None:
     """Deltas are cut anywhere, repeated and reordered, and removals forgotten by anybody at any time."""

@@ -11,6 +11,7 @@ from gossip.rpc.client_session import STOPPED_MAX, ClientSession, Incoming, Reco
 from gossip.rpc.protocol import AUTH_REQUIRED, CodecError, Limits, encode_reply_header, pack_value
 from gossip.rpc.reply_codec import encode_joined, encode_log, encode_query_result
 from gossip.rpc.requests import ChangeKeys, FollowLog, Join, ListMembers, ReadStats, SendEvent, SendQuery
+from tests.support.example_counts import examples
 
 
 def test_replies_find_their_requests_in_any_order() -> None:
@@ -96,7 +97,7 @@ def test_oversized_reply_is_not_buffered() -> None:
     assert caught.value.cause == "too_large"
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(data=st.binary(max_size=300), cut=st.integers(0, 300))
 def test_hostile_agents_give_replies_records_or_one_error(data: bytes, cut: int) -> None:
     talk = ClientSession()

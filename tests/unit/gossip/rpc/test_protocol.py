@@ -36,6 +36,7 @@ from gossip.rpc.reply_codec import (
 )
 from gossip.rpc.requests import Request, command_of, decode_request, encode_request
 from gossip.swim_and_serf_messages import CoordinatePayload
+from tests.support.example_counts import examples
 from tests.unit.gossip.rpc import strategies
 
 SMALL = Limits(4096, 64)
@@ -117,7 +118,7 @@ def test_values_decode_however_the_stream_is_split(pieces: list[int], seq: int) 
     assert not reader.pending_bytes
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(data=st.binary(max_size=400))
 def test_any_bytes_are_values_or_one_error(data: bytes) -> None:
     def read() -> None:
@@ -138,7 +139,7 @@ keys = st.sampled_from(
 )  # fmt: skip
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(body=st.dictionaries(keys, values, max_size=6), command=st.sampled_from(sorted(COMMANDS_WITH_BODY)))
 def test_any_body_is_a_request_a_record_or_one_error(body: dict[str, object], command: str) -> None:
     fields = as_fields(only(pack_value(body)))

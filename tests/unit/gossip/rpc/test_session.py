@@ -28,6 +28,7 @@ from gossip.rpc.requests import (
 )
 from gossip.rpc.server.filters import EventFilter
 from gossip.rpc.server.session import REJECTIONS_MAX, STREAMS_MAX, Action, Close, Perform, Send, Session
+from tests.support.example_counts import examples
 from tests.support.gossip.rpc.memory_backend import AUTH_KEY, make_member
 from tests.unit.gossip.rpc import strategies
 
@@ -190,7 +191,7 @@ def test_event_filters_match_serf_semantics(kinds: str, takes: str) -> None:
     assert "".join(letter for letter, one in news.items() if wanted.matches(one)) == takes
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(pieces=st.lists(st.binary(max_size=60), max_size=6), is_trusted=st.booleans())
 def test_arbitrary_bytes_never_raise(pieces: list[bytes], is_trusted: bool) -> None:
     session = Talk(*GREETING).session if is_trusted else Session(AUTH_KEY)

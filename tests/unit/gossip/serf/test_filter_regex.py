@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.serf.filter_regex import EXPRESSION_LENGTH_MAX, PatternError, compile_pattern
+from tests.support.example_counts import examples
 
 MATCHES = [
     ("", "anything", True),
@@ -116,7 +117,7 @@ expressions = st.recursive(
 )
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(expressions, st.text(alphabet="ab-1\n", max_size=8))
 def test_regex_agrees_with_re_on_the_common_subset(expression: str, text: str) -> None:
     """But for `$` before a last newline, which only Python lets match."""
@@ -124,7 +125,7 @@ def test_regex_agrees_with_re_on_the_common_subset(expression: str, text: str) -
     assert compile_pattern(expression)(text) is expected
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.text(max_size=60), st.text(max_size=40))
 def test_any_text_is_compiled_or_rejected(expression: str, text: str) -> None:
     try:

@@ -39,6 +39,7 @@ from gossip.swim_and_serf_messages import (
 )
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.units import Instant
+from tests.support.example_counts import examples
 from tests.unit.gossip.serf.world import View, World, address_of
 
 
@@ -420,7 +421,7 @@ def test_name_conflict_of_others_is_noted_once() -> None:
     assert len(notes) == 1
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.lists(st.one_of(st.binary(max_size=80), st.tuples(st.integers(0, 9), st.binary(max_size=60)))))
 def test_arbitrary_bytes_are_harmless(payloads: list[bytes | tuple[int, bytes]]) -> None:
     world = World(2)
@@ -450,7 +451,7 @@ happenings = st.one_of(
 )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.lists(happenings, max_size=40))
 def test_members_and_messages_in_any_order_leave_a_sound_state(script: list[tuple[str, object]]) -> None:
     """And we stay a member in our own eyes, whatever others say."""

@@ -16,9 +16,9 @@ from orca.model.remedy import Remedy, RemedyAction
 from orca.model.roles_and_ca_states import Author
 from orca.model.token_audit_view import AuditView
 from orca.model.units import WallMs
-from tests.process.node.alerts.endpoints.test_alerts import crashing
+from tests.support.node.api.crash_loop import crashing
 from tests.support.node.api.endpoints import Endpoints
-from tests.support.node.api.fake_node import COPY, WEB, FakeControl, event, spec
+from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, event, spec
 
 NOW = WallMs(10 * HOUR_MS)
 ON = AutoRemediateSection(actions=(RemedyAction.ROLLBACK, RemedyAction.RESTART))
@@ -99,7 +99,7 @@ async def test_bad_revision_is_rolled_back_once_and_the_alert_names_the_actor() 
         await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="ann"))
     first = event(1, WEB, EventKind.ROLLOUT_COMPLETED)
     control.recorded.append(msgspec.structs.replace(first, revision=SpecRevision(1)))
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     config = AutoRemediateSection(actions=(RemedyAction.ROLLBACK,), after_s=0)
     remedying = AutoRemediator(config, control, control.admitted, Endpoints(control).alerts, control, control)
     done = await remedying.remediate_once()

@@ -12,7 +12,7 @@ from orca.model.ids import ServiceId, SpecRevision
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import spec
-from tests.support.orca.commands.views import NOW_MS, copy, service
+from tests.support.orca.commands.views import NOW_MS, allocation_view, service
 
 R = AlertRule
 LIMITED: dict[str, Any] = {"resources": {"memory_bytes": 2**27}}
@@ -33,7 +33,9 @@ def offered(
         facts=("it is so.",),
         service=ServiceId("default/web"),
     )
-    view = service("web", copy("web", 0, 3, ready=ready), copy("web", 1, 3, ready=ready), revision=3)
+    view = service(
+        "web", allocation_view("web", 0, 3, ready=ready), allocation_view("web", 1, 3, ready=ready), revision=3
+    )
     return remedies_of(alert, view, spec("web", **fields), [SpecRevision(one) for one in completed])
 
 
@@ -77,7 +79,7 @@ def test_action_has_all_required_arguments() -> None:
 
 
 def test_resolved_or_stopped_alert_has_no_actions() -> None:
-    view = service("web", copy("web", 0, 3, ready=True), revision=3)
+    view = service("web", allocation_view("web", 0, 3, ready=True), revision=3)
     alert = AlertView(
         id="x",
         rule=R.UNHEALTHY,

@@ -1,4 +1,4 @@
-"""Authentication by token, Unix socket and loopback; failure limits and revocation."""
+"""Authentication by token and peer address, failure limits and revocation, over in-memory streams."""
 
 import base64
 import contextlib

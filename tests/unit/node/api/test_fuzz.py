@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from orca.errors import ErrorEnvelope, error_classes
+from tests.support.example_counts import examples
 from tests.support.node.api.endpoints import ROUTES
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.raw import Answer, parse, serve_in_memory
@@ -57,7 +58,7 @@ async def exchange(wire: bytes) -> Answer:
     return parse(received)
 
 
-@settings(max_examples=400, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(400), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(METHODS, PATHS, QUERIES, MEDIA, BODIES)
 def test_every_request_gets_a_response_and_errors_share_one_shape(
     method: str, path: str, query: str, media: str, body: bytes

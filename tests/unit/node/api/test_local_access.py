@@ -1,4 +1,4 @@
-"""Socket lookups against the real kernel, and the rules for what they find."""
+"""The rules that decide which local users may call the API."""
 
 import pytest
 

@@ -28,7 +28,7 @@ from orca.model.ids import AllocationId, LogIndex, NodeId, ProjectName, SecretId
 from orca.model.member_view import MemberState, MemberView
 from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
 from orca.model.units import WallMs
-from tests.support.node.api.fake_node import COPY, NODE, WEB, FakeControl, event, spec
+from tests.support.node.api.fake_node import NODE, REPLICA, WEB, FakeControl, event, spec
 from tests.support.node.api.raw import Told, make_api
 
 OTHER = NodeId("n-other")
@@ -55,7 +55,7 @@ class Pair:
         nursery.start_soon(trail.run)
         nursery.start_soon(trail_there.run)
         self.here.placements = (self.placed(REMOTE_ID, OTHER),)
-        self.there.placements = (self.placed(COPY, NODE),)
+        self.there.placements = (self.placed(REPLICA, NODE),)
         self.here.membership.nodes = (self.member(OTHER, "n2"),)
         self.there.membership.nodes = (self.member(NODE, "n1"),)
 
@@ -116,7 +116,7 @@ async def lines(client: NodeClient, **query: object) -> list[LogRecord]:
 async def test_any_node_returns_logs_of_all_replicas(pair: Pair) -> None:
     found = await lines(pair.client(), service=WEB)
     assert [(one.allocation, one.text) for one in found] == [
-        (COPY, "line 0"), (REMOTE_ID, "line 0"), (COPY, "line 1"), (REMOTE_ID, "line 1"), (COPY, "line 2"),
+        (REPLICA, "line 0"), (REMOTE_ID, "line 0"), (REPLICA, "line 1"), (REMOTE_ID, "line 1"), (REPLICA, "line 2"),
         (REMOTE_ID, "line 2"),
     ]  # fmt: skip
     assert {one.allocation for one in await lines(pair.client(), allocation=REMOTE_ID)} >= {REMOTE_ID}
@@ -125,7 +125,7 @@ async def test_any_node_returns_logs_of_all_replicas(pair: Pair) -> None:
 async def test_unreachable_node_is_reported_with_the_age_of_its_data(pair: Pair) -> None:
     pair.is_down = True
     found = await lines(pair.client(), service=WEB)
-    assert [one.text for one in found if one.allocation == COPY] == ["line 0", "line 1", "line 2"]
+    assert [one.text for one in found if one.allocation == REPLICA] == ["line 0", "line 1", "line 2"]
     (missing,) = [one for one in found if one.stream == "orca"]
     assert (missing.allocation, missing.slot) == (REMOTE_ID, 1)
     assert missing.text == (
@@ -190,7 +190,7 @@ async def test_closing_a_log_follow_closes_it_on_the_remote_node(pair: Pair) -> 
 async def test_stats_come_from_all_nodes_and_missing_ones_are_marked(pair: Pair) -> None:
     stats = (await pair.client().stats()).stats
     assert {(one.allocation, one.cpu_milli, one.problem) for one in stats} == {
-        (COPY, 5, ""),
+        (REPLICA, 5, ""),
         (REMOTE_ID, 5, ""),
     }
     pair.is_down = True
@@ -212,8 +212,8 @@ async def test_remote_exec_works_and_is_audited_once(pair: Pair) -> None:
     assert [call[0] for call in pair.there.calls] == ["exec"]
     assert not pair.here.calls
     await pair.told.wait(1)
-    assert [(one.action, one.subject) for one in pair.told.deeds] == [("exec", "web.2: cat")]
-    assert not pair.told_there.deeds
+    assert [(one.action, one.subject) for one in pair.told.audit_events] == [("exec", "web.2: cat")]
+    assert not pair.told_there.audit_events
     async with pair.client().exec(REMOTE_ID, ("exit", "7")) as channel:
         assert await channel.exit_code() == 7
 
@@ -310,7 +310,7 @@ async def test_remote_node_validates_the_token_against_its_own_state(pair: Pair)
 async def test_call_is_forwarded_at_most_once(pair: Pair) -> None:
     """Two nodes that each consider the replica to be the other's ask each other no more than once."""
     pair.here.placements = (pair.placed(REMOTE_ID, OTHER),)
-    pair.there.placements = (pair.placed(REMOTE_ID, NODE), pair.placed(COPY, NODE))
+    pair.there.placements = (pair.placed(REMOTE_ID, NODE), pair.placed(REPLICA, NODE))
     pair.there.copy = AllocationId("eeeeeeeeeeee")
     await lines(pair.client(), service=WEB)
     await pair.client().stats()

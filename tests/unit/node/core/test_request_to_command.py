@@ -12,7 +12,7 @@ from orca.model.ids import BlobDigest, ProjectName, RequestId, ServiceId, SpecRe
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import FileSpec, Resources, RouteSpec, ServiceSpec, WasmModule, blobs_of
 from orca.model.units import MilliCpu, WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 NOW = WallMs(5)

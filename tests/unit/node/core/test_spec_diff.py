@@ -22,7 +22,8 @@ from orca.model.spec import (
     Ulimit,
 )
 from orca.model.units import Bytes
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
+from tests.support.example_counts import examples
 
 
 def shown(before: ServiceSpec | None, after: ServiceSpec | None) -> list[tuple[str, str, str]]:
@@ -97,7 +98,7 @@ FIELDS: dict[str, st.SearchStrategy[Any]] = {
 SPECS = st.fixed_dictionaries(FIELDS).map(lambda fields: make_spec(**fields))
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(SPECS, SPECS)
 def test_diff_is_empty_only_for_equivalent_specs(before: ServiceSpec, after: ServiceSpec) -> None:
     def whole(spec: ServiceSpec) -> Any:

@@ -12,7 +12,7 @@ from node.proxy.route_table import RouteTable, build_route_table
 from orca.model.allocation import Endpoint, Phase
 from orca.model.ids import NodeId
 from orca.model.spec import PortSpec, RouteSpec, ServiceSpec
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 OWN = NodeId("n-a")

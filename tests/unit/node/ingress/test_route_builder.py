@@ -9,7 +9,7 @@ from orca.model.allocation import Endpoint, Phase
 from orca.model.ids import NodeId, ServiceId
 from orca.model.ingress import IngressSpec
 from orca.model.spec import PortSpec, Protocol, RouteSpec
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 OWN = NodeId("n-own")

@@ -12,7 +12,7 @@ from orca.model.route_rules import RateSpec, RedirectSpec, RouteRules
 from orca.model.route_view import RouteView
 from orca.model.spec import PortSpec, RouteSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 from tests.unit.node.ingress.test_route_builder import endpoints
 

@@ -9,7 +9,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.event import EventKind, Severity
 from orca.model.ids import LogIndex, RequestId, ServiceId
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 WEB = ServiceId("default/web")

@@ -20,7 +20,7 @@ from orca.model.allocation import Phase
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 
 HERE, THERE = NodeId("n-a"), NodeId("n-b")

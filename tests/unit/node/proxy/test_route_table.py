@@ -23,6 +23,7 @@ from node.proxy.weighted_round_robin import turns_of
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.spec import RouteSpec
 from orca.model.units import Instant
+from tests.support.example_counts import examples
 
 
 def target(name: str, port: int = 80) -> Target:
@@ -152,7 +153,7 @@ def by_definition(specs: list[tuple[str | None, str]], host: str, path: str) -> 
     return None
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(
     specs=st.lists(st.tuples(DOMAIN, PATH), max_size=8, unique=True),
     host=st.sampled_from(["a.org", "b.org", "c.org"]),

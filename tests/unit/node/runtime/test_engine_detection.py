@@ -8,7 +8,7 @@ from node.runtime.docker.engine_detection import read_engine, require_reachable
 from orca.errors import RuntimeFailedError
 from orca.model.container_engine import ContainerEngine
 from orca.model.spec import ExecCheck, ProbeSpec, RouteSpec, TcpCheck
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 
 ROOTLESS = ContainerEngine(is_rootless=True)
 

@@ -1,4 +1,4 @@
-"""The fake runtime satisfies the runtime contract, and its fault injection works."""
+"""Fault injection in the fake runtime."""
 
 from itertools import count
 

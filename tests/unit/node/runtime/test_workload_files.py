@@ -11,7 +11,7 @@ from node.runtime.workload_files import WorkloadFiles, is_in_memory, memory_plac
 from orca.errors import NotAvailableError
 from orca.model.ids import AllocationId, BlobDigest, LeaseEpoch
 from orca.model.spec import FileSpec, ServiceSpec, SingletonSpec
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 
 A = AllocationId("a")
 

@@ -6,7 +6,7 @@ from node.services.batched_views import BATCH_SIZE, StateSnapshot
 from node.services.views import service_view
 from orca.model.core_api_view import AllocationView, ServiceView
 from orca.model.ids import ServiceId
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 SERVICES = 5 * BATCH_SIZE + 3

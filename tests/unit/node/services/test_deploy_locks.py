@@ -9,7 +9,7 @@ from orca.model.ids import ProjectName
 from orca.model.lock_view import LockRequest
 from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted
 
 ANN = Author(actor="ann", origin="local")

@@ -8,7 +8,7 @@ from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ProjectName
 from orca.model.quota_view import QuotaRequest
 from orca.model.roles_and_ca_states import Author
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted
 
 ANN = Author(actor="ann", origin="local")

@@ -9,7 +9,7 @@ from orca.model.ids import BlobDigest, singleton_lease
 from orca.model.lock_and_lease_view import LeaseView
 from orca.model.spec import RestartPolicy, RestartSpec, ServiceSpec, SingletonSpec, WasmModule
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 

@@ -12,7 +12,7 @@ from node.store.raft_log_store import FileLogStore
 from orca.errors import StoreFullError
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import WallMs
-from tests.support.consensus.intent import CountingIds
+from tests.support.consensus.desired_state import CountingIds
 from tests.support.contracts.log_store import snapshot_at
 
 NODE = NodeId("n-a")

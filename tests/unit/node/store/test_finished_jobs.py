@@ -1,26 +1,13 @@
 """Ends of jobs survive the agent, and a record that cannot be read is never taken for none."""
 
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 
-from node.store.data_directory import DataDirectory
 from node.store.finished_jobs import FinishedJobs
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
 from orca.errors import StoreCorruptError
 from orca.model.allocation import AllocationStatus, Phase
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
-
-
-@pytest.fixture
-def environment(tmp_path: Path) -> Iterator[Environment]:
-    with (
-        DataDirectory.open(tmp_path / "data") as directory,
-        Environment.open(directory, map_bytes_max=2**20) as opened,
-    ):
-        yield opened
 
 
 def ended(name: str, reason: str = "") -> AllocationStatus:

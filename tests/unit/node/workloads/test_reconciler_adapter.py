@@ -5,7 +5,7 @@ from node.workloads.reconciler_adapter import AssignmentTracker
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision, StateRevision
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec, template
+from tests.support.consensus.desired_state import Cluster, make_spec, template
 
 HERE, THERE = NodeId("n-a"), NodeId("n-b")
 

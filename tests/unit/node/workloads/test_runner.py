@@ -44,7 +44,7 @@ from orca.model.event import EventKind
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId, SpecRevision
 from orca.model.spec import MountSpec, RuntimeKind
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.fakes.runtime import FakeRuntime
 

@@ -6,7 +6,7 @@ from node.workloads.stale_status import NodeLiveness, known_nodes, mark_services
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberState, MemberView
 from tests.support.orca.commands import views
-from tests.support.orca.commands.views import copy, service
+from tests.support.orca.commands.views import allocation_view, service
 
 
 def member(state: MemberState, heard_age_ms: int | None = 400) -> MemberView:
@@ -23,7 +23,10 @@ def test_only_an_unresponsive_node_has_a_silence_age() -> None:
 
 
 def test_replicas_inherit_the_silence_age_of_their_node() -> None:
-    mine, theirs = copy("web", ready=True), msgspec.structs.replace(copy("web", 1, ready=True), node=NodeId("n-2"))
+    mine, theirs = (
+        allocation_view("web", ready=True),
+        msgspec.structs.replace(allocation_view("web", 1, ready=True), node=NodeId("n-2")),
+    )
     (marked,) = mark_services((service("web", mine, theirs),), {NodeId("n-2"): NodeLiveness("n2", 12_000)})
     assert [(one.node_name, one.silent_ms, one.is_ready) for one in marked.allocations] == [
         ("", None, True),

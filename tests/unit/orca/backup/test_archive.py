@@ -16,6 +16,7 @@ from orca.errors import ForbiddenError, InvalidRequestError, OrcaError
 from orca.model.backup import BACKUP_FORMAT, BackupContents
 from orca.model.ids import BlobDigest, ClusterId, LogIndex
 from orca.model.units import WallMs
+from tests.support.example_counts import examples
 
 KEY, RECIPIENT = make_recovery_key()
 DATA_KEY = b"0123456789abcdef0123456789abcdef"
@@ -75,7 +76,7 @@ def test_archive_round_trips_with_large_blobs_chunked(tmp_path: Path) -> None:
     assert "does not match its digest" in refusal(written(backup(contents=1), (digest, path))).message
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(place=st.integers(0, len(WHOLE) - 1), change=st.integers(1, 255))
 def test_file_with_any_corrupt_byte_is_rejected(place: int, change: int) -> None:
     damaged = bytearray(WHOLE)

@@ -20,7 +20,15 @@ from orca.model.ids import AllocationId, LeaseEpoch, ProjectName, ServiceId, Spe
 from orca.model.lock_and_lease_view import LeaseView, LockView
 from orca.model.plan_view import PlacementPreview, PlanReply, ServicePlan
 from orca.model.units import WallMs
-from tests.support.orca.commands.views import NODE, NOW_MS, OBSERVATION, copy, example_services, service, status
+from tests.support.orca.commands.views import (
+    NODE,
+    NOW_MS,
+    OBSERVATION,
+    allocation_view,
+    example_services,
+    service,
+    status,
+)
 
 WEB = ServiceId("default/web")
 
@@ -81,7 +89,7 @@ def test_status_shows_lease_holders_and_deploy_locks() -> None:
 
 def test_ps_shows_the_fence_of_a_replica_that_has_one() -> None:
     console = plain()
-    allocations = (copy("web", ready=True, fence=LeaseEpoch(18)),)
+    allocations = (allocation_view("web", ready=True, fence=LeaseEpoch(18)),)
     response_tables.replicas_table(ReplicaList(observation=OBSERVATION, allocations=allocations, hidden=0), console)
     head, row = lines_of(console)
     assert head.split()[-1] == "FENCE"
@@ -96,7 +104,7 @@ def test_status_says_when_there_is_no_leader() -> None:
 
 
 def test_why_output_is_short() -> None:
-    allocations = [copy("web", slot, phase=Phase.BACKOFF, reason="x") for slot in range(6)]
+    allocations = [allocation_view("web", slot, phase=Phase.BACKOFF, reason="x") for slot in range(6)]
     lines = response_tables.why_lines(
         service("web", *allocations, state=RolloutState.FAILED, message="gave up"), NOW_MS
     )
@@ -122,7 +130,9 @@ def test_ps_shows_every_replica_and_its_reason() -> None:
 
 def test_ps_keeps_short_reasons_in_the_table() -> None:
     console = plain()
-    found = ReplicaList(observation=OBSERVATION, allocations=(copy("web", phase=Phase.FAILED, reason="exit code 1"),))
+    found = ReplicaList(
+        observation=OBSERVATION, allocations=(allocation_view("web", phase=Phase.FAILED, reason="exit code 1"),)
+    )
     response_tables.replicas_table(found, console)
     assert lines_of(console) == [
         "ID            SERVICE  SLOT  REV  STATE    AGE  REASON",
@@ -204,9 +214,13 @@ def test_plain_progress_prints_each_update_once() -> None:
     view = progress.ProgressView(console)
     machine = Rollout((Goal(service=WEB, kind=GoalKind.HEALTHY, revision=SpecRevision(1)),))
     pull = [PrepareProgress(step="pull", current=number, total=1000) for number in range(0, 1000, 10)]
-    looks = [copy("web", phase=Phase.PREPARING, progress=one) for one in pull]
-    looks += [copy("web", phase=Phase.BACKOFF, reason="died"), copy("web"), copy("web")]
-    looks += [copy("web", phase=Phase.BACKOFF, reason="died"), copy("web", ready=True)]
+    looks = [allocation_view("web", phase=Phase.PREPARING, progress=one) for one in pull]
+    looks += [
+        allocation_view("web", phase=Phase.BACKOFF, reason="died"),
+        allocation_view("web"),
+        allocation_view("web"),
+    ]
+    looks += [allocation_view("web", phase=Phase.BACKOFF, reason="died"), allocation_view("web", ready=True)]
     for look in looks:
         view(Waiting(step=machine.observe([service("web", look)])))
     lines = text_of(console.err).splitlines()
@@ -228,11 +242,13 @@ def test_unreachable_node_is_reported_once() -> None:
 def test_terminal_is_redrawn_in_place() -> None:
     console = Console(out=Terminal(), err=Terminal(), environ={"TERM": "xterm", "COLUMNS": "80"})
     view = progress.ProgressView(console)
-    pulling = copy("web", phase=Phase.PREPARING, progress=PrepareProgress(step="pull", current=1 << 20, total=4 << 20))
+    pulling = allocation_view(
+        "web", phase=Phase.PREPARING, progress=PrepareProgress(step="pull", current=1 << 20, total=4 << 20)
+    )
     view(step_of([service("web", pulling)]))
     first = text_of(console.err)
     assert "pull █████░░░░░░░░░░░░░░░  25 % 1.0 MiB of 4.0 MiB" in first
-    view(step_of([service("web", copy("web", ready=True), state=RolloutState.COMPLETED)]))
+    view(step_of([service("web", allocation_view("web", ready=True), state=RolloutState.COMPLETED)]))
     assert text_of(console.err)[len(first) :].startswith("\x1b[2A\x1b[J")
     assert "✓ web is healthy, 1/1 ready" in text_of(console.err)
 
@@ -247,10 +263,10 @@ def test_terminals_that_want_no_colour_get_none(environ: dict[str, str]) -> None
 
 def test_failed_deploy_shows_the_replica_reason_and_last_log_lines() -> None:
     console = plain()
-    bad = copy("web", 1, 2, phase=Phase.BACKOFF, reason="exit code 1", restarts=5)
+    bad = allocation_view("web", 1, 2, phase=Phase.BACKOFF, reason="exit code 1", restarts=5)
     view = service(
         "web",
-        copy("web", 0, 1, ready=True),
+        allocation_view("web", 0, 1, ready=True),
         bad,
         revision=2,
         state=RolloutState.FAILED,
@@ -279,7 +295,7 @@ def test_failed_deploy_shows_the_replica_reason_and_last_log_lines() -> None:
 
 def test_job_is_shown_by_its_completed_replicas() -> None:
     console = plain()
-    job = service("web", copy("web", phase=Phase.COMPLETED), is_job=True, state=RolloutState.COMPLETED)
+    job = service("web", allocation_view("web", phase=Phase.COMPLETED), is_job=True, state=RolloutState.COMPLETED)
     change = ServiceChange(service=WEB, action=ChangeAction.CREATE, revision=SpecRevision(1))
     progress.summary(ChangeOutcome(changes=(change,), wait=WaitOutcome(services=(job,))), console, 1.0)
     assert text_of(console.out) == "web completed 1/1, revision 1\n"

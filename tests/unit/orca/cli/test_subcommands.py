@@ -1,4 +1,4 @@
-"""The subcommand table, fast help and startup imports."""
+"""The subcommand table and fast help."""
 
 import tomllib
 

@@ -12,10 +12,12 @@ from orca.commands.name_resolution import (
 )
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import DesiredStatus, Phase
-from tests.support.orca.commands.views import copy, service
+from tests.support.orca.commands.views import allocation_view, service
 
-WEB = service("web", copy("web", 0, id="abcdefghijkl"), copy("web", 1, ready=True, id="abxyzxyzxyz2"))
-SHOP_API = service("shop/api", copy("shop/api", 0, ready=True, id="cccccccccccc"))
+WEB = service(
+    "web", allocation_view("web", 0, id="abcdefghijkl"), allocation_view("web", 1, ready=True, id="abxyzxyzxyz2")
+)
+SHOP_API = service("shop/api", allocation_view("shop/api", 0, ready=True, id="cccccccccccc"))
 BLOG_API = service("blog/api")
 ALL = (WEB, SHOP_API, BLOG_API)
 
@@ -60,8 +62,8 @@ def test_slots_count_from_one() -> None:
 
 
 def test_slot_resolves_to_its_desired_replica() -> None:
-    old = copy("web", 0, 1, ready=True, desired=DesiredStatus.STOPPED, id="oldoldoldold")
-    new = copy("web", 0, 2, id="newnewnewnew")
+    old = allocation_view("web", 0, 1, ready=True, desired=DesiredStatus.STOPPED, id="oldoldoldold")
+    new = allocation_view("web", 0, 2, id="newnewnewnew")
     target = resolve_target("web.1", (service("web", old, new, revision=2),))
     assert isinstance(target, OneReplica)
     assert target.copy is new
@@ -97,7 +99,7 @@ def test_scale_is_a_name_and_a_number() -> None:
 
 
 def test_replica_that_ended_can_still_be_named_by_its_slot() -> None:
-    ended = copy("web", 0, phase=Phase.FAILED, desired=DesiredStatus.STOPPED)
+    ended = allocation_view("web", 0, phase=Phase.FAILED, desired=DesiredStatus.STOPPED)
     target = resolve_target("web.1", (service("web", ended),))
     assert isinstance(target, OneReplica)
     assert target.copy is ended

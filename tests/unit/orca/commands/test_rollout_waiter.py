@@ -13,7 +13,7 @@ from orca.commands.rollout_waiter import PROPAGATION_S, wait_for
 from orca.model.allocation import Phase
 from orca.model.core_api_view import ReadyReply, RolloutState, StatusReply
 from orca.model.ids import ServiceId, SpecRevision
-from tests.support.orca.commands.views import copy, service, status
+from tests.support.orca.commands.views import allocation_view, service, status
 
 
 class LateNode:
@@ -29,7 +29,11 @@ class LateNode:
 
     async def _replies(self) -> AsyncGenerator[StatusReply, None]:
         for is_ready in (False, True):
-            yield status(service("web", copy("web", ready=is_ready, phase=Phase.RUNNING), state=RolloutState.COMPLETED))
+            yield status(
+                service(
+                    "web", allocation_view("web", ready=is_ready, phase=Phase.RUNNING), state=RolloutState.COMPLETED
+                )
+            )
             await trio.sleep_until(self._hears_at)
 
     async def ready(self, _: object, *, within_s: float) -> ReadyReply:

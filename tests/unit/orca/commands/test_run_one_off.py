@@ -24,7 +24,7 @@ from orca.model.spec import (
     WasmWorld,
 )
 from orca.model.units import Bytes, MilliCpu, WallMs
-from tests.support.orca.commands.views import copy, service
+from tests.support.orca.commands.views import allocation_view, service
 
 WEB = ServiceSpec(
     name=ServiceName("web"),
@@ -80,7 +80,7 @@ def test_module_runs_as_a_command_and_one_that_answers_requests_is_rejected() ->
 def old_run(number: int, *, phase: Phase = Phase.COMPLETED, project: str = "default") -> ServiceView:
     name = f"{project}/web-run-{number:06x}"
     state = RolloutState.COMPLETED if phase is Phase.COMPLETED else RolloutState.PROGRESSING
-    view = service(name, copy(name, phase=phase), state=state, is_job=True)
+    view = service(name, allocation_view(name, phase=phase), state=state, is_job=True)
     return msgspec.structs.replace(view, updated_at_ms=WallMs(number))
 
 
@@ -89,8 +89,10 @@ def test_oldest_finished_runs_are_removed() -> None:
     others = [
         old_run(0, phase=Phase.RUNNING),
         old_run(0, project="shop"),
-        service("web-run-000000", copy("web-run-000000", ready=True), state=RolloutState.COMPLETED),
-        service("nightly", copy("nightly", phase=Phase.COMPLETED), state=RolloutState.COMPLETED, is_job=True),
+        service("web-run-000000", allocation_view("web-run-000000", ready=True), state=RolloutState.COMPLETED),
+        service(
+            "nightly", allocation_view("nightly", phase=Phase.COMPLETED), state=RolloutState.COMPLETED, is_job=True
+        ),
     ]
     oldest = (ServiceId("default/web-run-000001"), ServiceId("default/web-run-000002"))
     assert runs_to_prune([*reversed(over), *others], ProjectName("default")) == oldest

@@ -11,7 +11,7 @@ from orca.model.ids import ServiceName
 from orca.model.spec import MissedRun, OverlapPolicy, ScheduleSpec
 from orca.specs.cron_schedule import instant_of, latest_until, next_after, parse_cron, run_name
 from orca.specs.text_loader import load_text
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 
 BERLIN = ZoneInfo("Europe/Berlin")
 

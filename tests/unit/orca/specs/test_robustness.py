@@ -14,6 +14,7 @@ from orca.specs.file_loader import load_path
 from orca.specs.interpolation import InterpolationError, Interpolator
 from orca.specs.service_file import SERVICE_KEYS as TOML_KEYS
 from orca.specs.text_loader import load_text
+from tests.support.example_counts import examples
 from tests.support.paths import ROOT
 
 EXAMPLES = ROOT / "orca" / "examples"
@@ -80,7 +81,7 @@ _EDITS = st.lists(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.sampled_from([(TOML, "a.toml"), (COMPOSE, "a.yaml")]), _EDITS)
 def test_corrupt_example_gives_specs_or_a_spec_error(
     document: tuple[bytes, str], edits: list[tuple[float, int, bytes]]

@@ -1,4 +1,4 @@
-"""Alerts by HTTP: from events to what the client gets."""
+"""The alerts endpoints, from events to responses."""
 
 from pathlib import Path
 
@@ -19,27 +19,17 @@ from orca.model.ids import AllocationId, ChannelName, ServiceId
 from orca.model.roles_and_ca_states import ApiRole, Author
 from orca.model.units import WallMs
 from tests.process.orca.cli.test_cli import orca
+from tests.support.node.api.crash_loop import crashing
 from tests.support.node.api.endpoints import Endpoints
-from tests.support.node.api.fake_node import COPY, WEB, FakeControl, event
+from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, event
 from tests.support.node.api.raw import ask, serving
 
 PAY = ServiceId("bank/pay")
 
 
-def crashing(control: FakeControl, service: ServiceId, copy: AllocationId) -> None:
-    """Three restarts of a copy, just now."""
-    now = control.observation().at_ms
-    for _ in range(3):
-        number = len(control.recorded) + 1
-        one = event(number, service, EventKind.ALLOCATION_RESTARTING)
-        control.recorded.append(
-            msgspec.structs.replace(one, at_ms=WallMs(now), allocation=copy, message="x: exit code 1; again in 1 s")
-        )
-
-
 async def test_alerts_include_remedies_and_resolved_ones_only_on_request() -> None:
     control = FakeControl()
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client:
@@ -60,7 +50,7 @@ async def over(control: FakeControl, client: NodeClient) -> None:
 
 async def test_token_of_one_project_sees_no_alert_of_another() -> None:
     control = FakeControl()
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     crashing(control, PAY, AllocationId("bbbbbbbbbbbb"))
     token = control.access.add("ci", ApiRole.VIEWER, "bank").text
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
@@ -76,7 +66,7 @@ LOOP = "crash-loop:default/web"
 async def test_response_includes_acknowledgements_and_silences() -> None:
     control = FakeControl()
     control.admitted.at_ms = control.observation().at_ms
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client:
@@ -100,7 +90,7 @@ async def test_response_includes_acknowledgements_and_silences() -> None:
 
 async def test_notified_channels_are_shown_only_to_cluster_wide_tokens() -> None:
     control = FakeControl()
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     state = NotificationState(is_firing=True, severity=Severity.ERROR, since_ms=WallMs(1))
     for name in ("ops", "mail"):
         channel = ChannelName(name)
@@ -185,7 +175,7 @@ def deploy_much(control: FakeControl) -> None:
 
 async def test_alert_outlives_other_events_and_stays_hidden_from_other_projects() -> None:
     control = FakeControl()
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     deploy_much(control)
     token = control.access.add("ci", ApiRole.VIEWER, "bank").text
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
@@ -200,12 +190,12 @@ async def test_alert_outlives_other_events_and_stays_hidden_from_other_projects(
 
 async def test_feed_keeps_alert_evidence_from_before_and_after_its_start(nursery: trio.Nursery) -> None:
     control = FakeControl()
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     deploy_much(control)
     feed = EventFeed(Endpoints(control).events, RetainedEvents)
     nursery.start_soon(feed.run)
     await trio.testing.wait_all_tasks_blocked()
-    crashing(control, PAY, COPY)
+    crashing(control, PAY, REPLICA)
     deploy_much(control)
     await control.notify()
     await trio.testing.wait_all_tasks_blocked()
@@ -220,6 +210,6 @@ async def test_feed_polls_for_events_that_no_stream_delivers(
     feed = EventFeed(Endpoints(control).events, RetainedEvents)
     nursery.start_soon(feed.run)
     await trio.sleep(1)
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     await trio.sleep(REREAD_S)
     assert (len(feed.newest), len(feed.events)) == (0, 3)

@@ -1,4 +1,4 @@
-"""The causes of one alert, by HTTP: ordered by what its copies printed."""
+"""The causes endpoint orders an alert's causes by the replicas' logs."""
 
 import pytest
 
@@ -8,15 +8,16 @@ from orca.errors import NotFoundError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import SecretId
 from orca.model.roles_and_ca_states import ApiRole, Author
-from tests.process.node.alerts.endpoints.test_alerts import LOOP, crashing
-from tests.support.node.api.fake_node import COPY, WEB, FakeControl, spec
+from tests.process.node.alerts.endpoints.test_alerts import LOOP
+from tests.support.node.api.crash_loop import crashing
+from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, spec
 from tests.support.node.api.raw import ask, serving
 
 
 async def test_replica_logs_only_reorder_the_causes() -> None:
     control = FakeControl()
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     control.output = [
         "INFO ready",
         "redis: connect ECONNREFUSED 10.0.0.7:6379 password=hunter2",
@@ -47,7 +48,7 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
 async def test_no_value_of_a_secret_is_quoted_or_read_by_the_model() -> None:
     control = FakeControl()
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     control.secrets.values[SecretId("default/word")] = b"swordfish"
     control.output, control.model.reason = ["the depot dislikes swordfish"], ""
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:

@@ -7,9 +7,10 @@ from orca.client import NodeAddress, open_client
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import AllocationId
 from orca.model.roles_and_ca_states import ApiRole, Author
-from tests.process.node.alerts.endpoints.test_alerts import PAY, crashing
+from tests.process.node.alerts.endpoints.test_alerts import PAY
 from tests.process.orca.cli.test_cli import orca
-from tests.support.node.api.fake_node import COPY, WEB, FakeControl, spec
+from tests.support.node.api.crash_loop import crashing
+from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, spec
 from tests.support.node.api.raw import ask, serving
 
 
@@ -17,7 +18,7 @@ async def crashing_node() -> FakeControl:
     control = FakeControl()
     control.admitted.at_ms = control.observation().at_ms
     await control.deploy(DeployRequest(specs=(spec("web"), spec("pay", project="bank"))), by=Author(actor="test"))
-    crashing(control, WEB, COPY)
+    crashing(control, WEB, REPLICA)
     crashing(control, PAY, AllocationId("bbbbbbbbbbbb"))
     return control
 

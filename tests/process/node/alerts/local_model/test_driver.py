@@ -1,4 +1,4 @@
-"""Who asks the model: what becomes of the process, and what is said when there is no answer."""
+"""The local model driver: process lifecycle and error reporting."""
 
 import os
 import random
@@ -97,7 +97,7 @@ async def test_failed_process_reports_why_and_restarts_after_a_delay(
             await llama.complete(request(), PATIENCE_S)
         clock.now_s += 2 * FIRST_S
         assert not llama.unavailable_reason()
-        if order != "hang":  # there a start has little time, too, and may need more on a busy computer
+        if order != "hang":  # the short timeout also covers startup, which may take longer on a busy host
             assert (await llama.complete(request(), PATIENCE_S)).text == "x"
 
 

@@ -1,4 +1,4 @@
-"""Something on this computer that takes webhooks, and says what came."""
+"""A local webhook receiver that records requests."""
 
 import contextlib
 import json

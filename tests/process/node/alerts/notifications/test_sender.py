@@ -1,4 +1,4 @@
-"""A message really goes out, by a process of its own, to a real receiver."""
+"""The sender process delivers messages to a real receiver."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Something on this computer that answers as OpenAI's API does, or does not."""
+"""A local OpenAI-compatible endpoint with configurable failures."""
 
 import contextlib
 import json

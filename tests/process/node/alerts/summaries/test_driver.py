@@ -1,4 +1,4 @@
-"""A real endpoint that writes well, lies, obeys what a program printed, hangs, or is none."""
+"""Summaries from a real HTTP endpoint that is accurate, wrong, prompt-injected, hung or absent."""
 
 from collections.abc import Iterator
 from pathlib import Path

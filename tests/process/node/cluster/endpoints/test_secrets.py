@@ -1,4 +1,4 @@
-"""Secrets over HTTP: values come in as base64 and are in no answer."""
+"""The secrets endpoints accept base64 values and never return them."""
 
 from collections.abc import AsyncGenerator
 

@@ -1,4 +1,4 @@
-"""A node's membership by an agent of the test's own process: tags, facts over the mesh, what is not believed."""
+"""Membership through an in-process Serf agent: tags, facts over the mesh, and forged facts."""
 
 import random
 from collections.abc import AsyncIterator
@@ -42,7 +42,7 @@ class Beside:
     def __init__(self, at: Served, identity: Identity, environment: Environment) -> None:
         self.at = at
         self.identity = identity
-        self.beliefs = WatchedObservedTable()
+        self.observed = WatchedObservedTable()
         self.events: list[tuple[EventKind, str]] = []
         self.sent: list[tuple[NodeId, bytes]] = []
         section = AgentSection(host=at.address.host, port=at.address.port, key=AUTH_KEY)
@@ -51,7 +51,7 @@ class Beside:
             identity,
             SystemClock(),
             environment,
-            PeerFacts(self.beliefs),
+            PeerFacts(self.observed),
             self._record,
             zone="east",
             send_frame=lambda node, frame: self.sent.append((node, frame)),
@@ -135,11 +135,11 @@ async def test_node_facts_are_accepted_only_from_their_owner(tmp_path: Path) -> 
         made.tell(StatusChange.UPDATED, made.node_b())
         await comes(lambda: made.membership.mesh_address(B))
         await made.hear(NodeId("n-x"), *words_of(B, made.identity.node, random.Random(1)))
-        assert B not in made.beliefs.nodes, "nobody knows n-x"
+        assert B not in made.observed.nodes, "nobody knows n-x"
         await made.hear(B, *words_of(NodeId("n-y"), made.identity.node, random.Random(1)))
         assert made.drops()["mesh_frames_of_others"] >= 1
         await made.hear(B, *words_of(B, made.identity.node, random.Random(1)))
-        assert made.beliefs.nodes[B].name == "bee"
+        assert made.observed.nodes[B].name == "bee"
 
 
 async def test_node_with_a_failed_agent_is_gone_and_its_facts_return_with_it(
@@ -150,10 +150,10 @@ async def test_node_with_a_failed_agent_is_gone_and_its_facts_return_with_it(
         await comes(lambda: made.membership.mesh_address(B))
         await made.hear(B, *words_of(B, made.identity.node, random.Random(1)))
         made.tell(StatusChange.FAILED, made.node_b(MemberStatus.FAILED))
-        await comes(lambda: B not in made.beliefs.nodes)
+        await comes(lambda: B not in made.observed.nodes)
         assert made.membership.sightings()[B].state is MemberState.FAILED
         made.tell(StatusChange.JOINED, made.node_b())
-        await comes(lambda: B in made.beliefs.nodes)
+        await comes(lambda: B in made.observed.nodes)
         assert made.membership.sightings()[B].is_alive
         view = next(one for one in made.membership.members() if one.id == B)
         assert view.heard_age_ms is not None
@@ -173,4 +173,4 @@ async def test_node_alive_as_another_member_survives_failure_of_the_old_member(t
         await comes(lambda: (EventKind.MEMBER_FAILED, "bee (10.0.0.2:7946) stopped responding") in made.events)
         assert made.membership.sightings()[B].is_alive
         assert made.membership.mesh_address(B) == MeshAddress("10.0.0.5", 6881)
-        assert B in made.beliefs.nodes
+        assert B in made.observed.nodes

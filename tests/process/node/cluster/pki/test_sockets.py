@@ -1,4 +1,4 @@
-"""Joining over real sockets, past those who do not mean well: somebody between the two, and a flood of wrong tokens.
+"""Joining over real sockets, with a man in the middle and a flood of invalid tokens.
 
 `ORCA_WRONG_TOKENS` is how many wrong tokens come.
 """
@@ -27,7 +27,7 @@ from orca.config import GossipSection, NodeConfig
 from orca.errors import ForbiddenError, OrcaError, ProposalLostError
 from orca.model.ids import ClusterId, NodeId
 from orca.model.join_token import JoinOptions, JoinToken
-from tests.support.consensus.intent import CountingIds
+from tests.support.consensus.desired_state import CountingIds
 from tests.support.node.cluster.pki.cluster import Member
 from tests.unit.node.cluster.pki.test_join_protocol import joining_context
 
@@ -41,7 +41,7 @@ async def listening(member: Member) -> AsyncIterator[MeshAddress]:
     """The mesh of `member`, at which others join."""
     mesh = Mesh(member.keys.node, random.Random(1), address_of=lambda _: None, credentials=member.credentials)
     async with trio.open_nursery() as nursery:
-        yield await nursery.start(partial(mesh.run, {}, "127.0.0.1", 0, join=member.desk.serve))
+        yield await nursery.start(partial(mesh.run, {}, "127.0.0.1", 0, join=member.join_server.serve))
         nursery.cancel_scope.cancel()
 
 
@@ -149,7 +149,7 @@ async def test_wrong_token_flood_is_limited_and_blocks_no_valid_join(
                 await enter(member, tmp_path, address, token)
     assert {one.code for one in answers} == {"forbidden", "not_available"}
     looked_at = sum(one.code == "forbidden" for one in answers)
-    attempts = member.desk.attempts
+    attempts = member.join_server.attempts
     assert looked_at == attempts.failures
     assert len(answers) - looked_at == attempts.refused, "those that were not looked at are counted as well"
     assert looked_at <= AT_ONCE * (ADDRESS_BURST + 10)

@@ -1,4 +1,4 @@
-"""An image that no registry has comes from a node that has it: whole or not at all, and to who is to run it only."""
+"""Legacy image transfer between nodes: all or nothing, and only to nodes that run the image."""
 
 import os
 import random
@@ -16,7 +16,7 @@ from node.mesh.stream_purpose import Purpose
 from orca.errors import ForbiddenError, RuntimeFailedError
 from orca.model.allocation import PrepareProgress
 from orca.model.ids import NodeId
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 from tests.support.node.mesh.credentials import TrustedCluster
 
@@ -57,9 +57,9 @@ def placed() -> tuple[ClusterState, NodeId, NodeId]:
     world = World()
     world.put(make_spec(image=IMAGE))
     world.think_all()
-    (copy,) = world.copies()
-    (other,) = (node.id for node in world.nodes if node.id != copy.node)
-    return world.state, copy.node, other
+    (replica,) = world.copies()
+    (other,) = (node.id for node in world.nodes if node.id != replica.node)
+    return world.state, replica.node, other
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-"""Secrets over a real mesh: a worker gets what its own copies use, and nothing else."""
+"""Secrets over a real mesh: a worker gets what its own replicas use, and nothing else."""
 
 import random
 from collections.abc import AsyncIterator, Iterator
@@ -23,10 +23,10 @@ from orca.errors import ForbiddenError, NotAvailableError
 from orca.model.ids import NodeId, SecretId
 from orca.model.secrets import ACME_PROJECT, certificate_secret, secret_id
 from orca.model.units import WallMs
-from tests.support.consensus.state.asking import done
-from tests.support.node.cluster.secrets.parts import HERE, Group, OneKeyVault
+from tests.support.consensus.state.command_builders import done
+from tests.support.node.cluster.secrets.vault import HERE, Group, OneKeyVault
 from tests.support.node.mesh.credentials import TrustedCluster
-from tests.unit.node.cluster.secrets.test_resolver import COPY, DB, SHARED, SPEC, placed, sealed
+from tests.unit.node.cluster.secrets.test_resolver import DB, REPLICA, SHARED, SPEC, placed, sealed
 
 MEMBER, WORKER = NodeId("n-member"), NodeId("n-worker")
 
@@ -58,7 +58,7 @@ async def test_worker_gets_the_secrets_of_its_assigned_replica(cluster: TrustedC
     group = sealed(vault, {DB: b"x", SHARED: b"\x00y"})
     placed(group, node=WORKER)
     async with worker_of(cluster, group, vault) as values:
-        assert await values.of(COPY, SPEC) == {"db": b"x", "key": b"\x00y"}
+        assert await values.of(REPLICA, SPEC) == {"db": b"x", "key": b"\x00y"}
 
 
 async def test_worker_without_the_replica_is_denied_with_a_reason(cluster: TrustedCluster) -> None:
@@ -67,7 +67,7 @@ async def test_worker_without_the_replica_is_denied_with_a_reason(cluster: Trust
     placed(group, node=MEMBER)
     async with worker_of(cluster, group, vault) as values:
         with pytest.raises(NotAvailableError, match=r"n-worker .* not assigned"):
-            await values.of(COPY, SPEC)
+            await values.of(REPLICA, SPEC)
 
 
 async def test_no_request_gets_more_than_the_spec_of_its_replica_uses(cluster: TrustedCluster) -> None:
@@ -76,7 +76,7 @@ async def test_no_request_gets_more_than_the_spec_of_its_replica_uses(cluster: T
     group = sealed(vault, {DB: b"x", SHARED: b"y", other: b"z"})
     placed(group, node=WORKER)
     async with worker_of(cluster, group, vault) as values:
-        asked = values._peers.ask(COPY, (DB, other))
+        asked = values._peers.ask(REPLICA, (DB, other))
         with pytest.raises((ForbiddenError, NotAvailableError), match=r"shop/other: .* does not use"):
             await asked
 

@@ -1,4 +1,4 @@
-"""A CA that wants a certificate renewed before its time is heard (RFC 9773)."""
+"""Early renewal at the CA's request (RFC 9773)."""
 
 import ssl
 from datetime import UTC, datetime, timedelta
@@ -27,7 +27,7 @@ from orca.model.secrets import certificate_secret
 from orca.model.spec import RouteSpec
 from orca.model.units import WallMs
 from tests.support.certificates import TestAuthority
-from tests.support.consensus.intent import CountingIds, make_spec
+from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.node.cluster.pki.cluster import Member
 from tests.support.ports import free_port
 

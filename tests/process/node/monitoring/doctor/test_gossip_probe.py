@@ -1,4 +1,4 @@
-"""Pings of the doctor against a living member: answered, refused, unheard, and sealed with another key."""
+"""The doctor's gossip probe: success, closed port, no response and key mismatch."""
 
 from collections.abc import Awaitable, Callable
 

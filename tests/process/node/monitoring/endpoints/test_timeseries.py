@@ -1,4 +1,4 @@
-"""Figures over time by HTTP, and what `orca stats --since` makes of them."""
+"""The time series endpoint, and the charts of `orca stats --since`."""
 
 from collections.abc import AsyncGenerator
 
@@ -12,7 +12,7 @@ from orca.model.ids import AllocationId, ServiceId
 from orca.model.roles_and_ca_states import ApiRole, Author
 from orca.model.timeseries import SeriesPoint, SeriesReply
 from tests.process.orca.cli.test_cli import orca
-from tests.support.node.api.fake_node import COPY, NODE, WEB, FakeControl, spec
+from tests.support.node.api.fake_node import NODE, REPLICA, WEB, FakeControl, spec
 from tests.support.node.api.raw import Answer, ask, serving
 
 PAY = ServiceId("bank/pay")
@@ -22,7 +22,7 @@ PAY = ServiceId("bank/pay")
 async def control() -> FakeControl:
     made = FakeControl()
     await made.deploy(DeployRequest(specs=(spec("web"), spec("pay", project="bank"))), by=Author(actor="test"))
-    web, pay = replica_subject(WEB, 0, COPY), replica_subject(PAY, 0, AllocationId("bbbb"))
+    web, pay = replica_subject(WEB, 0, REPLICA), replica_subject(PAY, 0, AllocationId("bbbb"))
     made.recorder.record(
         0,
         {
@@ -49,11 +49,11 @@ def read(answer: Answer) -> SeriesReply:
 
 async def test_metrics_are_scoped_to_replicas_services_or_nodes(address: tuple[str, int], control: FakeControl) -> None:
     by = {"authorization": f"Bearer {control.access.add('ops', ApiRole.VIEWER).text}"}
-    copies = read(await ask(address, "GET", "/v1/series?service=default/web", None, **by))
-    assert [(one.figure, one.allocation, one.slot, one.node) for one in copies.series] == [
-        ("cpu_milli", COPY, 0, NODE), ("memory_bytes", COPY, 0, NODE)
+    replicas = read(await ask(address, "GET", "/v1/series?service=default/web", None, **by))
+    assert [(one.figure, one.allocation, one.slot, one.node) for one in replicas.series] == [
+        ("cpu_milli", REPLICA, 0, NODE), ("memory_bytes", REPLICA, 0, NODE)
     ]  # fmt: skip
-    assert copies.step_s == 60
+    assert replicas.step_s == 60
     one = read(await ask(address, "GET", "/v1/series?of=services&figure=answers_per_s", None, **by)).series
     assert [(view.service, view.points) for view in one] == [(WEB, (SeriesPoint(0, 12.5, 12.5),))]
     nodes = read(await ask(address, "GET", "/v1/series?of=nodes&since_s=60", None, **by))

@@ -1,4 +1,4 @@
-"""Figures of a node from its sources to events; sources and clock are ours, the store is real."""
+"""The metrics recorder, from sources to events, with fake sources and clock and a real store."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -65,8 +65,8 @@ class World:
             for name in self.memory
         ]
 
-    async def measure(self, copies: Sequence[Allocation]) -> tuple[StatsView, ...]:
-        self.asked.append(len(copies))
+    async def measure(self, replicas: Sequence[Allocation]) -> tuple[StatsView, ...]:
+        self.asked.append(len(replicas))
         return tuple(
             StatsView(
                 allocation=one.id,
@@ -76,7 +76,7 @@ class World:
                 memory_bytes=int(self.memory[one.id] * 1000),
                 memory_bytes_max=1000,
             )
-            for one in copies
+            for one in replicas
         )
 
     async def peer(self) -> tuple[NodeId, float] | None:

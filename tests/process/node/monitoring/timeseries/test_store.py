@@ -1,4 +1,4 @@
-"""Figures in a real store: kept, read, bounded in time and in size."""
+"""Time series in a real store: persistence, reads, retention and size limits."""
 
 from collections.abc import Iterator
 from pathlib import Path

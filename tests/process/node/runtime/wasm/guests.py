@@ -132,7 +132,7 @@ ECHO = program(
 
 
 class RealClock:
-    """The computer's clocks."""
+    """The host's clocks."""
 
     def now(self) -> Instant:
         return Instant(time.monotonic())

@@ -1,4 +1,4 @@
-"""Commands, and files that are no proper modules."""
+"""Commands, and files that are not valid modules."""
 
 import os
 import subprocess

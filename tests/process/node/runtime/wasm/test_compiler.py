@@ -1,4 +1,4 @@
-"""The compiler's process: what it says, and what its end means to the node."""
+"""The Wasm compiler process: its errors and crashes."""
 
 import sys
 from pathlib import Path

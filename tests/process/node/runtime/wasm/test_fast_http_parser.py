@@ -1,4 +1,4 @@
-"""The plain case against h11: what is plain must mean the same to both."""
+"""The Wasm HTTP server on real sockets, with requests that take the fast parser and requests that take h11."""
 
 import h11
 import trio

@@ -1,4 +1,4 @@
-"""The listener when more is asked of it than it may do at once."""
+"""The Wasm HTTP listener under overload."""
 
 import threading
 from collections.abc import AsyncIterator

@@ -1,4 +1,4 @@
-"""A webhook keeps its secret, and those of other projects are none of a limited token's business."""
+"""A webhook keeps its secret, and a project token cannot access the webhooks of other projects."""
 
 from collections.abc import AsyncGenerator
 
@@ -10,7 +10,7 @@ from orca.model.ids import RequestId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import RouteSpec
 from tests.process.node.services.git.test_webhook_listener import HOOK
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.raw import Answer, ask, serving
 from tests.unit.consensus.state.test_secret_users import cluster_with

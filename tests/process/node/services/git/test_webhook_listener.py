@@ -1,8 +1,9 @@
-"""Whatever keeps a branch from being deployed is an event, and the node goes on."""
+"""A failed webhook deploy is an event, and the node keeps running."""
 
 from pathlib import Path
 
 import pytest
+import structlog.testing
 import trio
 
 from consensus.state.records import WebhookRecord
@@ -53,11 +54,12 @@ async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
         assert subject == HOOK.id
         tell.send_nowait((kind, message))
 
-    desk = PushReceiver(tmp_path / "file" / "git", world, None, pack_bytes_max=1)
-    webhooks = WebhookListener(world, world, world, desk, value=value, record=record)
+    receiver = PushReceiver(tmp_path / "file" / "git", world, None, pack_bytes_max=1)
+    webhooks = WebhookListener(world, world, world, receiver, value=value, record=record)
     await nursery.start(webhooks.run)
     for _ in range(2):
-        webhooks.trigger(HOOK.id)
-        kind, message = await told.receive()
+        with structlog.testing.capture_logs():  # rendering the traceback would take seconds
+            webhooks.trigger(HOOK.id)
+            kind, message = await told.receive()
         assert kind is EventKind.WEBHOOK_FAILED
         assert said in message

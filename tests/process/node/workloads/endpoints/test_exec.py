@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio_websocket
 
-from tests.support.node.api.fake_node import COPY, FakeControl
+from tests.support.node.api.fake_node import REPLICA, FakeControl
 from tests.support.node.api.raw import serving
 
 
@@ -20,7 +20,7 @@ async def control() -> FakeControl:
 async def url(control: FakeControl) -> AsyncGenerator[str, None]:
     async with serving(control) as addresses:
         host, port = addresses.tcp[0]
-        yield f"ws://{host}:{port}/v1/allocations/{COPY}/exec"
+        yield f"ws://{host}:{port}/v1/allocations/{REPLICA}/exec"
 
 
 @contextlib.asynccontextmanager

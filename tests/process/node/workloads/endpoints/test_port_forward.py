@@ -1,4 +1,4 @@
-"""`orca forward`: connections of this computer that end at a copy."""
+"""`orca forward` forwards local connections to a replica."""
 
 from collections.abc import AsyncGenerator
 from functools import partial
@@ -10,7 +10,7 @@ from orca.client import NodeAddress, NodeClient, open_client
 from orca.commands.port_forward import forward, parse_ports
 from orca.errors import InvalidRequestError, OrcaError
 from orca.model.ids import AllocationId
-from tests.support.node.api.fake_node import COPY, FakeControl
+from tests.support.node.api.fake_node import REPLICA, FakeControl
 from tests.support.node.api.raw import serving
 
 
@@ -23,7 +23,7 @@ async def client() -> AsyncGenerator[NodeClient, None]:
 
 
 async def shout(stream: trio.SocketStream) -> None:
-    """A copy that answers when it has heard all."""
+    """A replica that responds after the end of its input."""
     heard = b""
     async for data in stream:
         heard += data
@@ -34,17 +34,17 @@ async def shout(stream: trio.SocketStream) -> None:
 async def test_connections_are_forwarded_both_ways_and_unreachable_targets_are_reported(client: NodeClient) -> None:
     send, receive = trio.open_memory_channel[OrcaError](1)
     async with trio.open_nursery() as nursery:
-        copies = await nursery.start(partial(trio.serve_tcp, shout, 0, host="127.0.0.1"))
+        replicas = await nursery.start(partial(trio.serve_tcp, shout, 0, host="127.0.0.1"))
 
         async def find() -> AllocationId:
-            return COPY
+            return REPLICA
 
         async def connect(port: int) -> trio.SocketStream:
             (here,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             nursery.start_soon(forward, client, find, port, here, send.send_nowait)
             return await trio.open_tcp_stream(*here.socket.getsockname())
 
-        async with await connect(copies[0].socket.getsockname()[1]) as stream:
+        async with await connect(replicas[0].socket.getsockname()[1]) as stream:
             await stream.send_all(b"hello " * 100_000)
             await stream.send_eof()
             assert b"".join([bytes(data) async for data in stream]) == b"HELLO " * 100_000

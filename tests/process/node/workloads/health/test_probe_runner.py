@@ -1,4 +1,4 @@
-"""Probes against real sockets, and the driver that asks them."""
+"""HTTP and TCP probes against real sockets."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

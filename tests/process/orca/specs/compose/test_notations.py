@@ -1,4 +1,4 @@
-"""Unusual notations that Compose accepts. Each means the same here, or the difference is reported."""
+"""Links and command strings, compared with `docker compose config`."""
 
 import json
 import random

@@ -1,4 +1,4 @@
-"""A cluster of one member in memory, and what joins it: real keys, real state, a clock that tests set."""
+"""An in-memory cluster of one member and its joiners, with real keys, real state and a manual clock."""
 
 import os
 from typing import cast
@@ -27,7 +27,7 @@ from orca.model.ids import ClusterId, LogIndex, NodeId, RequestId, TokenId
 from orca.model.join_token import JoinToken, encode_random, short_fingerprint
 from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import Instant, WallMs
-from tests.support.consensus.intent import Cluster, CountingIds, image
+from tests.support.consensus.desired_state import Cluster, CountingIds, image
 
 CLUSTER = ClusterId("c-test")
 NOW_MS = WallMs(1_700_000_000_000)
@@ -86,7 +86,7 @@ def certify(authority: Authority, keys: NodeKeys, at_ms: int = NOW_MS) -> bytes:
 
 
 class Member:
-    """The founder of a cluster, with a desk at which others join."""
+    """The founder of a cluster, with its join server."""
 
     def __init__(self, cluster: ClusterId = CLUSTER, at_ms: int = NOW_MS) -> None:
         self.clock = SetClock(at_ms)
@@ -110,7 +110,7 @@ class Member:
         self._found(at_ms)
         replica = cast("ReplicaDriver", self.replica)
         self.issuer = Issuer(cluster, self.data_keys, replica, self.clock, CountingIds())
-        self.desk = JoinServer(
+        self.join_server = JoinServer(
             self.credentials,
             self.data_keys,
             self.issuer,

@@ -22,7 +22,7 @@ from orca.model.member_view import MemberState, MemberView
 from orca.model.timeseries import SeriesPoint, SeriesView
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import FakeControl, spec
-from tests.support.orca.commands.views import NODE, NOW_MS, OBSERVATION, copy, service, status
+from tests.support.orca.commands.views import NODE, NOW_MS, OBSERVATION, allocation_view, service, status
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP
 from tests.unit.node.alerts.diagnosis.test_root_cause import alert as alert_about
 
@@ -71,7 +71,7 @@ def sentences(reply: AnswerReply) -> str:
 
 
 def well() -> ServiceView:
-    return service("web", copy("web", 0, 3, ready=True), revision=3)
+    return service("web", allocation_view("web", 0, 3, ready=True), revision=3)
 
 
 def test_why_slow_reports_latency_limits_reached_and_last_change() -> None:
@@ -102,7 +102,7 @@ def test_crash_loop_answer_has_exit_code_cause_and_logs() -> None:
             (EventKind.ALLOCATION_RESTARTING, "", None),
         )
     )
-    broken = service("web", copy("web", 0, phase=Phase.BACKOFF, reason="exit code 3"), replicas=1)
+    broken = service("web", allocation_view("web", 0, phase=Phase.BACKOFF, reason="exit code 3"), replicas=1)
     reply = asked("why does web restart?", broken, events=events)
     text = sentences(reply)
     assert "exited 3 times in the last 1d, most recently 40s ago with exit code 3." in text

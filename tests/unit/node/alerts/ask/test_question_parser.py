@@ -5,13 +5,13 @@ import pytest
 from node.alerts.ask.question_parser import KnownNames, Question, not_found, parse_question
 from node.alerts.ask.topics import Topic
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from tests.support.orca.commands.views import copy, service
+from tests.support.orca.commands.views import allocation_view, service
 
 WEB, API, PAY = ServiceId("default/web"), ServiceId("default/api"), ServiceId("shop/pay")
 KNOWN = KnownNames(
     services=(
-        service("web", copy("web", 0, id="aaaaaaaaaaaa"), copy("web", 1)),
-        service("api", copy("api")),
+        service("web", allocation_view("web", 0, id="aaaaaaaaaaaa"), allocation_view("web", 1)),
+        service("api", allocation_view("api")),
         service("shop/pay"),
     ),
     nodes={"n1": NodeId("n-abc"), "Athene": NodeId("n-def")},

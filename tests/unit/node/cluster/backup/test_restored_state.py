@@ -19,7 +19,7 @@ from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, SecretId, 
 from orca.model.job_derivation import ONE_OFF
 from orca.model.spec import RestartPolicy, RestartSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.node.cluster.pki.cluster import CLUSTER, HOUR_MS, NOW_MS, Member
 
 DB = SecretId("default/db")

@@ -35,7 +35,7 @@ from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, BlobDigest, LogIndex, NodeId, RequestId, ServiceId, SpecRevision
 from orca.model.spec import MountSpec
 from orca.model.volume_backup_setting import SavingSpec
-from tests.support.consensus.intent import CountingIds, make_spec
+from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.node.cluster.pki.cluster import CLUSTER, HOUR_MS, NOW_MS, Member
 
 KEY, RECIPIENT = make_recovery_key()

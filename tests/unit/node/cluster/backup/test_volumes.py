@@ -17,7 +17,7 @@ from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId
 from orca.model.spec import MountSpec, RuntimeKind
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.scheduling import Admitted
 

@@ -19,8 +19,8 @@ from node.core.request_to_command import raise_if_rejected
 from orca.config import GossipSection
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.ids import NodeId
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, ask, done
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, ask, done
 from tests.unit.node.cluster.pki.test_local_key_store import store
 
 OLD, NEW = b"o" * 32, b"n" * 32

@@ -50,7 +50,7 @@ async def connected(member: Member, address: str = "10.0.0.9") -> AsyncIterator[
         async def serve() -> None:
             server = trio.SSLStream(far, member.credentials.server_context(), server_side=True, https_compatible=True)
             await server.do_handshake()
-            await member.desk.serve(server, address)
+            await member.join_server.serve(server, address)
             await server.aclose()
 
         nursery.start_soon(serve)
@@ -161,7 +161,7 @@ async def test_server_with_another_ca_gets_no_token() -> None:
         with pytest.raises(ForbiddenError, match="Nothing was sent"):
             await request_join(stream, leaf, order(token), ADDRESSES, peer="the-peer", clock=victim.clock)
     assert not stranger.replica.proposed
-    assert stranger.desk.attempts.failures == 0, "the token was not shown"
+    assert stranger.join_server.attempts.failures == 0, "the token was not shown"
 
 
 async def test_server_without_a_certificate_from_the_pinned_ca_gets_no_token() -> None:
@@ -182,7 +182,7 @@ async def test_server_without_a_certificate_from_the_pinned_ca_gets_no_token() -
     async with connected(stranger) as (stream, leaf):
         with pytest.raises(ForbiddenError, match="no certificate from it"):
             await request_join(stream, leaf, order(token), ADDRESSES, peer="the-peer", clock=victim.clock)
-    assert stranger.desk.attempts.failures == 0
+    assert stranger.join_server.attempts.failures == 0
 
 
 @pytest.mark.parametrize("apart_ms", [CLOCK_SKEW_MAX_MS + 60_000, -CLOCK_SKEW_MAX_MS - 60_000, 400 * 24 * HOUR_MS])
@@ -192,7 +192,7 @@ async def test_clock_skew_is_reported_with_both_times(apart_ms: int) -> None:
     said = await refused(member, what, ForbiddenError, clock=SetClock(member.clock.wall_ms + apart_ms))
     assert "s apart: it is 20" in said
     assert "date -u" in said
-    assert member.desk.attempts.failures == 0
+    assert member.join_server.attempts.failures == 0
 
 
 async def test_small_clock_skew_is_tolerated() -> None:
@@ -218,9 +218,9 @@ async def test_ten_thousand_wrong_tokens_never_reach_the_log_and_a_right_one_fro
     for _ in range(30):
         with pytest.raises(ExceptionGroup):
             await join(member, wrong, address="10.6.6.6")
-    assert member.desk.attempts.failures == 10, "after ten nothing is looked at any more"
+    assert member.join_server.attempts.failures == 10, "after ten nothing is looked at any more"
     for _ in range(10_000):
-        assert member.desk.attempts.wait_s("10.6.6.6", member.clock.now()) > 0
+        assert member.join_server.attempts.wait_s("10.6.6.6", member.clock.now()) > 0
     assert not member.replica.proposed
     assert "too many invalid join tokens" in await refused(member, wrong, NotAvailableError, address="10.6.6.6")
     await join(member, order(token), address="10.0.0.9")
@@ -284,7 +284,7 @@ async def test_malformed_request_is_rejected_with_a_message() -> None:
     member = Member()
     near, far = memory_stream_pair()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(member.desk.serve, far, "10.0.0.9")
+        nursery.start_soon(member.join_server.serve, far, "10.0.0.9")
         frames = FrameStream(near)
         await frames.receive()
         await frames.send((b"\xc1nonsense",))

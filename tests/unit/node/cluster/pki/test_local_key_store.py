@@ -19,7 +19,7 @@ from node.store.transaction import Database
 from orca.config import GossipSection, NodeConfig
 from orca.errors import ForbiddenError, StoreCorruptError
 from orca.model.ids import ClusterId, NodeId
-from tests.support.consensus.intent import CountingIds
+from tests.support.consensus.desired_state import CountingIds
 from tests.support.node.cluster.pki.cluster import SetClock
 
 CONFIG = NodeConfig(gossip=GossipSection(host="127.0.0.1"))

@@ -18,8 +18,8 @@ from orca.model.ids import ClusterId, NodeId
 from orca.model.join_token import JoinToken, encode_random, parse_join_token, short_fingerprint
 from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import Instant, WallMs
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, done, make_join_token, redeem
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, done, make_join_token, redeem
 from tests.unit.consensus.state.test_authorities import NEW, OLD, cluster_with_authority, put, signed
 
 KEY, NONCE = bytes(range(32)), bytes(12)

@@ -15,7 +15,7 @@ from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from orca.errors import ForbiddenError
 from orca.model.ids import NodeId
-from tests.support.consensus.intent import CountingIds
+from tests.support.consensus.desired_state import CountingIds
 from tests.support.node.cluster.pki.cluster import NOW_MS, Member, certify, make_ca
 
 LATER_MS = NOW_MS + CERTIFICATE_MS + 60_000

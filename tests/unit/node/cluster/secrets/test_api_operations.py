@@ -16,8 +16,8 @@ from orca.model.ids import ProjectName, RequestId, SecretId
 from orca.model.roles_and_ca_states import Author
 from orca.model.secret_view import SetSecretsRequest
 from orca.model.secrets import SECRET_BYTES_MAX
-from tests.support.consensus.intent import make_spec
-from tests.support.node.cluster.secrets.parts import Group, OneKeyVault
+from tests.support.consensus.desired_state import make_spec
+from tests.support.node.cluster.secrets.vault import Group, OneKeyVault
 
 DB, SHARED = SecretId("shop/db"), SecretId("/shared")
 R = RequestId("r-1")

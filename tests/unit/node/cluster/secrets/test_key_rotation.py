@@ -14,7 +14,7 @@ from node.cluster.secrets.key_rotation import ENTRIES_MAX, ExposedKeyRotator, Ke
 from orca.errors import NotAvailableError, ProposalLostError
 from orca.model.ids import RequestId, SecretId
 from orca.model.roles_and_ca_states import Author
-from tests.support.consensus.intent import CountingIds
+from tests.support.consensus.desired_state import CountingIds
 from tests.support.node.cluster.pki.cluster import Member
 
 NAMES = [SecretId(f"shop/s{number}") for number in range(ENTRIES_MAX + 20)]

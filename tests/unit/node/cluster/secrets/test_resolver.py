@@ -16,11 +16,11 @@ from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName, SecretI
 from orca.model.ingress import IngressSpec, TlsSpec
 from orca.model.spec import FileSpec, ServiceSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
-from tests.support.consensus.state.asking import done
-from tests.support.node.cluster.secrets.parts import HERE, Group, OneKeyVault
+from tests.support.consensus.desired_state import make_spec
+from tests.support.consensus.state.command_builders import done
+from tests.support.node.cluster.secrets.vault import HERE, Group, OneKeyVault
 
-COPY = AllocationId("aaaaaaaaaaaa")
+REPLICA = AllocationId("aaaaaaaaaaaa")
 DB, SHARED = SecretId("shop/db"), SecretId("/key")
 SPEC = make_spec(
     "web",
@@ -63,7 +63,7 @@ def values_of(group: Group, vault: OneKeyVault, peers: Nobody | None = None) -> 
 
 def workload(spec: ServiceSpec, secrets: dict[str, bytes]) -> Workload:
     return Workload(
-        allocation=COPY,
+        allocation=REPLICA,
         service=spec.id,
         revision=SpecRevision(1),
         template="t",
@@ -78,7 +78,7 @@ def workload(spec: ServiceSpec, secrets: dict[str, bytes]) -> Workload:
 async def test_replica_gets_secrets_by_spec_name_without_recursive_expansion() -> None:
     vault = OneKeyVault()
     group = sealed(vault, {DB: b"p${secrets.key}", SHARED: b"\x00\xff"})
-    secrets = await values_of(group, vault).of(COPY, SPEC)
+    secrets = await values_of(group, vault).of(REPLICA, SPEC)
     assert secrets == {"db": b"p${secrets.key}", "key": b"\x00\xff"}
     made = workload(SPEC, secrets)
     assert made.environment["URL"] == "pg://u:p${secrets.key}@h/p${secrets.key}"
@@ -89,14 +89,14 @@ async def test_replica_gets_secrets_by_spec_name_without_recursive_expansion() -
 
 async def test_spec_without_secrets_fetches_and_decrypts_nothing() -> None:
     peers = Nobody()
-    assert await values_of(Group(), OneKeyVault(is_shut=True), peers).of(COPY, make_spec()) == {}
+    assert await values_of(Group(), OneKeyVault(is_shut=True), peers).of(REPLICA, make_spec()) == {}
     assert not peers.asked
 
 
 async def test_secret_that_does_not_exist_is_named_with_the_command_that_sets_it() -> None:
     vault = OneKeyVault()
     with pytest.raises(NotAvailableError, match="orca secrets set shop/key"):
-        await values_of(sealed(vault, {DB: b"x"}), vault).of(COPY, SPEC)
+        await values_of(sealed(vault, {DB: b"x"}), vault).of(REPLICA, SPEC)
 
 
 async def test_node_without_a_key_asks_peers_and_reports_both_failures() -> None:
@@ -104,17 +104,17 @@ async def test_node_without_a_key_asks_peers_and_reports_both_failures() -> None
     group = sealed(vault, {DB: b"x", SHARED: b"y"})
     vault.is_shut = True
     peers = Nobody({DB: b"x", SHARED: b"y"})
-    assert await values_of(group, vault, peers).of(COPY, SPEC) == {"db": b"x", "key": b"y"}
+    assert await values_of(group, vault, peers).of(REPLICA, SPEC) == {"db": b"x", "key": b"y"}
     assert peers.asked == [(DB, SHARED)]
     with pytest.raises(NotAvailableError, match=r"has no data key; .*: nobody lives"):
-        await values_of(group, vault).of(COPY, SPEC)
+        await values_of(group, vault).of(REPLICA, SPEC)
 
 
 @pytest.mark.parametrize("value", [b"\xff", b"a\0b"])
 async def test_binary_secret_cannot_be_an_environment_variable(value: bytes) -> None:
     vault = OneKeyVault()
     with pytest.raises(NotAvailableError, match=r"shop/db is not text .* URL"):
-        await values_of(sealed(vault, {DB: value, SHARED: b"y"}), vault).of(COPY, SPEC)
+        await values_of(sealed(vault, {DB: value, SHARED: b"y"}), vault).of(REPLICA, SPEC)
 
 
 async def test_ciphertext_of_one_secret_does_not_decrypt_as_another() -> None:
@@ -131,13 +131,13 @@ async def test_ciphertext_of_one_secret_does_not_decrypt_as_another() -> None:
         updated_by="mallory",
     )
     with pytest.raises(StoreCorruptError):
-        await values_of(group, vault).of(COPY, SPEC)
+        await values_of(group, vault).of(REPLICA, SPEC)
 
 
 def placed(group: Group, desired: DesiredStatus = DesiredStatus.RUNNING, node: NodeId = HERE) -> None:
     group.cluster.put(SPEC)
-    group.state.allocations[COPY] = Allocation(
-        id=COPY,
+    group.state.allocations[REPLICA] = Allocation(
+        id=REPLICA,
         service=ServiceId("shop/web"),
         revision=SpecRevision(1),
         template=group.cluster.record("shop/web").current.template,
@@ -150,7 +150,7 @@ def placed(group: Group, desired: DesiredStatus = DesiredStatus.RUNNING, node: N
 
 def test_peer_gets_only_secrets_that_its_replicas_use() -> None:
     group = sealed(OneKeyVault(), {DB: b"x", SHARED: b"y", SecretId("shop/other"): b"z"})
-    right = SecretRequest(allocation=COPY, secrets=(DB, SHARED))
+    right = SecretRequest(allocation=REPLICA, secrets=(DB, SHARED))
     with pytest.raises(ForbiddenError, match="not assigned"):
         authorize_peer(group.state, HERE, right)
     placed(group)
@@ -158,7 +158,7 @@ def test_peer_gets_only_secrets_that_its_replicas_use() -> None:
     with pytest.raises(ForbiddenError, match=r"n-2 .* not assigned"):
         authorize_peer(group.state, NodeId("n-2"), right)
     with pytest.raises(ForbiddenError, match=r"shop/other: .* does not use"):
-        authorize_peer(group.state, HERE, SecretRequest(allocation=COPY, secrets=(DB, SecretId("shop/other"))))
+        authorize_peer(group.state, HERE, SecretRequest(allocation=REPLICA, secrets=(DB, SecretId("shop/other"))))
     placed(group, DesiredStatus.STOPPED)
     with pytest.raises(ForbiddenError, match="not assigned"):
         authorize_peer(group.state, HERE, right)
@@ -177,9 +177,9 @@ def test_every_node_gets_only_the_ingress_secrets_of_a_service() -> None:
     for wrong in (
         SecretRequest(service=web, secrets=(crt, DB)),
         SecretRequest(service=web, secrets=(foreign,)),
-        SecretRequest(service=ServiceId("other/b"), allocation=COPY, secrets=(crt,)),
+        SecretRequest(service=ServiceId("other/b"), allocation=REPLICA, secrets=(crt,)),
         SecretRequest(service=ServiceId("shop/none"), secrets=(crt,)),
-        SecretRequest(allocation=COPY, secrets=(crt,)),
+        SecretRequest(allocation=REPLICA, secrets=(crt,)),
     ):
         with pytest.raises(ForbiddenError):
             authorize_peer(group.state, NodeId("n-2"), wrong)
@@ -193,7 +193,7 @@ def test_response_repr_hides_its_values() -> None:
 async def test_worker_redacts_secrets_from_replica_output_or_withholds_it() -> None:
     group = sealed(OneKeyVault(), {DB: b"changed-since", SHARED: b"other"})
     values = values_of(group, OneKeyVault(is_shut=True), Nobody({DB: b"swordfish", SHARED: b"other"}))
-    await values.of(COPY, SPEC)
-    assert (await values.redactor(COPY))("swordfish is wrong") == "[redacted] is wrong"
-    values.forget(COPY)
-    assert (await values.redactor(COPY))("swordfish is wrong") == WITHHELD
+    await values.of(REPLICA, SPEC)
+    assert (await values.redactor(REPLICA))("swordfish is wrong") == "[redacted] is wrong"
+    values.forget(REPLICA)
+    assert (await values.redactor(REPLICA))("swordfish is wrong") == WITHHELD

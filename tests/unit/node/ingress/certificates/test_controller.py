@@ -26,8 +26,8 @@ from orca.model.node import NodeAddresses
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import RouteSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import CountingIds, make_spec
-from tests.support.consensus.state.asking import admit
+from tests.support.consensus.desired_state import CountingIds, make_spec
+from tests.support.consensus.state.command_builders import admit
 from tests.support.node.cluster.pki.cluster import NOW_MS, Member
 
 

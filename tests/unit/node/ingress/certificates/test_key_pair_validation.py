@@ -17,7 +17,7 @@ from orca.model.ingress import IngressSpec, TlsSpec
 from orca.model.spec import RouteSpec
 from orca.model.units import WallMs
 from tests.support.certificates import TestAuthority, pem_of_key
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 
 AUTHORITY = TestAuthority()
 NOW_MS = SystemClock().wall()

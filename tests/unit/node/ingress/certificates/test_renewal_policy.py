@@ -25,7 +25,7 @@ from orca.model.ingress import IngressSpec
 from orca.model.secrets import certificate_secret
 from orca.model.spec import RouteSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 
 NODE = NodeId("n-1")
 

@@ -14,8 +14,8 @@ from orca.model.ids import SecretId
 from orca.model.ingress import IngressSpec, TlsSpec
 from orca.model.spec import RouteSpec
 from tests.support.certificates import TestAuthority
-from tests.support.consensus.intent import make_spec
-from tests.support.consensus.state.asking import done
+from tests.support.consensus.desired_state import make_spec
+from tests.support.consensus.state.command_builders import done
 from tests.unit.node.ingress.certificates.test_controller import Shown
 
 AUTHORITY = TestAuthority()

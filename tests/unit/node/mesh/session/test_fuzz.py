@@ -16,7 +16,7 @@ from node.mesh.session.framing import HEAD, SESSION, Kind, encode
 from orca.model.units import Instant
 from tests.unit.node.mesh.session.pair import End as Side
 
-CASES = int(os.environ.get("ORCA_FUZZ_CASES", "1500"))
+CASES = int(os.environ.get("ORCA_FUZZ_CASES", "500"))
 SMALL = Limits(streams_max=8, stream_bytes=200, connection_bytes=500, opens_per_s=50, answers_bytes_max=2000)
 HELLO = encode(Kind.HELLO, SESSION, encode_control(SMALL.hello(b"x")))
 

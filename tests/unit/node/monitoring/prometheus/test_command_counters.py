@@ -10,7 +10,7 @@ from node.core.request_to_command import template_hash
 from node.monitoring.prometheus.command_counters import CommandCounters
 from orca.model.ids import ChannelName, LogIndex, NodeId, RequestId
 from orca.model.units import WallMs
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 
 
 def test_runs_leases_and_notifications_are_counted_unless_rejected() -> None:

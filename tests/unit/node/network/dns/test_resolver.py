@@ -12,7 +12,7 @@ from node.runtime.network_attachment_types import Attachment
 from orca.model.allocation import Phase
 from orca.model.connectivity import with_network
 from orca.model.ids import ProjectName
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.network.test_service_directory import HERE, Seen
 
 STRANGER = "192.0.2.1"

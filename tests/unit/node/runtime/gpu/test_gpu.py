@@ -20,7 +20,7 @@ from node.runtime.interface import Workload
 from orca.model.event import EventKind, Severity
 from orca.model.gpu import GpuFacts
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, SpecRevision
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.runtime.gpu.replay import Replay
 
 SESSION = "a100_and_t4"

@@ -15,7 +15,7 @@ from orca.model.scaling import ScaleSpec
 from orca.model.spec import Resources, RouteSpec
 from orca.model.timeseries import SeriesPoint, SeriesReply, SeriesView
 from orca.model.units import MilliCpu
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted
 
 WEB = ServiceId("default/web")
@@ -65,13 +65,13 @@ async def test_busy_service_scales_up_idle_scales_down_and_why_explains_it() -> 
     assert await look(4) == 2
     world.cpu = 500
     assert await look(2) == 4
-    assert "CPU usage is 100% (target 50%)" in str(world.upkeep.explain_placement(WEB).scaling)
+    assert "CPU usage is 100% (target 50%)" in str(world.node_admin.explain_placement(WEB).scaling)
     assert world.record().rollout.state is RolloutState.COMPLETED
     assert await look(8) == 6
-    assert "[service.scale] allows at most 6" in str(world.upkeep.explain_placement(WEB).scaling)
+    assert "[service.scale] allows at most 6" in str(world.node_admin.explain_placement(WEB).scaling)
     world.cpu = 10
     assert await look(60) == 2
-    assert "at most" not in str(world.upkeep.explain_placement(WEB).scaling)
+    assert "at most" not in str(world.node_admin.explain_placement(WEB).scaling)
 
 
 async def test_idle_service_scales_to_zero_and_wakes_on_request() -> None:
@@ -95,7 +95,7 @@ async def test_idle_service_scales_to_zero_and_wakes_on_request() -> None:
     assert await look(39) == 1
     assert await look(2) == 0
     assert world.record().sleeps
-    assert "no requests for 10m" in str(world.upkeep.explain_placement(WEB).scaling)
+    assert "no requests for 10m" in str(world.node_admin.explain_placement(WEB).scaling)
     assert await look(10) == 0
 
     async with trio.open_nursery() as nursery:

@@ -13,7 +13,7 @@ from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId
 from orca.model.job_derivation import EVENT_VARIABLE, EVENTS_DROPPED_VARIABLE, SCHEDULED
 from orca.model.spec import OverlapPolicy, ScheduleSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 
 TELL = ServiceId("default/tell")
 

@@ -10,7 +10,7 @@ from orca.model.ids import AllocationId, ServiceId
 from orca.model.job_derivation import SCHEDULED
 from orca.model.spec import MissedRun, OverlapPolicy, ScheduleSpec
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster, make_spec
+from tests.support.consensus.desired_state import Cluster, make_spec
 
 JOB = ServiceId("default/job")
 HOUR_MS = 3_600_000

@@ -16,7 +16,7 @@ from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.member_view import MemberState
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import RuntimeKind
-from tests.support.node.api.fake_node import COPY, NODE, WEB, spec
+from tests.support.node.api.fake_node import NODE, REPLICA, WEB, spec
 from tests.unit.node.api.test_peer_client import OTHER, REMOTE_ID, Pair
 
 
@@ -39,7 +39,7 @@ async def pair(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) ->
     made = Pair(nursery)
     for control in (made.here, made.there):
         await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
-    made.here.ready = (ready(COPY), ready(REMOTE_ID, DesiredStatus.STOPPED))
+    made.here.ready = (ready(REPLICA), ready(REMOTE_ID, DesiredStatus.STOPPED))
     yield made
     nursery.cancel_scope.cancel()
 
@@ -47,7 +47,7 @@ async def pair(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) ->
 async def test_response_comes_once_the_other_node_knows_the_ready_replicas(pair: Pair) -> None:
     async def hear() -> None:
         await trio.sleep(1.5)
-        pair.there.ready = (ready(COPY),)
+        pair.there.ready = (ready(REPLICA),)
         await pair.there.notify()
 
     async with trio.open_nursery() as nursery:
@@ -80,7 +80,7 @@ async def test_silent_node_times_out_and_a_dead_one_is_skipped(pair: Pair) -> No
 
 
 async def test_no_node_is_queried_without_ready_replicas(pair: Pair) -> None:
-    pair.here.ready = (ready(COPY, DesiredStatus.STOPPED),)
+    pair.here.ready = (ready(REPLICA, DesiredStatus.STOPPED),)
     assert (await pair.client().ready((WEB, ServiceId("default/none")), within_s=5.0)).silent == ()
     assert pair.subjects == []
     with pytest.raises(InvalidRequestError):

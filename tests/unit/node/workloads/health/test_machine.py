@@ -17,6 +17,7 @@ from node.workloads.health.machine import (
 )
 from orca.model.spec import ProbeSpec, TcpCheck
 from orca.model.units import Instant
+from tests.support.example_counts import examples
 
 START = Instant(100.0)
 
@@ -212,7 +213,7 @@ def check_alternates(seen: Sequence[HealthTransition]) -> None:
                 assert not is_ready, "the end came while traffic was still allowed"
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(
     startup=st.none() | SPECS,
     readiness=st.none() | SPECS,

@@ -1,4 +1,4 @@
-"""Probes against real sockets, and the driver that runs them."""
+"""Exec probes, and the driver that runs probes."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

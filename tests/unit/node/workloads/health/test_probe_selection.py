@@ -5,7 +5,7 @@ from node.workloads.health.machine import BecameReady, BecameUnready, HealthMoni
 from node.workloads.health.probe_selection import ProbeSet, probes_of
 from orca.model.healthcheck import Healthcheck
 from orca.model.spec import ExecCheck, ProbeSpec, TcpCheck
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.workloads.health.test_machine import START, play
 
 IMAGE = declared_healthcheck({"Healthcheck": {"Test": ["CMD-SHELL", "ok"], "Interval": 7 * 10**9, "Retries": 9}})

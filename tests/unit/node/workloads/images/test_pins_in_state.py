@@ -10,7 +10,7 @@ from orca.errors import ForbiddenError
 from orca.model.image_pin import ImagePin, pin_of, with_pin
 from orca.model.registry_credentials import login_secret
 from orca.model.spec import ImageOrigin
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 
 PIN = ImagePin(digest="content:a", volumes=("/data",), origin=ImageOrigin(fingerprint="a"))

@@ -13,6 +13,7 @@ from node.workloads.reconciler.events_and_effects import Action, AssignmentsChan
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus, Phase
 from orca.model.ids import AllocationId
 from orca.model.spec import RestartPolicy
+from tests.support.example_counts import examples
 from tests.unit.node.workloads.reconciler.model_world import Thing, World, make_assignment
 
 POLICIES = st.sampled_from([RestartPolicy.ALWAYS, RestartPolicy.ALWAYS, RestartPolicy.NEVER, RestartPolicy.ON_FAILURE])
@@ -169,5 +170,5 @@ class ReconcilerInAnyOrder(RuleBasedStateMachine):
 
 TestReconcilerInAnyOrder = ReconcilerInAnyOrder.TestCase
 TestReconcilerInAnyOrder.settings = settings(
-    max_examples=200, stateful_step_count=60, deadline=None, suppress_health_check=list(HealthCheck)
+    max_examples=examples(200), stateful_step_count=60, deadline=None, suppress_health_check=list(HealthCheck)
 )

@@ -12,7 +12,7 @@ from node.workloads.singletons.watchdog_deadlines import Deadlines
 from orca.model.ids import NodeId
 from orca.model.spec import SingletonSpec
 from orca.model.units import Instant
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.scheduling import Admitted
 

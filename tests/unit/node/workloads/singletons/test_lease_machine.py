@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.workloads.singletons.lease_machine import KILL_MARGIN_S, RENEWALS, STOP_MARGIN_S
+from tests.support.example_counts import examples
 from tests.unit.node.workloads.singletons.world import LEASE, LEASE_S, Machine, World
 
 
@@ -107,7 +108,7 @@ def test_waiting_replica_reports_the_holder_and_acquires_when_free() -> None:
     assert f"{holder.running.allocation} holds it" in permit.why
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_never_two_lease_holders_and_eventually_one(seed: int) -> None:
     """Placements that contradict each other, cuts, crashes, changes of leader: `World.advance` looks all the time."""

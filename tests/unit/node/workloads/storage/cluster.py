@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from consensus.state.commands import AdmitNode, RaiseSchema, RemoveNode
 from orca.model.allocation import DesiredStatus
 from orca.model.spec import MountKind, MountSpec
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.scheduling import Admitted
 

@@ -7,7 +7,7 @@ from node.runtime.bind_source_inspection import PathInfo, PathKind
 from node.workloads.storage.bind_planner import plan_storage
 from orca.errors import ConflictError
 from orca.model.spec import MountSpec, PlacementSpec
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.workloads.storage.cluster import Cluster, bind, stateful
 
 FULL = PathInfo(kind=PathKind.DIRECTORY, has_data=True)

@@ -7,7 +7,7 @@ from node.runtime.bind_source_inspection import PathInfo, PathKind
 from node.workloads.storage.external_volume_planner import plan_links, survey_keys, without_exact_names
 from orca.model.mount_options import MountOptions
 from orca.model.spec import MountSpec, PlacementSpec, template_of
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.workloads.storage.cluster import Cluster
 
 EXTERNAL = MountOptions(engine_name="exact", is_external=True)

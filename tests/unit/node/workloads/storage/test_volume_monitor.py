@@ -10,7 +10,7 @@ from node.cluster.backup.restore_locks import RestoreLocks
 from node.runtime.bind_source_inspection import inspect_path
 from node.workloads.storage.volume_monitor import VolumeMonitor
 from orca.model.spec import RuntimeKind
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.node.workloads.storage.cluster import Cluster, bind
 

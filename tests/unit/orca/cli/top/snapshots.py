@@ -9,7 +9,7 @@ from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ServiceId
 from orca.model.member_view import MemberState, MemberView
 from orca.model.units import WallMs
-from tests.support.orca.commands.views import NODE, NOW_MS, copy, example_services, service, status
+from tests.support.orca.commands.views import NODE, NOW_MS, allocation_view, example_services, service, status
 
 WEB = ServiceId("default/web")
 LOOP = "crash-loop:default/web"
@@ -38,7 +38,7 @@ def event(sequence: int, message: str, service_id: ServiceId | None = WEB) -> No
 
 def example_news(**fields: Any) -> Snapshot:
     """`web` has one of two replicas, `api` is well, a job is done; one node, one alert, three events."""
-    api = service("api", copy("api", ready=True), state=RolloutState.COMPLETED)
+    api = service("api", allocation_view("api", ready=True), state=RolloutState.COMPLETED)
     nodes = status().nodes
     alive = MemberView(name="alpha", id=NODE, address="10.0.0.1:7946", state=MemberState.ALIVE, state_age_ms=65_000)
     gone = MemberView(name="beta", id=None, address="10.0.0.2:7946", state=MemberState.FAILED, state_age_ms=5_000)
@@ -65,4 +65,6 @@ def example_news(**fields: Any) -> Snapshot:
 
 def said(text: str, slot: int = 0) -> LogRecord:
     """A line of output of a replica of `web`."""
-    return LogRecord(service=WEB, allocation=copy("web", slot).id, slot=slot, at_ms=NOW_MS, stream="stdout", text=text)
+    return LogRecord(
+        service=WEB, allocation=allocation_view("web", slot).id, slot=slot, at_ms=NOW_MS, stream="stdout", text=text
+    )

@@ -1,4 +1,4 @@
-"""Projects of several files. Each must load exactly like the single file that `docker compose config` makes of it."""
+"""Projects of several files: includes, overrides and their errors. Comparisons with Compose are in the process tier."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""The passes of a copy, with real rsync and find over an in-memory stream."""
+"""The passes of a volume transfer, with real rsync and find over an in-memory stream."""
 
 import contextlib
 import mmap
@@ -14,7 +14,6 @@ import trio.testing
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import VolumeHome, VolumeRecord
-from consensus.state.transfer_records import StandbyRecord, VolumeRef
 from node.cluster.backup.restore_locks import RestoreLocks
 from node.core.clock_and_ids import SystemClock
 from node.mesh.length_prefixed_stream import FrameStream
@@ -24,18 +23,7 @@ from node.workloads.storage.transfer.receiver import open_receiver
 from node.workloads.storage.transfer.sender import Sender
 from node.workloads.storage.transfer.writer_pause import WriterPause
 from orca.errors import ConflictError, NodeUnreachableError
-
-STANDBY = StandbyRecord(
-    id="copy",
-    volumes=(VolumeRef(id="shop/data"),),
-    source="n-a",
-    source_name="a",
-    target="n-b",
-    target_name="b",
-    interval_ms=1000,
-    pause_max_ms=1000,
-    since_ms=0,
-)
+from tests.support.node.standby import STANDBY
 
 
 @pytest.fixture
@@ -79,8 +67,8 @@ async def receiving(source, peer="n-b"):
         yield receiver, root / "b/shop/.data.orca-copies/copy/a"
 
 
-def assert_same(source, copy):
-    done = subprocess.run(["diff", "-r", "--no-dereference", source, copy], capture_output=True, check=False)
+def assert_same(source, staged):
+    done = subprocess.run(["diff", "-r", "--no-dereference", source, staged], capture_output=True, check=False)
     assert not done.returncode, done
 
 
@@ -88,12 +76,12 @@ async def test_change_that_keeps_the_size_and_modification_time_is_copied(source
     file = source / "page"
     file.write_text("old")
     os.utime(file, (5, 5))
-    async with receiving(source) as (receiver, copy):
+    async with receiving(source) as (receiver, staged):
         await receiver.copy_live()
         file.write_text("new")
         os.utime(file, (5, 5))
         await receiver.copy_frozen(compares_contents=False)
-    assert_same(source, copy)
+    assert_same(source, staged)
 
 
 async def test_second_write_to_a_mapped_page_is_copied(source, monkeypatch):
@@ -103,24 +91,24 @@ async def test_second_write_to_a_mapped_page_is_copied(source, monkeypatch):
     with (source / "map").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[:3] = b"old"
         await trio.sleep(0.1)  # beyond the margin
-        async with receiving(source) as (receiver, copy):
+        async with receiving(source) as (receiver, staged):
             await receiver.copy_live()
             mapped[:3] = b"new"
             await receiver.copy_frozen(compares_contents=False)
-    assert_same(source, copy)
+    assert_same(source, staged)
 
 
 async def test_names_that_are_no_longer_linked_get_their_own_contents(source):
     (source / "a").write_text("same")
     os.utime(source / "a", (5, 5))
     (source / "b").hardlink_to(source / "a")
-    async with receiving(source) as (receiver, copy):
+    async with receiving(source) as (receiver, staged):
         await receiver.copy_live()
         (source / "a").unlink()
         (source / "a").write_text("diff")
         os.utime(source / "a", (5, 5))
         await receiver.copy_frozen(compares_contents=False)
-    assert_same(source, copy)
+    assert_same(source, staged)
 
 
 async def test_link_that_becomes_a_directory_is_not_followed_on_the_target(source, tmp_path):
@@ -130,26 +118,26 @@ async def test_link_that_becomes_a_directory_is_not_followed_on_the_target(sourc
     before = outside.stat().st_mtime_ns
     (source / "place").symlink_to(outside.parent)
     (source / "gone").write_text("deleted later")
-    async with receiving(source) as (receiver, copy):
+    async with receiving(source) as (receiver, staged):
         await receiver.copy_live()
         (source / "gone").unlink()
         (source / "place").unlink()
         (source / "place").mkdir()
         (source / "place/file").write_text("inside")
         await receiver.copy_frozen(compares_contents=False)
-    assert_same(source, copy)
+    assert_same(source, staged)
     assert (outside.read_text(), outside.stat().st_mtime_ns) == ("untouched", before)
 
 
 async def test_content_comparison_repairs_a_corrupt_copy_on_the_target(source, monkeypatch):
     monkeypatch.setattr(changed_files, "MARGIN_MS", -60_000)  # as if the file were old
     (source / "page").write_text("good")
-    async with receiving(source) as (receiver, copy):
+    async with receiving(source) as (receiver, staged):
         await receiver.copy_live()
-        (copy / "page").write_text("evil")
-        shutil.copystat(source / "page", copy / "page")
+        (staged / "page").write_text("evil")
+        shutil.copystat(source / "page", staged / "page")
         await receiver.copy_frozen(compares_contents=True)
-    assert_same(source, copy)
+    assert_same(source, staged)
 
 
 async def test_only_the_recorded_target_is_served(source):
@@ -162,11 +150,11 @@ async def test_only_the_recorded_target_is_served(source):
 async def test_file_of_zeros_takes_as_much_space_as_on_the_source(source, is_sparse):
     with (source / "zeros").open("wb") as file:
         file.truncate(2**20) if is_sparse else file.write(bytes(2**20))
-    async with receiving(source) as (receiver, copy):
+    async with receiving(source) as (receiver, staged):
         await receiver.copy_live()
         await receiver.copy_frozen(compares_contents=True)
-    assert_same(source, copy)
-    assert ((copy / "zeros").stat().st_blocks * 512 < 2**20) is is_sparse
+    assert_same(source, staged)
+    assert ((staged / "zeros").stat().st_blocks * 512 < 2**20) is is_sparse
 
 
 async def test_stream_that_breaks_while_its_handler_is_cancelled_raises_no_exception_group(source):

@@ -9,7 +9,7 @@ from consensus.state.cluster import ClusterState
 from node.core.observed_state_watch import WatchedObservedTable
 from node.workloads.storage.transfer.events import TransferEvents
 from orca.model.event import EventKind
-from tests.process.node.workloads.storage.transfer.test_receiver import STANDBY
+from tests.support.node.standby import STANDBY
 
 
 async def test_standby_is_reported_once_when_it_is_stale_and_cleared_by_a_refresh(autojump_clock):

@@ -5,7 +5,7 @@ import pytest
 from node.workloads.reconciler.events_and_effects import Permit
 from node.workloads.storage.transfer.ownership_fence import OwnershipFence
 from orca.model.spec import PlacementSpec
-from tests.support.consensus.intent import make_spec
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.volume_cluster import A, VolumeCluster, database
 
 ON_A = PlacementSpec(node="a")

@@ -10,8 +10,8 @@ from consensus.state.cluster import Outcome
 from consensus.state.commands import Command, PutDataKey
 from orca.errors import NotAvailableError, StoreCorruptError
 from orca.model.ids import LogIndex, NodeId, SecretId
-from tests.support.consensus.intent import Cluster
-from tests.support.consensus.state.asking import admit, done
+from tests.support.consensus.desired_state import Cluster
+from tests.support.consensus.state.command_builders import admit, done
 
 HERE = NodeId("n-1")
 

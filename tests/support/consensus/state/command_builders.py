@@ -1,4 +1,4 @@
-"""Commands in one line: stamps and ordinary values are filled in."""
+"""Shorthands for applying commands, with stamps and default values filled in."""
 
 import hashlib
 from typing import Any
@@ -8,7 +8,7 @@ from consensus.state.commands import AdmitNode, Change, CreateJoinToken, RedeemJ
 from orca.model.ids import NodeId, RequestId, TokenId
 from orca.model.node import NodeAddresses
 from orca.model.units import WallMs
-from tests.support.consensus.intent import Cluster
+from tests.support.consensus.desired_state import Cluster
 
 HOUR_MS = 3_600_000
 

@@ -1,8 +1,10 @@
-"""Judges that others wrote; their last results stand in `node.proxy`. One that is not on the PATH is skipped.
+"""The proxy against third-party clients and conformance suites. The results are in `orca/docs/benchmarks.md`.
 
 Debian has `hey`, `h2load` (nghttp2-client), `chromium` and `testssl` (testssl.sh). `h2spec` is summerwind/h2spec, and
-`wstest` comes with `autobahntestsuite`, for Python 2. `ORCA_H11_SOURCE` is the folder of h11's source distribution.
+`wstest` comes with `autobahntestsuite`, for Python 2. `ORCA_H11_SOURCE` is the directory of h11's source distribution.
 """
+
+# ruff: noqa: T201 - the suites' totals are printed for the benchmarks page
 
 import ast
 import json
@@ -10,6 +12,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -27,9 +30,10 @@ from tests.process.node.proxy.tls_world import show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import Peer, World, length_of, proxy_world
 from tests.support.node.proxy.smuggling import Recorder, Verdict
+from tests.support.paths import ROOT
 from tests.support.ports import free_port
+from tests.support.stall_free_clock import run_without_blocking
 
-by_night = pytest.mark.skipif(os.environ.get("ORCA_SLOW_JUDGES", "0") == "0", reason="slow judges run with --nightly")
 TIME_MAX_S = 3600.0
 PAGE = b"""<body><script>
 Promise.all([...Array(50).keys()].map(n => fetch("/", {method: "POST", body: "x".repeat(1 + 4000 * n)})
@@ -82,23 +86,27 @@ async def test_nghttp2_client_gets_every_response() -> None:
     assert "400 2xx" in said
 
 
-@by_night
-@needs("chromium")
-@pytest.mark.flaky(reruns=3)  # it gives up when another test adds an interface
-async def test_browser_uploads_and_downloads_in_http_2(tmp_path: Path) -> None:
+async def load_page_in_browser(profile: str) -> None:
     async with site() as world:
         said = await output_of(
             *("chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"),
-            *("--disable-background-networking", "--disable-component-update", f"--user-data-dir={tmp_path}"),
-            *(["--no-sandbox"] if os.geteuid() == 0 else []),
-            *("--ignore-certificate-errors", "--virtual-time-budget=20000", "--dump-dom"),
+            *("--disable-background-networking", "--disable-component-update", f"--user-data-dir={profile}"),
+            *("--no-sandbox", "--ignore-certificate-errors", "--virtual-time-budget=20000", "--dump-dom"),
             f"https://localhost:{world.tls_port}/",
         )
     assert "50 by h2" in said, said
 
 
-@by_night
-@needs("testssl")
+@pytest.mark.browser
+def test_browser_uploads_and_downloads_in_http_2(tmp_path: Path) -> None:
+    """Chromium aborts its requests when an interface appears, so it and the proxy get their own network namespace."""
+    isolated = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    command = [*isolated, sys.executable, "-m", __name__, str(tmp_path)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=240, cwd=ROOT, check=False)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.third_party
 async def test_testssl_finds_no_weak_protocol_or_cipher_and_no_known_hole(tmp_path: Path) -> None:
     report = tmp_path / "report.json"
     async with site() as world:
@@ -110,8 +118,7 @@ async def test_testssl_finds_no_weak_protocol_or_cipher_and_no_known_hole(tmp_pa
     assert [one for one in findings if one["severity"] in ("LOW", "MEDIUM", "HIGH", "CRITICAL", "FATAL")] == []
 
 
-@by_night
-@needs("h2spec")
+@pytest.mark.third_party
 async def test_h2spec(tmp_path: Path) -> None:
     report = tmp_path / "report.xml"
     async with site() as world:
@@ -121,17 +128,16 @@ async def test_h2spec(tmp_path: Path) -> None:
     assert [one.get("classname") for one in cases if {"failure", "error"} & {child.tag for child in one}] == []
 
 
-@by_night
-@needs("wstest")
+@pytest.mark.third_party
 async def test_autobahn_results_are_the_same_with_and_without_the_proxy(tmp_path: Path) -> None:
-    """Of the cases on compression only the first of each kind: the others repeat them with longer messages."""
+    """Runs only the first compression case of each kind: the others repeat them with longer messages."""
     port = free_port()
     async with proxy_world(time_max_s=TIME_MAX_S) as world:
         server = ["wstest", "-m", "testeeserver", "-w", f"ws://127.0.0.1:{port}", "--webport", "0"]
         await world.nursery.start(partial(trio.run_process, server, stdout=subprocess.DEVNULL, cwd=tmp_path))
         await listening(port)
         target = Target(allocation=AllocationId("testee"), port=80, host="127.0.0.1", host_port=port)
-        # It takes no Host with another port than its own.
+        # The test server rejects a Host header with any port but its own.
         world.route(target, rules=RouteRules(request_headers={"Host": f"127.0.0.1:{port}"}))
         ways = {"direct": port, "proxy": world.port}
         spec = {
@@ -162,7 +168,7 @@ async def listening(port: int) -> None:
 
 
 def vectors_of_h11() -> set[bytes]:
-    """The requests that h11's tests spell out, sound or not."""
+    """Return the literal requests in h11's tests, valid or not."""
     files = Path(os.environ["ORCA_H11_SOURCE"]).rglob("test_*.py")
     values = (
         one.value for file in files for one in ast.walk(ast.parse(file.read_text())) if isinstance(one, ast.Constant)
@@ -170,7 +176,7 @@ def vectors_of_h11() -> set[bytes]:
     return {value for value in values if isinstance(value, bytes) and re.match(rb"\S+ .* HTTP/", value)}
 
 
-@pytest.mark.skipif("ORCA_H11_SOURCE" not in os.environ, reason="ORCA_H11_SOURCE is not set")
+@pytest.mark.third_party
 async def test_h11_vectors_pass_unchanged_or_are_rejected() -> None:
     recorder = Recorder()
     async with proxy_world() as world:
@@ -178,3 +184,7 @@ async def test_h11_vectors_pass_unchanged_or_are_rejected() -> None:
         verdicts = Counter([await recorder.judge(world.port, case) for case in sorted(vectors_of_h11())])
     print(verdicts)
     assert set(verdicts) == {Verdict.PASSED, Verdict.REFUSED}
+
+
+if __name__ == "__main__":
+    run_without_blocking(partial(load_page_in_browser, sys.argv[1]), clock=None, instruments=())

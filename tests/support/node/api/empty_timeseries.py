@@ -1,4 +1,4 @@
-"""A store of figures in which there are none."""
+"""An empty time series store."""
 
 from collections.abc import Callable
 

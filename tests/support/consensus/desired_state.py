@@ -1,4 +1,4 @@
-"""Specs, commands and ids for the tests of state, scheduler and replica."""
+"""Builders of specs, commands and IDs for the state, scheduler and Raft replica tests."""
 
 from typing import Any
 

@@ -1,0 +1,37 @@
+"""Rules of the unit tier: a test uses no network socket, and no result depends on the speed of the host."""
+
+import gc
+import sys
+
+import pytest
+import urllib3  # noqa: F401 - its first import binds a socket to probe for IPv6, which must not happen in a test
+from hypothesis import HealthCheck, settings
+
+SOCKET_EVENTS = frozenset({"socket.bind", "socket.connect", "socket.sendto"})
+_recorders = []
+
+settings.register_profile("unit", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("unit")
+
+
+def _reject_sockets(event, arguments):
+    if event in SOCKET_EVENTS and _recorders:
+        _recorders[-1].append(f"{event} {arguments[1]!r}")
+        pytest.fail(f"{_recorders[-1][-1]} in a unit test: use a memory stream, or move the test to tests/process")
+
+
+sys.addaudithook(_reject_sockets)
+
+
+@pytest.fixture(autouse=True)
+def socket_uses():
+    """Fail a test that binds or connects a socket, even if the code under test swallows the failure."""
+    _recorders.append(uses := [])
+    yield uses
+    _recorders.pop()
+    assert not uses, f"a unit test used sockets: {uses}"
+
+
+def pytest_collection_finish():
+    """Exempt modules and collected tests from garbage collection, which would scan them for a second every time."""
+    gc.freeze()
