@@ -35,7 +35,18 @@ def cluster():
 
 def test_hosts_have_separate_file_systems(cluster):
     for host in cluster.hosts:
-        for directory in (PROJECT, "/srv", "/root", "/home", "/tmp", "/var", "/etc", "/run", "/dev/shm", host.data):
+        for directory in (
+            PROJECT,
+            "/srv",
+            "/root",
+            "/home",
+            "/tmp",
+            "/var",
+            "/etc",
+            "/run",
+            "/dev/shm",
+            host.directory,
+        ):
             file = f"{directory}/only-on-{host.name}"
             host.run("touch", file).good()
             assert [one.name for one in cluster.hosts if one.run("test", "-e", file).code == 0] == [host.name]
