@@ -154,7 +154,7 @@ def draw_many() -> list[list[Command]]:
     found: list[list[Command]] = []
 
     @settings(
-        max_examples=examples(500), derandomize=True, database=None, deadline=None, phases=[Phase.generate],
+        max_examples=500, derandomize=True, database=None, deadline=None, phases=[Phase.generate],
         suppress_health_check=list(HealthCheck),
     )  # fmt: skip
     @given(logs(60))

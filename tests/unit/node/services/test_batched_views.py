@@ -1,15 +1,22 @@
 """Batched service views are a consistent snapshot and do not block the event loop."""
 
+import pytest
 import trio
 
-from node.services.batched_views import BATCH_SIZE, StateSnapshot
+from node.services.batched_views import StateSnapshot
 from node.services.views import service_view
 from orca.model.core_api_view import AllocationView, ServiceView
 from orca.model.ids import ServiceId
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
+BATCH_SIZE = 8
 SERVICES = 5 * BATCH_SIZE + 3
+
+
+@pytest.fixture(autouse=True)
+def small_batches(monkeypatch):
+    monkeypatch.setattr("node.services.batched_views.BATCH_SIZE", BATCH_SIZE)
 
 
 def full_world() -> World:

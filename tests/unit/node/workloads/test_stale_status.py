@@ -37,7 +37,7 @@ def test_replicas_inherit_the_silence_age_of_their_node() -> None:
 
 
 def test_replica_on_a_failed_node_does_not_count_as_ready():
-    replica = views.copy("db", 0, 1, ready=True)
+    replica = views.allocation_view("db", 0, 1, ready=True)
     service = views.service("db", replica, revision=1)
     for is_gone, ready in ((False, 1), (True, 0)):
         (marked,) = mark_services((service,), {replica.node: NodeLiveness("n1", 9000, is_gone)})

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import msgspec
 import pytest
-import trio.testing
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, RemoveNode
@@ -67,7 +66,7 @@ class Node:
 
 
 @pytest.fixture
-def two(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> Iterator[list[Node]]:
+def two(tmp_path: Path) -> Iterator[list[Node]]:
     """Two nodes of one cluster, which have `OLD`; the first leads."""
     cluster = Cluster()
     for number in range(3):
@@ -92,7 +91,7 @@ def remove(node: Node, name: str) -> None:
     done(node.cluster, RemoveNode, node=NodeId(name))
 
 
-async def test_removal_creates_a_fresh_key_that_the_other_node_fetches(two: list[Node]) -> None:
+async def test_removal_creates_a_fresh_key_that_the_other_node_fetches(autojump_clock, two: list[Node]) -> None:
     one, other = two
     remove(one, "n-2")
     await one.keeper.rotate_for_removed()
@@ -105,6 +104,7 @@ async def test_removal_creates_a_fresh_key_that_the_other_node_fetches(two: list
 
 
 async def test_rotation_reaches_nodes_without_gossip_and_a_later_removal_rekeys(
+    autojump_clock,
     two: list[Node],
 ) -> None:
     one, other = two
@@ -118,7 +118,7 @@ async def test_rotation_reaches_nodes_without_gossip_and_a_later_removal_rekeys(
     assert key not in (OLD, NEW), "who was removed may know both"
 
 
-async def test_removal_wins_over_a_concurrent_rotation(two: list[Node]) -> None:
+async def test_removal_wins_over_a_concurrent_rotation(autojump_clock, two: list[Node]) -> None:
     one, other = two
     since = other.keeper.version
     remove(one, "n-2")
@@ -130,7 +130,7 @@ async def test_removal_wins_over_a_concurrent_rotation(two: list[Node]) -> None:
     assert NEW not in other.ring.keys
 
 
-async def test_rotation_is_committed_as_soon_as_raft_is_available(two: list[Node]) -> None:
+async def test_rotation_is_committed_as_soon_as_raft_is_available(autojump_clock, two: list[Node]) -> None:
     one, other = two
     one.has_quorum = False
     with pytest.raises(NotAvailableError):
@@ -142,7 +142,7 @@ async def test_rotation_is_committed_as_soon_as_raft_is_available(two: list[Node
     assert other.ring.keys == (NEW,)
 
 
-async def test_uncommitted_key_is_not_offered(two: list[Node]) -> None:
+async def test_uncommitted_key_is_not_offered(autojump_clock, two: list[Node]) -> None:
     one, _ = two
     remove(one, "n-2")
     one.has_quorum = False

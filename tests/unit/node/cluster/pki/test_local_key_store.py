@@ -106,7 +106,7 @@ def test_corrupt_record_is_not_treated_as_missing(tmp_path: Path) -> None:
     with store(tmp_path) as environment:
         start(environment)
         environment.write_blocking(lambda view: view.put(Database.LOCAL, b"trust/keys", b"damaged"))
-        with pytest.raises(StoreCorruptError, match="damaged"):
+        with pytest.raises(StoreCorruptError, match="is corrupt: checksum mismatch"):
             start(environment)
 
 

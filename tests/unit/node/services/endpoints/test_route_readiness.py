@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator
 
 import pytest
 import trio
-import trio.testing
 
 from orca.commands.progress import ignore
 from orca.commands.rollout_tracker import Goal, GoalKind
@@ -35,7 +34,7 @@ def ready(allocation: AllocationId, desired: DesiredStatus = DesiredStatus.RUNNI
 
 
 @pytest.fixture
-async def pair(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> AsyncIterator[Pair]:
+async def pair(nursery: trio.Nursery) -> AsyncIterator[Pair]:
     made = Pair(nursery)
     for control in (made.here, made.there):
         await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
@@ -44,7 +43,7 @@ async def pair(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) ->
     nursery.cancel_scope.cancel()
 
 
-async def test_response_comes_once_the_other_node_knows_the_ready_replicas(pair: Pair) -> None:
+async def test_response_comes_once_the_other_node_knows_the_ready_replicas(autojump_clock, pair: Pair) -> None:
     async def hear() -> None:
         await trio.sleep(1.5)
         pair.there.ready = (ready(REPLICA),)
@@ -58,7 +57,7 @@ async def test_response_comes_once_the_other_node_knows_the_ready_replicas(pair:
     assert trio.current_time() - began_at == pytest.approx(1.5, abs=0.3), "neither before it knows nor much later"
 
 
-async def test_lagging_live_node_is_named_on_timeout(pair: Pair) -> None:
+async def test_lagging_live_node_is_named_on_timeout(autojump_clock, pair: Pair) -> None:
     began_at = trio.current_time()
     reply = await pair.client().ready((WEB,), within_s=2.0)
     assert [(one.name, one.reason) for one in reply.silent] == [
@@ -67,7 +66,7 @@ async def test_lagging_live_node_is_named_on_timeout(pair: Pair) -> None:
     assert trio.current_time() - began_at == pytest.approx(2.0, abs=0.3)
 
 
-async def test_silent_node_times_out_and_a_dead_one_is_skipped(pair: Pair) -> None:
+async def test_silent_node_times_out_and_a_dead_one_is_skipped(autojump_clock, pair: Pair) -> None:
     pair.is_mute = True
     began_at = trio.current_time()
     (silent,) = (await pair.client().ready((WEB,), within_s=2.0)).silent
@@ -79,7 +78,7 @@ async def test_silent_node_times_out_and_a_dead_one_is_skipped(pair: Pair) -> No
     assert pair.subjects == []
 
 
-async def test_no_node_is_queried_without_ready_replicas(pair: Pair) -> None:
+async def test_no_node_is_queried_without_ready_replicas(autojump_clock, pair: Pair) -> None:
     pair.here.ready = (ready(REPLICA, DesiredStatus.STOPPED),)
     assert (await pair.client().ready((WEB, ServiceId("default/none")), within_s=5.0)).silent == ()
     assert pair.subjects == []
@@ -87,7 +86,7 @@ async def test_no_node_is_queried_without_ready_replicas(pair: Pair) -> None:
         await pair.client().ready((), within_s=1.0)
 
 
-async def test_awaited_change_lists_nodes_that_may_not_serve_it_yet(pair: Pair) -> None:
+async def test_awaited_change_lists_nodes_that_may_not_serve_it_yet(autojump_clock, pair: Pair) -> None:
     view = pair.here.specs[WEB]
     await pair.here.deploy(DeployRequest(specs=(view,)), by=Author(actor="test"))
     pair.here.rollout = RolloutState.COMPLETED

@@ -121,8 +121,9 @@ def test_problem_names_the_file_and_line_that_it_is_in(shop, files, where, said)
     assert [one for one in caught.value.problems if (one.file, one.line) == where and said in one.message]
 
 
-def test_files_that_include_each_other_many_times_are_rejected_without_expanding(shop):
-    padding = json.dumps(list(range(2000)))
+def test_files_that_include_each_other_many_times_are_rejected_without_expanding(shop, monkeypatch):
+    monkeypatch.setattr("orca.specs.compose.include_and_extends.VALUES_MAX", 10_000)
+    padding = json.dumps(list(range(100)))
     files = {f"{n}.yaml": f"include: [{n + 1}.yaml, {n + 1}.yaml]\nx-a: {padding}" for n in range(25)}
     with pytest.raises(InvalidSpecError, match="add more than"):
         load_path(write_files(shop, files | {"25.yaml": APP, "compose.yaml": "include: [0.yaml]"}))
