@@ -33,7 +33,6 @@ class RootlessDocker(Docker):
 
     def prepare(self, host):
         host.directory.parent.chmod(0o755)
-        host.path("/tmp").chmod(0o1777)
         shutil.chown(host.directory, "nobody")
         for name in ("subuid", "subgid"):
             host.path(f"/etc/{name}").write_text("nobody:200000:65536\n")

@@ -78,6 +78,8 @@ class Host:
         shutil.rmtree(self.directory, ignore_errors=True)
         for name in ("/etc", "/root", "/home", HOME, "/tmp", "/var/tmp", "/run", "/proc", "/old-root", PROJECT):
             self.path(name).mkdir(parents=True)
+        for name in ("/tmp", "/var/tmp"):
+            self.path(name).chmod(0o1777)
         self.path("/var/run").symlink_to("../run")
         (self.directory / "resolv.conf").write_text(RESOLV_CONF)
         self.path("/etc/resolv.conf").symlink_to(self.directory / "resolv.conf")
