@@ -146,6 +146,7 @@ def _serve():
 
 def _run_module(command, cwd, env):
     """Do what the interpreter does for `command`, except for tearing down its modules. Return the exit code."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     os.chdir(cwd)
     os.environ.clear()
     os.environ.update(env)
@@ -171,6 +172,7 @@ def _run_module(command, cwd, env):
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # after Ctrl-C the tests still need the server to clean up
     for name in PRELOADED:
         importlib.import_module(name)
     assert threading.active_count() == 1, "an import started a thread, which a fork would lose"
