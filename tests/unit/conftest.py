@@ -3,8 +3,8 @@
 import gc
 import sys
 
+import docker  # noqa: F401 - it imports urllib3, which probes for IPv6 by binding a socket; that must precede the tests
 import pytest
-import urllib3  # noqa: F401 - its first import binds a socket to probe for IPv6, which must not happen in a test
 from hypothesis import HealthCheck, settings
 
 SOCKET_EVENTS = frozenset({"socket.bind", "socket.connect", "socket.sendto"})
