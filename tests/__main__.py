@@ -37,6 +37,8 @@ NIGHTLY = {
     "ORCA_FIRST_TRANSPORTS": "wireguard vxlan",
     "ORCA_DATABASE_UPDATES": "20",
     "ORCA_MOVE_KILLS": "20",
+    "ORCA_MANY_EVENTS": "10000",
+    "ORCA_CRASH_MOMENTS": "6",
     "ORCA_PROJECTS": "250",
 }
 """The variables from which tests read their length, with the values that `--nightly` gives them."""
@@ -86,7 +88,7 @@ UNIT = Tier("unit", "tests/unit tests/recorded", 2)
 TIERS = (
     UNIT,
     Tier("process", "tests/process", 4),
-    Tier("system", "tests/system", 3),
+    Tier("system", "tests/system", 4),
     # The model needs idle cores, and Chromium aborts its requests whenever another test starts a container.
     Tier("alone", "tests/system", 0, "alone"),
 )

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 import numpy as np
 
 Array: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
-INSTALL = "pip install --no-deps -r .ci/constraints-ai.txt"
+INSTALL = ".ci/install-model"
 INSTALLED_MODEL = "ORCA_TEST_MODEL"
 """The variable that holds the path of the real model during a test run; empty if there is none."""
 WIDTH, LAYERS, HEADS, KEY_HEADS, HIDDEN, TURN = 64, 2, 4, 2, 96, 500.0

@@ -2,7 +2,19 @@
 
 SHARED_CLUSTERS = ("tests/system/discovery/", "tests/system/network/")
 """Directories whose files use one cluster, and so go to one worker."""
-LONGEST_FIRST = ()
+LONGEST_FIRST = (
+    "tests/system/test_upgrade.py",
+    "tests/system/network/",
+    "tests/system/test_guestbook.py",
+    "tests/system/test_databases.py",
+    "tests/system/test_singletons.py",
+    "tests/system/test_volume_faults.py",
+    "tests/system/discovery/",
+    "tests/system/test_failover.py",
+    "tests/system/test_systemd.py",
+    "tests/system/test_tunnels.py",
+    "tests/system/test_compose_adoption.py",
+)
 """Taken from the list of slowest files that a run prints. The order of all other files does not matter."""
 
 

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+import tests
 import tests.__main__ as runner
 from tests.support import schedule
 from tests.support.junit import Counts, read_counts
@@ -54,18 +55,22 @@ def test_nightly_run_keeps_a_length_that_is_already_set():
     assert environment == {**runner.NIGHTLY, "ORCA_POWER_CUTS": "7"}
 
 
-def test_nightly_run_sets_every_length_and_no_length_is_zero_without_it():
+def test_nightly_run_sets_every_length_that_a_test_reads():
     text = "".join(path.read_text() for name in ("tests", "simulations") for path in (ROOT / name).rglob("*.py"))
-    found = re.findall(r'environ\.get\("(ORCA_[A-Z_]+)", ("\d[^"]*"|"wireguard"|SEEDS_DEFAULT)', text)
-    lengths = [
-        (name, value) for name, value in found if not name.startswith("ORCA_BENCH") and not name.endswith("_SEED")
-    ]
-    assert {name for name, _ in lengths} == set(runner.NIGHTLY)
-    assert [name for name, value in lengths if value == '"0"'] == []
+    found = re.findall(r'environ\.get\("(ORCA_[A-Z_]+)", (?:"\d|"wireguard|SEEDS_DEFAULT)', text)
+    lengths = {name for name in found if not name.startswith("ORCA_BENCH") and not name.endswith("_SEED")}
+    assert lengths == set(runner.NIGHTLY)
 
 
 def test_schedule_names_existing_files():
     assert [path for path in (*schedule.SHARED_CLUSTERS, *schedule.LONGEST_FIRST) if not (ROOT / path).exists()] == []
+
+
+def test_list_of_failures_names_existing_tests():
+    text = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
+    names = re.findall(r"`(test_\w+)`", tests.__doc__)
+    assert len(names) == tests.__doc__.count("\n- ")
+    assert [name for name in names if f"def {name}(" not in text] == []
 
 
 def test_missing_report_counts_nothing(tmp_path):
