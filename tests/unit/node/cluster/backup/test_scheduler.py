@@ -253,10 +253,15 @@ async def test_full_disk_leaves_no_partial_backup_and_keeps_older_ones(saved: Sa
 
 
 async def test_directory_that_hangs_holds_up_nothing_but_its_backup(
-    saved: Saved, place: Path, autojump_clock: object, monkeypatch: pytest.MonkeyPatch
+    saved: Saved, place: Path, mock_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_back = threading.Event()
-    monkeypatch.setattr(os, "fsync", lambda _descriptor: is_back.wait())
+
+    def hang(_descriptor: int) -> None:
+        trio.from_thread.run_sync(setattr, mock_clock, "autojump_threshold", 0)  # earlier, it would skip the writes
+        is_back.wait()
+
+    monkeypatch.setattr(os, "fsync", hang)
     try:
         assert await saved.keeper(into(place)).run_due()
     finally:
