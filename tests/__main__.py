@@ -36,6 +36,7 @@ NIGHTLY = {
     "ORCA_BED_ROUNDS": "5",
     "ORCA_FIRST_TRANSPORTS": "wireguard vxlan",
     "ORCA_DATABASE_UPDATES": "20",
+    "ORCA_WRITES_PER_S": "20",
     "ORCA_MOVE_KILLS": "20",
     "ORCA_MANY_EVENTS": "10000",
     "ORCA_CRASH_MOMENTS": "6",

@@ -21,7 +21,7 @@ from tests.support.llama_model import INSTALLED_MODEL, why_no_model
 from tests.support.pebble import why_no_pebble
 from tests.support.schedule import rank, work_unit
 from tests.support.serf_agent import why_no_serf
-from tests.support.wasm_apps.build import javascript_app, missing_toolchain, python_app
+from tests.support.wasm_apps.build import machine_code, missing_toolchain
 
 NO_ENGINE = "no Docker engine answers"
 
@@ -88,8 +88,7 @@ def pytest_collection_finish(session):
     is_needed = any(item.get_closest_marker("wasm_apps") for item in session.items)
     if is_needed and not session.config.option.collectonly and not missing_toolchain():
         with contextlib.suppress(AssertionError, OSError, subprocess.SubprocessError):
-            python_app()
-            javascript_app()
+            machine_code()
 
 
 def pytest_runtest_setup(item):

@@ -1,4 +1,4 @@
-"""What people were told of their deploys, against the history that each node keeps."""
+"""Compare acknowledged deploys with the history that each node keeps."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

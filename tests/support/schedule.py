@@ -3,19 +3,35 @@
 SHARED_CLUSTERS = ("tests/system/discovery/", "tests/system/network/")
 """Directories whose files use one cluster, and so go to one worker."""
 LONGEST_FIRST = (
+    "tests/unit/consensus/state/test_apply_properties.py",
+    "tests/unit/simulations/test_node_mutations.py",
+    "tests/unit/project/test_constraints.py",
+    "tests/unit/simulations/test_services_chaos.py",
+    "tests/unit/simulations/test_volumes_chaos.py",
+    "tests/process/daemon/test_image_pinning.py",
+    "tests/process/cluster/test_quorum.py",
+    "tests/process/daemon/test_compose_volumes.py",
+    "tests/process/cluster/test_external_serf.py",
+    "tests/process/gossip/live/test_mixed.py",
+    "tests/process/daemon/test_compose_lifecycle.py",
+    "tests/process/gossip/live/test_churn.py",
+    "tests/process/daemon/test_storage.py",
+    "tests/process/orca/cli/test_demo.py",
+    "tests/process/daemon/test_wasm_guest_failures.py",
+    "tests/process/node/runtime/test_docker_features.py",
     "tests/system/test_upgrade.py",
     "tests/system/network/",
-    "tests/system/test_guestbook.py",
-    "tests/system/test_databases.py",
     "tests/system/test_singletons.py",
+    "tests/system/test_guestbook.py",
     "tests/system/test_volume_faults.py",
-    "tests/system/discovery/",
     "tests/system/test_failover.py",
+    "tests/system/test_databases.py",
+    "tests/system/discovery/",
     "tests/system/test_systemd.py",
     "tests/system/test_tunnels.py",
     "tests/system/test_compose_adoption.py",
 )
-"""Taken from the list of slowest files that a run prints. The order of all other files does not matter."""
+"""From the slowest files that a run prints. Files that mostly wait alternate with those that need CPU time."""
 
 
 def work_unit(nodeid):

@@ -47,7 +47,7 @@ def cluster():
 def site(cluster):
     """The example under Compose. The client uses the same address before and after the adoption."""
     host = cluster.hosts[0]
-    site = Guestbook(cluster, Writer(cluster, DOMAIN, DB, [host], PORT), web_replicas=1)
+    site = Guestbook(cluster, Writer(cluster, DOMAIN, DB, [host], PORT, writes_per_s=20), web_replicas=1)
     site.check_out(host)
     host.path("compose.override.yaml").write_text(OVERRIDE)
     host.run("docker", "build", "--tag", "guestbook-app", "app").good()  # Compose rejects some builds of buildx

@@ -118,7 +118,7 @@ def measure_move(cluster, source, target):
         "rsync daemon": plain_rsync_s(target, f"rsync://{address}/data/"),
     }
     subprocess.run(["sync"], check=True)
-    with Writer(cluster, "named.localhost", DATABASE, cluster.live[:1]) as writer:
+    with Writer(cluster, "named.localhost", DATABASE, cluster.live[:1], writes_per_s=20) as writer:
         writer.wait_for_writes()
         move = cluster.orca("volume", "move", VOLUME, "--to", target.name, "--json").json()["volume"]["move"]
         writer.check()

@@ -16,11 +16,10 @@ import h11
 import pytest
 
 from tests.support.daemon import running_node
-from tests.support.paths import CACHE
 from tests.support.ports import free_port
 from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import PATIENCE_S, until
-from tests.support.wasm_apps.build import javascript_app, python_app
+from tests.support.wasm_apps.build import javascript_app, machine_code, python_app
 from tests.support.wasm_apps.upstreams import HttpServer, UdpServer, serving, write_certificate
 
 pytestmark = pytest.mark.wasm_apps
@@ -46,16 +45,6 @@ def upstreams(tmp_path_factory):
     with contextlib.ExitStack() as stack:
         yield SimpleNamespace(ca=trusted, **{name: stack.enter_context(serving(one)) for name, one in servers.items()})
         servers["http"].release.set()
-
-
-@contextlib.contextmanager
-def shared_machine_code(node):
-    """Reuse the compiled apps between runs. The node checks each file's key and checksum, and else compiles again."""
-    saved, own = CACHE / "wasm-machine-code", node.data / "wasm/aot"
-    saved.mkdir(parents=True, exist_ok=True)
-    shutil.copytree(saved, own, dirs_exist_ok=True)
-    yield
-    shutil.copytree(own, saved, dirs_exist_ok=True)
 
 
 @pytest.fixture(scope="module")
@@ -91,8 +80,8 @@ def node(upstreams):
         text += module("secure", path="python.wasm", more=f'{PATIENT}domain = "secure.localhost"')
         text += module("hello", more=PATIENT) + module("apart", more=f'{PATIENT}networks = ["other"]')
         node.cli("secrets", "set", "token", stdin=SECRET.encode()).good()
-        with shared_machine_code(node):
-            node.cli("deploy", node.file("service.toml", text), timeout_s=COMPILE_S).good()
+        shutil.copytree(machine_code(), node.data / "wasm/aot", dirs_exist_ok=True)
+        node.cli("deploy", node.file("service.toml", text), timeout_s=COMPILE_S).good()
         yield node
 
 

@@ -134,7 +134,8 @@ class Host:
             ("umount", "--lazy", "/old-root"),
             ("mount", "-t", "tmpfs", "booted", "/run"),
         ]
-        return "; ".join(shlex.join(map(str, command)) for command in commands) + "; while :; do sleep 3600; done"
+        # Init ends with its input, so the host does not outlive an interrupted test process.
+        return "; ".join(shlex.join(map(str, command)) for command in commands) + "; cat; exit"
 
     # Power
 
@@ -145,7 +146,7 @@ class Host:
         unshare = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
         with (self.directory / "boot.log").open("wb") as log:
             command = self.network.command(*unshare, "bash", "-c", self._boot_script())
-            self._shell = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self._shell = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
         self.init = until(self._booted_init, f"{self.name} boots")
         if self.engine:
             # These are in memory on a real host. The engine would wait for a PID that another process now has.
@@ -171,6 +172,8 @@ class Host:
         for process in filter(None, (self._engine_process, self.process, self._shell)):
             process.send_signal(signal.SIGCONT)
             until(lambda process=process: self._thaw_containers() or process.poll() is not None, f"{self.name} is off")
+        if self._shell:
+            self._shell.stdin.close()
         self.init = 0
 
     def _thaw_containers(self):

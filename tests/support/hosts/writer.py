@@ -2,21 +2,24 @@
 
 import contextlib
 import itertools
+import os
 import threading
 import time
 
 from tests.support.hosts.cluster import wait_for
 
-INTERVAL_S = 0.05
+WRITES_PER_S = int(os.environ.get("ORCA_WRITES_PER_S", "5"))
+"""Through each ingress host."""
 INTERVAL_AFTER_ERROR_S = 0.25
 
 
 class Writer:
     """Writes to the app at `domain`, whose rows end up in the service `database`, with one thread per ingress host."""
 
-    def __init__(self, cluster, domain, database, hosts, port=80):
+    def __init__(self, cluster, domain, database, hosts, port=80, writes_per_s=WRITES_PER_S):
         self.database = database
         self.acknowledged = []
+        self._interval_s = 1 / writes_per_s
         self._cluster, self._domain, self._hosts, self._port = cluster, domain, hosts, port
         self._acknowledged_at = []
         self._wall_times = {}
@@ -48,7 +51,7 @@ class Writer:
                 self._last_acknowledged[host.name] = number
             else:
                 self._errors.append(f"{row}: {response.status} {response.text[:200]}")
-            self._stopping.wait(INTERVAL_S if response.status == 201 else INTERVAL_AFTER_ERROR_S)
+            self._stopping.wait(self._interval_s if response.status == 201 else INTERVAL_AFTER_ERROR_S)
 
     def wait_for_writes(self):
         """Wait until every live ingress host has acknowledged a write that was sent after this call."""

@@ -11,6 +11,10 @@ import sys
 import tempfile
 from pathlib import Path
 
+import trio
+
+from node.runtime.wasm import engine
+from node.runtime.wasm.wasi_command_runner import define_host
 from tests.support.paths import CACHE
 
 HERE = Path(__file__).parent
@@ -43,6 +47,22 @@ def javascript_app():
         _run(jco, "componentize", "guest_app.js", "--wit", "wit", "-n", "javascript", "-o", "app.wasm", cwd=directory)
 
     return _app("guest_app.js", "", build)
+
+
+@functools.cache
+def machine_code():
+    """Return a node's `wasm/aot` directory with both apps compiled.
+
+    A node compiles at a low priority, which takes minutes beside other tests.
+    """
+
+    def compile_apps(directory):
+        for app in apps:
+            trio.run(engine.WasmEngine(directory, define_host).load, app.parent.name, app)
+
+    apps = (python_app(), javascript_app())
+    inputs = (apps, engine.installed_version(), engine.cpu_features(), engine._CONFIG_TAG)
+    return _cached("wasm-machine-code", inputs, compile_apps)
 
 
 def standard_wit():

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.support.hosts.cluster import wait_for
-from tests.support.wasm_apps.build import python_app
+from tests.support.wasm_apps.build import machine_code, python_app
 
 pytestmark = [pytest.mark.steps, pytest.mark.wasm_apps]
 SECRET = "a-token-for-the-backend"
@@ -43,6 +43,7 @@ def ask(cluster, action, **query):
 def test_component_reads_a_secret_and_calls_a_container_on_another_host(cluster):
     first, second, _ = cluster.live
     shutil.copy(python_app(), first.path("app.wasm"))
+    shutil.copytree(machine_code(), first.data / "wasm/aot", dirs_exist_ok=True)
     first.path("service.toml").write_text(SERVICES)
     first.path("secrets.env").write_text(f"token={SECRET}\n")
     first.orca("secrets", "import", "secrets.env").good()
@@ -53,7 +54,7 @@ def test_component_reads_a_secret_and_calls_a_container_on_another_host(cluster)
     assert (reply["status"], reply["body"]) == (200, SECRET)
 
 
-def test_its_sockets_reach_one_replica_by_name(cluster):
+def test_component_sockets_reach_one_replica_by_name(cluster):
     text = "GET /whoami HTTP/1.0\r\nauthorization: raw\r\n\r\n"
     wait_for(lambda: isinstance(ask(cluster, "lookup", host="backend-1"), str), "the replica has an address")
     assert ask(cluster, "tcp", host="backend-1", port=80, text=text).endswith("\r\n\r\nraw")

@@ -45,7 +45,7 @@ async def test_connected_clients_get_a_last_response_and_new_ones_wait_in_the_ba
         (listening,) = (one for one in kept if one.getsockname()[1] == world.port)
         accepted, _ = listening.accept()
         with accepted:
-            assert accepted.recv(1000) == GET, "it has waited for whoever accepts next"
+            assert accepted.recv(1000) == GET, "it has waited for the next listener"
         for one in kept:
             one.close()
 

@@ -276,7 +276,7 @@ def test_writes_without_entries_do_not_make_the_file_grow_forever(store: FileLog
     for number in range(100):
         store.write(LogWrite(hard_state=HardState(term=Term(10 + number))))
         sizes.append(used(path))
-    assert sizes != sorted(sizes), "the file was begun anew"
+    assert sizes != sorted(sizes), "the file was rewritten"
     assert store.load().entries == kept.entries
     assert store.load().hard_state.term == 109
 

@@ -190,7 +190,7 @@ class FakeControl(FakeBlobs):
     async def recover(self, *, is_forced: bool) -> None:
         self.calls.append(("recover", "", is_forced))
         if not is_forced:
-            raise ConflictError("the group is not started anew: a quorum lives")
+            raise ConflictError("cannot recover: a quorum is alive")
 
     def describe(self, observation: Observation) -> QuorumReply:
         return QuorumReply(

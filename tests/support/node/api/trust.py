@@ -33,7 +33,7 @@ class FakeTrust:
 
     def check_member(self) -> None:
         if self.removal:
-            raise RemovedError(self.removal, hint="join anew")
+            raise RemovedError(self.removal, hint="join again")
 
     async def create_token(self, request: CreateTokenRequest, *, by: Author) -> TokenReply:
         number = TokenId(f"token{len(self.made)}")
