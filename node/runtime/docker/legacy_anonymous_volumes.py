@@ -12,8 +12,8 @@ from node.runtime.docker.ownership import (
     LABEL_SLOT,
     is_own_volume,
     owner_labels,
-    volume_name,
 )
+from node.runtime.docker.volume_names import candidate_names
 from orca.model.ids import ClusterId, ProjectName, ServiceId, split_service_id
 from orca.model.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED
 from orca.model.storage import image_volume_name, is_scratch_path
@@ -52,9 +52,8 @@ def keep_image_volumes(client: "docker.APIClient", container: str, *, serving_sl
 def _alias(
     client: "docker.APIClient", cluster: ClusterId, project: ProjectName, volume: str, actual: str, *, replaces: bool
 ) -> None:
-    name = volume_name(project, volume)
     labels = {**owner_labels(cluster, project), LABEL_ALIAS: actual}
-    for candidate in (name, f"{name}-{cluster}"):
+    for candidate in candidate_names(cluster, project, volume, client):
         present = client.create_volume(candidate, labels=labels).get("Labels") or {}
         if is_own_volume(present, cluster, project):
             if replaces and present.get(LABEL_ALIAS, actual) != actual:

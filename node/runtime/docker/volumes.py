@@ -8,6 +8,7 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.legacy_anonymous_volumes import LABEL_ALIAS
 from node.runtime.docker.ownership import is_own_volume, owner_labels, volume_name
 from node.runtime.docker.sdk_threads import SdkPool
+from node.runtime.docker.volume_names import candidate_names
 from orca.errors import RuntimeFailedError
 from orca.model.ids import ClusterId, ProjectName
 from orca.model.mount_options import MountOptions
@@ -41,7 +42,7 @@ class Volumes:
         """Create one volume unless it exists, and return the engine's name for it."""
         name, exact = volume_name(project, source), self._engine_name(project, source)
         labels, options = owner_labels(self._cluster, project), options or MountOptions()
-        for candidate in (exact,) if exact else (name, f"{name}-{self._cluster}"):
+        for candidate in (exact,) if exact else await self._candidates(project, source):
             try:
                 found = await self._calls.change(
                     "create_volume", f"volume {candidate}", partial(_create, candidate, labels, options)
@@ -61,8 +62,7 @@ class Volumes:
         """Return the volume's actual Docker name, or None if it does not exist."""
         if exact := self._engine_name(project, volume):
             return exact if await self.exists(exact) else None
-        name = volume_name(project, volume)
-        for candidate in (name, f"{name}-{self._cluster}"):
+        for candidate in await self._candidates(project, volume):
             try:
                 labels = await self._calls.query("inspect_volume", partial(_labels, candidate))
                 if LABEL_ALIAS in labels and is_own_volume(labels, self._cluster, project):
@@ -84,6 +84,12 @@ class Volumes:
                 return False
             raise as_error(refusal, f"inspect volume {name}") from refusal
         return True
+
+    async def _candidates(self, project: ProjectName, volume: str) -> tuple[str, ...]:
+        try:
+            return await self._calls.query("inspect_volume", partial(candidate_names, self._cluster, project, volume))
+        except DockerApiError as refusal:
+            raise as_error(refusal, f"inspect volume {volume_name(project, volume)}") from refusal
 
 
 def _labels(name: str, client: "docker.APIClient") -> dict[str, str]:

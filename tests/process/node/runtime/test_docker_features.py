@@ -194,6 +194,34 @@ async def test_volume_of_another_cluster_or_project_is_left_alone(subject: Docke
         docker("volume", "rm", name)
 
 
+@pytest.mark.parametrize("successor", ["none", "unlabelled", "ours"])
+async def test_volume_stays_the_same_after_the_owner_of_its_plain_name_is_gone(subject, successor):
+    """`ours` is what an older release leaves behind, which has already moved the service to the plain name."""
+    name = f"orca-{subject.project}-kept"
+    docker("volume", "create", "--label", "orca.project=other", name)
+    mounts = (MountSpec(kind=MountKind.VOLUME, source="kept", target="/data"),)
+    runtime = subject.make()
+
+    async def mounted():
+        workload = subject.shell("sleep 60", mounts=mounts)
+        await launch(runtime, workload)
+        (entry,) = _inspect(workload)
+        await runtime.remove(workload.allocation)
+        return [mount["Name"] for mount in entry["Mounts"]]
+
+    try:
+        async with running(runtime):
+            first = await mounted()
+            docker("volume", "rm", name)
+            if successor != "none":
+                labels = (f"--label=orca.cluster={subject.cluster}", f"--label=orca.project={subject.project}")
+                docker("volume", "create", *(labels if successor == "ours" else ()), name)
+            assert await runtime.volume_data.has(subject.project, "kept")
+            assert await mounted() == ([name] if successor == "ours" else first)
+    finally:
+        docker("volume", "rm", "--force", name)
+
+
 async def test_user_created_volume_is_used(subject: DockerSubject) -> None:
     name = f"orca-{subject.project}-kept"
     docker("volume", "create", name)
