@@ -8,6 +8,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 SOCKET_EVENTS = frozenset({"socket.bind", "socket.connect", "socket.sendto"})
+GC_THRESHOLD = 20_000
+"""Allocations between collections. With the default of 700, the collector slows down simulations and parsers."""
 _recorders = []
 
 settings.register_profile("unit", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -35,3 +37,4 @@ def socket_uses():
 def pytest_collection_finish():
     """Exempt modules and collected tests from garbage collection, which would scan them for a second every time."""
     gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)

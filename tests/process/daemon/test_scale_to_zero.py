@@ -20,7 +20,7 @@ def test_request_wakes_a_sleeping_service_and_gets_a_response(wasm_node: Node) -
     assert node.through_proxy("/hello").status == 200
     assert len(node.wait_ready("default/hello")) == 1
     used = "/v1/series?of=services&figure=in_use&since_s=60"
-    until(lambda: node.get(used).json()["series"], "its use is recorded")
+    until(lambda: node.get(used).json().get("series"), "its use is recorded")
     assert "a request arrived" in node.cli("why", "hello").good().out
     (woken,) = [one for one in node.events() if one["message"].endswith("from 0 to 1: a request arrived")]
     assert (woken["kind"], woken["service"]) == ("service.scaled", "default/hello")

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import psutil
 import pytest
@@ -176,8 +177,10 @@ def test_invalid_module_file_is_reported_with_the_reason(guests: Node) -> None:
         (replica,) = failure["unhealthy"]
         assert replica["reason"].startswith(f"{file}: ")
         assert replica["exit_code"] is None
-        assert guests.through_proxy(f"/{name}").status == 503
-    guests.cli("rm", "-y", *(one.partition(".")[0] for one in REJECTIONS)).good()
+    names = [file.partition(".")[0] for file in REJECTIONS]
+    with ThreadPoolExecutor(len(names)) as pool:  # the proxy holds each request while it waits for a replica
+        assert set(pool.map(lambda name: guests.through_proxy(f"/{name}").status, names)) == {503}
+    guests.cli("rm", "-y", *names).good()
 
 
 def test_unsupported_import_fails_the_deploy_and_the_old_revision_keeps_serving(guests: Node) -> None:

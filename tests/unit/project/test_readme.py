@@ -38,9 +38,10 @@ def test_script_is_executable_and_valid_bash(name):
     [(DEMO, [], "orca demo"), (TEST, [".ci/constraints.txt"], "python -m tests")],
 )
 def test_script_installs_pinned_packages_then_runs_its_command(tmp_path, name, requirements, command):
-    """Run a replica of the scripts with stubs that print their command lines."""
-    stubs = tmp_path / ".venv" / "bin"
+    """Run a copy of the scripts with stubs that print their command lines."""
+    stubs = tmp_path / "stubs"
     files = {stubs / stub: f'#!/bin/sh\necho {stub} "$@"\n' for stub in ("python3", "python", "pip", "orca")}
+    files[stubs / "python3"] += "mkdir .venv && cp -r stubs .venv/bin\n"
     files |= {tmp_path / script: (ROOT / script).read_text() for script in (".ci/install", name)}
     for path, text in files.items():
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -12,7 +12,7 @@ from simulations.bench.system.incidents.definition import Deploy, Exec, Remove, 
 from simulations.bench.system.incidents.services import domain, service_file
 from tests.support.daemon import Node
 from tests.support.http_client import fetch
-from tests.support.waiting import pause, until
+from tests.support.waiting import WaitTimeoutError, pause, until
 
 DEADLINE = "15s"
 """Rollout deadline of a faulty deploy. Working deploys keep the default, because the host may be busy."""
@@ -88,7 +88,12 @@ class Project:
     def check_traffic(self, paths):
         """Wait until the path of each service returns 200."""
         for name, path in paths.items():
-            until(lambda name=name, path=path: self.request(name, path) == 200, f"{name}{path} returns 200", 20)
+            try:
+                until(lambda name=name, path=path: self.request(name, path) == 200, f"{name}{path} returns 200", 20)
+            except WaitTimeoutError as error:
+                for command in (("ps",), ("events",), *(("logs", "-n", "15", f"{self.name}/{one}") for one in paths)):
+                    error.add_note(str(self.node.cli(*command)))
+                raise
 
     @contextlib.contextmanager
     def traffic(self, paths):

@@ -68,7 +68,7 @@ async def test_quorum_recovery_runs_only_without_objections() -> None:
     control = FakeControl()
 
     async def what(client: NodeClient) -> None:
-        with pytest.raises(ConflictError, match="a quorum lives"):
+        with pytest.raises(ConflictError, match="a quorum is alive"):
             await client.recover_quorum()
         assert (await client.recover_quorum(force=True)).has_quorum
 

@@ -107,7 +107,7 @@ def compilations(runtime: WasmRuntime) -> int:
     return runtime._engine.compilations
 
 
-async def prepare_anew(subject: WasmSubject, content: str) -> int:
+async def prepare_in_new_runtime(subject: WasmSubject, content: str) -> int:
     runtime = subject.make()
     async with running(runtime):
         await runtime.prepare(subject.workload(content), ignore_progress)
@@ -115,17 +115,17 @@ async def prepare_anew(subject: WasmSubject, content: str) -> int:
 
 
 async def test_machine_code_is_cached_privately_and_a_corrupt_file_is_compiled_again(subject: WasmSubject) -> None:
-    assert await prepare_anew(subject, guests.ECHO) == 1
-    assert await prepare_anew(subject, guests.ECHO) == 0
+    assert await prepare_in_new_runtime(subject, guests.ECHO) == 1
+    assert await prepare_in_new_runtime(subject, guests.ECHO) == 0
     (cached,) = (subject.directory / "cache" / "aot").iterdir()
     assert cached.stat().st_mode & 0o777 == 0o600
     assert cached.parent.stat().st_mode & 0o777 == 0o700
     good = cached.read_bytes()
     for bad in (b"", good[: len(good) // 2], good[:-1] + bytes([good[-1] ^ 1]), b"x" * len(good)):
         cached.write_bytes(bad)
-        assert await prepare_anew(subject, guests.ECHO) == 1
+        assert await prepare_in_new_runtime(subject, guests.ECHO) == 1
         assert cached.read_bytes()[:100] == good[:100]
-    assert await prepare_anew(subject, guests.ECHO) == 0
+    assert await prepare_in_new_runtime(subject, guests.ECHO) == 0
 
 
 async def test_mounts_are_preopened_and_what_cannot_be_mounted_is_rejected(subject: WasmSubject) -> None:
