@@ -23,6 +23,9 @@ from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import PATIENCE_S, until
 
+PORT_OFFSET = int(os.environ.get("PYTEST_XDIST_WORKER", "gw-1").removeprefix("gw")) + 1
+"""Gives each worker's nodes their own service addresses. Of the nodes that share a range, only one serves DNS."""
+
 
 @dataclass
 class Node:
@@ -38,6 +41,8 @@ class Node:
     process: "subprocess.Popen[bytes] | None" = None
     cluster: str = ""
     env: Mapping[str, str] = field(default_factory=dict)
+    port_offset: int = 0
+    """`api` and `ingress` include it. The node adds it to any other port in `options` and `config`."""
 
     # The process tests replace these with faster equivalents.
     popen = staticmethod(subprocess.Popen)
@@ -61,10 +66,11 @@ class Node:
         """Return the command line that starts the node."""
         path = self.directory / "cluster.toml"
         path.write_text(self.config)
+        api, ingress = (f"127.0.0.1:{port - self.port_offset}" for port in (self.api, self.ingress))
         return [
-            sys.executable, "-m", *self.program, "up", "--data-dir", str(self.data), "--api", f"127.0.0.1:{self.api}",
-            "--http", f"127.0.0.1:{self.ingress}", "--gossip", "127.0.0.1:0", "--mesh", "0",
-            "--config", str(path), *self.options,
+            sys.executable, "-m", *self.program, "up", "--data-dir", str(self.data), "--api", api, "--http", ingress,
+            "--gossip", "127.0.0.1:0", "--mesh", "0", "--config", str(path), *self.options,
+            *(("--port-offset", str(self.port_offset)) if self.port_offset else ()),
         ]  # fmt: skip
 
     def start(self) -> None:
@@ -205,6 +211,7 @@ def running_node(
     with tempfile.TemporaryDirectory(prefix="orca-node-", ignore_cleanup_errors=True) as made:
         more = () if needs_docker else ("--no-docker",)
         node = Node(Path(made), options=(*more, *options), config=config, env=env or {}, program=program)
+        node.port_offset = PORT_OFFSET if needs_docker else 0
         try:
             if start:
                 node.start()
