@@ -206,12 +206,13 @@ def running_node(
     start: bool = True,
     env: Mapping[str, str] | None = None,
     program: tuple[str, ...] = ("orca",),
+    port_offset: int = PORT_OFFSET,
 ) -> Iterator[Node]:
     """Run a node in a temporary directory. With `needs_docker=False` it runs only Wasm."""
     with tempfile.TemporaryDirectory(prefix="orca-node-", ignore_cleanup_errors=True) as made:
         more = () if needs_docker else ("--no-docker",)
         node = Node(Path(made), options=(*more, *options), config=config, env=env or {}, program=program)
-        node.port_offset = PORT_OFFSET if needs_docker else 0
+        node.port_offset = port_offset if needs_docker else 0
         try:
             if start:
                 node.start()

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, suppress
 import psutil
 import pytest
 
-from tests.support.daemon import PORT_OFFSET, Node, running_node
+from tests.support.daemon import Node, running_node
 from tests.support.images import docker, ensure_image
 from tests.support.ports import free_port
 from tests.support.service_files import container
@@ -61,7 +61,7 @@ def test_open_connections_finish_after_a_reload(workers: str) -> None:
     ensure_image()
     https, tcp = free_port(), free_port()
     config = f"[proxy]\nstop_timeout_s = 0\nworkers = {workers}\n"
-    with running_node("--https", str(https - PORT_OFFSET), config=config) as node, ExitStack() as stack:
+    with running_node("--https", str(https), config=config, port_offset=0) as node, ExitStack() as stack:
         service = container(command=SERVER, more=f'[service.ingress]\ntcp = ["{tcp}:8080"]')
         node.cli("deploy", node.file("web.toml", service)).good()
         until(lambda: node.through_proxy("/web/").status == 204, "it serves", SETTLE_S)

@@ -96,7 +96,7 @@ def test_proxy_protocol_header_of_an_ipv4_client_is_ipv4():
     ensure_image()
     port = free_port()
     ingress = f'[service.ingress]\ntcp = ["{port}:8080"]\nproxy_protocol = "v1"'
-    with running_node() as node:
+    with running_node(port_offset=0) as node:
         node.cli(
             "deploy", node.file("echo.toml", container(command="busybox nc -ll -p 8080 -e cat", more=ingress))
         ).good()
