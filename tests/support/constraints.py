@@ -17,7 +17,8 @@ ALL = Path(".ci/constraints.txt")
 NODE = Path(".ci/constraints-node.txt")
 AI = Path(".ci/constraints-ai.txt")
 AI_BUILD = Path(".ci/constraints-ai-build.txt")
-AI_BUILD_BACKEND = "scikit-build-core"
+AI_BUILD_TOOLS = ("scikit-build-core", "pip>=23.1")
+"""Debian 12's older pip ignores its cache of built wheels when it checks hashes, and would compile on every install."""
 _HEADER = """\
 # {what}, pinned and hashed.
 # Made from pyproject.toml by: python -m tests --constraints
@@ -93,7 +94,7 @@ def regenerate(root: Path, *, upgrade: bool) -> None:
         print("Resolving what a language model needs …", flush=True)
         _compile(root, tools, model, "--extra=ai", f"--constraint={everything}")
         model.write_text(without(model.read_text(), parse_pins(node.read_text())))
-        (place / "build.in").write_text(AI_BUILD_BACKEND)
+        (place / "build.in").write_text("\n".join(AI_BUILD_TOOLS))
         _compile(root, tools, place / "build.txt", f"--constraint={everything}", source=str(place / "build.in"))
         for target, made, what in (
             (AI_BUILD, place / "build.txt", "What builds llama.cpp"),
