@@ -58,9 +58,10 @@ class Registries:
                 f"FROM scratch\nLABEL {_LABEL}={self.open}\nADD root.tar /\nADD noise.tar /noise/\n"
                 f'ENV PATH=/bin\nCMD ["sh", "-c", "{script}"]\n'
             )
-            # BuildKit's cache would keep the layers on the engine, and leave nothing to pull.
-            build, env = ["docker", "build", "-q", "-t", target, str(context)], os.environ | {"DOCKER_BUILDKIT": "0"}
-            subprocess.run(build, env=env, capture_output=True, check=True, timeout=120)
+            # BuildKit's cache would keep the layers on the engine, and leave nothing to pull. The classic builder's
+            # cache lookup reads every image, and fails if another test removes one meanwhile.
+            build = ["docker", "build", "--quiet", "--no-cache", "--tag", target, str(context)]
+            subprocess.run(build, env=os.environ | {"DOCKER_BUILDKIT": "0"}, check=True, timeout=120)
         docker("push", "-q", target)
         self.forget(name)
 
