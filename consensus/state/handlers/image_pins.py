@@ -5,7 +5,7 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PinImage
 from consensus.state.handlers.results_and_validation import NOTHING, HandlerResult, check_text, touch_plans
-from consensus.state.handlers.volumes import settle_volumes
+from consensus.state.handlers.volumes import has_moved_away, settle_volumes
 from consensus.state.records import RevisionRecord
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import StateRevision
@@ -22,9 +22,9 @@ def pin_image(state: ClusterState, at: StateRevision, command: PinImage) -> Hand
     if revisions == record.revisions:
         return NOTHING
     state.services[record.id] = msgspec.structs.replace(record, revisions=revisions)
-    for allocation in state.allocations_of(record.id):
-        if allocation.desired is DesiredStatus.RUNNING:
-            settle_volumes(state, allocation)
+    running = (one for one in state.allocations_of(record.id) if one.desired is DesiredStatus.RUNNING)
+    for allocation in [one for one in running if not has_moved_away(state, one)]:
+        settle_volumes(state, allocation)
     touch_plans(state, at)
     return NOTHING
 

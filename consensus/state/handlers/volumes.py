@@ -72,6 +72,18 @@ def settle_volumes(state: ClusterState, placement: Allocation) -> None:
             state.volume_moves[move.id] = replace(move, restarts=tuple(one for one in move.restarts if one != replica))
 
 
+def has_moved_away(state: ClusterState, allocation: Allocation) -> bool:
+    """Return whether another node has taken over data of this replica, which the scheduler has yet to stop."""
+    spec = state.spec_of(allocation)
+    if state.schema < STORAGE_SCHEMA or spec.is_global:
+        return False
+    return any(
+        (home.service, home.slot) == (allocation.service, allocation.slot) and home.node != allocation.node
+        for volume in pinned_volumes(spec, allocation.slot)
+        for home in _record(state, volume.id, volume.path).homes
+    )
+
+
 def hand_over(
     state: ClusterState, fingerprints: Mapping[str, str], source: NodeId, target: NodeId, at_ms: WallMs
 ) -> None:

@@ -26,13 +26,15 @@ from consensus.state.commands import (
     decode_command,
     encode_command,
 )
-from consensus.state.commands.volume_transfers import SwitchOwner
+from consensus.state.commands.image_pins import PinImage
+from consensus.state.commands.volume_transfers import BeginSwitch, SwitchOwner
 from consensus.state.handlers.quotas import ResourceUsage, project_usage
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from orca.errors import error_classes
 from orca.model.ids import LogIndex, ProjectName
+from orca.model.image_pin import ImagePin
 from tests.support.consensus.desired_state import image
 from tests.support.example_counts import examples
 from tests.support.paths import ROOT
@@ -146,6 +148,18 @@ def test_transfers_keep_the_state_consistent_and_never_bar_a_new_owner(commands:
                 assert move.source not in nodes
                 assert move.target not in barred_nodes(other, volume)
     assert encode_snapshot(other) == encode_snapshot(state) == encode_snapshot(decode_snapshot(encode_snapshot(state)))
+
+
+def test_pinning_an_image_does_not_return_a_moved_volume_to_its_former_owner():
+    state = ClusterState()
+    switch = [
+        BeginSwitch(at_ms=0, move="m"),
+        SwitchOwner(at_ms=0, move="m", fingerprints={"default/data": "f"}),
+        PinImage(at_ms=0, service="default/web", template="t", pin=ImagePin(digest="a")),
+    ]
+    _, outcomes = run([*COPYING, *switch], state)
+    assert [one.error for one in outcomes[-3:]] == ["", "", ""]
+    assert [home.node for home in state.volumes["default/data"].homes] == [state.volume_moves["m"].target]
 
 
 @functools.cache
