@@ -35,11 +35,11 @@ from consensus.state.records import (
     SecretRecord,
     ServiceRecord,
     SilenceRecord,
-    VolumeRecord,
     WebhookRecord,
     notification_key,
 )
 from consensus.state.transfer_records import LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.volume_records import VolumeRecord
 from orca import compat
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.custom_alert_rule import OwnRule

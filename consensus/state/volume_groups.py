@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterator, Sequence
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import VolumeRecord
 from consensus.state.transfer_records import Replica, Transfer, VolumeRef
 from consensus.state.volume_queries import data_nodes, slots_of
+from consensus.state.volume_records import VolumeRecord
 from orca.model.allocation import Allocation
 from orca.model.ids import NodeId
 from orca.model.storage import local_volumes

@@ -5,8 +5,8 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import VolumeLocation
 from consensus.state.transfer_queries import standbys_of
+from consensus.state.volume_records import VolumeLocation
 from orca.model.allocation import Allocation
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.spec import ServiceSpec

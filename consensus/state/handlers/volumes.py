@@ -17,9 +17,9 @@ from consensus.state.commands import (
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
-from consensus.state.records import VolumeHome, VolumeLocation, VolumeRecord, volume_ids
 from consensus.state.transfer_queries import barred_nodes, standbys_of
 from consensus.state.volume_queries import STORAGE_SCHEMA, losses_of, slots_of
+from consensus.state.volume_records import VolumeHome, VolumeLocation, VolumeRecord, volume_ids
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
 from orca.model.job_derivation import is_run

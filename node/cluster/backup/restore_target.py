@@ -1,8 +1,8 @@
 """Choose the node to which a lost volume is restored. No I/O."""
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import VolumeRecord
 from consensus.state.volume_queries import data_nodes, losses_of
+from consensus.state.volume_records import VolumeRecord
 from orca.errors import ConflictError, NotFoundError
 from orca.model.ids import NodeId
 from orca.model.storage import pinned_volumes

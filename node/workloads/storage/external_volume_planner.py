@@ -13,7 +13,7 @@ from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.feasible import check_static_fit
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
-from consensus.state.records import VolumeRecord
+from consensus.state.volume_records import VolumeRecord
 from node.workloads.storage.bind_path_inspection import Findings
 from orca.errors import ForbiddenError
 from orca.model.ids import NodeId

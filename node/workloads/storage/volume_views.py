@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping
 from consensus.scheduler.reconcile import SchedulingContext
 from consensus.scheduler.volume_moves import move_message
 from consensus.state.cluster import ClusterState
-from consensus.state.records import VolumeRecord
 from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.volume_records import VolumeRecord
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.storage import Volume, volumes_of
 from orca.model.volume_view import (

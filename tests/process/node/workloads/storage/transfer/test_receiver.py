@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import VolumeHome, VolumeRecord
+from consensus.state.volume_records import VolumeHome, VolumeRecord
 from node.cluster.backup.restore_locks import RestoreLocks
 from node.core.clock_and_ids import SystemClock
 from node.mesh.length_prefixed_stream import FrameStream
