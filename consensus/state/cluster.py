@@ -82,6 +82,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     audit log, stored outcomes and lease renewals. `plan_revision` is the last that changed the scheduler's inputs;
     plans based on an earlier state are invalid. `epoch` counts forced new quorums. For `schema` see
     `consensus.state.schema`, and for the lease clock `clock_ms` see `consensus.state.handlers.leases`.
+    `retired_subnets` are those of former nodes, oldest first, which a peer with a stale view may still route.
     """
 
     revision: StateRevision = StateRevision(0)
@@ -102,6 +103,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     leftovers: dict[str, LeftoverRecord] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
+    retired_subnets: dict[str, NodeId] = {}
     join_tokens: dict[TokenId, JoinTokenRecord] = {}
     api_tokens: dict[TokenId, ApiTokenRecord] = {}
     authorities: dict[str, AuthorityRecord] = {}
