@@ -21,6 +21,7 @@ from consensus.state.handlers.quotas import quota_violation
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.services import pruned_by, quota_changes_of_deploy
 from consensus.state.records import RevisionRecord
+from consensus.state.volume_writers import added_writers, writer_conflict
 from node.core.mount_summary import with_mounts
 from node.core.spec_diff import field_changes
 from orca.errors import (
@@ -195,6 +196,13 @@ def rollback_command(
     )
 
 
+def check_rollback(state: ClusterState, record: ServiceRecord, to: SpecRevision) -> None:
+    """Raise ConflictError if revision `to` writes to a volume that another service has taken over."""
+    target = record.find(to)
+    if target is not None and (reason := writer_conflict(added_writers(state, [target.spec]))):
+        raise ConflictError(reason)
+
+
 def rollback_warnings(record: ServiceRecord, to: SpecRevision) -> tuple[str, ...]:
     """Warn if a rollback cannot promise the image that the revision once ran."""
     target = record.find(to)
@@ -292,6 +300,16 @@ def quota_refused(state: ClusterState, request: DeployRequest) -> str:
     """Return the reason why a quota rejects `request`, or an empty string."""
     pruned = _pruned(state, request) if request.prune else ()
     return quota_violation(state, quota_changes_of_deploy(state, request.specs, pruned))
+
+
+def review_writers(state: ClusterState, planned: ClusterState, request: DeployRequest) -> tuple[str, tuple[str, ...]]:
+    """Return why the writers that `request` adds reject it, if they do, and warnings about the allowed ones.
+
+    `planned` is `state` with the volume reservations of the deploy.
+    """
+    added = list(added_writers(state, request.specs, _pruned(state, request) if request.prune else (), planned))
+    warnings = dict.fromkeys(one.describe() for one in added if not one.is_forbidden)
+    return writer_conflict(added, {spec.id for spec in request.specs}), tuple(warnings)
 
 
 def check_quotas(state: ClusterState, request: DeployRequest) -> None:

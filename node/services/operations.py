@@ -33,8 +33,9 @@ from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
 from node.workloads.storage.api_operations import StorageService
-from node.workloads.storage.bind_planner import scale_warnings
-from orca.errors import InvalidRequestError, NotAvailableError
+from node.workloads.storage.bind_planner import StoragePlan, scale_warnings
+from node.workloads.storage.rename_warnings import rename_warnings
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.core_api_view import (
     ChangeReply,
     ChangeRequest,
@@ -92,12 +93,13 @@ class ServiceOperations:
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
+        conflict, notes = self._review_data(request, storage, deployer)
         plans = request_to_command.plan_services(state, self._replica.fleet(), request, self._observed.statuses)
         return PlanReply(
             observation=self._reader.observation(),
             services=plans,
-            refusal=request_to_command.quota_refused(state, request),
-            warnings=(*warnings, *storage.warnings, *(f"the deploy would fail: {one}" for one in storage.missing)),
+            refusal=conflict or request_to_command.quota_refused(state, request),
+            warnings=(*warnings, *notes, *(f"the deploy would fail: {one}" for one in storage.missing)),
         )
 
     async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
@@ -114,6 +116,9 @@ class ServiceOperations:
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)
         request_to_command.check_quotas(self._replica.state, request)
+        conflict, notes = self._review_data(request, storage, deployer)
+        if conflict:
+            raise ConflictError(conflict, hint="nothing was changed")
         await self._storage.reserve(storage)
         request_id = self._proposer.request_id(request.request_id)
         if request.secrets:
@@ -123,7 +128,15 @@ class ServiceOperations:
         )
         reply = await self._change(command)
         late = await self._images.complete(request, reply, began_at)
-        return _with_warnings(reply, (*warnings, *storage.warnings, *late))
+        return _with_warnings(reply, (*warnings, *notes, *late))
+
+    def _review_data(
+        self, request: DeployRequest, storage: StoragePlan, deployer: Deployer
+    ) -> tuple[str, tuple[str, ...]]:
+        """Return why the deploy would endanger existing data, if it would, and all warnings about storage."""
+        planned = self._storage.preview(storage)
+        conflict, sharing = request_to_command.review_writers(self._replica.state, planned, request)
+        return conflict, (*storage.warnings, *sharing, *rename_warnings(planned, request.specs, deployer.projects))
 
     async def _fetch_deployed_blobs(self, request: DeployRequest) -> None:
         """Fetch the blobs that a spec shares with its running revision: an exported file names them only by digest."""
@@ -216,6 +229,7 @@ class ServiceOperations:
         record = request_to_command.require_service(self._replica.state, service)
         request_id = self._proposer.request_id(request.request_id)
         command = request_to_command.rollback_command(record, request, request_id, by, self._proposer.clock.wall())
+        request_to_command.check_rollback(self._replica.state, record, command.to)
         reply = await self._change(command)
         return msgspec.structs.replace(
             reply, warnings=reply.warnings + request_to_command.rollback_warnings(record, command.to)

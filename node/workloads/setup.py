@@ -30,6 +30,7 @@ from node.workloads.storage.api_operations import StorageService
 from node.workloads.storage.bind_path_inspection import PathSurvey
 from node.workloads.storage.compose_adoption import ComposeAdoption
 from node.workloads.storage.mounts import Mounts
+from node.workloads.storage.previous_writers import PreviousWriters
 from node.workloads.storage.volume_monitor import VolumeMonitor
 from node.workloads.volume_setup import volume_feature
 
@@ -64,7 +65,8 @@ class Workloads:
             files=WorkloadFiles(
                 files, context.blobs.path, name=str(node), memory=memory_places(os.environ, os.geteuid())
             ),
-            mounts=Mounts(clock, replica, observed, runtimes.volumes, engine, files, context.blobs.path),
+            mounts=Mounts(clock, replica, runtimes.volumes, engine, files, context.blobs.path),
+            previous_writers=PreviousWriters(lambda: replica.state, observed),
         )
         self._runner = ReplicaRunner(context, cluster, runtimes.by_kind, builder, traffic, runtimes.docker)
         cluster.local_node.expect_runtimes(runtimes.by_kind)

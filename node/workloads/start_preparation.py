@@ -12,6 +12,7 @@ from node.runtime.workload_files import WorkloadFiles
 from node.store.node_identity import Identity
 from node.workloads.reconciler.events_and_effects import Assignment
 from node.workloads.storage.mounts import Mounts
+from node.workloads.storage.previous_writers import PreviousWriters
 from orca.model.ids import AllocationId
 from orca.model.spec import blobs_of
 
@@ -26,12 +27,14 @@ class WorkloadBuilder:
     secrets: SecretValues
     files: WorkloadFiles
     mounts: Mounts
+    previous_writers: PreviousWriters
 
     async def build(self, assignment: Assignment) -> Workload:
         """Return the workload, with the spec's files written. Raises NotAvailableError."""
         allocation, spec = assignment.allocation, assignment.spec
         await self.restores.wait_for(spec, allocation.slot)
         await self.blobs.ensure(blobs_of(spec))
+        await self.previous_writers.wait(allocation, spec)
         secrets = await self.secrets.of(allocation.id, spec)
         directory = ""
         if spec.files:

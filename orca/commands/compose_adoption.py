@@ -189,7 +189,8 @@ class _Takeover:
         (project,) = await find_projects(client, [self._project.names], given, is_required=True)  # builds take time
         project.check_same_directories()
         secrets = dict.fromkeys(given.secrets, b"")
-        plan = await client.plan(DeployRequest(specs=given.specs, secrets=secrets, logins=given.logins))
+        planned = DeployRequest(specs=given.specs, secrets=secrets, logins=given.logins, prune=self._options.prune)
+        plan = await client.plan(planned)
         if plan.refusal:
             raise ConflictError(f"{plan.refusal}; nothing was changed")
         volumes, self._earlier = project.unadopted(), await self._deployed()

@@ -8,6 +8,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.records import RevisionRecord, RolloutRecord
+from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import SpecRevision
@@ -129,10 +130,12 @@ def base_of(record: ServiceRecord) -> SpecRevision | None:
 def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
     """Roll back to the last complete revision, if configured, because the current one failed with `message`.
 
-    A rollback that fails too is not rolled back again.
+    A rollback that fails too is not rolled back again, and none returns to a volume that another service took over.
     """
     base = record.base
     if base is None or record.rollout.is_way_back or not record.spec.deploy.auto_rollback:
+        return
+    if state.schema >= WRITERS_SCHEMA and writer_conflict(added_writers(state, [base.spec])):
         return
     failed = record.current.revision
     new = RevisionRecord(

@@ -1,6 +1,6 @@
 """Handle service commands: deploy, scale, stop, start, restart, roll back and remove."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Final, assert_never
 
 import msgspec
@@ -46,6 +46,7 @@ from consensus.state.handlers.revisions import add_revision, base_of, deadline_o
 from consensus.state.handlers.scaling import as_scaled, check_limits, with_replicas
 from consensus.state.handlers.volumes import release_volumes
 from consensus.state.records import MaintenanceRecord, RemovedSpec, ScalingRecord, ServiceRecord
+from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
 from orca import compat
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
@@ -107,6 +108,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
         _check_secrets(state, entry.spec)
     pruned = pruned_by(state, ids, command.prune_projects)
     _check_routes(state, command.entries, pruned)
+    _check_writers(state, [entry.spec for entry in command.entries], pruned)
     check_jobs(
         state, {entry.spec.id: entry.spec for entry in command.entries}, [one.template for one in command.entries]
     )
@@ -208,6 +210,12 @@ def _check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: 
                     f"{display_name(service)} and {display_name(other)} both route {where}; give one of them "
                     "another domain or path",
                 )
+
+
+def _check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: list[ServiceId]) -> None:
+    added = added_writers(state, specs, leaving) if state.schema >= WRITERS_SCHEMA else ()
+    if reason := writer_conflict(added, {spec.id for spec in specs}):
+        raise CommandRejected("conflict", reason)
 
 
 def _put(state: ClusterState, entry: SpecEntry, command: PutServices) -> ServiceChange:
@@ -413,6 +421,7 @@ def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService)
     cause = f"rollback to {command.to}"
     _check_routes(state, (SpecEntry(spec=wanted.spec, template=wanted.template),), [])
     _check_secrets(state, wanted.spec)
+    _check_writers(state, [wanted.spec], [])
     check_quotas(state, {record.id: as_scaled(record, wanted.spec)})
     # Reuse the revision's template, so that its running allocations are kept.
     return _redeploy(state, at, record, wanted.spec, wanted.template, cause, command)

@@ -20,7 +20,7 @@ from orca.errors import ConflictError, UpgradePendingError
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import ServiceSpec
-from orca.model.storage import needs_storage_options, without_overlap, without_storage_options
+from orca.model.storage import needs_storage_options, pinned_volumes, without_overlap, without_storage_options
 
 
 class StorageService:
@@ -55,6 +55,7 @@ class StorageService:
             reservations=(*linked, *plan.reservations),
             warnings=(*dict.fromkeys(links.warnings), *plan.warnings),
             missing=tuple(dict.fromkeys(links.missing)),
+            findings=findings,
         )
 
     def _plan_during_upgrade(self, specs: Sequence[ServiceSpec]) -> StoragePlan:
@@ -79,9 +80,17 @@ class StorageService:
             raise_if_rejected(await self._replica.propose(command))
 
     def preview(self, plan: StoragePlan) -> ClusterState:
-        """Return a scratch state in which `plan` is reserved."""
+        """Return a scratch state in which `plan` is reserved, with the fingerprints that its paths have now."""
         state = self._scratch_state()
         reserve_volumes(state, plan.reservations)
+        for volume in (one for spec in plan.specs for one in pinned_volumes(spec) if one.path):
+            if (record := state.volumes.get(volume.id)) is not None:
+                found = {node: paths[volume.path] for node, paths in plan.findings.items() if volume.path in paths}
+                seen = (
+                    replace(one, fingerprint=found[one.node].fingerprint) if one.node in found else one
+                    for one in record.locations
+                )
+                state.volumes[volume.id] = replace(record, locations=tuple(seen))
         return state
 
     async def prepare_start(self, service: ServiceId) -> tuple[str, ...]:

@@ -39,6 +39,7 @@ class StoragePlan(msgspec.Struct, frozen=True, kw_only=True):
     reservations: tuple[Reservation, ...] = ()
     warnings: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
+    findings: Findings = {}
 
 
 def bind_paths(specs: Iterable[ServiceSpec]) -> list[str]:

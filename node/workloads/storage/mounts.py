@@ -10,13 +10,12 @@ from msgspec.structs import replace
 
 from consensus.state.commands import ReportMissingVolume
 from node.cluster.backup.volumes import VolumeData
-from node.core.observed_state_watch import WatchedObservedTable
 from node.core.proposer import Log
 from node.runtime.bind_source_inspection import inspect_path
 from node.workloads.storage.config_bundles import unpack_bundle
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, OrcaError
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName, dns_label
 from orca.model.spec import MountSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import (
@@ -66,7 +65,6 @@ class Mounts:
         self,
         clock: Clock,
         replica: Log,
-        beliefs: WatchedObservedTable,
         volumes: Mapping[RuntimeKind, VolumeData],
         engine: EngineVolumes | None,
         files_dir: Path,
@@ -74,7 +72,6 @@ class Mounts:
     ) -> None:
         self._clock = clock
         self._replica = replica
-        self._observed = beliefs
         self._volumes = volumes
         self._engine = engine
         self._files_dir = files_dir
@@ -83,7 +80,6 @@ class Mounts:
     async def prepare(self, allocation: Allocation, spec: ServiceSpec) -> ServiceSpec:
         """Return `spec` with resolved mounts. Raises NotAvailableError rather than start without known data."""
         if needs_exclusive_data(spec):
-            await self._wait_for_stopping_writers(allocation, spec)
             await self._check_abandoned_writers(allocation, spec)
             await self._check_compose_writers(allocation, spec)
         for volume in local_volumes(spec, allocation.slot):
@@ -96,23 +92,6 @@ class Mounts:
                 await _make_directory(mount.source)
         mounts = [await self._unpack(allocation, index, mount) for index, mount in enumerate(spec.mounts)]
         return replace(spec, mounts=(*mounts, *image_mounts(spec, allocation.slot)))
-
-    async def _wait_for_stopping_writers(self, allocation: Allocation, spec: ServiceSpec) -> None:
-        """Wait for stopping writers of other services, as after a rename; the scheduler orders only one service."""
-        wanted = {one.path or one.id for one in written_volumes(spec, allocation.slot)}
-        while True:
-            state, seen = self._replica.state, self._observed.changes
-            stopping = (
-                one
-                for one in state.allocation_table.of_node(allocation.node).values()
-                if one.desired is DesiredStatus.STOPPED
-                and one.service != allocation.service
-                and ((status := self._observed.statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES)
-            )
-            held = {volume.path or volume.id for one in stopping for volume in written_volumes(state.spec_of(one))}
-            if not held & wanted:
-                return
-            await self._observed.wait_change(seen)
 
     async def _check_abandoned_writers(self, allocation: Allocation, spec: ServiceSpec) -> None:
         """Containers outlive their node, so a host that is restored or joins again may still run the old writer."""
