@@ -5,9 +5,9 @@ A container's resolver is the node's address, and its search list has one domain
 servers decide what a name outside that zone means.
 
 `server` responds from a `snapshot` alone, which the daemon (`daemon_and_standby_lifecycle`) derives from the live state
-and also saves in the data directory. A shell process shares the daemon's `sockets` and waits for it to exit. It then
-becomes the `standby`, which runs the same server on the saved snapshot until the next daemon asks for the sockets. They
-never close, so a query that arrives in between is delayed, not lost.
+and also saves in the data directory. A shell process shares the daemon's `sockets` and waits for its heartbeats to
+end. It then starts the `standby`, which runs the same server on the saved snapshot until the daemon resumes or the next
+one asks for the sockets. They never close, so a query that arrives in between is delayed, not lost.
 
 The sockets are not on port 53, which the ingress or another program may need on all addresses; see `port_redirect`.
 """

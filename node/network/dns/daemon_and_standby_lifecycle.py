@@ -77,6 +77,7 @@ class DnsService:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(sockets.refuse_handovers)
+                nursery.start_soon(self._standby.send_heartbeats)
                 if self._inherited is not None:
                     nursery.start_soon(server.serve)
                     await self._arm_standby(sockets)

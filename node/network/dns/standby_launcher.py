@@ -1,4 +1,4 @@
-"""Keep a process ready that becomes the DNS standby when the daemon exits.
+"""Keep a process ready that becomes the DNS standby when the daemon exits or hangs.
 
 Until then it is a shell, which needs a tenth of Python's memory, and which starts the release that is installed then.
 """
@@ -6,6 +6,7 @@ Until then it is a shell, which needs a tenth of Python's memory, and which star
 import contextlib
 import os
 import socket
+import struct
 import subprocess
 import sys
 from pathlib import Path
@@ -16,8 +17,22 @@ import trio
 from node.network.dns.sockets import DnsSockets
 
 LOG_NAME: Final = "dns-standby.log"
-_SCRIPT: Final = '{ read -r line <&1 || exec "$@" > /dev/null; } &'
-"""Standard output is a socket to the daemon, because a background job gets no input. A line ends the shell."""
+HEARTBEAT_S: Final = 0.5
+SILENCE_S: Final = 2
+"""With the standby's start, this must stay below the 4 s that Docker waits for a response."""
+DAEMON_RESUMED: Final = 75
+"""The exit code with which the standby asks the shell to wait again."""
+_SCRIPT: Final = f"""
+while :; do
+  while read -r line <&1; do [ -n "$line" ] || exit; done
+  "$@" <&1 > /dev/null
+  [ $? = {DAEMON_RESUMED} ] || exit
+done &
+"""
+"""Standard output is a socket to the daemon, because a background job gets no input. An empty line ends the shell.
+
+`read` fails when the daemon exits, and also when the socket's receive timeout passes without a heartbeat.
+"""
 _VARIABLES: Final = ("PATH", "HOME", "LD_LIBRARY_PATH", "PYTHONHOME")
 
 
@@ -37,11 +52,15 @@ class StandbyLauncher:
         if self._lifeline is None:
             self._lifeline = await trio.to_thread.run_sync(self._start, sockets.descriptors)
 
+    async def send_heartbeats(self) -> None:
+        """Keep the process waiting for as long as the daemon's event loop runs."""
+        while True:
+            self._send(b".\n")
+            await trio.sleep(HEARTBEAT_S)
+
     def dismiss(self) -> None:
         """End the process."""
-        if self._lifeline is not None:
-            with contextlib.suppress(OSError):
-                self._lifeline.send(b"\n")
+        self._send(b"\n")
         self.release()
 
     def release(self) -> None:
@@ -50,11 +69,17 @@ class StandbyLauncher:
             self._lifeline.close()
         self._lifeline = None
 
+    def _send(self, line: bytes) -> None:
+        if self._lifeline is not None:
+            with contextlib.suppress(OSError):
+                self._lifeline.send(line, socket.MSG_DONTWAIT)
+
     def _start(self, descriptors: list[int]) -> socket.socket:
         standby = [sys.executable, "-m", "node.network.dns.standby", str(self._path), *map(str, descriptors)]
         search_path = filter(None, (str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")))
         environment = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
         ours, theirs = socket.socketpair()
+        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", SILENCE_S, 0))
         with ours, theirs, self._path.with_name(LOG_NAME).open("ab") as log:
             subprocess.run(  # noqa: S603 - our own program
                 ["/bin/sh", "-c", _SCRIPT, "orca-dns-standby", *standby],

@@ -108,6 +108,18 @@ def test_no_query_fails_while_the_daemon_is_down_or_starting(host, client, numbe
     until(lambda: [one.name() for one in standbys(host)] == ["sh"], "only a new waiting shell is left")
 
 
+def test_names_resolve_each_time_the_daemon_hangs(host, client):
+    expected = lookup(client, f"far.{DOMAIN}")
+    for _ in range(2):
+        host.send(signal.SIGSTOP)
+        try:
+            assert lookup(client, f"far.{DOMAIN}", server=NODE_ADDRESS) == expected
+            assert [client.resolve("far")] == expected
+        finally:
+            host.send(signal.SIGCONT)
+        until(lambda: [one.name() for one in standbys(host)] == ["sh"], "only the waiting shell is left")
+
+
 def test_replica_has_its_names_before_it_is_ready_and_can_bind_to_them(host, client):
     script = "exec httpd -f -p $(busybox ping -c1 -W1 peer-$ORCA_SLOT | busybox awk -F'[()]' 'NR == 1 {print $2}'):7000"
     unready = '[service.readiness]\nexec = ["false"]\n[service.placement]\nnode = "n1"'
