@@ -40,6 +40,7 @@ class Ingress:
         self.addresses_changed = network.addresses_changed
         self.address_of = network.address_of
         self._network = network
+        network.update_proxy = self._update_proxy
         self.cluster_drain = ClusterDrain(
             mesh, self._wait_unrouted, self._drain_local, others=cluster.other_nodes, intent=replica
         )
@@ -102,6 +103,10 @@ class Ingress:
         if cut_off:
             name = f"{display_name(allocation.service)}.{allocation.slot + 1}"
             _log.warning("drain timed out with requests in flight", copy=name, requests=cut_off)
+
+    async def _update_proxy(self) -> None:
+        self.routes.publish()
+        await self._proxy.wait_table_shared()
 
     async def _wait_unrouted(self, allocation: AllocationId) -> None:
         if not self.routes.outlives_daemon(allocation):

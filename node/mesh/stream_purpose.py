@@ -28,6 +28,7 @@ class Purpose(enum.Enum):
     STORAGE = "storage"
     VOLUME = "volume"
     VOLUME_LIST = "volume_list"
+    STALE_ROUTES = "stale_routes"
 
     @property
     def priority(self) -> Priority:

@@ -94,7 +94,7 @@ class Monitoring:
             trusts_all_local_users=monitored.trusts_all_local_users,
         )
         self._doctor = make_doctor(
-            cluster.mesh, clock, replica, cluster.membership, report, network.tunnels.diagnose, network.engine
+            cluster.mesh, clock, replica, cluster.membership, report, network.diagnose, network.engine
         )
         self._commands = CommandCounters()
         cluster.changes.on_commands.subscribe(self._record_commands)

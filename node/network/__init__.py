@@ -5,6 +5,9 @@ The daemon programs the network and the kernel carries it, so traffic does not d
 * Each node claims subnets through Raft (`subnet_allocator`) and gives parts of them to its Docker networks. `tunnel`
   routes them between hosts. Every running container has one cluster address (`replica_addresses`), which its status
   tells the other nodes.
+* Other nodes may act on an old status, so an address stays with one service (`address_leases`, `address_keeper`) until
+  all of them have confirmed that they no longer use it (`stale_routes`). Where Docker chooses the addresses, only this
+  host uses them, and it stops doing so before it starts the next container.
 * `dns` resolves a service's name to its virtual address (`service_addresses`), which never changes, so a client may
   cache it forever. No port has to be declared.
 * `service_directory` turns the desired and observed state into a `forwarding_table`, and `iptables_sync` writes that to

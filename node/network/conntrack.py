@@ -7,7 +7,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final, NamedTuple
 
@@ -44,13 +44,13 @@ class Flow(NamedTuple):
         return self.tcp_state <= _SYN_SENT
 
 
-def list_flows(services: IPv4Network) -> list[Flow]:
-    """Return the flows to addresses in `services`. Raises OSError."""
+def list_flows(ranges: Collection[IPv4Network]) -> list[Flow]:
+    """Return the flows to addresses in `ranges`. Raises OSError."""
     flows = []
     for message in _request(_GET, _DUMP):
         key = _attribute(message, _TUPLE_ORIGINAL)
         service = IPv4Address(_attribute(key, _IP, _DESTINATION))
-        if service in services:
+        if any(service in one for one in ranges):
             backend = socket.inet_ntoa(_attribute(message, _TUPLE_REPLY, _IP, _SOURCE))
             flows.append(Flow(service, backend, int.from_bytes(_attribute(message, _PROTOINFO, _TCP, _STATE)), key))
     return flows

@@ -62,6 +62,18 @@ class ServiceDiscovery:
             return None
         return self._dns.settings(project, networks)
 
+    async def catch_up(self) -> bool:
+        """Make the kernel follow the current state. Return False if an earlier daemon's rules may remain.
+
+        Raises RuntimeUnavailableError.
+        """
+        self.need()
+        await self._is_settled.wait()
+        if self.problem:
+            return bool(self._objection)
+        await self._forwarding.catch_up()
+        return True
+
     async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
         """Take a stopping replica of any node out of its service address, and drain its connections from here."""
         if self._is_settled.is_set() and not self.problem:

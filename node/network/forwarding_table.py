@@ -80,9 +80,10 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def backends(self) -> frozenset[tuple[IPv4Address, str]]:
-        """Each service address paired with the address of each destination."""
+        """Each translated address paired with the address of each destination."""
         local = ((one.address, to) for one in self.services for each in one.local for to in each.addresses.values())
-        return frozenset((*local, *((one.address, each.address) for one in self.services for each in one.remote)))
+        remote = ((one.address, each.address) for one in self.services for each in one.remote)
+        return frozenset((*local, *remote, *((IPv4Address(one.cluster), one.own) for one in self.mappings)))
 
 
 class Inherited(msgspec.Struct, frozen=True, kw_only=True):

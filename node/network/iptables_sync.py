@@ -1,10 +1,12 @@
 """Keep the kernel's forwarding rules in sync with the replicas of the cluster."""
 
 import contextlib
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
@@ -13,7 +15,9 @@ from node.network.conntrack import Flow, delete_flows, list_flows
 from node.network.container_lookup_interface import LocalContainers
 from node.network.forwarding_table import Container, Table
 from node.network.iptables.commands import Kernel
+from node.network.replica_addresses import routed_address
 from node.network.service_directory import Attachments, Directory
+from node.network.subnet_plan import mapped_range
 from node.network.tunnel.controller import Tunnels
 from orca.clock_rng_ids import Clock
 from orca.errors import RuntimeUnavailableError
@@ -35,9 +39,10 @@ class Forwarding:
     """Writes the table of `directory` to `kernel` whenever it changes.
 
     `addresses_changed` is called when containers that are already running may have got a cluster address.
+    `save_leases` stores the mapped addresses, or raises OSError. `uses_nftables` queries Docker's firewall backend.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - injected dependencies
         self,
         directory: Directory,
         neighbours: LocalContainers,
@@ -45,7 +50,13 @@ class Forwarding:
         tunnels: Tunnels,
         beliefs: WatchedObservedTable,
         clock: Clock,
+        *,
+        save_leases: Callable[[], Awaitable[None]],
+        uses_nftables: Callable[[], Awaitable[bool]],
     ) -> None:
+        self._save_leases = save_leases
+        self._uses_nftables = uses_nftables
+        self._can_cross_bridges = True
         self._directory = directory
         self._neighbours = neighbours
         self._kernel = kernel
@@ -67,7 +78,16 @@ class Forwarding:
         if self._published is None or not self._published.subnets:
             return ""
         attachments = self._neighbours.attachments().get(allocation)
-        return self._directory.cluster_address(Container(allocation, attachments)) if attachments else ""
+        if not attachments:
+            return ""
+        mapped = (one.cluster for one in self._published.mappings if one.allocation == allocation)
+        return routed_address(self._published.subnets, Container(allocation, attachments)) or next(mapped, "")
+
+    async def catch_up(self) -> None:
+        """Return once no rule is older than this call. Raises RuntimeUnavailableError."""
+        await self._is_adopted.wait()
+        if not (await self._update() or await self._kernel.clear_local()):
+            raise RuntimeUnavailableError(f"cannot remove stopped replicas from iptables: {self._failure}")
 
     async def prepare_start(self) -> None:
         """Write the rules for a new network before its first container sends anything."""
@@ -153,7 +173,7 @@ class Forwarding:
                 if verify and not await self._kernel.is_installed():
                     self._written = None
                     await self._kernel.install(self._relay_port, self._directory.upgraded_at_ms)
-                await self._write(self._table())
+                await self._write(await self._with_stored_mappings(self._table()))
                 if verify and self._tunnels.reachable:
                     await self._kernel.precede_docker()  # an engine that restarts inserts its rules again
             except RuntimeUnavailableError as error:
@@ -165,35 +185,52 @@ class Forwarding:
         self._failure = ""
         return True
 
+    async def _with_stored_mappings(self, table: Table) -> Table:
+        """A mapped address that would be forgotten in a crash must not be used. The relay serves such a replica."""
+        known = {(one.allocation, one.cluster) for one in (self._published or Table()).mappings}
+        kept = tuple(one for one in table.mappings if (one.allocation, one.cluster) in known)
+        if kept != table.mappings:
+            try:
+                await self._save_leases()
+            except OSError:
+                return replace(table, mappings=kept)
+        return table
+
     async def _write(self, table: Table) -> None:
         if table == self._written:
             return
         previous, self._written = self._written, None
         before = previous or Table()
-        await self._kernel.enable_hairpin({one.bridge for one in table.local_backends - before.local_backends})
+        changed = {one.bridge for one in table.local_backends - before.local_backends}
+        await self._kernel.bridges.prepare(changed, {one.bridge for one in table.local_backends})
         for container in table.isolated:
             if container not in before.isolated:
                 await self._kernel.add_route(container.attachments[0].namespace)
-        await self._kernel.forward(table)
+        if table.multihomed and table.multihomed != before.multihomed:
+            self._can_cross_bridges = not await self._uses_nftables()
+        # Docker's nftables rules drop what passes between bridges, whatever iptables accepts. The relay takes it then.
+        await self._kernel.forward(table if self._can_cross_bridges else replace(table, multihomed=()))
         if table.subnets and (table.bridges - before.bridges or not before.subnets):
             await self._kernel.precede_docker()
         self._published = table
         if (table.subnets, table.mappings) != (before.subnets, before.mappings):
             self.addresses_changed()
-        if previous is None or before.backends - table.backends:
+        if previous is None or before.backends - table.backends or before.mappings != table.mappings:
             await self._move_flows(table)
         self._written = table
 
     async def _move_flows(self, table: Table) -> None:
         """Reset stale flows; a UDP socket that keeps sending would otherwise stay with a removed replica."""
         valid = table.backends
-        node = str(self._directory.node_address)
+        own = {str(self._directory.node_address), table.tunnel_address}
+        ranges = [self._directory.range, *([mapped_range(table.tunnel_address)] if table.tunnel_address else [])]
         try:
-            movable = [flow for flow in await self._flows() if flow.is_movable and flow.backend != node]
+            flows = await trio.to_thread.run_sync(list_flows, ranges)
+            movable = [flow for flow in flows if flow.is_movable and flow.backend not in own]
             stale = [flow for flow in movable if (flow.service, flow.backend) not in valid]
             await trio.to_thread.run_sync(delete_flows, stale)
         except OSError as error:
             _log.warning("cannot drain or move connections; load the module nf_conntrack_netlink", reason=str(error))
 
     async def _flows(self) -> list[Flow]:
-        return await trio.to_thread.run_sync(list_flows, self._directory.range)
+        return await trio.to_thread.run_sync(list_flows, [self._directory.range])

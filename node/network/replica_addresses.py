@@ -1,10 +1,11 @@
 """The cluster addresses of replicas. No I/O."""
 
-import zlib
 from collections.abc import Collection, Mapping
 from ipaddress import IPv4Address, IPv4Network
 
+from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
+from node.network.address_leases import AddressLeases, owner_of
 from node.network.forwarding_table import AddressMapping, Container
 from node.network.subnet_plan import mapped_addresses
 from orca.model.allocation import AllocationStatus, Phase
@@ -15,35 +16,40 @@ class LocalAddresses:
     """Gives each container of this node one address that other hosts can route to.
 
     It is the address on the network with the container's default route, so that responses return the way that
-    requests came. If that network is outside the node's subnets, the host translates a spare address to it.
+    requests came. If that network is outside the node's subnets, the host translates one of its `leases` to it.
     """
 
-    def __init__(self, mapped: Mapping[AllocationId, str]) -> None:
+    def __init__(self, leases: AddressLeases, mapped: Mapping[AllocationId, str]) -> None:
+        self._leases = leases
         self._mapped = dict(mapped)
 
-    def address_of(self, node: NodeRecord, container: Container) -> str:
-        """Return a container's cluster address; empty until it has been assigned one."""
-        return _routed_address(node, container) or self._mapped.get(container.allocation, "")
-
-    def assign(self, node: NodeRecord, containers: Collection[Container]) -> tuple[AddressMapping, ...]:
+    def assign(
+        self, state: ClusterState, node: NodeRecord, containers: Collection[Container]
+    ) -> tuple[AddressMapping, ...]:
         """Return the translations for `containers`. Each keeps its address for as long as it is among them."""
-        outside = {one.allocation: one for one in containers if not _routed_address(node, one)}
+        outside = {one.allocation: one for one in containers if not routed_address(node.subnets, one)}
         spare = mapped_addresses(node) if outside else []
-        self._mapped = {one: address for one, address in self._mapped.items() if one in outside and address in spare}
-        for allocation in sorted(outside.keys() - self._mapped.keys()):
-            taken = set(self._mapped.values())
-            if free := [one for one in spare if one not in taken]:
-                # Not the lowest: peers may still have a rule for the container that has just given that up.
-                self._mapped[allocation] = free[zlib.crc32(allocation.encode()) % len(free)]
+        self._mapped = {
+            one: address
+            for one, address in self._mapped.items()
+            if one in outside
+            and address in spare
+            and self._leases.record(owner_of(state, one), one, address, state.allocations)
+        }
+        for one in sorted(outside.keys() - self._mapped.keys()):
+            in_use = set(self._mapped.values())
+            if address := self._leases.acquire(owner_of(state, one), one, [spare], state.allocations, in_use=in_use):
+                self._mapped[one] = address
         return tuple(
             AddressMapping(one, address, outside[one].attachments[0].address)
             for one, address in sorted(self._mapped.items())
         )
 
 
-def _routed_address(node: NodeRecord, container: Container) -> str:
+def routed_address(subnets: Collection[str], container: Container) -> str:
+    """Return a container's own address if other hosts can route to it; otherwise an empty string."""
     own = container.attachments[0].address
-    return own if any(IPv4Address(own) in IPv4Network(one) for one in node.subnets) else ""
+    return own if any(IPv4Address(own) in IPv4Network(one) for one in subnets) else ""
 
 
 class RemoteAddresses:

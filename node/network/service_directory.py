@@ -7,6 +7,7 @@ from typing import Final
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
+from node.network.address_leases import AddressLeases
 from node.network.backend_selection import (
     Backend,
     in_nearest_zone,
@@ -40,7 +41,13 @@ class Directory:
     """Node `own`'s live view of all services. Its `port_offset` selects the virtual address range."""
 
     def __init__(
-        self, own: NodeId, port_offset: int, state: Callable[[], ClusterState], believed: ObservedTable, rng: Rng
+        self,
+        own: NodeId,
+        port_offset: int,
+        state: Callable[[], ClusterState],
+        believed: ObservedTable,
+        rng: Rng,
+        leases: AddressLeases | None = None,
     ) -> None:
         self.own = own
         self._state = state
@@ -49,7 +56,8 @@ class Directory:
         self.range = range_of(port_offset)
         self._book = AddressBook(self.range)
         self._inherited = Inherited()
-        self._local = LocalAddresses({})
+        self._leases = leases or AddressLeases()
+        self._local = LocalAddresses(self._leases, {})
         self._remote = RemoteAddresses({})
         self._serving: frozenset[AllocationId] = frozenset()
 
@@ -57,7 +65,7 @@ class Directory:
         """Continue from the previous daemon's state."""
         self._inherited = inherited
         self._book = AddressBook(self.range, inherited.reservations)
-        self._local = LocalAddresses(inherited.mapped)
+        self._local = LocalAddresses(self._leases, inherited.mapped)
         self._remote = RemoteAddresses(inherited.replicas)
         self._serving = frozenset(inherited.replicas)
 
@@ -115,11 +123,6 @@ class Directory:
         names = {one.service for one in state.allocation_table.of_node(self.own).values()}
         return [state.services[name].spec for name in sorted(names) if name in state.services]
 
-    def cluster_address(self, container: Container) -> str:
-        """Return the address at which other hosts reach a container of this node; empty if there is none."""
-        node = self._state().nodes.get(self.own)
-        return "" if node is None else self._local.address_of(node, container)
-
     def remote_address(self, allocation: AllocationId) -> str:
         """Return the last known cluster address of another node's replica; empty if there is none."""
         return self._remote.address_of(allocation, self._observed.statuses.get(allocation))
@@ -172,7 +175,7 @@ class Directory:
             bridges=frozenset(bridges),
             subnets=() if node is None else node.subnets,
             tunnel_address="" if node is None else str(tunnel_address(node)),
-            mappings=() if node is None else self._local.assign(node, running.values()),
+            mappings=() if node is None else self._local.assign(state, node, running.values()),
         )
 
     def _route(

@@ -1,17 +1,20 @@
 """Build the network feature: subnets, tunnels, service addresses and DNS."""
 
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from ipaddress import IPv4Network
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.listen_addresses import control_ports
 from node.feature import Feature, NodeContext
+from node.mesh.stream_purpose import Purpose
+from node.network.address_keeper import AddressKeeper
 from node.network.discovery_startup import ServiceDiscovery
 from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
@@ -19,14 +22,16 @@ from node.network.guest_access import GuestAccess
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
 from node.network.service_directory import Directory
+from node.network.stale_routes import StaleRoutes
 from node.network.subnet_allocator import SubnetAllocator
 from node.network.tcp_relay import Relay
-from node.network.tunnel.controller import ENGINE_TIMEOUT_S, NO_DOCKER_FIREWALL, Tunnels
+from node.network.tunnel.controller import ENGINE_TIMEOUT_S, NFTABLES_FIX, NO_DOCKER_FIREWALL, Tunnels
 from node.proxy.idle_tracking import ServiceActivity
 from node.proxy.mesh_tunnels import RemoteReplicas
 from orca.errors import RuntimeUnavailableError
-from orca.model.allocation import Endpoint
+from orca.model.allocation import Endpoint, Phase
 from orca.model.container_engine import ContainerEngine
+from orca.model.doctor import NetworkLimit, TunnelReport
 from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, ServiceId, display_name
 from orca.model.spec import Protocol
@@ -35,6 +40,19 @@ if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime
 
 _log = structlog.get_logger("orca.network")
+POLL_S: Final = 0.1
+WITHDRAW_S: Final = 20.0
+"""Longer than the rules of the previous daemon may stay."""
+_NFTABLES: Final = NetworkLimit(
+    problem="Docker uses its nftables firewall backend, so a container on several networks may reach services only "
+    "through the slower relay, and not over UDP",
+    fix=NFTABLES_FIX,
+)
+_UNFILTERED_BRIDGES: Final = NetworkLimit(
+    problem="servers see the bridge's address instead of that of a client on the same host, because the kernel module "
+    "br_netfilter is not loaded",
+    fix="run `modprobe br_netfilter`, add it to /etc/modules-load.d, and restart the node",
+)
 
 
 class Network:
@@ -47,27 +65,34 @@ class Network:
         self._cluster = cluster
         self._docker = docker
         self._engine = ContainerEngine()
-        self._subnets = SubnetAllocator(
-            context.identity.node, IPv4Network(context.config.network.range), cluster.proposer
-        )
+        node, state = context.identity.node, lambda: cluster.replica.state
+        self.update_proxy: Callable[[], Awaitable[None]] | None = None
+        """Set by the ingress. Returns once all of the proxy's processes have the current routes."""
+        self._stale = StaleRoutes(cluster.mesh, cluster.replica, state, self._drop_stale_routes)
+        self.addresses = AddressKeeper(node, context.data_path, state, self._stale.drop_everywhere)
+        whole = IPv4Network(context.config.network.range)
+        self._subnets = SubnetAllocator(node, whole, cluster.proposer, self._stale.drop_everywhere)
         self.tunnels = Tunnels(context, cluster, self._subnets, None if docker is None else self._firewall_backend)
         self._kernel: Kernel | None = None
         self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint)
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
         """Called when running replicas may have got a cluster address."""
-        node, state = context.identity.node, lambda: cluster.replica.state
-        self._directory = Directory(node, context.config.port_offset, state, context.observed, context.rng())
+        self._directory = Directory(
+            node, context.config.port_offset, state, context.observed, context.rng(), self.addresses.leases
+        )
         self._relay = Relay(self._directory, self.remote, uses, self._relay_full)
         self.discovery = None if docker is None else self._make_discovery(docker)
         names = SnapshotBuilder(node, state, context.observed, self._directory, None)
         self.guests = GuestAccess(self._directory, names, self._relay, control_ports(context.config))
 
     def feature(self) -> Feature:
-        """Return the tasks."""
+        """Return the mesh handlers and tasks."""
         return Feature(
+            mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve},
+            tasks={"address leases": self.addresses.run},
             early_tasks={"tunnels": self.tunnels.run}
-            | ({} if self.discovery is None else {"service discovery": self.discovery.run})
+            | ({} if self.discovery is None else {"service discovery": self.discovery.run}),
         )
 
     async def uninstall(self) -> None:
@@ -89,6 +114,26 @@ class Network:
         if self._forwarding is not None:
             await self._forwarding.prepare_start()
 
+    async def withdraw(self, stopped: Callable[[], Collection[AllocationId]]) -> None:
+        """Return once nothing on this host sends to the `stopped` containers. Raises RuntimeUnavailableError."""
+        observed = self._context.observed
+        with trio.move_on_after(WITHDRAW_S):
+            while any((status := observed.statuses.get(one)) and status.phase is Phase.RUNNING for one in stopped()):
+                with trio.move_on_after(POLL_S):
+                    await observed.wait_change(observed.changes)
+            await self._drop_stale_routes()
+            return
+        raise RuntimeUnavailableError("waiting for traffic to stopped containers to end, whose addresses Docker reuses")
+
+    async def diagnose(self) -> TunnelReport:
+        """Describe the path to each node, and what this host keeps from working."""
+        report, limits = await self.tunnels.diagnose(), []
+        if self._kernel is not None and self._kernel.bridges.unfiltered:
+            limits.append(_UNFILTERED_BRIDGES)
+        if self._docker is not None and await self._uses_nftables():
+            limits.append(_NFTABLES)
+        return replace(report, limits=tuple(limits))
+
     async def engine(self) -> ContainerEngine:
         """Return this node's container engine, or the last known one while it is unavailable."""
         if self._docker is not None:
@@ -103,13 +148,30 @@ class Network:
         backend = await self._docker.firewall_backend()
         return NO_DOCKER_FIREWALL if (await self.engine()).network_problem else backend
 
+    async def _uses_nftables(self) -> bool:
+        return self._docker is not None and (await self._docker.firewall_backend()).startswith("nftables")
+
+    async def _drop_stale_routes(self) -> bool:
+        if self.update_proxy is not None:
+            await self.update_proxy()
+        return self.discovery is None or await self.discovery.catch_up()
+
     def _make_discovery(self, docker: "DockerRuntime") -> ServiceDiscovery:
         context, replica, containers = self._context, self._cluster.replica, docker.neighbours
         node, directory = context.identity.node, self._directory
         kernel = self._kernel = Kernel(
             directory.range, directory.node_address, self.tunnels.interface, self._subnets.whole
         )
-        forwarding = Forwarding(directory, containers, kernel, self.tunnels, context.observed, context.clock)
+        forwarding = Forwarding(
+            directory,
+            containers,
+            kernel,
+            self.tunnels,
+            context.observed,
+            context.clock,
+            save_leases=self.addresses.save,
+            uses_nftables=self._uses_nftables,
+        )
         forwarding.addresses_changed.subscribe(self.addresses_changed)
         self._forwarding = forwarding
         snapshots = SnapshotBuilder(node, lambda: replica.state, context.observed, directory, containers)
@@ -132,6 +194,8 @@ class Network:
 
     def _local_endpoint(self, allocation: AllocationId, port: int, protocol: Protocol) -> Endpoint | None:
         """Return where a port of a replica on this node listens, whether or not its spec declares it."""
+        if self._docker is not None and self._docker.neighbours.has_stopped(allocation):
+            return None  # another container may have its address
         placed = self._cluster.replica.state.allocations.get(allocation)
         status = self._context.observed.statuses.get(allocation)
         if placed is not None and placed.node == self._context.identity.node and status is not None:

@@ -1,7 +1,7 @@
 """Claim subnets through Raft, and hand out their parts to Docker networks."""
 
 import json
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from ipaddress import IPv4Network
 from typing import Final
 
@@ -32,9 +32,15 @@ async def host_routes(*, except_device: str = "") -> list[IPv4Network]:
 
 
 class SubnetAllocator:
-    """The subnets of node `own` within the range `whole`. `problem` is the reason why the last claim failed."""
+    """The subnets of node `own` within the range `whole`. `problem` is the reason why the last claim failed.
 
-    def __init__(self, own: NodeId, whole: IPv4Network, proposer: Proposer) -> None:
+    `drop_stale_routes` returns the names of the nodes that may still route the subnets of former nodes.
+    """
+
+    def __init__(
+        self, own: NodeId, whole: IPv4Network, proposer: Proposer, drop_stale_routes: Callable[[], Awaitable[list[str]]]
+    ) -> None:
+        self._drop_stale_routes = drop_stale_routes
         self._own = own
         self.whole = whole
         self._proposer = proposer
@@ -78,14 +84,32 @@ class SubnetAllocator:
                 raise NotAvailableError(f"the cluster is partly upgraded; {lag}")
             await trio.sleep(0.05)  # the leader is about to raise the schema
         avoided = await host_routes()
-        while (subnet := next_subnet(self.whole, self._own, proposer.state.nodes.values(), avoided)) is not None:
-            try:
-                await proposer.commit(ClaimSubnet(node=self._own, subnet=str(subnet), at_ms=proposer.clock.wall()))
-            except ConflictError:
-                avoided.append(subnet)
-            else:
+        if await self._commit_subnet(avoided, reusable=()):
+            return
+        if retired := set(proposer.state.retired_subnets):
+            if silent := await self._drop_stale_routes():
+                raise NotAvailableError(
+                    f"the free subnets of {self.whole} belonged to former nodes, and {', '.join(silent)} may still "
+                    "route them; start that node, or remove it with `orca nodes rm`"
+                )
+            if await self._commit_subnet(avoided, reusable=retired):
                 return
         raise NotAvailableError(
             f"all of {self.whole} is claimed by other nodes or overlaps this host's routes (`ip route`); set "
             "network.range in cluster.toml on all nodes to a larger or unused range"
         )
+
+    async def _commit_subnet(self, avoided: list[IPv4Network], reusable: Collection[str]) -> bool:
+        """Claim a subnet outside `avoided` that no former node has had, unless it is `reusable`."""
+        proposer = self._proposer
+        while True:
+            retired = [IPv4Network(one) for one in proposer.state.retired_subnets if one not in reusable]
+            subnet = next_subnet(self.whole, self._own, proposer.state.nodes.values(), [*avoided, *retired])
+            if subnet is None:
+                return False
+            try:
+                await proposer.commit(ClaimSubnet(node=self._own, subnet=str(subnet), at_ms=proposer.clock.wall()))
+            except ConflictError:
+                avoided.append(subnet)
+            else:
+                return True

@@ -20,6 +20,11 @@ def tunnel_address(node: NodeRecord) -> IPv4Address | None:
     return IPv4Network(node.subnets[0]).network_address + 1 if node.subnets else None
 
 
+def mapped_range(tunnel: str) -> IPv4Network:
+    """Return the subnet of the mapped addresses of the node with the address `tunnel`."""
+    return IPv4Network((tunnel, BRIDGE_PREFIX), strict=False)
+
+
 def mapped_addresses(node: NodeRecord) -> list[str]:
     """Return the addresses that the node translates to containers on networks outside the range."""
     own = tunnel_address(node)

@@ -237,6 +237,10 @@ class ProxyServer:
         """Wait until the table has no target for `allocation`."""
         await self._traffic.wait_unrouted(allocation)
 
+    async def wait_table_shared(self) -> None:
+        """Wait until every process of the proxy has the current table. This one is the only one."""
+        await trio.lowlevel.checkpoint()
+
     def ejected(self) -> tuple[AllocationId, ...]:
         """Return the replicas currently ejected by outlier detection."""
         return self._traffic.outliers.ejected(self._traffic.clock.now())

@@ -61,6 +61,13 @@ class PathView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     fix: str = ""
 
 
+class NetworkLimit(msgspec.Struct, frozen=True, kw_only=True):
+    """A setting of a host that limits traffic between its containers, and how to change it."""
+
+    problem: str
+    fix: str
+
+
 class TunnelReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A node's end of the cluster network. `problem` affects all its paths; `mtu` is 0 without a tunnel."""
 
@@ -68,6 +75,7 @@ class TunnelReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     mtu: int = 0
     problem: str = ""
     fix: str = ""
+    limits: tuple[NetworkLimit, ...] = ()
 
 
 class DiskView(msgspec.Struct, frozen=True, kw_only=True):

@@ -15,12 +15,14 @@ from consensus.state.handlers.results_and_validation import (
     check_capacity,
     touch,
 )
-from consensus.state.records import TunnelEndpoint
+from consensus.state.records import NodeRecord, TunnelEndpoint
 from orca.model.ids import StateRevision
 from orca.model.node import Transport
 
 SUBNETS_MAX: Final = 64
 """Per node."""
+RETIRED_SUBNETS_KEPT: Final = 4096
+_RETIRING_SCHEMA: Final = 3
 _PUBLIC_KEY: Final = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 """32 bytes in canonical base64."""
 
@@ -41,8 +43,17 @@ def claim_subnet(state: ClusterState, at: StateRevision, command: ClaimSubnet) -
             raise CommandRejected("conflict", f"{wanted} overlaps a subnet of {other.name}; choose another")
     check_capacity(f"subnets on {record.name}", len(record.subnets), SUBNETS_MAX, "remove unused projects")
     state.nodes[record.id] = msgspec.structs.replace(record, subnets=(*record.subnets, str(wanted)))
+    state.retired_subnets.pop(str(wanted), None)
     touch(state, at)
     return NOTHING
+
+
+def retire_subnets(state: ClusterState, record: NodeRecord) -> None:
+    """Remember the subnets of a node that is being removed, so that they are claimed last."""
+    if state.schema >= _RETIRING_SCHEMA:
+        state.retired_subnets.update(dict.fromkeys(record.subnets, record.id))
+        for oldest in list(state.retired_subnets)[:-RETIRED_SUBNETS_KEPT]:
+            del state.retired_subnets[oldest]
 
 
 def set_tunnel(state: ClusterState, at: StateRevision, command: SetTunnel) -> HandlerResult:

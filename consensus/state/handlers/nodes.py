@@ -18,6 +18,7 @@ from consensus.state.commands import (
     UndrainNode,
 )
 from consensus.state.handlers.backups import drop_backup_schedule
+from consensus.state.handlers.network import retire_subnets
 from consensus.state.handlers.plans import forget_removed
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
@@ -278,6 +279,7 @@ def _remove(state: ClusterState, at: StateRevision, command: LeaveNode | RemoveN
     end_transfers(state, record.id, command.at_ms)
     lose_volumes(state, record.id, command.at_ms)
     drop_backup_schedule(state, record.id)
+    retire_subnets(state, record)
     del state.nodes[record.id]
     if isinstance(command, RemoveNode):
         state.revoked[record.id] = RevokedNode(

@@ -184,6 +184,9 @@ def _paths(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
                 message=f"cannot set up its tunnel, so traffic to other hosts takes the slower relay: {tunnel.problem}",
                 mend=tunnel.fix and f"on {names[node]}: {tunnel.fix}",
             )
+        for limit in tunnel.limits:
+            mend = f"on {names[node]}: {limit.fix}"
+            yield Finding(severity=Severity.WARNING, subject=names[node], message=limit.problem, mend=mend)
         for path in tunnel.paths:
             # A peer that is down, or that has not configured its end, has a finding of its own.
             if not path.fix or (path.address and (path.peer, node) not in configured):

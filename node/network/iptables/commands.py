@@ -5,20 +5,17 @@ Chains belong to a range of addresses and are replaced whole, so repeating a ste
 
 import contextlib
 import os
-import re
 import shutil
-from collections.abc import Collection
 from ipaddress import IPv4Address, IPv4Network
-from pathlib import Path
 from typing import Final
 
+from node.network.bridge_setup import Bridges
 from node.network.forwarding_table import Inherited, Table
 from node.network.host_commands import run_command, succeeds
 from node.network.iptables.rules import Chains
 from orca.errors import RuntimeUnavailableError
 from orca.model.units import WallMs
 
-BRIDGE_FILTER: Final = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
 _RESTORE: Final = ["iptables-restore", "--wait", "--noflush"]
 
 
@@ -31,12 +28,14 @@ class Kernel:
     def __init__(self, own: IPv4Network, node: IPv4Address, tunnel: str, cluster: IPv4Network) -> None:
         self._cluster = cluster
         self._relay_port = 0
+        self.bridges = Bridges()
         self._own = own
         self._node = node
         self._chains = chains = Chains(own, node, tunnel)
         self._hooks = (
             ("filter", "INPUT", chains.input),
             ("filter", "DOCKER-USER", chains.forward),  # Docker keeps it ahead of its own isolation rules
+            ("filter", "FORWARD", chains.forward),  # with Docker's nftables backend, nothing jumps to DOCKER-USER
             ("nat", "POSTROUTING", chains.source),
             ("nat", "PREROUTING", chains.entry),
             ("nat", "PREROUTING", chains.direct),
@@ -72,7 +71,7 @@ class Kernel:
         await run_command(_RESTORE, chains.relay_rules(relay_port, upgraded_at_ms))
         for table, hook, chain in self._hooks:
             if not await succeeds(_iptables(table, "-C", hook, "-j", chain)):
-                await run_command(_iptables(table, "-I", hook, "-j", chain))
+                await run_command(_iptables(table, "-A" if hook == "FORWARD" else "-I", hook, "-j", chain))
 
     async def precede_docker(self) -> None:
         """Keep Docker's rules from masquerading or dropping tunnel traffic. Raises RuntimeUnavailableError."""
@@ -89,24 +88,12 @@ class Kernel:
 
     async def forward(self, table: Table) -> None:
         """Replace the rules for replicas. Raises RuntimeUnavailableError."""
-        filters_bridges = _filters_bridges()
-        await run_command(_RESTORE, self._chains.table_rules(table, self._relay_port, filters_bridges=filters_bridges))
+        rules = self._chains.table_rules(table, self._relay_port, unfiltered=self.bridges.unfiltered)
+        await run_command(_RESTORE, rules)
 
-    async def clear_local(self) -> None:
-        """Remove the rules for replicas if possible, which leaves TCP to the relay."""
-        await succeeds(_iptables("nat", "-F", self._chains.local))
-
-    async def enable_hairpin(self, bridges: Collection[str]) -> None:
-        """Let `bridges` return a packet to its sender: a replica that calls its own service may be chosen itself."""
-        if not bridges:
-            return
-        links = await run_command(["ip", "-oneline", "-details", "link", "show", "type", "veth"])
-        ports = re.findall(r"^\d+: ([^@:]+).* master (\S+) .* hairpin off ", links, re.MULTILINE)
-        batch = "".join(
-            f"link set {port} type bridge_slave hairpin on\n" for port, bridge in ports if bridge in bridges
-        )
-        if batch:
-            await succeeds(["ip", "-force", "-batch", "-"], batch)  # a port may have disappeared with its container
+    async def clear_local(self) -> bool:
+        """Remove the rules for replicas, which leaves TCP to the relay. Return whether that succeeded."""
+        return all([await succeeds(_iptables("nat", "-F", one)) for one in (self._chains.local, self._chains.direct)])
 
     async def add_route(self, namespace: str) -> None:
         """Route cluster addresses to this host in a container. Newer engines give internal networks no gateway."""
@@ -120,13 +107,9 @@ class Kernel:
         for table, hook, chain in (*self._hooks, ("raw", "PREROUTING", self._chains.raw)):
             for arguments in (["-D", hook, "-j", chain], ["-F", chain], ["-X", chain]):
                 await succeeds(_iptables(table, *arguments))
-        await self.clear_local()
+        await succeeds(_iptables("nat", "-F", self._chains.local))
         await succeeds(_iptables("nat", "-X", self._chains.local))
         await succeeds(["ip", "address", "del", f"{self._node}/32", "dev", "lo"])
-
-
-def _filters_bridges() -> bool:
-    return BRIDGE_FILTER.exists() and BRIDGE_FILTER.read_text().strip() == "1"
 
 
 def _iptables(table: str, *arguments: str) -> list[str]:

@@ -8,7 +8,7 @@ client that has just started. The receiving host accepts what a peer sends throu
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Network
 from itertools import permutations
 from typing import Final
@@ -61,8 +61,8 @@ class Chains:
         """Move the source rules ahead of Docker's masquerading, which is inserted first for every new network."""
         return f"*nat\n-D POSTROUTING -j {self.source}\n-I POSTROUTING -j {self.source}\nCOMMIT\n"
 
-    def table_rules(self, table: Table, relay_port: int, *, filters_bridges: bool) -> str:
-        """Forward `table`. `filters_bridges` says whether bridged packets pass through iptables."""
+    def table_rules(self, table: Table, relay_port: int, *, unfiltered: Collection[str] = ()) -> str:
+        """Forward `table`. Packets between the ports of the `unfiltered` bridges bypass iptables."""
         translated = f"-m conntrack --ctstate DNAT --ctorigdst {self._own}"
         local = [rule for service in table.services for rule in _balancing_rules(service, table.multihomed)]
         local += [f"-d {address} -j ACCEPT" for address in table.starting]  # untranslated, and dropped below
@@ -70,7 +70,7 @@ class Chains:
         # A response must pass through the host's NAT again. It would not from a replica to itself, nor over an
         # unfiltered bridge. Docker itself masquerades from one bridge to another.
         addresses = sorted({attachment.address for attachment in table.local_backends})
-        masqueraded = [f"-s {one} -d {one}" for one in addresses] if filters_bridges else [f"-o {BRIDGES}"]
+        masqueraded = [*(f"-s {one} -d {one}" for one in addresses), *(f"-o {one}" for one in sorted(unfiltered))]
         source = [f"{match} {translated} -j MASQUERADE" for match in masqueraded]
         source += self._tunnel_sources(table)
         forward = list(self._tunnel_filter(table, translated))

@@ -33,10 +33,8 @@ NO_DOCKER_FIREWALL: Final = "none"
 _UNFILTERED: Final = Obstacle(
     "Podman and rootless Docker bypass the rules that isolate networks in the tunnel", "use Docker, running as root"
 )
-_NFTABLES: Final = Obstacle(
-    "Docker's nftables firewall backend would drop packets from other hosts",
-    'set `"firewall-backend": "iptables"` in /etc/docker/daemon.json and restart Docker',
-)
+NFTABLES_FIX: Final = 'set `"firewall-backend": "iptables"` in /etc/docker/daemon.json and restart Docker'
+_NFTABLES: Final = Obstacle("Docker's nftables firewall backend would drop packets from other hosts", NFTABLES_FIX)
 
 
 class Tunnels:

@@ -167,6 +167,10 @@ class MultiProcessProxy(ProxyServer):
     async def wait_unrouted(self, allocation: AllocationId) -> None:
         """Wait until no process has a target for `allocation`."""
         await super().wait_unrouted(allocation)
+        await self.wait_table_shared()
+
+    async def wait_table_shared(self) -> None:
+        """Wait until every worker has the current table."""
         number = self._number
         for worker in list(self._workers):
             await worker.until(lambda worker=worker: worker.taken >= number)  # type: ignore[misc] # binds `worker` early

@@ -1,6 +1,6 @@
 """Container addresses on this host's networks, as of each container's last inspection."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from typing import Any, Final, Protocol
 
 import trio
@@ -32,8 +32,35 @@ class ContainerDns(Protocol):
         ...
 
 
+class AddressSource(Protocol):
+    """Binds container addresses to services."""
+
+    def manages(self, subnet: str) -> bool:
+        """Return whether the containers in a Docker network with `subnet` get their addresses from `lease`."""
+        ...
+
+    async def lease(
+        self, allocation: AllocationId, subnet: str, in_use: Container[str], existing: Container[AllocationId]
+    ) -> str:
+        """Return an address outside `in_use` that no other `existing` container may need. Raises OrcaError."""
+        ...
+
+    async def adopt(self, allocation: AllocationId, addresses: Collection[str]) -> str:
+        """Record the addresses of a running container. Return one that belongs to another service, if there is any."""
+        ...
+
+
 class ClusterNetwork(Protocol):
     """The network that connects containers on different hosts."""
+
+    @property
+    def addresses(self) -> AddressSource:
+        """The source of static addresses."""
+        ...
+
+    async def withdraw(self, stopped: Callable[[], Collection[AllocationId]]) -> None:
+        """Return once nothing on this host sends to the `stopped` containers. Raises RuntimeUnavailableError."""
+        ...
 
     async def subnet_for(self, network: str, taken: Collection[str]) -> str | None:
         """Return a subnet outside `taken` for a new Docker network; None to let the engine choose."""
@@ -99,6 +126,10 @@ class ContainerAddresses:
         owner = network_owner(found)
         found = next((record for record in self._records() if record.container == owner), found)
         return next((one.address for one in found.addresses.values()), None)
+
+    def has_stopped(self, allocation: AllocationId) -> bool:
+        """Return whether the allocation has a container that is not running."""
+        return any(record.allocation == allocation and not record.is_running for record in self._records())
 
     def attachments(self) -> dict[AllocationId, tuple[Attachment, ...]]:
         """Return each container's networks as of its last inspection, omitting containers without any."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from node.runtime.docker.create_request import container_name, endpoints_of, instance_filter
+from node.runtime.docker.create_request import container_name, instance_filter
 from node.runtime.docker.legacy_anonymous_volumes import keep_image_volumes
 from node.runtime.docker.networks import ensure_network
 from node.runtime.docker.ownership import (
@@ -31,8 +31,10 @@ REMOVAL_POLL_S: Final = 0.1
 REMOVAL_POLLS_MAX: Final = 250
 
 
-def create(client: "docker.APIClient", workload: Workload, body: dict[str, Any], networks: tuple[str, ...]) -> str:
-    """Create the container, connect it to all its networks and return its id.
+def create(
+    client: "docker.APIClient", workload: Workload, body: dict[str, Any], endpoints: dict[str, dict[str, Any]]
+) -> str:
+    """Create the container, connect it to the networks in `endpoints` and return its id.
 
     A name conflict can come from an abandoned earlier attempt for the same allocation, whose container is then found by
     label and adopted. If something else has the name, the container is created without one.
@@ -49,11 +51,12 @@ def create(client: "docker.APIClient", workload: Workload, body: dict[str, Any],
         labels = [*instance_filter(workload.cluster, workload.node), f"{LABEL_ALLOCATION}={workload.allocation}"]
         found = client.containers(all=True, filters={"label": labels})
         if found:
+            set_addresses(client, str(found[0]["Id"]), endpoints)
             return str(found[0]["Id"])
         made = _post(client, body, None)
     container = str(made["Id"])
     try:
-        for network, endpoint in list(endpoints_of(workload, networks).items())[1:]:
+        for network, endpoint in list(endpoints.items())[1:]:
             _connect(client, container, network, endpoint)
     except docker.errors.APIError:
         client.remove_container(container, v=True, force=True)
@@ -104,10 +107,24 @@ def remove(client: "docker.APIClient", known: str | None, labels: list[str]) -> 
                 break
 
 
+def set_addresses(client: "docker.APIClient", container: str, endpoints: dict[str, dict[str, Any]]) -> None:
+    """Connect a stopped container again wherever it lacks the network or the static address of `endpoints`."""
+    inspected = client.inspect_container(container)
+    if inspected["State"].get("Running"):
+        return
+    joined = inspected["NetworkSettings"].get("Networks") or {}
+    for network, endpoint in endpoints.items():
+        if network not in joined or _static_address(joined[network]) != _static_address(endpoint):
+            _disconnect(client, container, network)
+            _connect(client, container, network, endpoint)
+
+
+def _static_address(endpoint: dict[str, Any]) -> str:
+    return str((endpoint.get("IPAMConfig") or {}).get("IPv4Address") or "")
+
+
 def reconnect(client: "docker.APIClient", container: str, networks: tuple[str, ...], cluster: ClusterId) -> None:
     """Repair the removed or duplicated networks of a stopped container, and connect it to them."""
-    import docker.errors
-
     inspected = client.inspect_container(container)
     labels, joined = inspected["Config"]["Labels"], inspected["NetworkSettings"].get("Networks") or {}
     project = ProjectName(labels.get(LABEL_PROJECT, ""))
@@ -115,12 +132,18 @@ def reconnect(client: "docker.APIClient", container: str, networks: tuple[str, .
     definitions = msgspec.json.decode(labels.get(LABEL_NETWORK_DEFINITIONS) or "[]", type=list[NetworkDefinition])
     for network, definition in zip(networks, definitions or [PLAIN_NETWORK] * len(networks), strict=False):
         ensure_network(client, network, owner_labels(cluster, project), definition)
-        try:
-            client.disconnect_container_from_network(container, network, force=True)
-        except docker.errors.APIError as error:
-            if error.status_code not in (403, 404, 500):
-                raise
+        _disconnect(client, container, network)
         _connect(client, container, network, joined.get(network) or {"Aliases": [str(service)]})
+
+
+def _disconnect(client: "docker.APIClient", container: str, network: str) -> None:
+    import docker.errors
+
+    try:
+        client.disconnect_container_from_network(container, network, force=True)
+    except docker.errors.APIError as error:
+        if error.status_code not in (403, 404, 500):
+            raise
 
 
 def _post(client: Any, body: dict[str, Any], name: str | None) -> dict[str, Any]:

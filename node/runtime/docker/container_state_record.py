@@ -16,7 +16,8 @@ class Record:
 
     `workload` is kept until the first successful start, to recreate the container if the engine has no init binary.
     `is_ending` means that Orca is stopping it. `addresses` holds its known addresses. `changed` is set on the next
-    event. `is_displaced` means that it is stopping because it has lost a shared namespace.
+    event. `is_displaced` means that it is stopping because it has lost a shared namespace. `leased` are the networks
+    in which its next start is known to use a leased address.
     """
 
     allocation: AllocationId
@@ -29,7 +30,8 @@ class Record:
     is_ending: bool = False
     is_oom_killed: bool = False
     workload: Workload | None = None
-    addresses: dict[str, Attachment] = field(default_factory=dict)
+    addresses: Mapping[str, Attachment] = field(default_factory=dict)
+    leased: frozenset[str] = frozenset()
     changed: trio.Event = field(default_factory=trio.Event)
 
     def notify(self) -> None:

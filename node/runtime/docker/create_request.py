@@ -70,15 +70,26 @@ def instance_filter(cluster: ClusterId, node: NodeId) -> list[str]:
     return [f"{LABEL_CLUSTER}={cluster}", f"{LABEL_NODE}={node}", LABEL_ALLOCATION]
 
 
-def endpoints_of(workload: Workload, networks: tuple[str, ...]) -> dict[str, dict[str, Any]]:
-    """Return the replica's settings in each of `networks`, which are the actual names of the spec's."""
+def endpoints_of(
+    workload: Workload, networks: tuple[str, ...], addresses: Mapping[str, str] = MappingProxyType({})
+) -> dict[str, dict[str, Any]]:
+    """Return the replica's settings in each of `networks`, the actual names of the spec's, with static `addresses`."""
     spec = workload.spec
     keys = docker_networks(spec).values()
-    return {name: endpoint_body(spec, key, workload.slot) for name, key in zip(networks, keys, strict=False)}
+    endpoints = {name: endpoint_body(spec, key, workload.slot) for name, key in zip(networks, keys, strict=False)}
+    for name, address in addresses.items():
+        if address:
+            endpoints[name].setdefault("IPAMConfig", {})["IPv4Address"] = address
+    return endpoints
 
 
 def create_body(
-    workload: Workload, networks: tuple[str, ...], volumes: Mapping[str, str] = MappingProxyType({}), *, has_init: bool
+    workload: Workload,
+    networks: tuple[str, ...],
+    volumes: Mapping[str, str] = MappingProxyType({}),
+    *,
+    has_init: bool,
+    addresses: Mapping[str, str] = MappingProxyType({}),
 ) -> dict[str, Any]:
     """Build the create request; `networks` and `volumes` give the Docker names of those in the spec.
 
@@ -89,7 +100,7 @@ def create_body(
     source = spec.source
     if not isinstance(source, ContainerImage):
         raise InvalidRequestError(f"{workload.service} is a Wasm module; Docker runs container images")
-    first = dict(list(endpoints_of(workload, networks).items())[:1])
+    first = dict(list(endpoints_of(workload, networks, addresses).items())[:1])
     mode = network_of(spec).mode
     body: dict[str, Any] = {
         "Image": normalised_image(source.image),

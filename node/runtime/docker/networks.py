@@ -178,7 +178,9 @@ def _find_or_create(
         for network in _named(client, compose_name):
             if subnets <= {pool.get("Subnet") for pool in network["IPAM"].get("Config") or ()}:
                 return network
-    for candidate in (name, f"{name}-{cluster}"):
+    # Containers may be on the second name from when the first had another owner, and new ones must join them.
+    fallback = f"{name}-{cluster}"
+    for candidate in (fallback,) if not definition.name and _named(client, fallback) else (name, fallback):
         for _ in range(ATTEMPTS_MAX):
             own, foreign = ensure_network(client, candidate, owner_labels(cluster, project), definition, subnet)
             if foreign:

@@ -4,6 +4,7 @@ import math
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, BinaryIO, Final, TypeAlias
 
 import msgspec
@@ -15,7 +16,7 @@ from node.runtime.docker.compose_projects import ComposeProjects
 from node.runtime.docker.container_addresses import ClusterNetwork, ContainerAddresses, ContainerDns, read_addresses
 from node.runtime.docker.container_files import ContainerFiles
 from node.runtime.docker.container_state_record import Record
-from node.runtime.docker.create_request import create_body, instance_filter, networks_of
+from node.runtime.docker.create_request import create_body, endpoints_of, instance_filter, networks_of
 from node.runtime.docker.engine_connection import Engine, deadline, engine_address
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, PING_TIMEOUT_S, EngineLostError, EngineWatch
@@ -43,6 +44,7 @@ from node.runtime.docker.response_parser import (
     read_version,
 )
 from node.runtime.docker.sdk_threads import SdkPool
+from node.runtime.docker.static_addresses import StaticAddresses
 from node.runtime.docker.stats import StatsSampler
 from node.runtime.docker.volume_backup import DockerVolumeData
 from node.runtime.docker.volume_paths import DockerVolumePaths
@@ -61,6 +63,7 @@ from node.runtime.interface import (
     RuntimeStateChanged,
     Workload,
 )
+from node.runtime.network_attachment_types import Attachment
 from node.runtime.pause_gate import PauseGate
 from orca.clock_rng_ids import Clock
 from orca.errors import (
@@ -87,7 +90,10 @@ RECONNECT_MAX_S: Final = 2.0
 
 INSPECT_TIMEOUT_S: Final = 2.0
 REMOVAL_TIMEOUT_S: Final = 30.0
+FOREIGN_ADDRESS_STOP_S: Final = 2.0
 SIGKILL_EXIT_CODE: Final = 137
+_VACANT: Final[Mapping[str, Attachment]] = MappingProxyType({})
+"""The addresses of a container that is known to have stopped, until its next inspection."""
 
 Report: TypeAlias = Callable[[RuntimeState], None]
 
@@ -140,6 +146,7 @@ class DockerRuntime:
         self._records: dict[AllocationId, Record] = {}
         self.neighbours = ContainerAddresses(cluster, self._records.values, self._networks.bridges)
         self._cluster_network: ClusterNetwork | None = None
+        self._static: StaticAddresses | None = None
         self._names: ContainerDns | None = None
         self._nursery: trio.Nursery | None = None
         self._version = EngineVersion(version="", api_version="", has_init=False)
@@ -154,6 +161,7 @@ class DockerRuntime:
     def join_network(self, network: ClusterNetwork) -> None:
         """Make the Docker networks that are created from now on part of `network`."""
         self._cluster_network, self._networks.subnet_source = network, network.subnet_for
+        self._static = StaticAddresses(self.calls, network.addresses, self._records)
 
     def borrow_images(self, borrow: FetchFromPeer) -> None:
         """Use `borrow` to fetch images that cannot be pulled from other nodes."""
@@ -366,7 +374,8 @@ class DockerRuntime:
         self.calls.require_open()
         known = self._records.get(workload.allocation)
         if known is not None and not known.is_removed:
-            if not shared_namespaces.has_lost_owner(known, self._records.values()):
+            has_lost_owner = shared_namespaces.has_lost_owner(known, self._records.values())
+            if not has_lost_owner and await self._renew_addresses(known, workload):
                 return
             await self.remove(workload.allocation)
         volumes = await self._volumes.ensure(workload.spec)
@@ -375,9 +384,24 @@ class DockerRuntime:
             names = await self._networks.ensure(workload.spec)
             await self._create(workload, names, volumes)
 
+    async def _renew_addresses(self, record: Record, workload: Workload) -> bool:
+        """Prepare a stopped container for its next start. Return False if it has to be created again."""
+        if self._static is None or not record.networks or record.is_running:
+            return True
+        record.leased = frozenset()
+        addresses = await self._static.renew(workload, record)
+        if len(addresses) < len(record.networks):  # one was pruned while the container was stopped
+            self._networks.forget()
+            if await self._networks.ensure(workload.spec) != record.networks:
+                return False
+            addresses = await self._static.renew(workload, record)
+        record.leased = frozenset(filter(addresses.get, addresses))
+        return True
+
     async def _create(self, workload: Workload, names: tuple[str, ...], volumes: dict[str, str]) -> None:
         async with self._networks.in_use(names):
-            body = create_body(workload, names, volumes, has_init=self._has_init)
+            addresses = {} if self._static is None else await self._static.lease(workload, names)
+            body = create_body(workload, names, volumes, has_init=self._has_init, addresses=addresses)
             if (pin := pin_of(workload.spec)).digest:
                 body["Image"] = await self.images.pinned_id(image_of(workload.spec), pin)
             shared_namespaces.join_owners(body, workload, self._records.values())
@@ -391,7 +415,9 @@ class DockerRuntime:
                 container = await self.calls.change(
                     "create",
                     workload.allocation,
-                    lambda client: container_operations.create(client, workload, body, names),
+                    lambda client: container_operations.create(
+                        client, workload, body, endpoints_of(workload, names, addresses)
+                    ),
                 )
             except DockerApiError as refusal:
                 if self._resolv_conf.caused(workload.allocation, refusal):
@@ -401,7 +427,7 @@ class DockerRuntime:
             record = self._records.get(workload.allocation)
             if record is None or record.container != container:
                 record = self._add(workload.allocation, container, names, body["Labels"])
-            record.workload = workload
+            record.workload, record.leased = workload, frozenset(filter(addresses.get, addresses))
 
     async def start(self, allocation: AllocationId) -> None:
         """Start the container, or restart it if it has exited."""
@@ -425,7 +451,20 @@ class DockerRuntime:
     async def _start(self, record: Record) -> None:
         record.is_ending = False
         self._oom_log.forget(record.container)
+        await self._vacate_addresses(record)
         await self.calls.change("start", record.allocation, lambda client: client.start(record.container))
+
+    async def _vacate_addresses(self, starting: Record) -> None:
+        """If Docker chooses an address for `starting`, first stop all traffic to the addresses that it could reuse."""
+        is_leased = bool(starting.networks) and starting.leased.issuperset(starting.networks)
+        if self._cluster_network is None or is_leased:
+            return
+        known = [(one, one.addresses) for one in self._records.values()]
+        running = {one.allocation for one in await self._watch.list_containers() if one.is_running}
+        for record, addresses in known:
+            if record.allocation not in running and record.addresses is addresses:
+                record.addresses = _VACANT
+        await self._cluster_network.withdraw(lambda: [one.allocation for one, _ in known if one.addresses is _VACANT])
 
     async def _repair(self, record: Record, refusal: DockerApiError) -> Record:
         """Fix a missing init, resolv.conf or network before retrying a start; re-raise `refusal` for other causes."""
@@ -560,15 +599,26 @@ class DockerRuntime:
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
         """Return the container's ports at its bridge address; empty unless it is running."""
         reply = await self._inspect_record(allocation)
-        self._require(allocation).addresses = read_addresses(reply)
+        record = self._require(allocation)
+        addresses = read_addresses(reply)
+        await self._adopt_addresses(record, [one.address for one in addresses.values()])
+        record.addresses = addresses
         if self._names is not None:
             self._names.need()
-        if (owner := shared_namespaces.network_owner(self._require(allocation))) is None:
+        if (owner := shared_namespaces.network_owner(record)) is None:
             return read_endpoints(reply)
         try:
             return read_endpoints(reply, await self._inspect(owner))
         except DockerApiError:
             return ()  # the owner is being replaced
+
+    async def _adopt_addresses(self, record: Record, addresses: list[str]) -> None:
+        """Stop a container of an earlier release that was started by hand and got another service's address."""
+        if self._cluster_network is None:
+            return
+        if foreign := await self._cluster_network.addresses.adopt(record.allocation, addresses):
+            await self.stop(record.allocation, FOREIGN_ADDRESS_STOP_S)
+            raise RuntimeFailedError(f"replica {record.allocation} was stopped: {foreign} belongs to another service")
 
     @asynccontextmanager
     async def logs(

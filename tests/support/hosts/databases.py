@@ -26,9 +26,8 @@ def deploy(host, services, **top_level):
 def deploy_databases(host, update):
     """Deploy the example's database on each kind of storage, with `UPDATE=update` in its environment."""
     database = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]["db"]
-    # Separate passwords: just after a host reboots, a connection can reach the container that took over an address.
     services = {
-        kind: {**database, "volumes": mounts, "environment": {"UPDATE": str(update), "POSTGRES_PASSWORD": kind}}
+        kind: {**database, "volumes": mounts, "environment": {"UPDATE": str(update), "POSTGRES_PASSWORD": "secret"}}
         for kind, mounts in MOUNTS.items()
     }
     deploy(host, services, volumes={"db-data": {}})
@@ -43,7 +42,7 @@ def deploy_apps(host, kinds=MOUNTS):
             "restart": "always",
             "deploy": {"placement": {"constraints": [f"node.hostname == {host.name}"]}},
             "expose": ["8000"],
-            "environment": {"DATABASE_URL": f"postgresql://postgres:{kind}@{kind}/postgres?tcp_user_timeout=5000"},
+            "environment": {"DATABASE_URL": f"postgresql://postgres:secret@{kind}/postgres?tcp_user_timeout=5000"},
             "labels": {"orca.domain": f"{kind}.localhost", "orca.health": "/version"},
         }
         for kind in kinds

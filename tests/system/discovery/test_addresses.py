@@ -66,17 +66,24 @@ def test_udp_socket_follows_a_redeploy_and_keeps_its_source_address(host, client
 
 
 @pytest.mark.parametrize("filters_bridges", [0, 1])
-def test_replica_reaches_itself_and_its_siblings(host, filters_bridges):
+def test_replica_reaches_itself_and_its_siblings_and_servers_see_their_clients(host, filters_bridges):
     """Recent versions of Docker no longer pass bridged packets through iptables."""
     host.network.run("sh", "-c", f"echo {filters_bridges} > /proc/sys/net/bridge/bridge-nf-call-iptables")
     name = f"pair{filters_bridges}"
-    host.deploy(echo(name, replicas=2))
-    replica = Client(host, name)
+    host.deploy(echo(name, replicas=2) + echo("server"), "--project", name)
+    replica = Client(host, name, name)
+    with Client(host, "server", name).open() as listener, replica.open() as connection:
+        listener.bind(("", PORT + 1))
+        listener.listen()
+        connection.connect((replica.resolve("server"), PORT + 1))
+        accepted, (seen, _) = listener.accept()
+        accepted.close()
+    assert seen == replica.address
     address, reached = replica.resolve(name), set()
     for _ in range(40):
         with replica.session(address) as (_, greeting):
             reached.add(greeting[1])
-    assert reached == set(host.container_ids(f"default/{name}"))
+    assert reached == set(host.container_ids(f"{name}/{name}"))
 
 
 def test_single_replica_can_bind_to_its_own_name(client):

@@ -7,7 +7,7 @@ import pytest
 
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import AdmitNode, RaiseSchema
+from consensus.state.commands import AdmitNode, RaiseSchema, RemoveNode
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.core.proposer import Proposer
 from node.network import subnet_allocator
@@ -25,17 +25,20 @@ def routes(monkeypatch):
     return found
 
 
-async def allocators(whole, schemas=(2, 2)):
+async def allocators(whole, schemas=(3, 3), silent=()):
     state, indexes = ClusterState(), iter(range(1, 10_000))
 
     async def propose(command):
         return apply(state, next(indexes), command)
 
+    async def drop_stale_routes():
+        return list(silent)
+
     for number, schema in enumerate(schemas):
         await propose(AdmitNode(node=f"n-{number}", name=f"n{number}", schema=schema, at_ms=1))
-    await propose(RaiseSchema(to=2, at_ms=1, request_id="raise", actor="leader"))
+    await propose(RaiseSchema(to=3, at_ms=1, request_id="raise", actor="leader"))
     proposer = Proposer(SimpleNamespace(state=state, propose=propose), SystemClock(), SystemIds())
-    return [SubnetAllocator(node, IPv4Network(whole), proposer) for node in state.nodes]
+    return [SubnetAllocator(node, IPv4Network(whole), proposer, drop_stale_routes) for node in state.nodes]
 
 
 async def test_250_projects_fit_on_each_node_outside_the_routes_of_the_host(routes):
@@ -58,6 +61,21 @@ async def test_exhausted_range_leaves_the_choice_to_docker_and_names_the_setting
 
 
 async def test_nothing_is_claimed_until_every_node_is_upgraded(routes):
-    first, _ = await allocators("10.48.0.0/12", schemas=(2, 1))
+    first, _ = await allocators("10.48.0.0/12", schemas=(3, 1))
     assert await first.subnet_for("orca-shop-default", []) is None
     assert "update n1" in first.problem
+
+
+async def test_subnet_of_a_removed_node_is_claimed_last_and_only_once_no_node_routes_it(routes):
+    silent = ["n9"]
+    removed, second, third = await allocators("10.48.0.0/19", schemas=(3, 3, 3), silent=silent)
+    proposer = removed._proposer
+    assert await removed.ensure_subnet()
+    retired = proposer.state.nodes["n-0"].subnets
+    await proposer.commit(RemoveNode(node="n-0", at_ms=2, request_id="rm", actor="ann"))
+    assert await second.ensure_subnet()
+    assert not await third.ensure_subnet()
+    assert "n9 may still route" in third.problem
+    silent.clear()
+    assert await third.ensure_subnet()
+    assert (proposer.state.nodes["n-2"].subnets, proposer.state.retired_subnets) == (retired, {})

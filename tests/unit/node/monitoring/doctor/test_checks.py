@@ -12,6 +12,7 @@ from orca.model.doctor import (
     Finding,
     LinkKind,
     LinkView,
+    NetworkLimit,
     NodeExamination,
     NodeReport,
     PathKind,
@@ -208,6 +209,12 @@ def test_silent_tunnel_is_blamed_on_the_firewall_only_if_both_ends_are_configure
     assert (finding.severity, finding.subject, finding.mend) == (Severity.WARNING, "node1", "open it")
     finding = only(cluster(n1=first, n2={"tunnel": TunnelReport(problem="no `wg`", fix="install it")}))
     assert (finding.severity, finding.subject, finding.mend) == (Severity.WARNING, "node2", "on node2: install it")
+
+
+def test_network_limit_is_reported_even_on_a_single_node():
+    limited = TunnelReport(limits=(NetworkLimit(problem="no br_netfilter", fix="load it"),))
+    finding = only(cluster(n1={"tunnel": limited})[:1])
+    assert (finding.message, finding.mend) == ("no br_netfilter", "on node1: load it")
 
 
 def test_nodes_that_trust_every_local_user_share_one_warning_with_the_fix():

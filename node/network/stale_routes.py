@@ -1,0 +1,76 @@
+"""Have every node confirm that it no longer sends to replicas or subnets that have left the cluster state."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+import trio
+
+from consensus.state.cluster import ClusterState
+from node.mesh.driver import Mesh
+from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.message_decoder import reader
+from node.mesh.stream_purpose import Purpose
+from node.proxy.cluster_drain import AppliedLog
+from orca.errors import OrcaError
+from orca.model.ids import LogIndex, NodeId
+
+CONFIRM_S: Final = 3.0
+_SINCE_SCHEMA: Final = 3
+_CONFIRMED: Final = b"\x01"
+
+
+class _Request(msgspec.Struct, frozen=True, kw_only=True):
+    """Apply the log up to `after`, and route by nothing older."""
+
+    after: LogIndex
+
+
+_read_request: Final = reader(msgspec.msgpack.Decoder(_Request), "request to drop stale routes")
+
+
+class StaleRoutes:
+    """Client and server. `drop` makes this node's proxy and kernel follow its state, and returns whether they do."""
+
+    def __init__(
+        self,
+        mesh: Mesh,
+        log: AppliedLog,
+        state: Callable[[], ClusterState],
+        drop: Callable[[], Awaitable[bool]],
+    ) -> None:
+        self._mesh = mesh
+        self._log = log
+        self._state = state
+        self._drop = drop
+
+    async def drop_everywhere(self) -> list[str]:
+        """Ask all admitted nodes, alive or not. Return the sorted names of those that have not confirmed."""
+        request = _Request(after=self._log.applied_index)
+        silent = dict(self._state().nodes)
+
+        async def ask(node: NodeId) -> None:
+            with suppress(OrcaError):
+                if await (self._drop() if node == self._mesh.node else self._ask_peer(node, request)):
+                    del silent[node]
+
+        with trio.move_on_after(CONFIRM_S):
+            async with trio.open_nursery() as nursery:
+                for one in tuple(silent.values()):
+                    if one.schema >= _SINCE_SCHEMA or one.id == self._mesh.node:
+                        nursery.start_soon(ask, one.id)
+        return sorted(one.name or one.id for one in silent.values())
+
+    async def _ask_peer(self, node: NodeId, request: _Request) -> bool:
+        async with self._mesh.connect(node, Purpose.STALE_ROUTES) as frames:
+            await frames.send((msgspec.msgpack.encode(request),))
+            return await frames.receive() == _CONFIRMED
+
+    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
+        """Handle one peer's request. Raises PeerProtocolError or RuntimeUnavailableError."""
+        request = _read_request(await frames.receive(), peer)
+        with trio.move_on_after(CONFIRM_S):
+            await self._log.wait_applied(request.after)
+            if await self._drop():
+                await frames.send((_CONFIRMED,))

@@ -1,0 +1,110 @@
+"""A rolling upgrade from the last release, without cordons, and what its containers and volumes do afterwards."""
+
+import pytest
+
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
+from tests.support.hosts.releases import export_commit, working_tree
+from tests.system.discovery.test_address_reuse import responder, routed_address
+from tests.system.echo_service import Client, echo
+
+pytestmark = pytest.mark.steps
+OLD_COMMIT = "44ad23f"
+SERVERS = ("a", "b", "c")
+COMPOSE = """
+name: shop
+services:
+  web:
+    image: orca-test-web:1
+    command: [sh, -c, "exec httpd -f -p 8080 -h /run/secrets"]
+    expose: ["8080"]
+    secrets: [key]
+    labels: {orca.domain: shop.test}
+    deploy: {replicas: 3}
+secrets:
+  key: {file: ./key.txt}
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()] * 3, release=export_commit(OLD_COMMIT)) as running:
+        yield running
+
+
+def server(name):
+    """Return a service that only its data keeps on a host."""
+    return echo(name, name, more=f'volumes = ["{name}:/data"]').partition("[service.placement]")[0]
+
+
+def run_in(cluster, name, script):
+    (replica,) = cluster.ready_replicas(f"default/{name}")
+    return replica.host.docker("exec", replica.container["Id"], "sh", "-c", script).strip()
+
+
+def check_services(cluster):
+    caller = Client(cluster.hosts[2], "caller")
+    for name in SERVERS:
+        assert run_in(cluster, name, "cat /data/name") == name
+        assert responder(caller, routed_address(caller, name)) == name
+    for host in cluster.hosts:
+        assert cluster.request(host, "shop.test", "/key").text == "first"
+
+
+def test_old_release_runs_stateless_and_stateful_services(cluster):
+    first, second, _ = cluster.hosts
+    first.path("compose.yaml").write_text(COMPOSE)
+    first.path("key.txt").write_text("first")
+    first.orca("deploy", "compose.yaml").good()
+    first.deploy(echo("early", node="n2") + echo("caller", node="n3"))
+    with cluster.placing_on(second):
+        first.deploy("".join(map(server, SERVERS)))
+    first.orca("rm", "--yes", "default/early").good()  # frees the lowest address, so the others shift at the next boot
+    wait_for(lambda: not cluster.replicas("default/early"), "it is removed")
+    for name in SERVERS:
+        run_in(cluster, name, f"echo {name} > /data/name")
+    first.orca("volume", "standby", "default/a", "--to", "n3").good()
+    check_services(cluster)
+
+
+def test_upgrading_node_by_node_replaces_no_container(cluster):
+    before = cluster.container_starts()
+    for host in reversed(cluster.hosts):
+        host.install(working_tree())
+        host.reload_daemon()
+        cluster.wait_for_members()
+        check_services(cluster)
+        assert cluster.container_starts() == before
+
+
+def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster):
+    before = cluster.container_starts()
+    cluster.hosts[0].orca("deploy", "compose.yaml").good()
+    cluster.hosts[0].deploy("".join(map(server, SERVERS)))
+    cluster.orca("volume", "standby", "default/a")
+    assert cluster.container_starts() == before
+
+
+def test_old_containers_never_get_each_others_addresses_after_a_reboot_with_late_gossip(cluster):
+    _, rebooted, calling = cluster.hosts
+    caller = Client(calling, "caller")
+    addresses = {name: routed_address(caller, name) for name in SERVERS}
+    containers = {name: Client(rebooted, name) for name in SERVERS}
+    rebooted.cut_power()
+    for host in cluster.live:
+        for protocol in ("tcp", "udp"):
+            host.network.block("-s", rebooted.address, "-p", protocol, "-m", "multiport", "--ports", "7946")
+    rebooted.boot()
+    rebooted.wait_engine()
+    rebooted.spawn("up")
+    wait_for(lambda: all(rebooted.container_ids(f"default/{name}") for name in SERVERS), "the servers run again")
+    for name, address in addresses.items():
+        restarted = Client(rebooted, name)
+        assert restarted.id == containers[name].id
+        assert restarted.address not in {containers[other].address for other in SERVERS if other != name}
+        assert responder(caller, address) in {name, None}
+    cluster.heal()
+    for name, address in addresses.items():
+        wait_for(lambda address=address: responder(caller, address), f"{name} responds")
+    cluster.ready_replicas("shop/web")
+    check_services(cluster)
