@@ -1,4 +1,4 @@
-"""Check that proxies route only to replicas that respond, and never to one whose drain they acknowledged."""
+"""Check that proxies route only to replicas that respond: never to a drained one, or to another service."""
 
 from node.proxy.route_table import Target
 from orca.model.ids import ServiceId
@@ -16,6 +16,10 @@ class Routes(NodeChecker):
         """Check where a request was routed."""
         if target is not None and target.allocation in session.ingress.acknowledged:
             self.fail(f"{session.node} sends a request to {target.allocation}, which it has drained")
+        engine = None if target is None else self.cluster.hosts[target.node or session.node].engine
+        receiver = None if target is None or engine is None else engine.container_at(target.host)
+        if receiver is not None and receiver.assignment.allocation.service != service:
+            self.fail(f"{session.node} sends a request for {service} to {receiver.address}, now {receiver.allocation}")
         if self.is_quiet and not is_answered:
             where = "nowhere" if target is None else f"to {target.allocation} on {target.node or session.node}"
             self.fail(f"a request for {service} arrived at {session.node} and went {where}: no response")

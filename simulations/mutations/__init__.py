@@ -69,6 +69,7 @@ TakesLeasesAway                2  rights     singletons
 ForgetsQuotas                  1  services   quotas
 PutsNobodyOut                  1  rights     precedence
 FollowsEveryFigure             1  surges     swings
+ReusesAddresses                1  services   routes
 SkipsFence                     1  promotions ownership
 FencesOnlyAfterServing         8  successors ownership
 SwitchesBeforeStop             1  promotions ownership

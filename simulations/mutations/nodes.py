@@ -27,12 +27,13 @@ from node.proxy.drain_messages import DrainRequest
 from node.workloads.health.machine import BecameReady, HealthMonitor, HealthTransition
 from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler.replica_state import AllocationState
-from orca.model.ids import LogIndex, NodeId, ServiceId, StateRevision
+from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId, StateRevision
 from orca.model.scaling import ScaleSpec
 from orca.model.spec import ServiceSpec
 from orca.model.units import Instant
 from simulations.fault_selection import only_faults
 from simulations.nodes import ingress, prober, raft_replica, scaling
+from simulations.nodes.container_engine import POOLS, Engine
 from simulations.nodes.fault_settings import FAULTS
 from simulations.nodes.node import Host
 from simulations.scenarios.services import ServicesPlan
@@ -157,6 +158,15 @@ class FollowsEveryFigure(Scaler):
         return Recommendation(replicas=replicas, wanted=needed, peak=needed, reason="it has that to do")
 
 
+class ReusesAddresses:
+    """Gives a starting container the lowest free address, as Docker does."""
+
+    @staticmethod
+    def put(engine: Engine, _allocation: AllocationId) -> str:
+        """Ignore which service had it."""
+        return next(one for one in POOLS[0] if engine.container_at(one) is None)
+
+
 class NodeBug(msgspec.Struct, frozen=True, kw_only=True):
     """A mutation (`part`), the attribute that it replaces (`name` of `place`), and the replacement (`put`)."""
 
@@ -179,6 +189,7 @@ BUGS: Final = (
     NodeBug(part=ForgetsQuotas, place=putting, name="check_quotas", put=ForgetsQuotas.put),
     NodeBug(part=PutsNobodyOut, place=planning, name=plan_evictions.__name__, put=PutsNobodyOut.put),
     NodeBug(part=FollowsEveryFigure, place=scaling, name="Scaler", put=FollowsEveryFigure),
+    NodeBug(part=ReusesAddresses, place=Engine, name="_choose_address", put=ReusesAddresses.put),
 )
 PLANS: Final = (
     ServicesPlan(),

@@ -5,10 +5,13 @@ An image name is a behavior and a version, such as `good:3`. Power loss kills al
 
 import enum
 from collections.abc import Callable
+from ipaddress import IPv4Network
 from typing import Final
 
 import msgspec
 
+from consensus.state.cluster import ClusterState
+from node.network.address_leases import AddressLeases, bridge_pools, owner_of
 from node.runtime.interface import (
     Instance,
     InstanceExited,
@@ -28,6 +31,7 @@ from simulations.world import World
 BOOT_S: Final = 0.4
 """Mean startup time of a good container. One without a readiness probe responds immediately."""
 SIGKILL: Final = 137
+POOLS: Final = [pool for one in IPv4Network("10.48.0.0/20").subnets(new_prefix=24) for pool in bridge_pools(one)]
 
 
 class Image(enum.Enum):
@@ -52,6 +56,7 @@ class Container(msgspec.Struct, kw_only=True):
     started_at_ms: WallMs | None = None
     answers_from: float = float("inf")
     exit_code: int | None = None
+    address: str = ""
 
     @property
     def allocation(self) -> AllocationId:
@@ -75,11 +80,19 @@ class Engine:
     """The engine of one host. `publish` delivers events to the daemon, and is None while the daemon is down.
 
     `watch(word, container)` receives every container event: `started`, `stopped` (on request) or `died`.
+    Containers get their addresses from the node's real leases, which are on disk and read the daemon's `state`.
     """
 
     def __init__(
-        self, node: NodeId, world: World, wall: Callable[[], WallMs], watch: Callable[[str, Container], None]
+        self,
+        node: NodeId,
+        world: World,
+        wall: Callable[[], WallMs],
+        watch: Callable[[str, Container], None],
+        state: Callable[[], ClusterState],
     ) -> None:
+        self._state = state
+        self._leases = AddressLeases()
         self.containers: dict[AllocationId, Container] = {}
         self.is_available = True
         self.publish: Callable[[RuntimeEvent], None] | None = None
@@ -105,6 +118,7 @@ class Engine:
         if container is None:
             return False
         if not container.is_running:
+            container.address = self._choose_address(allocation)
             container.state, container.exit_code = InstanceState.RUNNING, None
             container.run += 1
             container.started_at_ms = self._wall()
@@ -134,8 +148,22 @@ class Engine:
 
     def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
         """Return the container's endpoints."""
-        spec = self.containers[allocation].assignment.spec
-        return tuple(Endpoint(port=one.port, host="127.0.0.1", host_port=one.port) for one in spec.ports)
+        container = self.containers[allocation]
+        ports = container.assignment.spec.ports
+        return tuple(Endpoint(port=one.port, host=container.address, host_port=one.port) for one in ports)
+
+    def container_at(self, address: str) -> Container | None:
+        """Return the container that would receive a packet for `address`."""
+        return next((one for one in self.containers.values() if one.is_running and one.address == address), None)
+
+    def _choose_address(self, allocation: AllocationId) -> str:
+        state, in_use = self._state(), {one.address for one in self.containers.values() if one.is_running}
+        owner = owner_of(state, allocation)
+        address = self._leases.acquire(
+            owner, allocation, POOLS, state.allocations, in_use=in_use, existing=self.containers
+        )
+        assert address is not None, f"{self._node} has no free address"
+        return address
 
     def instances(self) -> tuple[Instance, ...]:
         """List all containers."""

@@ -89,7 +89,9 @@ class Host:
         self.session: Daemon | None = None
         self.ended: dict[AllocationId, AllocationStatus] = {}
         replica.on_crash = self.crash
-        self.engine = Engine(self.node, world, self.wall, lambda word, one: watch(self, word, one))
+        self.engine = Engine(
+            self.node, world, self.wall, lambda word, one: watch(self, word, one), lambda: replica.state
+        )
         self.watchdog = Watchdog(world, self.engine, replica.local_now, replica.clock.world)
 
     def wall(self) -> WallMs:

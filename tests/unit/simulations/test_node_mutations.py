@@ -26,6 +26,7 @@ PLANS = {
         chaos_s=20.0, requests_per_s=2.0,
         deploy=4.0, scale=2.0, quota=4.0, singleton=3.0, crowd=2.0, crash=5.0, partition=8.0,
     ),
+    "small outages": small_plan(chaos_s=15.0, requests_per_s=50.0, service_count=4, deploy=2.0, power=4.0),
     "small surges": small_plan(chaos_s=300.0, requests_per_s=0.2, node_count=1, service_count=1, surge=100.0),
     "small slow": small_plan(
         chaos_s=8.0, requests_per_s=200.0, node_count=5, service_count=3,
@@ -45,6 +46,7 @@ SERVICE_BUGS = {
     "ForgetsQuotas": ("small rights", 1, "quotas"),
     "PutsNobodyOut": ("small rights", 1, "precedence"),
     "FollowsEveryFigure": ("small surges", 1, "swings"),
+    "ReusesAddresses": ("small outages", 1, "routes"),
 }
 VOLUME_BUGS = {
     "SkipsFence": ("promotions", 1, "ownership"),
