@@ -95,7 +95,8 @@ def _resolve(state: ClusterState, spec: ServiceSpec, volume: Volume) -> WrittenD
     locations, homes = ((), ()) if record is None else (record.locations, record.homes)
     names: set[str] = set()
     if volume.path:  # a directory keeps its fingerprint when it is renamed or reached through a link
-        names.update(f"{one.node} {one.fingerprint}" for one in locations if one.fingerprint.startswith("directory:"))
+        directories = (one for one in locations if one.fingerprint.startswith("directory:"))
+        names.update(f"{one.node} {one.fingerprint.partition(' ')[0]}" for one in directories)
     elif image_of(spec):
         names.add(engine_name_of(state, volume.id))
     if options is not None and volume.mount.shared and (device := options.driver_options.get("device")):

@@ -83,5 +83,5 @@ async def _may_be_same_directory(path: str, old_path: str) -> bool:
     """A container keeps its directory when that is renamed, so a path that is gone may now be any other."""
     if not path or not old_path:
         return False
-    old = await inspect_path(old_path)
-    return not old.exists or old.fingerprint == (await inspect_path(path)).fingerprint
+    old, new = await inspect_path(old_path), await inspect_path(path)
+    return not old.exists or old.fingerprint.partition(" ")[0] == new.fingerprint.partition(" ")[0]
