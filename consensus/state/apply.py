@@ -64,6 +64,7 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.handlers.revisions import REVISIONS_KEPT
 from consensus.state.handlers.scaling import apply_autoscale
+from consensus.state.handlers.secret_versions import settle_secret_versions
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.handlers.services import apply_service, is_up_to_date
 from consensus.state.handlers.tokens import apply_token
@@ -154,7 +155,9 @@ def _check_stamps(state: ClusterState, command: Command, request_id: RequestId |
 
 
 def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> HandlerResult:
-    return _HANDLERS[type(command)](state, at, command)
+    done = _HANDLERS[type(command)](state, at, command)
+    settle_secret_versions(state, at, command)
+    return done
 
 
 def _remember(state: ClusterState, request_id: RequestId, outcome: Outcome) -> None:

@@ -109,6 +109,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     authorities: dict[str, AuthorityRecord] = {}
     data_keys: dict[int, DataKeyRecord] = {}
     secrets: dict[SecretId, SecretRecord] = {}
+    secret_versions: dict[str, SecretRecord] = {}
     webhooks: dict[WebhookId, WebhookRecord] = {}
     locks: dict[ProjectName, LockRecord] = {}
     quotas: dict[ProjectName, QuotaRecord] = {}
@@ -152,15 +153,19 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     def spec_of(self, allocation: Allocation) -> ServiceSpec:
         """Return the spec that `allocation` was placed with, even if its service has been removed."""
+        return self.revision_of(allocation).spec
+
+    def revision_of(self, allocation: Allocation) -> RevisionRecord:
+        """Return the revision that `allocation` runs, even if its service has been removed."""
         record = self.services.get(allocation.service)
         found = record.find(allocation.revision) if record is not None else None
         if found is not None:
-            return found.spec
+            return found
         removed = self.removed.get(allocation.service)
         kept = () if removed is None else removed.revisions
         for revision in kept:
             if revision.revision == allocation.revision and revision.template == allocation.template:
-                return revision.spec
+                return revision
         raise AssertionError(f"allocation {allocation.id} of {allocation.service} has no spec")
 
     @property
@@ -176,6 +181,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_alerts()
         self._check_nodes()
         self._check_trust()
+        self._check_secret_versions()
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"
         assert len(self.refusals) <= REFUSALS_KEPT + TRIM_BATCH, "denied request log exceeds its limit"
         for table in (self.audit, self.refusals):
@@ -272,12 +278,26 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         assert len(signing) == min(1, len(self.authorities)), f"{len(signing)} CAs are signing"
         served = self.ingress_authority
         assert served is None or served.key_version in self.data_keys, "data key of the ingress CA is missing"
-        for secret in self.secrets.values():
+        for secret in (*self.secrets.values(), *self.secret_versions.values()):
             assert secret.key_version in self.data_keys, f"data key of {secret.id} is missing"
         for domain, order in self.orders.items():
             assert order.domain == domain, f"order for {domain} is stored under the wrong key"
             has_it = certificate_secret(domain) in self.secrets
             assert has_it == (order.until_ms is not None), f"certificate of {domain} does not match its order"
+
+    def _check_secret_versions(self) -> None:
+        histories = (
+            *(one.revisions for one in self.services.values()),
+            *(one.revisions for one in self.removed.values()),
+        )
+        pinned = {pin.key for revisions in histories for one in revisions for pin in one.secrets.values()}
+        assert self.schema > 2 or not pinned, "a revision has fields of schema 3"
+        stored = {one.pin.key for one in self.secrets.values()} | self.secret_versions.keys()
+        assert pinned <= stored, f"pinned secrets are missing: {sorted(pinned - stored)}"
+        for key, version in self.secret_versions.items():
+            assert version.pin.key == key, f"secret {key} is stored under the wrong key"
+            assert key in pinned, f"no revision needs secret {key}"
+            assert version.id in self.secrets, f"secret {key} has no present version"
 
 
 def trim(table: dict[Any, Any], kept: int) -> None:

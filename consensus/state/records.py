@@ -41,8 +41,20 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     """
 
 
+class SecretPin(Record, frozen=True, kw_only=True):
+    """One version of a secret."""
+
+    secret: SecretId
+    version: StateRevision
+
+    @property
+    def key(self) -> str:
+        """The key in `ClusterState.secret_versions`."""
+        return f"{self.secret}@{self.version}"
+
+
 class RevisionRecord(Record, frozen=True, kw_only=True):
-    """One accepted version of a service's spec, and its cause."""
+    """One accepted version of a service's spec, and its cause. For `secrets` (schema 3), see `secret_pins`."""
 
     revision: SpecRevision
     spec: ServiceSpec
@@ -51,6 +63,7 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
     cause: str
     actor: str = ""
     note: str = ""
+    secrets: dict[str, SecretPin] = {}
 
 
 class RolloutRecord(Record, frozen=True, kw_only=True):
@@ -308,7 +321,10 @@ class DataKeyRecord(Record, frozen=True, kw_only=True):
 
 
 class SecretRecord(Record, frozen=True, kw_only=True):
-    """An encrypted value. `version` is the state revision that set it, so it never repeats."""
+    """An encrypted value. `version` is the state revision that set it, so it identifies the value.
+
+    `is_deployed` (schema 3) means that the value came with a deploy.
+    """
 
     id: SecretId
     version: StateRevision
@@ -317,6 +333,12 @@ class SecretRecord(Record, frozen=True, kw_only=True):
     created_at_ms: WallMs
     updated_at_ms: WallMs
     updated_by: str
+    is_deployed: bool = False
+
+    @property
+    def pin(self) -> SecretPin:
+        """The reference to this version."""
+        return SecretPin(secret=self.id, version=self.version)
 
 
 class LockRecord(Record, frozen=True, kw_only=True):

@@ -4,7 +4,8 @@ No I/O: the caller supplies times and IDs. A request rejected here changes nothi
 """
 
 import hashlib
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
+from types import MappingProxyType
 
 import msgspec
 
@@ -19,11 +20,12 @@ from consensus.state.handlers.deploy_jobs import AFTER, BEFORE, job_id
 from consensus.state.handlers.deploy_locks import lock_conflict
 from consensus.state.handlers.quotas import quota_violation
 from consensus.state.handlers.scaling import as_scaled
-from consensus.state.handlers.services import pruned_by, quota_changes_of_deploy
+from consensus.state.handlers.services import has_same_secrets, pruned_by, quota_changes_of_deploy
 from consensus.state.records import RevisionRecord
+from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
 from consensus.state.volume_writers import added_writers, writer_conflict
 from node.core.mount_summary import with_mounts
-from node.core.spec_diff import field_changes
+from node.core.spec_diff import field_changes, secret_changes
 from orca.errors import (
     ConflictError,
     InvalidRequestError,
@@ -35,7 +37,7 @@ from orca.errors import (
     error_classes,
 )
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
-from orca.model.ids import BlobDigest, RequestId, SecretId, ServiceId, SpecRevision, display_name
+from orca.model.ids import BlobDigest, RequestId, SecretId, ServiceId, SpecRevision, StateRevision, display_name
 from orca.model.image_pin import UNBUILT, image_of, pin_of, with_image, without_alias, without_pin
 from orca.model.image_reference import parse_reference
 from orca.model.plan_view import PlacementPreview, ServicePlan
@@ -147,7 +149,7 @@ def referenced_blobs(state: ClusterState) -> frozenset[BlobDigest]:
 
 
 def check_locks(state: ClusterState, request: DeployRequest, now_ms: WallMs) -> None:
-    """Raise ConflictError if another user has locked a project of `request`. Call it before setting secrets."""
+    """Raise ConflictError if another user has locked a project of `request`. Call it before any side effect."""
     refused = lock_conflict(state, sorted({spec.project for spec in request.specs}), request.lock, now_ms)
     if refused:
         raise ConflictError(refused)
@@ -177,12 +179,16 @@ def rollback_command(
 ) -> RollbackService:
     """Return the command for a rollback.
 
-    The default target is the newest earlier revision with a different spec. A restart also creates a revision, and
-    rolling back to that would change nothing.
+    The default target is the newest earlier revision with a different spec or other secrets. A restart also creates a
+    revision, and rolling back to that would change nothing.
     """
     to = request.revision
     if to is None:
-        earlier = (one.revision for one in reversed(record.revisions[:-1]) if _differs(one, record.current))
+        earlier = (
+            one.revision
+            for one in reversed(record.revisions[:-1])
+            if _differs(one, record.current) or _has_other_secrets(one, record)
+        )
         to = next(earlier, None)
         if to is None:
             raise NotFoundError(f"{display_name(record.id)} has no earlier revision to roll back to")
@@ -218,17 +224,47 @@ def _differs(one: RevisionRecord, other: RevisionRecord) -> bool:
     return len(digests) > 1 or without_pin(one.spec) != without_pin(other.spec)
 
 
+def _has_other_secrets(one: RevisionRecord, record: ServiceRecord) -> bool:
+    """Return whether `one` is worth returning to for its secrets. The revisions after the base never completed."""
+    base = record.rollout.base
+    return (base is None or one.revision <= base) and bool(secret_changes(one.secrets, record.current.secrets))
+
+
+def outdated_secret_warnings(state: ClusterState, service: ServiceId) -> tuple[str, ...]:
+    """Warn if a service uses another value than the one that `orca secrets set` stored last."""
+    record = state.services.get(service)
+    pins = {} if record is None else record.current.secrets
+    return tuple(
+        f"{display_name(service)} now uses an earlier value of the secret {pin.secret}; its next deploy, or "
+        "`orca secrets set`, replaces that value"
+        for pin in pins.values()
+        if pin != (present := state.secrets[pin.secret]).pin and not present.is_deployed
+    )
+
+
 def plan_services(
-    state: ClusterState, fleet: NodeTable, request: DeployRequest, statuses: Statuses | None = None
+    state: ClusterState,
+    fleet: NodeTable,
+    request: DeployRequest,
+    statuses: Statuses | None = None,
+    secrets: Mapping[SecretId, StateRevision | None] = MappingProxyType({}),
 ) -> tuple[ServicePlan, ...]:
-    """Plan a deploy of `request`. Each service consumes capacity in `fleet` before the next is planned."""
+    """Plan a deploy of `request`. Each service consumes capacity in `fleet` before the next is planned.
+
+    `secrets` come with the deploy, each with the stored version that has its value, or None for a new value.
+    """
+    unstored = StateRevision(state.revision + 1)
+    carried = {secret: version or unstored for secret, version in secrets.items()}
     arriving = frozenset(spec.id for spec in request.specs)
 
     def look(spec: ServiceSpec, replicas: int) -> tuple[PlacementPreview, ...]:
         return preview(state, fleet, spec, replicas, statuses, arriving)
 
     plans = [
-        with_mounts(state, _with_digest(_plan_one(state, fleet, spec, look), spec), spec) for spec in request.specs
+        with_mounts(
+            state, _with_digest(_plan_one(state, fleet, spec, look, deploy_pins(state, spec, carried)), spec), spec
+        )
+        for spec in request.specs
     ]
     running = (one for one in request.specs if one.id in state.services and not state.services[one.id].is_stopped)
     restarted = dependents_to_restart(running, {plan.service for plan in plans if plan.replaces_copies})
@@ -238,12 +274,24 @@ def plan_services(
         else plan
         for plan in plans
     ]
-    if request.prune:
+    pruned = _pruned(state, request) if request.prune else []
+    plans += _plan_secret_users(state, carried, {*arriving, *pruned})
+    if pruned:
         plans += [
             ServicePlan(service=name, action=ChangeAction.REMOVE, fields=field_changes(state.services[name].spec, None))
-            for name in sorted(_pruned(state, request))
+            for name in sorted(pruned)
         ]
     return tuple(plans)
+
+
+def _plan_secret_users(state: ClusterState, carried: Carried, planned: Collection[ServiceId]) -> Iterator[ServicePlan]:
+    """Plan the services outside the deploy that share one of its changed secrets."""
+    changed = {one: at for one, at in carried.items() if one not in state.secrets or state.secrets[one].version != at}
+    for record in state.services.values() if changed else ():
+        if record.id not in planned and not record.is_stopped and (pins := changed_pins(state, record, changed)):
+            fields = secret_changes(pins_of(state, record.current), pins, StateRevision(state.revision + 1))
+            plan = ServicePlan(service=record.id, action=ChangeAction.UPDATE, fields=fields, replaces_copies=True)
+            yield with_mounts(state, plan, record.spec)
 
 
 def _with_digest(plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
@@ -260,6 +308,7 @@ def _plan_one(
     fleet: NodeTable,
     spec: ServiceSpec,
     look: Callable[[ServiceSpec, int], tuple[PlacementPreview, ...]],
+    pins: Pins,
 ) -> ServicePlan:
     record = state.services.get(spec.id)
     spec = as_scaled(record, spec)
@@ -273,9 +322,11 @@ def _plan_one(
             job_before=_job(spec, BEFORE),
             job_after=_job(spec, AFTER),
         )
-    if is_up_to_date(record, spec):
+    secrets = secret_changes(pins_of(state, record.current), pins, StateRevision(state.revision + 1))
+    if is_up_to_date(record, spec) and not secrets:
         return ServicePlan(service=spec.id, action=ChangeAction.NOTHING)
     is_other = record.current.template.partition("+")[0] != template_for(record, spec)
+    is_other = is_other or not has_same_secrets(state, record.current, spec, pins)
     replaces = (is_other or record.rollout.state is RolloutState.FAILED) and not record.is_stopped
     running = 0 if replaces else record.replicas
     if replaces or spec.is_global:
@@ -283,7 +334,7 @@ def _plan_one(
     return ServicePlan(
         service=spec.id,
         action=ChangeAction.UPDATE,
-        fields=field_changes(record.spec, spec),
+        fields=(*field_changes(record.spec, spec), *secrets),
         replaces_copies=replaces,
         placements=look(spec, max(0, spec.replicas - running)),
         job_before=_job(spec, BEFORE) if replaces else None,
@@ -313,7 +364,7 @@ def review_writers(state: ClusterState, planned: ClusterState, request: DeployRe
 
 
 def check_quotas(state: ClusterState, request: DeployRequest) -> None:
-    """Raise QuotaExceededError if a quota rejects `request`. Call it before setting secrets."""
+    """Raise QuotaExceededError if a quota rejects `request`. Call it before any side effect."""
     refused = quota_refused(state, request)
     if refused:
         raise QuotaExceededError(refused)

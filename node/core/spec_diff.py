@@ -4,7 +4,10 @@ from typing import Any
 
 import msgspec
 
+from consensus.state.records import SecretPin
+from consensus.state.secret_pins import Pins
 from orca.model.core_api_view import FieldChange
+from orca.model.ids import StateRevision
 from orca.model.spec import Protocol, ServiceSpec, canonical
 
 _NAMED_BY = {
@@ -29,6 +32,19 @@ def field_changes(before: ServiceSpec | None, after: ServiceSpec | None) -> tupl
         FieldChange(key=key, before=old.get(key, ""), after=new.get(key, ""))
         for key in sorted(keys)
         if old.get(key, "") != new.get(key, "")
+    )
+
+
+def secret_changes(before: Pins, after: Pins, unstored: StateRevision | None = None) -> tuple[FieldChange, ...]:
+    """Return the secrets whose version differs. `unstored` is the version that a plan gives to new values."""
+
+    def text(pin: SecretPin) -> str:
+        return '"new value"' if pin.version == unstored else f'"version {pin.version}"'
+
+    return tuple(
+        FieldChange(key=f"secrets.{name}", before=text(before[name]), after=text(after[name]))
+        for name in sorted(before.keys() & after.keys())
+        if before[name] != after[name]
     )
 
 

@@ -21,6 +21,7 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from consensus.state.secret_pins import PINS_SCHEMA
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretControl
 from node.core import request_to_command
@@ -32,6 +33,7 @@ from node.ingress.certificates.key_pair_validation import check_pairs
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
+from node.workloads.images.wait_for_schema import wait_for_schema
 from node.workloads.storage.api_operations import StorageService
 from node.workloads.storage.bind_planner import StoragePlan, scale_warnings
 from node.workloads.storage.rename_warnings import rename_warnings
@@ -49,6 +51,7 @@ from orca.model.ids import (
     RequestId,
     SecretId,
     ServiceId,
+    StateRevision,
 )
 from orca.model.plan_view import PlanReply
 from orca.model.roles_and_ca_states import Author
@@ -85,7 +88,9 @@ class ServiceOperations:
         self._images = images
         self._storage = storage
 
-    async def plan(self, request: DeployRequest, *, deployer: Deployer = CLUSTER) -> PlanReply:
+    async def plan(
+        self, request: DeployRequest, *, deployer: Deployer = CLUSTER, may_compare_secrets: bool = True
+    ) -> PlanReply:
         """Return what `deploy` would do, without changing anything. Raises InvalidSpecError."""
         request = request_to_command.without_pins(request)
         request_to_command.check_specs(self._replica.state, request.specs, lambda _: True, request.secrets)
@@ -94,18 +99,40 @@ class ServiceOperations:
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
         conflict, notes = self._review_data(request, storage, deployer)
-        plans = request_to_command.plan_services(state, self._replica.fleet(), request, self._observed.statuses)
+        secrets, unknown = self._compare_secrets(request, is_allowed=may_compare_secrets)
+        plans = request_to_command.plan_services(
+            state, self._replica.fleet(), request, self._observed.statuses, secrets
+        )
         return PlanReply(
             observation=self._reader.observation(),
             services=plans,
             refusal=conflict or request_to_command.quota_refused(state, request),
-            warnings=(*warnings, *notes, *(f"the deploy would fail: {one}" for one in storage.missing)),
+            warnings=(*warnings, *notes, *unknown, *(f"the deploy would fail: {one}" for one in storage.missing)),
         )
+
+    def _compare_secrets(
+        self, request: DeployRequest, *, is_allowed: bool
+    ) -> tuple[dict[SecretId, StateRevision | None], tuple[str, ...]]:
+        """Return the stored version of each value of a plan (None if it is new), or a warning why that is unknown."""
+        existing = self._replica.state.secrets
+        new: dict[SecretId, StateRevision | None] = {one: None for one in request.secrets if one not in existing}
+        values = {
+            secret: value
+            for secret, value in request.secrets.items()
+            if secret in existing and (value or request.has_secret_values)
+        }
+        unknown = f"the plan does not show whether {', '.join(sorted(values))} would change"
+        if values and not is_allowed:  # a viewer could otherwise test guesses
+            return new, (f"{unknown}: comparing secrets needs the deployer role",)
+        try:
+            return new | dict.fromkeys(values) | self._secrets.stored_versions(values), ()
+        except NotAvailableError as error:
+            return new, (f"{unknown}: {error.message}",)
 
     async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
         """Deploy all specs or none. Raises InvalidSpecError, ConflictError or NotAvailableError.
 
-        Secrets in the request are set first, and remain set if the specs are then rejected.
+        Its secrets are part of the same command. Until every node supports that, they are set first.
         """
         began_at, request = trio.current_time(), request_to_command.without_pins(request)
         await self._fetch_deployed_blobs(request)
@@ -121,12 +148,13 @@ class ServiceOperations:
             raise ConflictError(conflict, hint="nothing was changed")
         await self._storage.reserve(storage)
         request_id = self._proposer.request_id(request.request_id)
-        if request.secrets:
+        is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, PINS_SCHEMA)
+        if request.secrets and not is_atomic:
             await self._secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
         command = request_to_command.put_command(
             request, request_id, by, self._proposer.clock.wall(), self._replica.state
         )
-        reply = await self._change(command)
+        reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
         late = await self._images.complete(request, reply, began_at)
         return _with_warnings(reply, (*warnings, *notes, *late))
 
@@ -149,7 +177,7 @@ class ServiceOperations:
 
         def value_of(secret: SecretId) -> bytes | None:
             if secret in request.secrets:
-                return request.secrets[secret] or None  # a plan has only the names
+                return request.secrets[secret] or None  # a plan may have only the names
             return self._secrets.value(secret)
 
         check_public(self._replica.state, request.specs)
@@ -231,9 +259,8 @@ class ServiceOperations:
         command = request_to_command.rollback_command(record, request, request_id, by, self._proposer.clock.wall())
         request_to_command.check_rollback(self._replica.state, record, command.to)
         reply = await self._change(command)
-        return msgspec.structs.replace(
-            reply, warnings=reply.warnings + request_to_command.rollback_warnings(record, command.to)
-        )
+        outdated = request_to_command.outdated_secret_warnings(self._replica.state, service)
+        return _with_warnings(reply, (*request_to_command.rollback_warnings(record, command.to), *outdated))
 
     async def remove(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Remove the service and stop its replicas."""

@@ -7,7 +7,7 @@ import msgspec
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.volume_queries import describe_losses
-from node.core.spec_diff import field_changes
+from node.core.spec_diff import field_changes, secret_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.core_api_view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
 from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ServiceId, singleton_lease
@@ -147,7 +147,7 @@ def service_view(
 def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
     """Return the retained revisions, newest first, each with its changes."""
     views = []
-    before: ServiceSpec | None = None
+    before = record.revisions[0]
     for one in record.revisions:
         views.append(
             RevisionView(
@@ -158,10 +158,10 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
                 image_digest=pin_of(one.spec).digest,
                 replicas=one.spec.replicas,
                 is_current=one is record.current,
-                fields=() if before is None else field_changes(before, one.spec),
+                fields=(*field_changes(before.spec, one.spec), *secret_changes(before.secrets, one.secrets)),
             )
         )
-        before = one.spec
+        before = one
     return tuple(reversed(views))
 
 

@@ -1,6 +1,9 @@
 """`orca plan`: preview a deploy."""
 
+from functools import partial
+
 import trio
+from msgspec.structs import replace
 
 from orca.client import NodeClient
 from orca.commands.build_context import source_digest
@@ -24,7 +27,6 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
         raise InvalidRequestError("no services to plan", hint="a service file needs at least one [[service]]")
     for warning in given.warnings:
         report(SpecWarning(text=warning))
-    names = dict.fromkeys(given.secrets, b"")  # a plan does not need the values, so do not send them
     builds: dict[str, str] = {}
     planned: dict[ImageReference, str] = {}
     for build in await trio.to_thread.run_sync(in_build_order, given.builds):
@@ -36,11 +38,22 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
         except InvalidRequestError as error:
             builds[build.image] = "unreadable"
             report(SpecWarning(text=f"image {build.image} could not be built: {error.message}"))
-    request = DeployRequest(specs=given.specs, prune=prune, secrets=names, logins=given.logins, builds=builds)
-    reply = await send_specs(client.plan, request, given.unshipped_specs, report)
+    request = DeployRequest(specs=given.specs, prune=prune, secrets=given.secrets, logins=given.logins, builds=builds)
+    reply = await send_specs(partial(_send, client), request, given.unshipped_specs, report)
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
     return reply
+
+
+async def _send(client: NodeClient, request: DeployRequest) -> PlanReply:
+    """Request a plan. An empty secret needs a field that older nodes reject; they compare no secrets anyway."""
+    if not all(request.secrets.values()):
+        try:
+            return await client.plan(replace(request, has_secret_values=True))
+        except InvalidRequestError as error:
+            if "unknown field" not in error.message:
+                raise
+    return await client.plan(request)
 
 
 def has_changes(reply: PlanReply) -> bool:

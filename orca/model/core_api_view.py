@@ -204,7 +204,8 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
     An unchanged spec has no effect. `request_id` makes retries safe. Referenced blobs must be uploaded first (`PUT
     /v1/blobs/…`). `prune` removes the other services of the specs' projects. `secrets` (base64 values by
-    `<project>/<name>`) are set first; a plan uses only their names. `lock` is the ID of the held deploy lock.
+    `<project>/<name>`) are set with the specs. A plan compares them with the stored values; it takes an empty one for
+    a name only, unless the request `has_secret_values`. `lock` is the ID of the held deploy lock.
 
     `logins` are the caller's credentials by registry. A deploy stores one for a project only if an image cannot be
     pulled without it. `builds` tells a plan which images would be built first: the hash of their source by name. With
@@ -220,6 +221,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     logins: dict[str, RegistryCredentials] = {}
     builds: dict[str, str] = {}
     keep_images: bool = False
+    has_secret_values: bool = False
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"

@@ -129,7 +129,10 @@ class PutSecrets(Change, frozen=True, kw_only=True, tag="put_secrets"):
 
 
 class ReencryptSecrets(Change, frozen=True, kw_only=True, tag="reseal_secrets"):
-    """Re-encrypt secrets atomically under a newer data key. Versions are unchanged, and `expected` is required."""
+    """Re-encrypt secrets atomically under a newer data key. Versions are unchanged, and `expected` is required.
+
+    From schema 3, `expected` may also be an earlier version that a revision pins.
+    """
 
     entries: tuple[EncryptedEntry, ...]
 

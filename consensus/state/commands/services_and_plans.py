@@ -1,11 +1,14 @@
 """Service commands, and the scheduler's plans."""
 
-from typing import TypeAlias
+from typing import ClassVar, TypeAlias
+
+import msgspec
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
+from consensus.state.commands.credentials import EncryptedEntry
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
-from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision, StateRevision
+from orca.model.ids import AllocationId, NodeId, ProjectName, SecretId, ServiceId, SpecRevision, StateRevision
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
@@ -24,12 +27,17 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     """Create or update services atomically.
 
     Other services in `prune_projects` are removed. `lock` is the ID of the deploy lock that the caller holds.
+    The secrets that come with the deploy are new values in `secrets`, or already stored as `secret_versions`.
     """
+
+    fields_since: ClassVar[dict[str, int]] = {"secrets": 3, "secret_versions": 3}
 
     entries: tuple[SpecEntry, ...]
     prune_projects: tuple[ProjectName, ...] = ()
     note: str = ""
     lock: str = ""
+    secrets: tuple[EncryptedEntry, ...] = ()
+    secret_versions: dict[SecretId, StateRevision] = msgspec.field(default_factory=dict)
 
 
 class ScaleService(Change, frozen=True, kw_only=True, tag="scale_service"):

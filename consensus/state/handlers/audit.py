@@ -105,7 +105,9 @@ def subject_of(command: Change | AdmitNode) -> str:
     """Return a short description of the subject of `command`. For a secret, this is only its name."""
     match command:
         case PutServices():
-            return _listed([display_name(entry.spec.id) for entry in command.entries])
+            services = _listed([display_name(entry.spec.id) for entry in command.entries])
+            secrets = _listed([one.secret for one in command.secrets])
+            return f"{services}; secrets {secrets}" if secrets else services
         case PutSecrets() | ReencryptSecrets() | DeleteSecrets():
             named = command.secrets if isinstance(command, DeleteSecrets) else [one.secret for one in command.entries]
             return _listed(named)

@@ -7,7 +7,9 @@ import msgspec
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
 from consensus.state.handlers.scaling import as_scaled
+from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.records import RevisionRecord, RolloutRecord
+from consensus.state.secret_pins import PINS_SCHEMA, Pins, inherited_pins
 from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
@@ -20,15 +22,24 @@ REVISIONS_KEPT: Final = 20
 
 
 def next_revision(
-    state: ClusterState, spec: ServiceSpec, template: str, cause: str, command: Change, note: str = ""
+    state: ClusterState,
+    spec: ServiceSpec,
+    template: str,
+    cause: str,
+    command: Change,
+    note: str = "",
+    *,
+    secrets: Pins | None = None,
 ) -> RevisionRecord:
     """Return the revision that `command` creates.
 
     If a removed service's allocations are still stopping, numbering continues so that revision numbers stay distinct.
+    Without `secrets`, it pins the versions that the service has now.
     """
     record, removed = state.services.get(spec.id), state.removed.get(spec.id)
     revisions = () if removed is None else removed.revisions
     last = (revisions if record is None else record.revisions)[-1:]
+    pins = inherited_pins(state, spec) if secrets is None else secrets
     return RevisionRecord(
         revision=SpecRevision(last[0].revision + 1 if last else 1),
         spec=spec,
@@ -37,6 +48,7 @@ def next_revision(
         cause=cause,
         actor=command.actor,
         note=note,
+        secrets=pins if state.schema >= PINS_SCHEMA else {},
     )
 
 
@@ -144,8 +156,10 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
         template=base.template,
         at_ms=at_ms,
         cause=f"automatic rollback to {base.revision}",
+        secrets=base.secrets,
     )
     add_revision(state, new, is_promoted=True)
+    restore_versions(state, record.current, new)
     after = state.services[record.id]
     why = f"revision {failed} failed: {message}; rolled back to revision {base.revision}"
     rollout = msgspec.structs.replace(after.rollout, is_way_back=True, message=why)

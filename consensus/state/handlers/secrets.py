@@ -20,19 +20,24 @@ from consensus.state.handlers.results_and_validation import (
     CommandRejected,
     HandlerResult,
     check_capacity,
-    check_text,
     touch,
     touch_plans,
 )
-from consensus.state.handlers.services import roll_out_secret_users, users_of
-from consensus.state.records import DataKeyRecord, SecretRecord
+from consensus.state.handlers.secret_versions import (
+    check_entries,
+    check_entry,
+    make_present,
+    new_versions,
+    require_data_key,
+    rotate_without_rollout,
+    unpin,
+)
+from consensus.state.handlers.services import roll_out_secret_users
+from consensus.state.records import DataKeyRecord, SecretPin, SecretRecord
+from consensus.state.secret_pins import users_of
 from orca.model.ids import NodeId, SecretId, StateRevision, display_name
 
-SECRETS_MAX: Final = 10_000
 DATA_KEYS_MAX: Final = 16
-CIPHERTEXT_BYTES_MIN: Final = 12 + 16
-"""The AES-GCM nonce and tag of an empty value. Anything shorter cannot be encrypted data."""
-CIPHERTEXT_BYTES_MAX: Final = 256 * 1024
 WRAPPED_BYTES_MAX: Final = 4_096
 
 
@@ -53,14 +58,6 @@ def apply_secret(state: ClusterState, at: StateRevision, command: SecretCommand)
             return _delete_secrets(state, at, command)
         case _:
             assert_never(command)
-
-
-def _data_key(state: ClusterState, version: int) -> DataKeyRecord:
-    key = state.data_keys.get(version)
-    if key is None:
-        present = ", ".join(str(one) for one in state.data_keys) or "none"
-        raise CommandRejected("not_found", f"there is no data key {version}; available: {present}")
-    return key
 
 
 def _check_wrapped(state: ClusterState, wrapped: dict[NodeId, bytes]) -> None:
@@ -94,7 +91,7 @@ def _put_data_key(state: ClusterState, at: StateRevision, command: PutDataKey) -
 
 
 def _wrap_data_key(state: ClusterState, at: StateRevision, command: WrapDataKey) -> HandlerResult:
-    key = _data_key(state, command.version)
+    key = require_data_key(state, command.version)
     _check_wrapped(state, command.wrapped)
     kept = {node: content for node, content in key.wrapped.items() if node not in command.unwrap}
     wrapped = dict(sorted({**kept, **command.wrapped}.items()))
@@ -109,8 +106,9 @@ def _wrap_data_key(state: ClusterState, at: StateRevision, command: WrapDataKey)
 
 
 def _drop_data_key(state: ClusterState, at: StateRevision, command: DropDataKey) -> HandlerResult:
-    key = _data_key(state, command.version)
-    users = [secret.id for secret in state.secrets.values() if secret.key_version == key.version]
+    key = require_data_key(state, command.version)
+    stored = (*state.secrets.values(), *state.secret_versions.values())
+    users = [secret.id for secret in stored if secret.key_version == key.version]
     if users:
         raise CommandRejected(
             "conflict",
@@ -129,69 +127,50 @@ def _drop_data_key(state: ClusterState, at: StateRevision, command: DropDataKey)
     return NOTHING
 
 
-def _check_entries(state: ClusterState, entries: tuple[EncryptedEntry, ...]) -> None:
-    if not entries:
-        raise CommandRejected("invalid_request", "no secret specified")
-    if len({entry.secret for entry in entries}) != len(entries):
-        raise CommandRejected("invalid_request", "the request names the same secret twice")
-    for entry in entries:
-        project, slash, name = entry.secret.partition("/")
-        check_text("a secret's name", name)
-        check_text("a secret's project", project, may_be_empty=True)
-        if not slash:
-            raise CommandRejected("invalid_request", f"invalid secret ID {entry.secret}: expected <project>/<name>")
-        _data_key(state, entry.key_version)
-        if not CIPHERTEXT_BYTES_MIN <= len(entry.ciphertext) <= CIPHERTEXT_BYTES_MAX:
-            raise CommandRejected(
-                "invalid_request",
-                f"{entry.secret} has {len(entry.ciphertext)} encrypted bytes; must be {CIPHERTEXT_BYTES_MIN} to "
-                f"{CIPHERTEXT_BYTES_MAX}",
-            )
-        known = state.secrets.get(entry.secret)
-        version = 0 if known is None else known.version
-        if entry.expected is not None and entry.expected != version:
-            raise CommandRejected(
-                "conflict",
-                f"{entry.secret} is at version {version}, expected {entry.expected}; read it and try again",
-            )
-
-
 def _put_secrets(state: ClusterState, at: StateRevision, command: PutSecrets) -> HandlerResult:
-    _check_entries(state, command.entries)
-    new = sum(entry.secret not in state.secrets for entry in command.entries)
-    check_capacity("secrets", len(state.secrets) + new - 1, SECRETS_MAX, "delete some")
-    for entry in command.entries:
-        known = state.secrets.get(entry.secret)
-        state.secrets[entry.secret] = SecretRecord(
-            id=entry.secret,
-            version=at,
-            key_version=entry.key_version,
-            ciphertext=entry.ciphertext,
-            created_at_ms=command.at_ms if known is None else known.created_at_ms,
-            updated_at_ms=command.at_ms,
-            updated_by=command.actor,
-        )
+    make_present(state, new_versions(state, at, command.entries, command, is_deployed=False))
     touch_plans(state, at)
     names = tuple(entry.secret for entry in command.entries)
-    return msgspec.structs.replace(roll_out_secret_users(state, at, names, command), secrets=names)
+    rotate_without_rollout(state, names)
+    changes = roll_out_secret_users(state, at, dict.fromkeys(names, at), command)
+    return HandlerResult(changes=tuple(changes), secrets=names)
 
 
 def _reencrypt_secrets(state: ClusterState, at: StateRevision, command: ReencryptSecrets) -> HandlerResult:
-    _check_entries(state, command.entries)
-    for entry in command.entries:
+    earlier = {
+        key: entry
+        for entry in command.entries
+        if entry.expected is not None
+        and (key := SecretPin(secret=entry.secret, version=entry.expected).key) in state.secret_versions
+    }
+    present = [entry for entry in command.entries if entry not in earlier.values()]
+    if present or not earlier:
+        check_entries(state, present)
+    for key, entry in earlier.items():
+        check_entry(state, entry)
+        _check_key_order(state.secret_versions[key], entry)
+    for entry in present:
         known = state.secrets.get(entry.secret)
         if known is None or entry.expected is None:
             raise CommandRejected("conflict", f"{entry.secret} must exist at the version that was re-encrypted")
-        if entry.key_version < known.key_version:
-            raise CommandRejected(
-                "conflict", f"{entry.secret} is already encrypted with the newer data key {known.key_version}"
-            )
-    for entry in command.entries:
-        state.secrets[entry.secret] = msgspec.structs.replace(
-            state.secrets[entry.secret], key_version=entry.key_version, ciphertext=entry.ciphertext
-        )
+        _check_key_order(known, entry)
+    for key, entry in earlier.items():
+        state.secret_versions[key] = _reencrypted(state.secret_versions[key], entry)
+    for entry in present:
+        state.secrets[entry.secret] = _reencrypted(state.secrets[entry.secret], entry)
     touch(state, at)
-    return HandlerResult(secrets=tuple(entry.secret for entry in command.entries))
+    return HandlerResult(secrets=tuple(dict.fromkeys(entry.secret for entry in command.entries)))
+
+
+def _check_key_order(known: SecretRecord, entry: EncryptedEntry) -> None:
+    if entry.key_version < known.key_version:
+        raise CommandRejected(
+            "conflict", f"{entry.secret} is already encrypted with the newer data key {known.key_version}"
+        )
+
+
+def _reencrypted(record: SecretRecord, entry: EncryptedEntry) -> SecretRecord:
+    return msgspec.structs.replace(record, key_version=entry.key_version, ciphertext=entry.ciphertext)
 
 
 def _delete_secrets(state: ClusterState, at: StateRevision, command: DeleteSecrets) -> HandlerResult:
@@ -222,5 +201,6 @@ def _delete_secrets(state: ClusterState, at: StateRevision, command: DeleteSecre
             )
     for name in names:
         del state.secrets[name]
+    unpin(state, names)
     touch_plans(state, at)
     return HandlerResult(secrets=names)

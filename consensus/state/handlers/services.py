@@ -44,8 +44,28 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.handlers.revisions import add_revision, base_of, deadline_of, new_rollout, next_revision
 from consensus.state.handlers.scaling import as_scaled, check_limits, with_replicas
+from consensus.state.handlers.secret_versions import make_present, new_versions, restore_versions
 from consensus.state.handlers.volumes import release_volumes
-from consensus.state.records import MaintenanceRecord, RemovedSpec, ScalingRecord, ServiceRecord
+from consensus.state.records import (
+    MaintenanceRecord,
+    RemovedSpec,
+    RevisionRecord,
+    ScalingRecord,
+    SecretPin,
+    SecretRecord,
+    ServiceRecord,
+)
+from consensus.state.secret_pins import (
+    PINS_SCHEMA,
+    Carried,
+    Pins,
+    changed_pins,
+    deploy_pins,
+    find_version,
+    pins_of,
+    replica_pins,
+    secret_names,
+)
 from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
 from orca import compat
 from orca.model.allocation import DesiredStatus
@@ -53,7 +73,7 @@ from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import ProjectName, SecretId, ServiceId, StateRevision, display_name
 from orca.model.job_derivation import is_run
 from orca.model.rollout_settings import DeployStrategy
-from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secrets_of, split_secret_id
+from orca.model.secrets import find_secret, missing_secret
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
@@ -103,18 +123,22 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
         raise CommandRejected("invalid_spec", "the deploy names the same service twice")
     projects = dict.fromkeys((*(entry.spec.project for entry in command.entries), *command.prune_projects))
     check_unlocked(state, projects, command.lock, command.at_ms)
+    versions = _carried_secrets(state, at, command)
+    carried = {one.id: one.version for one in versions}
     for entry in command.entries:
         _check_spec(entry.spec)
-        _check_secrets(state, entry.spec)
+        _check_secrets(state, entry.spec, carried)
+    pins = {entry.spec.id: deploy_pins(state, entry.spec, carried) for entry in command.entries}
     pruned = pruned_by(state, ids, command.prune_projects)
     _check_routes(state, command.entries, pruned)
     _check_writers(state, [entry.spec for entry in command.entries], pruned)
-    check_jobs(
-        state, {entry.spec.id: entry.spec for entry in command.entries}, [one.template for one in command.entries]
-    )
+    templates = [_template_for_jobs(state, entry, pins[entry.spec.id]) for entry in command.entries]
+    check_jobs(state, {entry.spec.id: entry.spec for entry in command.entries}, templates)
     check_quotas(state, quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned))
+    changed = {one.id: one for one in versions if state.secrets.get(one.id) != one}
+    make_present(state, list(changed.values()))
     before = {service: state.services.get(service) for service in ids}
-    changes = [_put(state, entry, command) for entry in command.entries]
+    changes = [_put(state, at, entry, pins[entry.spec.id], command) for entry in command.entries]
     existing = {service: record for service, record in before.items() if record is not None and not record.is_stopped}
     replaced = {one for one, old in existing.items() if old.current.template != state.services[one].current.template}
     restarted = restart_dependents(state, at, existing, replaced, command)
@@ -122,9 +146,17 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     changes += [_remove(state, service, command.at_ms) for service in pruned]
     for service, record in before.items():
         changes += begin_jobs(state, record, service, command)
-    if any(change.action is not ChangeAction.NOTHING for change in changes):
+    changes += roll_out_secret_users(state, at, {secret: carried[secret] for secret in changed}, command)
+    if changed or any(change.action is not ChangeAction.NOTHING for change in changes):
         touch_plans(state, at)
-    return HandlerResult(changes=tuple(changes))
+    return HandlerResult(changes=tuple(changes), secrets=tuple(changed))
+
+
+def _template_for_jobs(state: ClusterState, entry: SpecEntry, pins: Pins) -> str:
+    """Return the template hash of `entry`, altered if other secrets make it need new replicas."""
+    record = state.services.get(entry.spec.id)
+    is_same = record is None or has_same_secrets(state, record.current, entry.spec, pins)
+    return entry.template if is_same else f"{entry.template}+s"
 
 
 def pruned_by(state: ClusterState, named: Collection[ServiceId], projects: Collection[ProjectName]) -> list[ServiceId]:
@@ -160,40 +192,41 @@ def _check_spec(spec: ServiceSpec) -> None:
             raise CommandRejected("invalid_spec", f"{name}: deploy.{field} is {value}; must be 0 to {DEADLINE_S_MAX:g}")
 
 
-def _check_secrets(state: ClusterState, spec: ServiceSpec) -> None:
-    for name in (*secrets_of(spec), *ingress_secrets_of(spec)):
-        if find_secret(spec.project, name, state.secrets.__contains__) is None:
+def _check_secrets(state: ClusterState, spec: ServiceSpec, carried: Collection[SecretId] = ()) -> None:
+    for name in secret_names(spec):
+        if find_secret(spec.project, name, lambda one: one in state.secrets or one in carried) is None:
             raise CommandRejected("invalid_spec", missing_secret(spec, name))
 
 
-def _used_by(state: ClusterState, spec: ServiceSpec, names: tuple[str, ...]) -> dict[SecretId, None]:
-    found = (find_secret(spec.project, name, state.secrets.__contains__) for name in names)
-    return dict.fromkeys(one for one in found if one is not None)
-
-
-def users_of(state: ClusterState, secret: SecretId) -> list[ServiceId]:
-    """Return the services whose current spec uses `secret`."""
-    return sorted(
-        name
-        for name, record in state.services.items()
-        if secret in _used_by(state, record.spec, (*secrets_of(record.spec), *ingress_secrets_of(record.spec)))
-    )
+def _carried_secrets(state: ClusterState, at: StateRevision, command: PutServices) -> list[SecretRecord]:
+    """Validate the secrets that come with a deploy and return their versions."""
+    versions = new_versions(state, at, command.secrets, command, is_deployed=True) if command.secrets else []
+    for secret, version in command.secret_versions.items():
+        if any(one.secret == secret for one in command.secrets):
+            raise CommandRejected("invalid_request", "the request names the same secret twice")
+        stored = find_version(state, SecretPin(secret=secret, version=version))
+        if stored is None:
+            raise CommandRejected("conflict", f"the secret {secret} changed during the deploy; deploy again")
+        versions.append(stored)
+    return versions
 
 
 def roll_out_secret_users(
-    state: ClusterState, at: StateRevision, changed: Collection[SecretId], command: Change
-) -> HandlerResult:
+    state: ClusterState, at: StateRevision, changed: Carried, command: Change
+) -> list[ServiceChange]:
     """Roll out new replicas for services that use a `changed` secret. The ingress rereads its secrets itself."""
     changes = []
-    for record in list(state.services.values()):
-        names = sorted(name for name in _used_by(state, record.spec, secrets_of(record.spec)) if name in changed)
-        if not names or record.is_stopped or is_run(record.spec):
-            continue  # a stopped service reads the new value when it starts, and runs are not repeated
+    for record in list(state.services.values()) if changed else ():
+        pins = changed_pins(state, record, changed)
+        if not pins or (record.is_stopped and state.schema < PINS_SCHEMA):
+            continue
         template = f"{record.current.template.partition('+')[0]}+s{at}"
-        cause = "secret " + ", ".join(split_secret_id(name)[1] for name in names)
-        changes.append(add_revision(state, next_revision(state, record.spec, template, cause, command)))
-        changes += retry_pre_deploy_job(state, record, command)
-    return HandlerResult(changes=tuple(changes))
+        cause = "secret " + ", ".join(sorted(pins, key=lambda name: pins[name].secret))
+        new = next_revision(state, record.spec, template, cause, command, secrets=record.current.secrets | pins)
+        change = add_revision(state, new, is_stopped=record.is_stopped)
+        if not record.is_stopped:
+            changes += [change, *retry_pre_deploy_job(state, record, command)]
+    return changes
 
 
 def _check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: list[ServiceId]) -> None:
@@ -218,12 +251,33 @@ def _check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: l
         raise CommandRejected("conflict", reason)
 
 
-def _put(state: ClusterState, entry: SpecEntry, command: PutServices) -> ServiceChange:
+def _put(state: ClusterState, at: StateRevision, entry: SpecEntry, pins: Pins, command: PutServices) -> ServiceChange:
     record = state.services.get(entry.spec.id)
-    if record is not None and is_up_to_date(record, entry.spec):
+    if record is not None and is_up_to_date(record, entry.spec) and pins == pins_of(state, record.current):
         return ServiceChange(service=record.id, action=ChangeAction.NOTHING, revision=record.current.revision)
-    template = entry.template if record is None else _next_template(record, entry)
-    return add_revision(state, next_revision(state, entry.spec, template, "deploy", command, command.note))
+    template = entry.template if record is None else _template_with_secrets(state, at, record, entry, pins)
+    return add_revision(
+        state, next_revision(state, entry.spec, template, "deploy", command, command.note, secrets=pins)
+    )
+
+
+def has_same_secrets(state: ClusterState, revision: RevisionRecord, spec: ServiceSpec, pins: Pins) -> bool:
+    """Return whether the replicas of `revision` have the values that those of `spec` would get from `pins`."""
+    return replica_pins(revision.spec, pins_of(state, revision)) == replica_pins(spec, pins)
+
+
+def _template_with_secrets(
+    state: ClusterState, at: StateRevision, record: ServiceRecord, entry: SpecEntry, pins: Pins
+) -> str:
+    """Return the template of a deploy. Replicas follow their template, so one never stands for two sets of values."""
+    template, base = _next_template(record, entry), record.base
+    others = [one for one in record.revisions if not has_same_secrets(state, one, entry.spec, pins)]
+    if state.schema < PINS_SCHEMA or not others:
+        return template
+    is_undo = record.current in others and record.rollout.state is not RolloutState.COMPLETED
+    if is_undo and base is not None and base not in others and base.template.partition("+")[0] == entry.template:
+        return base.template  # its replicas may still be serving
+    return f"{entry.template}+s{at}" if any(one.template == template for one in others) else template
 
 
 def is_up_to_date(record: ServiceRecord, spec: ServiceSpec) -> bool:
@@ -250,7 +304,7 @@ def _next_template(record: ServiceRecord, entry: SpecEntry) -> str:
 def _restart(state: ClusterState, at: StateRevision, command: RestartService) -> HandlerResult:
     record = _existing(state, command.service)
     check_quotas(state, {record.id: record.spec})  # also starts a stopped service
-    own = _redeploy(state, at, record, record.spec, command.template, "restart", command)
+    own = _redeploy(state, at, record, record.current, command.template, "restart", command)
     dependents = restart_dependents(state, at, state.services, {record.id}, command)
     return HandlerResult(changes=(*own.changes, *dependents.values()))
 
@@ -259,7 +313,7 @@ def _redeploy(
     state: ClusterState,
     at: StateRevision,
     record: ServiceRecord,
-    spec: ServiceSpec,
+    source: RevisionRecord,
     template: str,
     cause: str,
     command: RestartService | RollbackService,
@@ -267,7 +321,9 @@ def _redeploy(
     is_back = isinstance(command, RollbackService)
     if is_back:
         end_jobs(state, record)
-    change = add_revision(state, next_revision(state, spec, template, cause, command), is_promoted=is_back)
+    new = next_revision(state, source.spec, template, cause, command, secrets=pins_of(state, source))
+    change = add_revision(state, new, is_promoted=is_back)
+    restore_versions(state, record.current, new)
     touch_plans(state, at)
     return HandlerResult(changes=(change, *retry_pre_deploy_job(state, record, command)))
 
@@ -424,7 +480,7 @@ def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService)
     _check_writers(state, [wanted.spec], [])
     check_quotas(state, {record.id: as_scaled(record, wanted.spec)})
     # Reuse the revision's template, so that its running allocations are kept.
-    return _redeploy(state, at, record, wanted.spec, wanted.template, cause, command)
+    return _redeploy(state, at, record, wanted, wanted.template, cause, command)
 
 
 def _remove(state: ClusterState, service: ServiceId, at_ms: WallMs) -> ServiceChange:

@@ -4,17 +4,20 @@ import hmac
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState, Outcome
-from consensus.state.commands import Command, DeleteSecrets, EncryptedEntry, PutSecrets
-from consensus.state.handlers.services import users_of
+from consensus.state.commands import Command, DeleteSecrets, EncryptedEntry, PutSecrets, PutServices
+from consensus.state.records import SecretRecord
+from consensus.state.secret_pins import changed_pins, users_of, versions_of
 from node.cluster.secrets.encryption_interface import Vault
 from node.cluster.secrets.key_rotation import KeyRotation
 from node.core import request_to_command
 from orca.clock_rng_ids import Clock
-from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError, OrcaError, PayloadTooLargeError
+from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError, PayloadTooLargeError, StoreCorruptError
 from orca.model.core_api_view import ServiceChange
-from orca.model.ids import NodeId, ProjectName, RequestId, SecretId
+from orca.model.ids import NodeId, ProjectName, RequestId, SecretId, StateRevision
 from orca.model.roles_and_ca_states import Author
 from orca.model.secret_view import SecretView
 from orca.model.secrets import SECRET_BYTES_MAX, SECRET_NAME, is_internal, split_secret_id
@@ -79,14 +82,34 @@ class SecretControl:
         changed = {secret: value for secret, value in values.items() if not self._has(secret, value)}
         if not changed:
             return (), ()
-        entries = []
-        for secret, value in sorted(changed.items()):
-            key_version, ciphertext = self._vault.seal(secret, value)
-            entries.append(EncryptedEntry(secret=secret, key_version=key_version, ciphertext=ciphertext))
         command = PutSecrets(
-            request_id=request_id, at_ms=self._clock.wall(), actor=by.actor, origin=by.origin, entries=tuple(entries)
+            request_id=request_id,
+            at_ms=self._clock.wall(),
+            actor=by.actor,
+            origin=by.origin,
+            entries=self._seal(changed),
         )
         return tuple(sorted(changed)), (await self._propose(command)).changes
+
+    def attach(self, command: PutServices, values: Mapping[SecretId, bytes]) -> PutServices:
+        """Add the secrets that come with a deploy to its command. Raises like `set`."""
+        _check(values)
+        stored = self.stored_versions(values)
+        new = {secret: value for secret, value in values.items() if secret not in stored}
+        return replace(command, secrets=self._seal(new), secret_versions=stored)
+
+    def stored_versions(self, values: Mapping[SecretId, bytes]) -> dict[SecretId, StateRevision]:
+        """Return the present or earlier version that already has each value. Raises NotAvailableError on a worker."""
+        found = {}
+        for secret, value in sorted(values.items()):
+            match = next((one for one in versions_of(self._state, secret) if self._equals(one, value)), None)
+            if match is not None:
+                found[secret] = match.version
+        return found
+
+    def _seal(self, values: Mapping[SecretId, bytes]) -> tuple[EncryptedEntry, ...]:
+        sealed = ((secret, *self._vault.seal(secret, value)) for secret, value in sorted(values.items()))
+        return tuple(EncryptedEntry(secret=one, key_version=key, ciphertext=content) for one, key, content in sealed)
 
     def value(self, secret: SecretId) -> bytes | None:
         """Return the value of `secret` for local validation; None if it is missing or cannot be decrypted here."""
@@ -120,14 +143,23 @@ class SecretControl:
         return outcome
 
     def _has(self, secret: SecretId, value: bytes) -> bool:
-        record = self._state.secrets.get(secret)
-        if record is None:
-            return False
+        """Return whether `value` is the present one, and no service was rolled back to an earlier one."""
+        state, record = self._state, self._state.secrets.get(secret)
         try:
-            present = self._vault.open(secret, record.key_version, record.ciphertext)
-        except OrcaError:
+            if record is None or not self._equals(record, value):
+                return False
+        except NotAvailableError:
             return False  # cannot compare, so overwrite it
-        return hmac.compare_digest(present, value)
+        pinned = (one for one in state.services.values() if one.current.secrets)
+        return not any(
+            changed_pins(state, one, {secret: record.version}).keys() & one.current.secrets for one in pinned
+        )
+
+    def _equals(self, record: SecretRecord, value: bytes) -> bool:
+        try:
+            return hmac.compare_digest(self._vault.open(record.id, record.key_version, record.ciphertext), value)
+        except StoreCorruptError:
+            return False
 
 
 def _check(values: Mapping[SecretId, bytes]) -> None:

@@ -19,6 +19,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, DropDataKey, EncryptedEntry, PutAuthority, PutDataKey, ReencryptSecrets
+from consensus.state.records import SecretRecord
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
 from node.cluster.pki.renewal_policy import retry_s
@@ -112,7 +113,7 @@ class KeyRotation:
 
     async def _reencrypt_secrets(self, version: int, by: Author) -> int:
         count = 0
-        while due := [one for one in self._state.secrets.values() if one.key_version != version][:ENTRIES_MAX]:
+        while due := [one for one in self._stored() if one.key_version != version][:ENTRIES_MAX]:
             entries = []
             for one in due:
                 value = self._data_keys.open(one.id, one.key_version, one.ciphertext)
@@ -129,8 +130,11 @@ class KeyRotation:
                     entries=tuple(entries),
                 )
             )
-            count += len(entries)
+            count += sum(one.pin.key not in self._state.secret_versions for one in due)
         return count
+
+    def _stored(self) -> tuple[SecretRecord, ...]:
+        return (*self._state.secrets.values(), *self._state.secret_versions.values())
 
     async def _reencrypt_authorities(self, version: int, by: Author) -> None:
         for record in list(self._state.authorities.values()):

@@ -1,7 +1,7 @@
 """Serve secrets to nodes without the data key. A worker gets only the values that it needs."""
 
 import random
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -9,6 +9,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.secret_pins import allocation_pins
 from node.cluster.secrets.resolver import SecretFetcher, SecretValues
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -28,8 +29,7 @@ from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId
 from orca.model.image_pin import image_of
 from orca.model.image_reference import parse_reference
 from orca.model.registry_credentials import split_login_secret
-from orca.model.secrets import certificate_secret, find_secret, ingress_secrets_of, secrets_of
-from orca.model.spec import ServiceSpec
+from orca.model.secrets import certificate_secret, find_secret, ingress_secrets_of
 
 _log = structlog.get_logger("orca.secrets")
 RESPONSE_TIMEOUT_S: Final = 5.0
@@ -66,7 +66,9 @@ def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) ->
     if request.service:
         record = state.services.get(request.service)
         spec = None if record is None else record.spec
-        _check_used(state, peer, request, spec, () if spec is None else ingress_secrets_of(spec))
+        exists = state.secrets.__contains__
+        used = [] if spec is None else [find_secret(spec.project, name, exists) for name in ingress_secrets_of(spec)]
+        _check_used(peer, request, request.service, used)
         return
     if not request.allocation:
         foreign = set(request.secrets) - {certificate_secret(domain) for domain in state.orders}
@@ -78,8 +80,9 @@ def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) ->
     allocation = state.allocations.get(request.allocation)
     if allocation is None or allocation.node != peer or allocation.desired is not DesiredStatus.RUNNING:
         raise ForbiddenError(f"{peer} may not read the secrets of {request.allocation}: it is not assigned to run it")
-    own = state.spec_of(allocation)
-    _check_used(state, peer, request, own, secrets_of(own))
+    _check_used(
+        peer, request, allocation.service, [one.secret for one in allocation_pins(state, allocation.id).values()]
+    )
 
 
 def _may_use_login(state: ClusterState, peer: NodeId, secret: SecretId) -> bool:
@@ -96,15 +99,10 @@ def _may_use_login(state: ClusterState, peer: NodeId, secret: SecretId) -> bool:
     return login[1] is None or any(login == one for one in needed)
 
 
-def _check_used(
-    state: ClusterState, peer: NodeId, request: SecretRequest, spec: ServiceSpec | None, names: tuple[str, ...]
-) -> None:
-    """Raise ForbiddenError unless every requested secret is among `names`, resolved in the project of `spec`."""
-    exists = state.secrets.__contains__
-    used = set() if spec is None else {find_secret(spec.project, name, exists) for name in names}
+def _check_used(peer: NodeId, request: SecretRequest, user: ServiceId, used: Collection[SecretId | None]) -> None:
+    """Raise ForbiddenError unless every requested secret is among `used`."""
     foreign = [secret for secret in request.secrets if secret not in used]
     if foreign:
-        user = request.service if spec is None else spec.id
         raise ForbiddenError(f"{peer} may not read the secret {foreign[0]}: {user} does not use it")
 
 
@@ -140,7 +138,8 @@ class SecretSharing(SecretFetcher):
         if len(request.secrets) > SECRETS_MAX:
             raise ForbiddenError(f"too many secrets in one request: {len(request.secrets)}, the limit is {SECRETS_MAX}")
         authorize_peer(self._state(), peer, request)
-        return {secret: self._values().open(secret) for secret in request.secrets}
+        # A request for the ingress is not authorized for any allocation that it also names.
+        return self._values().open_for(AllocationId("") if request.service else request.allocation, request.secrets)
 
     async def ask(self, allocation: AllocationId, secrets: tuple[SecretId, ...]) -> Mapping[SecretId, bytes]:
         """Fetch `secrets` from the first member that serves them all. Raises NotAvailableError."""

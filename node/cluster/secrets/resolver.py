@@ -1,12 +1,14 @@
 """Resolve the secret values of a replica, decrypting locally or fetching them from a member."""
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol
 
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.records import SecretRecord
+from consensus.state.secret_pins import allocation_pins, find_version
 from node.cluster.secrets.encryption_interface import Vault
 from node.core.redaction import Redact, without_secrets
 from orca.errors import NotAvailableError, OrcaError
@@ -42,17 +44,18 @@ class SecretValues:
         self._given: dict[AllocationId, set[str]] = {}
 
     async def of(self, allocation: AllocationId, spec: ServiceSpec) -> dict[str, bytes]:
-        """Return the value of every secret in `spec`, keyed by the name that the spec uses.
+        """Return the value of every secret in `spec`, in the version that the allocation's revision pins, by name.
 
         Raises NotAvailableError for the first secret that is missing, cannot be decrypted, or is binary but used in an
         environment variable.
         """
-        ids = {name: self._find(spec, name) for name in secrets_of(spec)}
+        pins = allocation_pins(self._state(), allocation)
+        ids = {name: pins[name].secret if name in pins else self._find(spec, name) for name in secrets_of(spec)}
         if not ids:
             return {}
         wanted = tuple(dict.fromkeys(ids.values()))
         try:
-            opened: Mapping[SecretId, bytes] = {secret: self.open(secret) for secret in wanted}
+            opened: Mapping[SecretId, bytes] = self.open_for(allocation, wanted)
         except NotAvailableError as own:
             try:
                 opened = await self._peers.ask(allocation, wanted)
@@ -67,7 +70,7 @@ class SecretValues:
     async def redactor(self, allocation: AllocationId) -> Redact:
         """Return a function that redacts every value given to the allocation, including outdated ones.
 
-        For an allocation that predates this process, current values are used; without them, all text is withheld.
+        For an allocation that predates this process, the pinned values are used; without them, all text is withheld.
         """
         state = self._state()
         replica = state.allocations.get(allocation)
@@ -120,7 +123,8 @@ class SecretValues:
         if service is None:
             return ()
         projects = {None, split_service_id(service)[0]}
-        found = [self.open(one) for one in self._state().secrets if split_secret_id(one)[0] in projects]
+        stored = (*self._state().secrets.values(), *self._state().secret_versions.values())
+        found = [self._decrypt(one) for one in stored if split_secret_id(one.id)[0] in projects]
         return tuple(value.decode(errors="ignore") for value in found)
 
     def _find(self, spec: ServiceSpec, name: str) -> SecretId:
@@ -129,12 +133,21 @@ class SecretValues:
             raise NotAvailableError(missing_secret(spec, name))
         return found
 
+    def open_for(self, allocation: AllocationId, secrets: Iterable[SecretId]) -> dict[SecretId, bytes]:
+        """Decrypt `secrets` locally, in the versions that `allocation` pins, if any. Raises NotAvailableError."""
+        state = self._state()
+        pinned = {pin.secret: find_version(state, pin) for pin in allocation_pins(state, allocation).values()}
+        return {one: self.open(one) if (found := pinned.get(one)) is None else self._decrypt(found) for one in secrets}
+
     def open(self, secret: SecretId) -> bytes:
-        """Decrypt `secret` locally. Raises NotAvailableError."""
+        """Decrypt the present version of `secret` locally. Raises NotAvailableError."""
         record = self._state().secrets.get(secret)
         if record is None:
             raise NotAvailableError(f"the secret {secret} does not exist")
-        return self._vault.open(secret, record.key_version, record.ciphertext)
+        return self._decrypt(record)
+
+    def _decrypt(self, record: SecretRecord) -> bytes:
+        return self._vault.open(record.id, record.key_version, record.ciphertext)
 
 
 def _check_text(secret: SecretId, value: bytes, variable: str) -> None:

@@ -111,7 +111,9 @@ class DeployEndpoints:
     async def plan(self, call: Call[SpecsQuery, NoBody]) -> PlanReply:
         request, _ = await _read_specs(call)
         _check_projects(call.caller, request)
-        return await self.operations.plan(request, deployer=Deployer(call.caller.projects))
+        return await self.operations.plan(
+            request, deployer=Deployer(call.caller.projects), may_compare_secrets=call.caller.has_role(DEPLOYER)
+        )
 
     @route(
         "PUT",
@@ -209,7 +211,7 @@ async def _read_specs(call: Call[SpecsQuery, NoBody]) -> tuple[DeployRequest, di
             "the file builds images, but the request does not include their build contexts",
             hint="use `orca deploy`, or build with POST /v1/builds first and reference the image in the file",
         )
-    return DeployRequest(specs=loaded.specs, secrets=loaded.secrets), loaded.blobs
+    return DeployRequest(specs=loaded.specs, secrets=loaded.secrets, has_secret_values=True), loaded.blobs
 
 
 def _load(content: bytes, filename: str, project: ProjectName | None) -> "LoadedFile":

@@ -1,4 +1,4 @@
-"""Wait for the state schema that pins and registry logins need."""
+"""Wait for a state schema; by default, the one that image pins and registry logins need."""
 
 from typing import Final
 
@@ -12,11 +12,11 @@ RAISE_WAIT_S: Final = 5.0
 POLL_S: Final = 0.05
 
 
-async def wait_for_schema(replica: ReplicaDriver) -> str:
+async def wait_for_schema(replica: ReplicaDriver, schema: int = PinImage.since) -> str:
     """Return what blocks the schema upgrade; empty once it is active. Waits only if the upgrade is imminent."""
     with trio.move_on_after(RAISE_WAIT_S):
-        while replica.state.schema < PinImage.since:
-            if lag := explain_lag(replica.state, PinImage.since):
+        while replica.state.schema < schema:
+            if lag := explain_lag(replica.state, schema):
                 return lag
             await trio.sleep(POLL_S)
         return ""

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.daemon import Node, running_node
+from tests.support.http_client import fetch
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.node.api.endpoints import ROUTES
 from tests.support.replicated import clear_text, kept_log
@@ -144,6 +145,44 @@ def test_compose_secrets_are_encrypted_before_the_deploy(node: Node) -> None:
     node.cli("deploy", path).good()
     assert node.through_proxy("/compose/key").text == "compose-key-of-nobody"
     assert "compose/key" in node.cli("secrets", "ls").good().out
+
+
+def test_failed_deploy_keeps_the_secret_of_the_old_revision_and_rollback_restores_it(node: Node) -> None:
+    path = node.file("compose/compose.yaml", COMPOSE.replace("mkdir", "grep -q nobody /run/secrets/key && mkdir"))
+    node.cli("deploy", path).good()
+    until(lambda: len(node.containers(service="compose/web")) == 1, "the previous replica has stopped")
+    (old,) = node.containers(service="compose/web")
+    node.cli("plan", path, "--exit-code").good()
+    for wrong in ("", "mistyped-value"):
+        node.file("compose/key.txt", wrong)
+        plan = node.cli("plan", path, "--exit-code")
+        assert (plan.code, "secrets.key" in plan.out, "mistyped" in plan.out + plan.err) == (10, True, False)
+
+    node.cli("deploy", path, "--detach").good()
+    node.cli("secrets", "rotate").good()
+    docker("kill", old)
+    until(lambda: old in node.containers(service="compose/web"), "the old replica has restarted")
+    assert docker("exec", old, "cat", "/run/secrets/key") == "compose-key-of-nobody"
+
+    node.cli("rollback", "compose/web").good()
+    assert node.through_proxy("/compose/key").text == "compose-key-of-nobody"
+    node.file("compose/key.txt", "compose-key-of-nobody")
+    node.cli("plan", path, "--exit-code").good()
+    node.cli("deploy", path).good()
+    until(lambda: node.containers(service="compose/web") == [old], "only the old replica runs")
+
+
+def test_plan_does_not_tell_a_viewer_whether_a_guess_is_right(node: Node) -> None:
+    token = node.cli("token", "create", "--api", "guess", "--role", "viewer", "--json").json()["token"]
+    spec = node.get("/v1/services/compose/web").json()["spec"]
+    replies = []
+    for guess in (b"compose-key-of-nobody", b"wrong"):
+        body = {"specs": [spec], "secrets": {"compose/key": base64.b64encode(guess).decode()}}
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        reply = fetch(node.api, "POST", "/v1/plan", body=json.dumps(body).encode(), headers=headers).json()
+        replies.append((reply["services"], reply["warnings"]))
+    assert replies[0] == replies[1]
+    assert "deployer role" in replies[0][1][0]
 
 
 def test_values_are_imported_from_an_env_file(node: Node) -> None:

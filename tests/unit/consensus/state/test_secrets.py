@@ -145,7 +145,7 @@ def test_removed_node_loses_its_keys_and_the_last_key_holder_stays() -> None:
 
 
 def test_number_of_secrets_and_keys_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.state.handlers.secrets.SECRETS_MAX", 3)
+    monkeypatch.setattr("consensus.state.handlers.secret_versions.SECRETS_MAX", 3)
     cluster = two_nodes()
     done(cluster, PutSecrets, entries=tuple(entry(SecretId(f"a/{one}")) for one in range(3)))
     done(cluster, PutSecrets, entries=tuple(entry(SecretId(f"a/{one}")) for one in range(3)))

@@ -1,0 +1,190 @@
+"""Store the versions of secrets, keep them while a revision pins them, and restore them on a rollback.
+
+A value that came with a deploy belongs to its revision, so a rollback brings it back. A value from `orca secrets set`
+replaces the earlier ones for good, since they may be revoked or leaked, but only once the service has proved healthy
+with it. Until then a mistyped value can be rolled back like any other change.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import Command, CommitPlan, EncryptedEntry
+from consensus.state.commands.base import Change
+from consensus.state.handlers.results_and_validation import CommandRejected, check_capacity, check_text
+from consensus.state.records import DataKeyRecord, RevisionRecord, SecretPin, SecretRecord, ServiceRecord
+from consensus.state.secret_pins import PINS_SCHEMA, Pins, find_version, pins_of, present_pins
+from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import SecretId, StateRevision
+from orca.model.job_derivation import is_run
+from orca.model.secrets import secrets_of, split_secret_id
+
+SECRETS_MAX: Final = 10_000
+CIPHERTEXT_BYTES_MIN: Final = 12 + 16
+"""The AES-GCM nonce and tag of an empty value. Anything shorter cannot be encrypted data."""
+CIPHERTEXT_BYTES_MAX: Final = 256 * 1024
+
+
+def require_data_key(state: ClusterState, version: int) -> DataKeyRecord:
+    """Return a data key, or reject the command."""
+    key = state.data_keys.get(version)
+    if key is None:
+        present = ", ".join(str(one) for one in state.data_keys) or "none"
+        raise CommandRejected("not_found", f"there is no data key {version}; available: {present}")
+    return key
+
+
+def check_entries(state: ClusterState, entries: Sequence[EncryptedEntry]) -> None:
+    """Reject malformed entries, and those that expect another version than the present one."""
+    if not entries:
+        raise CommandRejected("invalid_request", "no secret specified")
+    if len({entry.secret for entry in entries}) != len(entries):
+        raise CommandRejected("invalid_request", "the request names the same secret twice")
+    for entry in entries:
+        check_entry(state, entry)
+        known = state.secrets.get(entry.secret)
+        version = 0 if known is None else known.version
+        if entry.expected is not None and entry.expected != version:
+            raise CommandRejected(
+                "conflict",
+                f"{entry.secret} is at version {version}, expected {entry.expected}; read it and try again",
+            )
+
+
+def check_entry(state: ClusterState, entry: EncryptedEntry) -> None:
+    """Reject a malformed entry."""
+    project, slash, name = entry.secret.partition("/")
+    check_text("a secret's name", name)
+    check_text("a secret's project", project, may_be_empty=True)
+    if not slash:
+        raise CommandRejected("invalid_request", f"invalid secret ID {entry.secret}: expected <project>/<name>")
+    require_data_key(state, entry.key_version)
+    if not CIPHERTEXT_BYTES_MIN <= len(entry.ciphertext) <= CIPHERTEXT_BYTES_MAX:
+        raise CommandRejected(
+            "invalid_request",
+            f"{entry.secret} has {len(entry.ciphertext)} encrypted bytes; must be {CIPHERTEXT_BYTES_MIN} to "
+            f"{CIPHERTEXT_BYTES_MAX}",
+        )
+
+
+def new_versions(
+    state: ClusterState, at: StateRevision, entries: Sequence[EncryptedEntry], command: Change, *, is_deployed: bool
+) -> list[SecretRecord]:
+    """Validate `entries` and return their records, without storing them."""
+    check_entries(state, entries)
+    new = sum(entry.secret not in state.secrets for entry in entries)
+    check_capacity("secrets", len(state.secrets) + new - 1, SECRETS_MAX, "delete some")
+    return [
+        SecretRecord(
+            id=entry.secret,
+            version=at,
+            key_version=entry.key_version,
+            ciphertext=entry.ciphertext,
+            created_at_ms=known.created_at_ms if (known := state.secrets.get(entry.secret)) else command.at_ms,
+            updated_at_ms=command.at_ms,
+            updated_by=command.actor,
+            is_deployed=is_deployed,
+        )
+        for entry in entries
+    ]
+
+
+def make_present(state: ClusterState, versions: Sequence[SecretRecord]) -> None:
+    """Make `versions` the present ones. No existing revision changes its values."""
+    if state.schema >= PINS_SCHEMA and versions:
+        for record in _services_with_access(state, [one.id for one in versions]):
+            _repin(state, record, lambda one: pins_of(state, one))
+    for one in versions:
+        if state.schema >= PINS_SCHEMA and (outgoing := state.secrets.get(one.id)) is not None:
+            state.secret_versions[outgoing.pin.key] = outgoing
+        state.secret_versions.pop(one.pin.key, None)
+        state.secrets[one.id] = one
+
+
+def rotate_without_rollout(state: ClusterState, secrets: Collection[SecretId]) -> None:
+    """Apply values from `orca secrets set` to every revision of runs and of the ingress, which get no new revision."""
+
+    def rotated(revision: RevisionRecord) -> Pins:
+        rolled_out = () if is_run(revision.spec) else secrets_of(revision.spec)
+        present = present_pins(state, revision.spec).items()
+        return revision.secrets | {
+            name: pin for name, pin in present if pin.secret in secrets and name not in rolled_out
+        }
+
+    for record in _services_with_access(state, secrets) if state.schema >= PINS_SCHEMA else ():
+        _repin(state, record, rotated)
+
+
+def restore_versions(state: ClusterState, abandoned: RevisionRecord, restored: RevisionRecord) -> None:
+    """After a rollback, undo what the abandoned deploy did to the project's secrets, unless another service has it."""
+    for name, pin in restored.secrets.items():
+        present, earlier = state.secrets[pin.secret], state.secret_versions.get(pin.key)
+        is_own = split_secret_id(pin.secret)[0] is not None
+        if earlier is None or not is_own or not present.is_deployed or abandoned.secrets.get(name) != present.pin:
+            continue
+        users = (one for one in _services_with_access(state, (pin.secret,)) if not is_run(one.spec))
+        if all(present.pin not in one.current.secrets.values() for one in users):
+            make_present(state, (earlier,))
+
+
+def unpin(state: ClusterState, secrets: Collection[SecretId]) -> None:
+    """Remove all pins of deleted secrets."""
+
+    def remaining(revision: RevisionRecord) -> Pins:
+        return {name: pin for name, pin in revision.secrets.items() if pin.secret not in secrets}
+
+    for record in _services_with_access(state, secrets):
+        _repin(state, record, remaining)
+    for removed in list(state.removed.values()):
+        revisions = tuple(replace(one, secrets=remaining(one)) for one in removed.revisions)
+        state.removed[removed.service] = replace(removed, revisions=revisions)
+
+
+def settle_secret_versions(state: ClusterState, at: StateRevision, command: Command) -> None:
+    """After an accepted `command`, complete the rotations that have proved healthy and drop unused versions."""
+    if isinstance(command, CommitPlan):
+        for update in command.rollouts:
+            record = state.services.get(update.service)
+            if record is not None and record.current.secrets and record.rollout.state is RolloutState.COMPLETED:
+                _complete_rotations(state, record)
+    if state.secret_versions and state.plan_revision == at:  # revisions and secrets are inputs of the scheduler
+        _drop_unpinned(state)
+
+
+def _complete_rotations(state: ClusterState, record: ServiceRecord) -> None:
+    versions = {name: find_version(state, pin) for name, pin in record.current.secrets.items()}
+    rotated = {name: one.pin for name, one in versions.items() if one is not None and not one.is_deployed}
+    replicas = state.allocation_table.of_service(record.id).values()
+    running = {one.template for one in replicas if one.desired is DesiredStatus.RUNNING}
+
+    def newer(name: str, pin: SecretPin) -> SecretPin:
+        return rotated[name] if name in rotated and rotated[name].version > pin.version else pin
+
+    def updated(revision: RevisionRecord) -> Pins:
+        pins = revision.secrets
+        return pins if revision.template in running else {name: newer(name, pin) for name, pin in pins.items()}
+
+    _repin(state, record, updated)
+
+
+def _drop_unpinned(state: ClusterState) -> None:
+    records = _services_with_access(state, [one.id for one in state.secret_versions.values()])
+    histories = (*(one.revisions for one in records), *(one.revisions for one in state.removed.values()))
+    pinned = {pin.key for revisions in histories for one in revisions for pin in one.secrets.values()}
+    for key in [key for key in state.secret_versions if key not in pinned]:
+        del state.secret_versions[key]
+
+
+def _services_with_access(state: ClusterState, secrets: Collection[SecretId]) -> list[ServiceRecord]:
+    projects = {split_secret_id(one)[0] for one in secrets}
+    return [one for one in state.services.values() if None in projects or one.spec.project in projects]
+
+
+def _repin(state: ClusterState, record: ServiceRecord, pins: Callable[[RevisionRecord], Pins]) -> None:
+    wanted = [pins(one) for one in record.revisions]
+    if wanted != [one.secrets for one in record.revisions]:
+        revisions = tuple(replace(one, secrets=own) for one, own in zip(record.revisions, wanted, strict=True))
+        state.services[record.id] = replace(record, revisions=revisions)
