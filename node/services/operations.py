@@ -22,6 +22,7 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.secret_pins import PINS_SCHEMA
+from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretControl
 from node.core import request_to_command
@@ -74,6 +75,7 @@ class ServiceOperations:
         *,
         blobs: BlobStore,
         blob_sharing: BlobSharing,
+        blob_replication: BlobReplication,
         secrets: SecretControl,
         images: ImageService,
         storage: StorageService,
@@ -84,6 +86,7 @@ class ServiceOperations:
         self._observed = beliefs
         self._blobs = blobs
         self._blob_sharing = blob_sharing
+        self._blob_replication = blob_replication
         self._secrets = secrets
         self._images = images
         self._storage = storage
@@ -139,6 +142,7 @@ class ServiceOperations:
         request_to_command.check_specs(self._replica.state, request.specs, self._blobs.has, request.secrets)
         self._check_certificates(request)
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
+        unsecured = await self._blob_replication.secure(request.specs)
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)
@@ -156,7 +160,7 @@ class ServiceOperations:
         )
         reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
         late = await self._images.complete(request, reply, began_at)
-        return _with_warnings(reply, (*warnings, *notes, *late))
+        return _with_warnings(reply, (*warnings, *notes, *unsecured, *late))
 
     def _review_data(
         self, request: DeployRequest, storage: StoragePlan, deployer: Deployer

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from node.api.routing import routes_of
+from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.setup import ClusterServices
 from node.core.event_retention_interface import NewRetention
 from node.feature import Feature, NodeContext
@@ -55,6 +56,9 @@ class Services:
         self.queries = ServiceQueries(
             context.identity.cluster, replica, observed, cluster.reader, self._locks, describe_node
         )
+        self._blob_replication = BlobReplication(
+            context.identity.node, lambda: replica.state, cluster.blob_sharing, cluster.other_nodes
+        )
         self.operations = ServiceOperations(
             replica,
             cluster.proposer,
@@ -62,6 +66,7 @@ class Services:
             observed,
             blobs=context.blobs,
             blob_sharing=cluster.blob_sharing,
+            blob_replication=self._blob_replication,
             secrets=cluster.secrets.control,
             images=workloads.images,
             storage=workloads.storage,
@@ -102,5 +107,6 @@ class Services:
                 "event-triggered jobs": self._event_jobs.run,
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,
+                "blob replication": partial(self._blob_replication.run, cluster.changes.decided),
             },
         )

@@ -76,7 +76,7 @@ def _service(one: "ServicePlan", console: "Console") -> None:
 def _mount(mount: "MountPlan", console: "Console") -> None:
     nodes = ", ".join(mount.nodes)
     handling = {
-        "shipped": "shipped with the revision to every node",
+        "shipped": "shipped with the revision",
         "pinned": f"pinned to {nodes or 'the node where it first runs'}",
         "lost": f"lost on {nodes}",
         "shared": "shared by all nodes",

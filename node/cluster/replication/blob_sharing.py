@@ -1,8 +1,8 @@
-"""Fetch blobs (modules and files) by digest from any node that has them."""
+"""Fetch blobs (modules and files) by digest from any node that has them, or ask a node to keep them."""
 
 import random
 import re
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Final
 
 import structlog
@@ -21,6 +21,8 @@ CHUNK_TIMEOUT_S: Final = 15.0
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _FOUND: Final = b"found"
 _MISSING: Final = b"missing"
+_KEEP: Final = "keep "
+_KEEP_DIGESTS_MAX: Final = 500
 
 
 class BlobSharing:
@@ -33,11 +35,13 @@ class BlobSharing:
         self._fetching: dict[BlobDigest, trio.Event] = {}
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
-        """Serve one request: receive a digest, then send the blob in chunks, ending with an empty frame."""
+        """Serve one request: a digest, whose blob is sent in chunks and then an empty frame, or `keep` and digests."""
         text = (await frames.receive()).decode("ascii", "replace")
-        if _DIGEST.fullmatch(text) is None:
-            raise PeerProtocolError(f"{peer} requested an invalid digest {text[:80]!r}")
-        digest = BlobDigest(text)
+        if text.startswith(_KEEP):
+            await self._keep(peer, [_digest(one, peer) for one in text.removeprefix(_KEEP).split(" ")])
+            await self._send(frames, peer, _FOUND)
+            return
+        digest = _digest(text, peer)
         if not self._blobs.has(digest):
             await frames.send((_MISSING,))
             return
@@ -47,14 +51,33 @@ class BlobSharing:
                 await self._send(frames, peer, piece)
         await self._send(frames, peer, b"")
 
+    async def _keep(self, peer: NodeId, digests: Iterable[BlobDigest]) -> None:
+        for digest in digests:
+            await self.ensure((digest,), source=peer)
+            await self._blobs.put(b"", digest)  # renews an unused blob, which would otherwise be collected
+
+    async def ask_to_keep(self, node: NodeId, digests: Sequence[BlobDigest]) -> None:
+        """Return once `node` has durably stored these blobs of this node. The caller sets the deadline.
+
+        Raises the node's error, or NodeUnreachableError.
+        """
+        for start in range(0, len(digests), _KEEP_DIGESTS_MAX):
+            async with self._mesh.connect(node, Purpose.CONTENT) as frames:
+                await frames.send(((_KEEP + " ".join(digests[start : start + _KEEP_DIGESTS_MAX])).encode(),))
+                if await frames.receive() != _FOUND:
+                    raise PeerProtocolError(f"{node} did not confirm the blobs")
+
     async def _send(self, frames: FrameStream, peer: NodeId, piece: bytes) -> None:
         with trio.move_on_after(CHUNK_TIMEOUT_S) as scope:
             await frames.send((piece,))
         if scope.cancelled_caught:
             raise NodeUnreachableError(f"{peer} stopped reading")
 
-    async def ensure(self, digests: Iterable[BlobDigest]) -> None:
-        """Fetch any of `digests` that are missing. Raises NotAvailableError naming the first unavailable one."""
+    async def ensure(self, digests: Iterable[BlobDigest], *, source: NodeId | None = None) -> None:
+        """Fetch any of `digests` that are missing, from `source` or else any node.
+
+        Raises NotAvailableError naming the first unavailable one.
+        """
         for digest in digests:
             while not self._blobs.has(digest):
                 running = self._fetching.get(digest)
@@ -63,13 +86,13 @@ class BlobSharing:
                     continue
                 done = self._fetching[digest] = trio.Event()
                 try:
-                    await self._fetch(digest)
+                    await self._fetch(digest, source)
                 finally:
                     del self._fetching[digest]
                     done.set()
 
-    async def _fetch(self, digest: BlobDigest) -> None:
-        others = sorted(self._others(), key=lambda _node: random.random())
+    async def _fetch(self, digest: BlobDigest, source: NodeId | None) -> None:
+        others = [source] if source else sorted(self._others(), key=lambda _node: random.random())
         reasons = []
         for node in others:
             try:
@@ -97,3 +120,9 @@ class BlobSharing:
         with trio.move_on_after(CHUNK_TIMEOUT_S):
             return await frames.receive()
         raise NodeUnreachableError(f"{node} stalled during the transfer")
+
+
+def _digest(text: str, peer: NodeId) -> BlobDigest:
+    if _DIGEST.fullmatch(text) is None:
+        raise PeerProtocolError(f"{peer} requested an invalid digest {text[:80]!r}")
+    return BlobDigest(text)

@@ -1,5 +1,7 @@
 """A replica gets the values of its revision, whatever later deploys, rotations and rollbacks do."""
 
+import random
+
 import pytest
 from msgspec.structs import replace
 
@@ -259,3 +261,28 @@ async def test_upgrade_replaces_no_replica_and_protects_older_revisions():
     assert (site.replica().id, await site.at_next_start()) == (old, b"one")
     site.undo()
     assert [one.id for one in site.copies()] == [old]
+
+
+@pytest.mark.parametrize("seed", range(20))
+async def test_replica_keeps_the_value_it_started_with_through_random_changes(seed):
+    site, rng, started = Site.running(), random.Random(seed), {}
+    site.ship(user(), user("worker"), key=b"one")
+    for _ in range(30):
+        name, value = rng.choice(["web", "worker"]), rng.choice([b"one", b"two", b"bad"])
+        spec = user(name, rng.choice(["web:1", "web:2"]), deploy={"auto_rollback": rng.random() < 0.3})
+        match rng.randrange(8):
+            case 0 | 1 | 2:
+                assert not site.submit(spec, key=value).error
+                assert site.open(KEY, 1, site.state.secrets[KEY].ciphertext) == value
+            case 3:
+                await site.control.set({KEY: value}, request_id=site.fresh(), by=ANN)
+            case 4:
+                site.put(spec)
+            case 5:
+                site.roll_back(spec.id, rng.randrange(1, 10))
+            case _:
+                rng.choice([site.restart, site.stop, site.start, site.remove])(spec.id)
+        rng.choice([site.settle, site.think_all])()
+        for one in site.state.allocations.values():
+            if one.desired is DesiredStatus.RUNNING:
+                assert started.setdefault(one.id, site.value_of(one)) == site.value_of(one)

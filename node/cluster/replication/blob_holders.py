@@ -1,0 +1,39 @@
+"""Choose the nodes that keep the blobs of retained revisions. No I/O."""
+
+import hashlib
+from collections.abc import Iterable
+from typing import Final
+
+from consensus.state.cluster import ClusterState
+from orca.model.ids import BlobDigest, NodeId, ProjectName
+from orca.model.node import NodeAvailability
+from orca.model.roles_and_ca_states import NodeRole
+from orca.model.spec import blobs_of
+
+HOLDERS: Final = 2
+"""Nodes that keep a project's blobs, besides those that received or ran them."""
+HOLDER_SCHEMA: Final = 3
+"""Nodes of a release with an earlier schema fetch a blob only to run it."""
+
+
+def ranked_holders(state: ClusterState, alive: Iterable[NodeId], project: ProjectName) -> list[NodeId]:
+    """Rank the nodes that can keep a project's blobs, by rendezvous hashing. Workers and drained nodes come last."""
+
+    def rank(node: NodeId) -> tuple[bool, bool, bytes]:
+        record = state.nodes[node]
+        is_leaving = record.availability is not NodeAvailability.ACTIVE
+        return is_leaving, record.role is not NodeRole.MEMBER, hashlib.sha256(f"{project} {node}".encode()).digest()
+
+    return sorted((one for one in alive if one in state.nodes and state.nodes[one].schema >= HOLDER_SCHEMA), key=rank)
+
+
+def held_blobs(state: ClusterState, alive: Iterable[NodeId], node: NodeId) -> list[BlobDigest]:
+    """Return the blobs that `node` must keep, each service's newest first."""
+    by_project: dict[ProjectName, dict[BlobDigest, None]] = {}
+    for record in state.services.values():
+        for revision in reversed(record.revisions):
+            for digest in blobs_of(revision.spec):
+                by_project.setdefault(record.spec.project, {})[digest] = None
+    nodes = {node, *alive}
+    own = (blobs for project, blobs in by_project.items() if node in ranked_holders(state, nodes, project)[:HOLDERS])
+    return list(dict.fromkeys(digest for blobs in own for digest in blobs))
