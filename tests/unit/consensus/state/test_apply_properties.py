@@ -2,6 +2,7 @@
 
 import functools
 import hashlib
+import itertools
 import os
 import subprocess
 import sys
@@ -19,6 +20,7 @@ from consensus.state.commands import (
     Change,
     Command,
     PutServices,
+    RaiseSchema,
     RestartService,
     RollbackService,
     ScaleService,
@@ -42,8 +44,13 @@ from tests.unit.consensus.state.command_adapter import on_present_state
 from tests.unit.consensus.state.command_strategies import COMMANDS, COPYING, logs, transfer_logs
 
 GATED = (PutServices, ScaleService, StartService, RestartService, RollbackService)
+TO_SCHEMA_3 = (
+    *(msgspec.structs.replace(one, schema=3) for one in COPYING if isinstance(one, AdmitNode) and one.schema == 2),
+    RaiseSchema(request_id="to 3", at_ms=1, actor="leader", to=3),
+)
 SWITCHED = (
     *COPYING,
+    *TO_SCHEMA_3,
     BeginSwitch(at_ms=0, move="m"),
     SwitchOwner(at_ms=0, move="m", fingerprints={"default/data": "f"}),
 )
@@ -137,9 +144,14 @@ def test_repeated_request_returns_its_first_result_and_changes_nothing(commands:
 @settings(
     max_examples=examples(100), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
-@given(transfer_logs(60))
-def test_transfers_keep_the_state_consistent_and_never_bar_a_new_owner(commands: list[Command]) -> None:
-    state = ClusterState()
+@given(transfer_logs(60), st.booleans())
+def test_transfers_keep_the_state_consistent_and_never_bar_a_new_owner(
+    commands: list[Command], is_upgraded: bool
+) -> None:
+    """Schema 2 is frozen, so there the proposer holds back the pins that would undo a move."""
+    state, drawn = ClusterState(), commands[len(COPYING) :]
+    rest = [*TO_SCHEMA_3, *drawn] if is_upgraded else [one for one in drawn if not isinstance(one, PinImage)]
+    commands = [*COPYING, *rest]
     sent, outcomes = run(commands, state)
     assert not outcomes[len(COPYING) - 1].error
     other = ClusterState()
@@ -180,12 +192,26 @@ def draw_many() -> list[list[Command]]:
     return found
 
 
+def is_accepted_somewhere(kind, states, indexes):
+    """Try drawn commands on the final states. Any edit to the source changes the draws, so order is left to chance."""
+    candidates = [one for commands in draw_many() for one in commands if type(one) is kind][:40]
+    for (state, drawn), index in zip(itertools.product(states, candidates), indexes, strict=False):
+        command = on_present_state(drawn, state, index)
+        if getattr(command, "request_id", None) not in state.requests:
+            outcome = apply(state, LogIndex(index), command)
+            if not outcome.error:
+                state.check_invariants()
+                return True
+    return False
+
+
 def test_every_command_kind_is_generated_and_applied() -> None:
     kinds = get_args(Command)
     drawn: Counter[type] = Counter()
     worked: Counter[type] = Counter()
-    for commands in draw_many():
-        sent, outcomes = run(commands, ClusterState())
+    states = [ClusterState() for _ in draw_many()]
+    for commands, state in zip(draw_many(), states, strict=True):
+        sent, outcomes = run(commands, state)
         drawn.update(type(command) for command in sent)
         worked.update(type(command) for command, outcome in zip(sent, outcomes, strict=True) if not outcome.error)
     finished = [*SWITCHED, FinishMove(at_ms=0, move="m", is_proven=False)]  # too long a path to be drawn
@@ -193,7 +219,8 @@ def test_every_command_kind_is_generated_and_applied() -> None:
     worked.update(type(command) for command, outcome in zip(sent, outcomes, strict=True) if not outcome.error)
     never = [kind.__name__ for kind in kinds if not drawn[kind]]
     assert not never, f"nobody draws {never}"
-    idle = [kind.__name__ for kind in kinds if not worked[kind]]
+    indexes = itertools.count(1000)
+    idle = [kind.__name__ for kind in kinds if not worked[kind] and not is_accepted_somewhere(kind, states, indexes)]
     assert len(idle) <= 3, f"these are always refused, so their effects are not tested: {idle}"
 
 
