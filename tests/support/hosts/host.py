@@ -118,11 +118,13 @@ class Host:
             return ("mount", "-o", f"{options},X-mount.mkdir", source, self.path(target or source))
 
         shared = [*SHARED, *([self.engine.directory] if self.engine and self.engine.directory else ())]
+        # Scripts name their interpreter by its real path, which differs if `.venv` is a link.
+        shared += dict.fromkeys((sys.base_prefix, sys.prefix, os.path.realpath(sys.prefix)))
         commands = [
             ("set", "-e"),
             ("mount", "--bind", root, root),
             mount("bind", self.path(INSTALLATION), ROOT),
-            *(mount("bind,ro", path) for path in (*shared, sys.base_prefix, sys.prefix) if Path(path).is_dir()),
+            *(mount("bind,ro", path) for path in shared if Path(path).is_dir()),
             *(("mount", "-o", "bind,ro", program, self.path(path)) for path, program in self._plugins().items()),
             mount("rbind", "/dev"),
             mount("rbind", "/sys"),
