@@ -3,6 +3,9 @@
 An image ID will not do: the classic store uses the digest of the configuration, the containerd store that of the
 manifest. The fingerprint covers what both report, and what a registry has too: the platform, the uncompressed layers
 and the settings that a container inherits.
+
+The containerd store does not download a layer that it has in another compression, and then inspects the image as empty.
+Such an image has no content to hash. Its ID takes the fingerprint's place, so it equals no other image.
 """
 
 import hashlib
@@ -38,16 +41,32 @@ class LocalImage(msgspec.Struct, frozen=True, kw_only=True):
     tagged_at_ms: int = 0
     healthcheck: Healthcheck = Healthcheck()
 
+    @property
+    def is_opaque(self) -> bool:
+        """Whether the engine reports nothing but the image's names. `volumes` and `healthcheck` may be incomplete."""
+        return self.fingerprint == fingerprint_of_id(self.id)
+
     def matches(self, pin: ImagePin) -> bool:
         """Return whether this is the pinned image, or the pinned manifest list's image for this platform."""
-        return self.fingerprint == pin.fingerprint or any(one.endswith(f"@{pin.digest}") for one in self.digests)
+        has_digest = any(one.endswith(f"@{pin.digest}") for one in self.digests)
+        return has_digest or pin.fingerprint in {self.fingerprint, fingerprint_of_id(self.id)}
+
+
+def fingerprint_of_id(image_id: str) -> str:
+    """Return what stands in for the fingerprint of an image that inspects as empty."""
+    return image_id.rpartition(":")[2]
 
 
 def fingerprint(platform: str, layers: Sequence[str], config: Mapping[str, Any]) -> str:
-    """Hash an image. Engines differ in whether they report empty settings, so those are left out."""
+    """Hash an image; the result is empty if there is nothing to hash.
+
+    Engines differ in whether they report empty settings, so those are left out.
+    """
     health = config.get("Healthcheck") or {}
     settings = {key: config[key] for key in _SETTINGS if config.get(key)}
     checks = {key: health[key] for key in _HEALTH_SETTINGS if health.get(key)}
+    if not (layers or settings):
+        return ""
     return hashlib.sha256(msgspec.json.encode((platform, layers, settings, checks), order="sorted")).hexdigest()
 
 

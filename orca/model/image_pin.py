@@ -11,6 +11,8 @@ CONTENT_PREFIX: Final = "content:"
 """Starts the digest of an image that is in no registry; the image's fingerprint follows."""
 UNBUILT: Final = "to be built"
 """Stands in for the digest of an image that a planned deploy would build from changed source."""
+_EMPTY_IMAGE: Final = "e32a262115ba1592c5bd0d296d0793e88353880404d5271b180ad424a458b1d7"
+"""Earlier releases stored this fingerprint for every image that inspected as empty, so it identifies none."""
 _ALIAS_SUFFIX: Final = re.compile(r"-orca-[0-9a-f]{16}$|@sha256:[0-9a-f]{64}$")
 
 
@@ -24,7 +26,7 @@ class ImagePin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
     @property
     def fingerprint(self) -> str:
         """Hash of the image's layers and configuration; empty until a node has seen them."""
-        return "" if self.origin is None else self.origin.fingerprint
+        return "" if self.origin is None or self.origin.fingerprint == _EMPTY_IMAGE else self.origin.fingerprint
 
     @property
     def is_local(self) -> bool:

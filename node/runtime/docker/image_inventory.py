@@ -4,6 +4,7 @@ import operator
 import re
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from itertools import takewhile
 from typing import Any, Final
 from urllib.parse import quote
@@ -24,7 +25,7 @@ from node.runtime.docker.image_ownership_tags import (
 )
 from node.runtime.docker.response_parser import read_image
 from node.runtime.docker.sdk_threads import QUERY_TIMEOUT_S, SdkPool
-from node.runtime.image_identity import LocalImage
+from node.runtime.image_identity import LocalImage, declared_healthcheck, declared_volumes, fingerprint_of_id
 from orca.model.ids import ClusterId, NodeId
 from orca.model.image_pin import ImagePin
 from orca.model.image_reference import parse_reference
@@ -52,6 +53,18 @@ class ImageInventory:
         reply = await self._call("GET", f"/images/{quote(name, safe='/:@')}/json", tolerate=(400, 404))
         return None if reply is None else read_image(reply)
 
+    async def with_settings(self, image: LocalImage) -> LocalImage:
+        """Return `image` with its volumes and health check, which for an opaque one only a container reveals."""
+        if not image.is_opaque:
+            return image
+        try:
+            config = await self._calls.change("create_container", f"image {image.id}", partial(_inherit, image.id))
+        except DockerApiError as refusal:
+            raise as_error(refusal, f"read the settings of image {image.id}") from refusal
+        return msgspec.structs.replace(
+            image, volumes=declared_volumes(config), healthcheck=declared_healthcheck(config)
+        )
+
     async def ids(self) -> set[str]:
         """List every image, intermediate ones included."""
         return {one["Id"] for one in await self._list({"all": "1"})}
@@ -68,8 +81,10 @@ class ImageInventory:
         listed = [one["Id"] for one in await self._list({"all": "1"})]
         self._fingerprints = {one: self._fingerprints[one] for one in listed if one in self._fingerprints}
         for one in listed:
-            if self._fingerprints.get(one, pin.fingerprint) == pin.fingerprint and (found := await self.inspect(one)):
-                self._fingerprints[one] = found.fingerprint
+            may_match = pin.fingerprint in {self._fingerprints.get(one, pin.fingerprint), fingerprint_of_id(one)}
+            if may_match and (found := await self.inspect(one)):
+                if not found.is_opaque:  # a later pull may complete it
+                    self._fingerprints[one] = found.fingerprint
                 if found.matches(pin):
                     return found
         return None
@@ -223,3 +238,13 @@ class ImageInventory:
                 return None
             raise as_error(refusal, f"{method} {path}") from refusal
         return msgspec.json.decode(content) if content.strip() else None  # Podman sends a newline
+
+
+def _inherit(image_id: str, client: Any) -> dict[str, Any]:
+    """Return the configuration of a container of this image, which is never started."""
+    request = {"Image": image_id, "Entrypoint": ["none"], "HostConfig": {"NetworkMode": "none"}}
+    container = client.create_container_from_config(request, None)["Id"]
+    try:
+        return dict(client.inspect_container(container)["Config"])
+    finally:
+        client.remove_container(container, v=True)

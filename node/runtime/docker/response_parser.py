@@ -19,7 +19,13 @@ from node.runtime.docker.ownership import (
     LABEL_SLOT,
     LABEL_TEMPLATE,
 )
-from node.runtime.image_identity import LocalImage, declared_healthcheck, declared_volumes, fingerprint
+from node.runtime.image_identity import (
+    LocalImage,
+    declared_healthcheck,
+    declared_volumes,
+    fingerprint,
+    fingerprint_of_id,
+)
 from node.runtime.interface import Instance, InstanceState, InstanceStats
 from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.ids import AllocationId, LeaseEpoch, ServiceId, SpecRevision
@@ -244,7 +250,7 @@ def read_image(reply: dict[str, Any]) -> LocalImage:
     layers = tuple((reply.get("RootFS") or {}).get("Layers") or ())
     return LocalImage(
         id=reply["Id"],
-        fingerprint=fingerprint(platform, layers, config),
+        fingerprint=fingerprint(platform, layers, config) or fingerprint_of_id(reply["Id"]),
         layers=layers,
         platform=platform,
         volumes=declared_volumes(config),

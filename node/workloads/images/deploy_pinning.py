@@ -170,7 +170,7 @@ class Resolution:
             )
         verdict = pin_policy.compare(previous, found)
         if verdict is Verdict.SAME:
-            is_better = found.evidence is Evidence.BUILD or previous.pin.origin is None
+            is_better = found.evidence is Evidence.BUILD or not previous.pin.fingerprint
             return msgspec.structs.replace(found.pin, digest=previous.pin.digest) if is_better else previous.pin
         if verdict is Verdict.NEWER:
             return found.pin

@@ -110,7 +110,7 @@ def compare(previous: Previous, candidate: Candidate) -> Verdict:
     if old.origin is None or new.origin is None or (evidence is Evidence.REGISTRY and not old.is_local):
         is_decisive = not old.digest or evidence in {Evidence.REGISTRY, Evidence.BUILD}
         return Verdict.NEWER if is_decisive else Verdict.OUTDATED
-    if old.fingerprint == new.fingerprint:
+    if is_same_image(old, new):
         return Verdict.SAME
     if new.origin.source and (old.origin.source, old.origin.bases) == (new.origin.source, new.origin.bases):
         return Verdict.REBUILT

@@ -91,6 +91,7 @@ class ImageLookup:
         if engine is None or (found := await engine.inventory.inspect(query.image)) is None:
             return None
         await engine.inventory.hold(found)
+        found = await engine.inventory.with_settings(found)
         build = self._builder.latest(query.image) if self._builder else None
         if build is not None and build.origin.fingerprint == found.fingerprint:
             origin = msgspec.structs.replace(build.origin, node=self._node)
@@ -112,8 +113,10 @@ class ImageLookup:
 
     async def running(self, query: ImageQuery, allocation: AllocationId) -> ImagePin | None:
         """Return the image of a container on this node. Raises InstanceNotFoundError."""
-        found = await self.engine.running_image(allocation) if self.engine else None
-        return None if found is None else await self._pin(query, found)
+        engine = self.engine
+        if engine is None or (found := await engine.running_image(allocation)) is None:
+            return None
+        return await self._pin(query, await engine.inventory.with_settings(found))
 
     async def has(self, image: str, pin: ImagePin) -> bool:
         """Return whether this node has the pinned image."""
@@ -190,4 +193,5 @@ class ImageLookup:
         found = await engine.inventory.find(image, pin)
         if found is None:
             return pin
+        found = await engine.inventory.with_settings(found)
         return ImagePin(digest=pin.digest, volumes=found.volumes, origin=ImageOrigin(fingerprint=found.fingerprint))

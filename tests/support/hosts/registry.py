@@ -48,19 +48,29 @@ class Registry:
         self.url = f"http://{namespace.address}:{PORT}"
         self._namespace = namespace
         self._layers = [layer.read_bytes() for layer in layers]
-        self._diff_ids = [_digest(gzip.decompress(layer)) for layer in self._layers]
+        self._diff_ids = {}
 
-    def push(self, image, build="1"):
-        """Point the tag at an image that has `IMAGE_BUILD=build` in its environment, and return its digest."""
+    def push(self, image, build="1", name="", *, is_recompressed=False):
+        """Point the tag, or `name`, at `image` with `IMAGE_BUILD=build` in its environment, and return the digest.
+
+        Recompressed layers have the same files under another digest: their gzip header has another time.
+        """
+        layers = [self._layers[index] for index in LAYERS.get(image.partition(":")[0], (0, 1))]
+        if is_recompressed:
+            layers = [one[:4] + b"\1\0\0\0" + one[8:] for one in layers]
+        env = [PATH, f"IMAGE_BUILD={build}", *IMAGES[image].get("Env", ())]
+        return self.push_layers(name or image, {**IMAGES[image], "Env": env}, layers)
+
+    def push_layers(self, image, settings, layers):
+        """Point the tag at an image with these settings and compressed layers, and return its digest."""
         name, tag = image.split(":")
         repository = f"{self.url}/v2/library/{name}"
-        indexes = LAYERS.get(name, (0, 1))
-        layers = [self._layers[index] for index in indexes]
+        self._diff_ids |= {one: _digest(gzip.decompress(one)) for one in layers if one not in self._diff_ids}
         config = {
             "os": "linux",
             "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-            "config": {**IMAGES[image], "Env": [PATH, f"IMAGE_BUILD={build}", *IMAGES[image].get("Env", ())]},
-            "rootfs": {"type": "layers", "diff_ids": [self._diff_ids[index] for index in indexes]},
+            "config": settings,
+            "rootfs": {"type": "layers", "diff_ids": [self._diff_ids[one] for one in layers]},
             "history": [{"created_by": "debootstrap"}] * len(layers),
         }
         manifest = {

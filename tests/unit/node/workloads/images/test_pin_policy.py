@@ -3,10 +3,12 @@
 import pytest
 
 from node.runtime.docker.response_parser import read_image
-from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict, compare
+from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict, compare, is_same_image
 from orca.model.image_pin import ImagePin
 from orca.model.image_reference import parse_reference
 from orca.model.spec import ImageOrigin
+
+RELEASED_EMPTY = "e32a262115ba1592c5bd0d296d0793e88353880404d5271b180ad424a458b1d7"
 
 
 def pin(content, node="n1", digest="", **origin):
@@ -48,6 +50,26 @@ def test_fingerprint_ignores_what_differs_between_image_stores():
     classic = inspected("config", Hostname="", Image="sha256:9", User="", Labels=None, Tty=False, OnBuild=[])
     assert classic == inspected("manifest", ArgsEscaped=True)
     assert classic not in (inspected("config", "sha256:2"), inspected("config", Env=["A=1"]))
+
+
+def inspected_as_empty(digit):
+    digest = f"sha256:{digit * 64}"
+    reply = {"Id": digest, "RepoDigests": [f"app@{digest}"], "Os": "", "Architecture": "", "RootFS": {}}
+    return read_image(reply | {"Config": {"Cmd": None, "Env": None, "User": ""}})
+
+
+def test_images_that_inspect_as_empty_match_only_their_own_pins():
+    one, other = inspected_as_empty("1"), inspected_as_empty("2")
+    for own in (pin(one.fingerprint), pin(one.fingerprint, digest=one.id), pin(RELEASED_EMPTY, digest=one.id)):
+        assert one.matches(own)
+        assert not other.matches(own)
+    assert not one.matches(pin(RELEASED_EMPTY))
+
+
+def test_pins_with_the_released_fingerprint_of_empty_images_differ_by_digest():
+    old, new = pin(RELEASED_EMPTY, digest="sha256:1"), pin(RELEASED_EMPTY, digest="sha256:2")
+    assert not is_same_image(old, new)
+    assert compare(Previous(pin=old), Candidate(pin=new, evidence=Evidence.USER_TAG)) is Verdict.NEWER
 
 
 @pytest.mark.parametrize(
