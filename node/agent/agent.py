@@ -43,6 +43,7 @@ from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
 from node.store.raft_log_store import FileLogStore
+from node.workloads.decommission import Decommission
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.setup import Workloads
@@ -81,6 +82,7 @@ class Agent:
             traffic=ingress,
             connect=network.remote.connect,
         )
+        self._decommission = Decommission(context, cluster, runtimes)
         gate = self._build_authenticator(started)
         monitored = Monitored(
             proxy=proxy,
@@ -110,6 +112,7 @@ class Agent:
             network.feature(),
             ingress.feature(),
             *workloads.features(),
+            self._decommission.feature(),
             monitoring.feature(),
             services.feature(),
             alerts_feature(context, cluster, workloads, monitoring, services.queries, services.operations),
@@ -168,6 +171,8 @@ class Agent:
             task_status.started(view)
             await self._stop.wait()
             await drain_node(cluster.local_node, self._ingress, self._proxy)
+            if cluster.has_left:
+                await self._decommission.stop_replicas()
             nursery.cancel_scope.cancel()
         if cluster.has_left:
             await self._network.uninstall()

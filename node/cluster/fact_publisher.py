@@ -45,7 +45,7 @@ class LocalNode:
             self._changed()
 
     def removed(self, reason: str) -> None:
-        """Stop accepting work because the cluster removed this node. Running replicas are kept."""
+        """Stop accepting work because the cluster removed this node."""
         self.update(accepts_work=False, refusal=reason)
         self._record(EventKind.NODE_REMOVED, reason, Severity.ERROR)
 

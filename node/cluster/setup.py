@@ -111,7 +111,7 @@ class ClusterServices:
             address_of=self.membership.mesh_address,
             changed=self.changes.decided,
         )
-        self.removal = Removal(self.local_node.removed)
+        self.removal = Removal(started.kept, lambda: self.replica.state, self.local_node.removed)
         self._trust_service = self.trust.control(
             self.removal, self.reader.observation, lambda: self.addresses.mesh, stop
         )
@@ -119,7 +119,7 @@ class ClusterServices:
         self.tokens = ApiTokens(self.proposer)
         self.audit = AuditLog(self.replica)
         self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
-        self.mesh.removed.subscribe(self.removal.mark_removed)
+        self.mesh.removed_by.subscribe(self.removal.mark_removed)
         self.peer_facts.changed.subscribe(self._peers_changed)
         self.changes.on_stored.subscribe(self.local_node.store_succeeded)
         self.changes.on_store_error.subscribe(self.local_node.store_failed)

@@ -136,6 +136,8 @@ class Mesh:
         self._unreachable: Callable[[NodeId], None] = lambda _peer: None
         self.removed = Hook[[RemovedError]]()
         """Called when a peer reports that this node was removed from the cluster."""
+        self.removed_by = Hook[[NodeId, RemovedError]]()
+        """Called just before `removed`, with the peer that reported it."""
         self._removal: RemovedError | None = None
         self._quiet_until = -math.inf
 
@@ -333,6 +335,7 @@ class Mesh:
                 peer.last_error = connection.error.message
         if connection.is_closed_by_peer and isinstance(connection.error, RemovedError):
             self._removal, self._quiet_until = connection.error, now() + REMOVED_RETRY_S
+            self.removed_by(connection.peer, connection.error)
             self.removed(connection.error)
 
     # ------------------------------------------------------------------ listening

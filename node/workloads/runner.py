@@ -24,6 +24,7 @@ from node.workloads.previous_logs.store import LogFiles
 from node.workloads.reconciler.driver import ReconcilerDriver
 from node.workloads.reconciler.events_and_effects import (
     Assignment,
+    Permit,
     RecordEvent,
     RuntimeReported,
     StartProbes,
@@ -102,6 +103,7 @@ class ReplicaRunner:
         self.ownership = OwnershipCheck(node, cluster.replica, context.data_path / "transfers", changed=self._assign)
         self._node = node
         cluster.changes.on_state.subscribe(self._assign)
+        cluster.removal.evicted.subscribe(self._assign)
         traffic.addresses_changed.subscribe(self._publish_addresses)
 
     def perform(self, effect: StartProbes | StopProbes | StatusChanged | StatusDropped | RecordEvent) -> None:
@@ -159,7 +161,10 @@ class ReplicaRunner:
         if state.revision > 0:
             self.previous_logs.on_state()
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
-        changed = self._assignments.changed(state, self.ownership.fence.restrict(state, permits))
+        permits = self.ownership.fence.restrict(state, permits)
+        if why := self._cluster.removal.eviction:
+            permits = dict.fromkeys(state.allocation_table.of_node(self._node), Permit(is_over=True, why=why))
+        changed = self._assignments.changed(state, permits)
         if changed is not None:
             self.reconciler.post(changed)
         self._observed.bump()
@@ -190,8 +195,9 @@ class ReplicaRunner:
             return endpoints
 
         async def with_image() -> ProbeSet:
-            image = None if self._docker is None else await self._docker.running_image(effect.allocation)
-            return probes_of(spec, None if image is None else image.healthcheck)
+            if docker is None or (image := await docker.running_image(effect.allocation)) is None:
+                return probes_of(spec)
+            return probes_of(spec, (await docker.inventory.with_settings(image)).healthcheck)
 
         self.health.start(
             effect.allocation,

@@ -267,12 +267,16 @@ def nodes_table(nodes: Sequence["NodeView"], now_ms: int, console: "Console") ->
     console.table(columns, rows)
     for node in nodes:
         notes = [f"{one.kind.value}: {one.reason}" for one in node.facts.runtimes if not one.is_available]
-        notes += [] if node.facts.accepts_work else [f"is not accepting replicas: {node.facts.refusal}"]
         notes += [] if node.availability is NodeAvailability.ACTIVE else [f"is {node.availability.value}"]
         notes += [f"has a failed GPU ({reason}): {uuid}" for uuid, reason in node.facts.failed_gpus.items()]
         notes += [ingress.note for ingress in node.ingress if ingress.note]
         for note in notes:
             console.line(cut(f"! {node.facts.name} {clean(note)}", console.width), "dim")
+        if not node.facts.accepts_work:  # in full: a removed node says here where its data is
+            for line in wrap(
+                f"! {node.facts.name} is not accepting replicas: {clean(node.facts.refusal)}", console.width
+            ):
+                console.line(line, "dim")
 
 
 def gpus_text(gpus: Sequence["GpuFacts"]) -> str:

@@ -1,6 +1,8 @@
 """Postgres under writes, on named, anonymous, image-declared and bind-mounted storage: updates, moves and host loss."""
 
 import os
+import re
+import shutil
 import time
 
 import pytest
@@ -170,3 +172,38 @@ def test_standby_replaces_a_host_that_was_removed_permanently(cluster, writers):
     cluster.assert_blocked("storage/named")
     promote(cluster, writers["named"], volume, standby)
     assert owners(cluster, volume) == [standby.name]
+
+
+def test_removed_host_stops_its_replicas_for_good_and_sets_its_data_aside(cluster, writers):
+    removed = cluster.hosts[0]
+
+    def boot_and_find_data():
+        removed.wait_engine()
+        removed.spawn("up")
+        refusal = wait_for(
+            lambda: "are stopped" in (text := removed.get("/v1/node").get("facts", {}).get("refusal", "")) and text,
+            "it reports that its replicas are stopped",
+        )
+        assert not removed.container_ids()
+        return re.findall(r"set aside in ([^;]+)", refusal)
+
+    removed.boot()
+    paths = boot_and_find_data()
+    assert [disk_path(removed, one).joinpath("PG_VERSION").exists() for one in paths] == [True, True]  # named, bind
+    assert all(one in removed.orca("status").out for one in paths)
+    assert not removed.path("pg/PG_VERSION").exists()
+
+    removed.cut_power()
+    removed.boot()
+    removed.network.block("!", "-i", "lo")  # no peer can tell it again
+    assert boot_and_find_data() == paths
+    assert removed.orca("token", "create").code == 7
+    assert not removed.container_ids()
+
+    removed.network.unblock()
+    removed.kill()
+    shutil.rmtree(removed.data)
+    cluster.hosts.append(cluster.hosts.pop(0))  # joins go through the first host
+    cluster.join([removed])
+    writers["named"].check()
+    cluster.assert_blocked("storage/bind")

@@ -27,6 +27,7 @@ nodes have renewed. After a node removal, the others fetch a new gossip key over
 
 **Removal** (`local_node_removal`). The state marks the data keys that a removed member could unwrap, and the leader
 replaces them immediately (`node.cluster.secrets.key_rotation`). The removed node learns of its removal from its peers,
-keeps its replicas running and rejects commands. Limitation: it has seen secret values and the CA key. Certificates that
-it signs are unlisted and therefore rejected, but the values remain exposed; `orca nodes rm` warns about this.
+stores that, stops its replicas and rejects commands. Limitation: it has seen secret values and the CA key.
+Certificates that it signs are unlisted and therefore rejected, but the values remain exposed; `orca nodes rm` warns
+about this.
 """

@@ -19,6 +19,7 @@ from orca.model.units import WallMs
 T = TypeVar("T", bound=msgspec.Struct)
 _KEYS: Final = b"trust/keys"
 _OWN: Final = b"trust/own"
+_REMOVAL: Final = b"trust/removal"
 _FOUNDING: Final = b"trust/founding"
 
 
@@ -53,6 +54,14 @@ class OwnTrust(msgspec.Struct, frozen=True, kw_only=True):
     gossip_key_version: int = 0
     has_left: bool = False
     identifies_local_users: bool = False
+
+
+class RemovalRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The cluster has removed this node. `notes` say what became of its replicas and data, finally if `is_complete`."""
+
+    reason: str
+    notes: tuple[str, ...] = ()
+    is_complete: bool = False
 
 
 class BootstrapKeys(msgspec.Struct, frozen=True, kw_only=True):
@@ -126,6 +135,14 @@ class KeyStore:
     async def save_own(self, own: OwnTrust) -> None:
         """Save the credentials without blocking the event loop."""
         await self._environment.write(lambda view: self.put_own(view, own))
+
+    def removal(self) -> RemovalRecord | None:
+        """Return the record of this node's removal, if there is one. Raises StoreCorruptError."""
+        return self._environment.read(lambda view: self._read(view, _REMOVAL, RemovalRecord))
+
+    async def save_removal(self, record: RemovalRecord) -> None:
+        """Save the record of this node's removal."""
+        await self._environment.write(lambda view: self._put(view, _REMOVAL, record))
 
     def _put(self, view: WriteView, key: bytes, record: msgspec.Struct) -> None:
         view.put(Database.LOCAL, key, add_checksum(msgspec.msgpack.encode(record), salt=key))

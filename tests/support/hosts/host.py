@@ -246,11 +246,18 @@ class Host:
             until(responds, f"the engine on {self.name} responds", WAIT_S)
             ensure_image(host=self.docker_url)
 
-    def restart_engine(self):
+    def stop_engine(self):
+        """Shut the engine down, which stops its containers."""
         _signal_below(self._engine_process, signal.SIGTERM)
         self._engine_process.wait(WAIT_S)
+
+    def start_engine(self):
         self._start_engine()
         self.wait_engine()
+
+    def restart_engine(self):
+        self.stop_engine()
+        self.start_engine()
 
     def freeze_engine(self):
         """Make the engine accept connections without responding. Its containers keep running."""
