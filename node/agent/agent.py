@@ -117,7 +117,11 @@ class Agent:
             services.feature(),
             alerts_feature(context, cluster, workloads, monitoring, services.queries, services.operations),
         ]
-        trail = AuditTrail(clock, context.ids, cluster.replica.propose)
+        self._api = self._build_api(gate, monitoring)
+
+    def _build_api(self, gate: Authenticator, monitoring: Monitoring) -> Api:
+        context, cluster = self._context, self._cluster
+        trail = AuditTrail(context.clock, context.ids, cluster.replica.propose)
         dispatcher = Dispatcher(
             (*(route for one in self._features for route in one.routes), *routes_of(DashboardEndpoints(gate.sessions))),
             cluster.reader,
@@ -126,8 +130,8 @@ class Agent:
             check_member=cluster.removal.check,
             tracer=monitoring.telemetry.tracer,
         )
-        self._api = Api(dispatcher, gate)
         self._features.append(Feature(tasks={"audit": trail.run}, counters={"api_requests": dispatcher.counts}))
+        return Api(dispatcher, gate)
 
     @property
     def proxy(self) -> ProxyServer:
