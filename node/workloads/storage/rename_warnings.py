@@ -45,15 +45,16 @@ def rename_warnings(
 def _predecessors(state: ClusterState, spec: ServiceSpec, volume: Volume) -> Iterator[tuple[ServiceId, VolumeRecord]]:
     """Yield the services that wrote what `volume` would be called under their name, newest volume first."""
     is_new_project = all(one.spec.project != spec.project for one in state.services.values())
+    everywhere = [one.id for one in state.services.values() if one.spec.is_global]  # their volumes have no homes
     for record in reversed(state.volumes.values()):
-        for home in record.homes:
-            project, name = split_service_id(home.service)
-            if home.node in record.lost or record.id != f"{project}/{_name_under(volume, spec.name, name)}":
+        for service in [home.service for home in record.homes if home.node not in record.lost] + everywhere:
+            project, name = split_service_id(service)
+            if record.id != f"{project}/{_name_under(volume, spec.name, name)}":
                 continue
-            other = state.services.get(home.service)
+            other = state.services.get(service)
             is_alike = name == spec.name or (other is not None and is_same_image(other.spec, spec))
             if project == spec.project or (is_new_project and is_alike):
-                yield home.service, record
+                yield service, record
 
 
 def _name_under(volume: Volume, service: str, other: str) -> str:

@@ -3,8 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands import ConfirmVolume
 from node.workloads.storage.rename_warnings import rename_warnings
-from orca.model.spec import MountSpec
+from orca.model.spec import MountSpec, ServiceMode
 from orca.model.storage import image_volume_name
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.latest_schema import Upgraded
@@ -40,6 +41,13 @@ def test_renamed_project_is_told_the_name_of_the_docker_volume(kind, name):
     (volume,) = cluster.state.volumes
     (warning,) = warnings(cluster, service(kind, name, "store"))
     assert f"orca-{volume.replace('/', '-')}" in warning
+
+
+def test_renamed_global_service_is_warned_too():
+    old, new = (replace(service("image", name), mode=ServiceMode.GLOBAL) for name in ("db", "database"))
+    cluster, volume = Upgraded.running(old), f"shop/{image_volume_name('db', 0, '/data')}"
+    cluster.apply(ConfirmVolume(at_ms=cluster.at_ms, volume=volume, path="", node="n-a", fingerprint="engine"))
+    assert volume in warnings(cluster, new)[0]
 
 
 def test_limited_token_learns_only_of_its_own_projects():
