@@ -250,7 +250,9 @@ class FakeControl(FakeBlobs):
             self._find(service)
         return AllocationsReply(observation=self.observation(), allocations=())
 
-    async def plan(self, request: DeployRequest, *, deployer: Deployer = CLUSTER) -> PlanReply:
+    async def plan(
+        self, request: DeployRequest, *, deployer: Deployer = CLUSTER, may_compare_secrets=True
+    ) -> PlanReply:
         plans = tuple(ServicePlan(service=entry.id, action=ChangeAction.CREATE) for entry in request.specs)
         return PlanReply(observation=self.observation(), services=plans)
 
