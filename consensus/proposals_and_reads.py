@@ -10,6 +10,7 @@ from consensus.raft import MembershipChange, MembershipProposed
 from consensus.replica import Event, Proposed, ReadRequested, Replica
 from consensus.state.cluster import Outcome
 from consensus.state.commands import Command
+from consensus.state.handlers.image_pins import check_keeps_homes
 from consensus.state.schema import check_proposable
 from orca.errors import NotAvailableError, NotLeaderError, OrcaError
 from orca.model.ids import LogIndex
@@ -79,6 +80,7 @@ class RequestDriver:
         """
         for command in commands:
             check_proposable(self._replica.state, command)
+            check_keeps_homes(self._replica.state, command)
         if self._is_stopped:
             return [NotAvailableError("this node is shutting down and no longer accepts changes")] * len(commands)
         if self._outage:

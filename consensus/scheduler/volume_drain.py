@@ -4,6 +4,7 @@ from consensus.scheduler.reconcile import SchedulingContext
 from consensus.scheduler.volume_moves import choose_target, describe_move
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.volume_groups import VolumeGroup, groups_on
+from consensus.state.volume_links import move_conflict
 from orca.model.ids import NodeId
 from orca.model.placement_and_drain_view import VolumeLeft
 
@@ -43,6 +44,8 @@ def _destination(situation: SchedulingContext, group: VolumeGroup) -> tuple[Node
     record = situation.state.nodes[group.node]
     if group.node in situation.places.away:
         return None, f"{record.name} is unreachable"
+    if conflict := move_conflict(situation.state, group.volume_ids, group.node):
+        return None, conflict
     for move in situation.state.volume_moves.values():
         has_failed = record.drain is not None and move.failed_drain_ms == record.drain.since_ms
         if has_failed and move.source == group.node and move.volume_ids & group.volume_ids:

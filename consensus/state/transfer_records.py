@@ -51,6 +51,7 @@ class MoveRecord(Transfer, frozen=True, kw_only=True):
 
     `restarts` are the replicas that the move has stopped and that are not placed again yet. `failed_drain_ms` is the
     `since_ms` of the source's drain during which the move failed. It identifies that drain without comparing clocks.
+    `has_lost_copy` (since schema 3): the target lost the data before the move ended, so the source must keep its own.
     """
 
     phase: MovePhase
@@ -64,6 +65,7 @@ class MoveRecord(Transfer, frozen=True, kw_only=True):
     data_at_ms: WallMs | None = None
     failure: str = ""
     failed_drain_ms: WallMs | None = None
+    has_lost_copy: bool = False
 
 
 class StandbyRecord(Transfer, frozen=True, kw_only=True):

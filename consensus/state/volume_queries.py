@@ -14,6 +14,8 @@ from orca.model.storage import Volume, local_volumes, pinned_volumes, volume_lab
 
 STORAGE_SCHEMA: Final = 2
 """The schema from which all kinds of storage, and their loss, are tracked."""
+IDENTITY_SCHEMA: Final = 3
+"""The schema from which a home changes only with the data, and a copied volume keeps its fingerprint."""
 
 
 class Loss(msgspec.Struct, frozen=True):
@@ -54,10 +56,10 @@ def losses_of(state: ClusterState, spec: ServiceSpec) -> list[Loss]:
 
 
 def may_reappear(state: ClusterState, loss: Loss, node: NodeId) -> bool:
-    """Return whether `node` could have the lost data: a remounted path, or the same host under a new identity."""
+    """Return whether `node` could have the lost data: a remounted disk, or the same host under a new identity."""
     location, record = loss.location, state.nodes[node]
     if location.node in state.nodes:
-        return location.node == node and bool(loss.volume.path)
+        return location.node == node
     if record.admitted_at_ms < (location.lost_at_ms or 0) or state.volumes[loss.volume.id].location(node):
         return False
     # Schema 1 kept no fingerprints, and any host may have unrelated files at a bind path.
@@ -79,12 +81,25 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
     )
     if not facts:
         return ""
-    for loss in losses_of(state, spec):
+    losses, lost = losses_of(state, spec), f"data is lost: {'; '.join(facts)}"
+    accept = f"`orca start {display_name(spec.id)} --accept-empty`"
+    is_present = all(one.location.node in state.nodes for one in losses)
+    for loss in losses:
         if any(one.data_at_ms for one in standbys_of(state, (loss.volume.id,), loss.location.node)):
-            return f"data is lost: {'; '.join(facts)}. Start from its standby: `orca volume promote {loss.volume.id}`"
+            keep = f". If you put the right files there yourself, {accept} keeps them" if is_present else ""
+            return f"{lost}. Start from its standby: `orca volume promote {loss.volume.id}`{keep}"
+    other = "with whatever is there now, which deletes nothing" if is_present else "without the data"
+    return f"{lost}. Restore it with `orca backup restore FILE --on NODE`, or start {other}: {accept}"
+
+
+def describe_replacement(state: ClusterState, volume: str, node: NodeId) -> str:
+    """Describe a volume that no longer has its fingerprint on `node`, and how to resolve that."""
+    has_standby = any(one.data_at_ms for one in standbys_of(state, (volume,), node))
+    label = volume_label(volume, state.volumes[volume].path if volume in state.volumes else "")
+    way = f"run `orca volume promote {volume}`" if has_standby else "restore a backup"
     return (
-        f"data is lost: {'; '.join(facts)}. Restore it with `orca backup restore FILE --on NODE`, "
-        f"or start without the data: `orca start {display_name(spec.id)} --accept-empty`"
+        f"volume {label} is missing, or another one has taken its place; {way}, or start its service to see how to "
+        "keep the files that are there"
     )
 
 
@@ -93,6 +108,18 @@ def has_moved_away(state: ClusterState, allocation: Allocation, volume: str) -> 
     record = state.volumes.get(volume)
     homes = () if record is None or state.spec_of(allocation).is_global else record.homes
     return bool(homes) and all(home.node != allocation.node for home in homes)
+
+
+def has_home_elsewhere(state: ClusterState, allocation: Allocation, spec: ServiceSpec) -> bool:
+    """Return whether another node has data of this replica, as after a move that the allocation has outlived."""
+    if state.schema < STORAGE_SCHEMA or spec.is_global:
+        return False
+    return any(
+        (home.service, home.slot) == (allocation.service, allocation.slot) and home.node != allocation.node
+        for volume in pinned_volumes(spec, allocation.slot)
+        if volume.id in state.volumes
+        for home in state.volumes[volume.id].homes
+    )
 
 
 def volumes_on(state: ClusterState, node: NodeId) -> dict[str, list[ServiceId]]:

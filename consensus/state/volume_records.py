@@ -20,7 +20,7 @@ class VolumeHome(Record, frozen=True, kw_only=True):
 class VolumeLocation(Record, frozen=True, kw_only=True):
     """A node that has a volume, is chosen to get it, or has lost it.
 
-    `fingerprint` identifies the directory or engine that holds the data; it is empty until the node has seen the
+    `fingerprint` identifies the data in a form that only nodes interpret; it is empty until the node has seen the
     volume. A lost location outlives its node, which is why it keeps `node_name`.
     """
 
@@ -47,6 +47,11 @@ class VolumeRecord(Record, frozen=True, kw_only=True):
     def location(self, node: NodeId) -> VolumeLocation | None:
         """Return the location on `node`, if there is one."""
         return next((one for one in self.locations if one.node == node), None)
+
+    def fingerprint(self, node: NodeId) -> str:
+        """Return the fingerprint of the data on `node`; empty if none is recorded."""
+        location = self.location(node)
+        return "" if location is None else location.fingerprint
 
     @property
     def lost(self) -> dict[NodeId, VolumeLocation]:

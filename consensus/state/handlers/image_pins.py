@@ -3,12 +3,14 @@
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import PinImage
+from consensus.state.commands import Command, PinImage
 from consensus.state.handlers.results_and_validation import NOTHING, HandlerResult, check_text, touch_plans
-from consensus.state.handlers.volumes import has_moved_away, settle_volumes
+from consensus.state.handlers.volumes import settle_volumes
 from consensus.state.records import RevisionRecord
+from consensus.state.volume_queries import IDENTITY_SCHEMA, has_home_elsewhere
+from orca.errors import NotAvailableError
 from orca.model.allocation import DesiredStatus
-from orca.model.ids import StateRevision
+from orca.model.ids import StateRevision, display_name
 from orca.model.image_pin import ImagePin, pin_of, with_pin
 
 
@@ -22,11 +24,27 @@ def pin_image(state: ClusterState, at: StateRevision, command: PinImage) -> Hand
     if revisions == record.revisions:
         return NOTHING
     state.services[record.id] = msgspec.structs.replace(record, revisions=revisions)
-    running = (one for one in state.allocations_of(record.id) if one.desired is DesiredStatus.RUNNING)
-    for allocation in [one for one in running if not has_moved_away(state, one)]:
-        settle_volumes(state, allocation)
+    for allocation in state.allocations_of(record.id):
+        if allocation.desired is DesiredStatus.RUNNING:
+            settle_volumes(state, allocation)
     touch_plans(state, at)
     return NOTHING
+
+
+def check_keeps_homes(state: ClusterState, command: Command) -> None:
+    """Raise NotAvailableError for a pin that would make a former owner the home of a volume again.
+
+    Schema 2 does that, and must go on doing it for as long as older nodes apply the same log.
+    """
+    if not isinstance(command, PinImage) or state.schema >= IDENTITY_SCHEMA:
+        return
+    running = (one for one in state.allocations_of(command.service) if one.desired is DesiredStatus.RUNNING)
+    if any(has_home_elsewhere(state, one, state.spec_of(one)) for one in running):
+        name = display_name(command.service)
+        raise NotAvailableError(
+            f"cannot pin the image of {name} while it has a replica on the former owner of its volume; "
+            f"run `orca stop {name}` first, or upgrade every node"
+        )
 
 
 def _pinned(revision: RevisionRecord, command: PinImage) -> RevisionRecord:

@@ -11,6 +11,7 @@ from consensus.state.handlers.services import promote
 from consensus.state.handlers.volumes import settle_volumes
 from consensus.state.records import RemovedSpec
 from consensus.state.transfer_queries import barred_nodes
+from consensus.state.volume_queries import IDENTITY_SCHEMA, has_home_elsewhere
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import StateRevision
@@ -68,6 +69,8 @@ def _check(state: ClusterState, plan: CommitPlan) -> None:
                 raise CommandRejected(
                     "conflict", f"the plan places {placement.id} on {placement.node}, which {reason} ({volume.label})"
                 )
+        if state.schema >= IDENTITY_SCHEMA and has_home_elsewhere(state, placement, revision.spec):
+            raise CommandRejected("conflict", f"the plan places {placement.id} on {placement.node}, away from its data")
     for allocation in (
         *plan.stops,
         *plan.forgets,

@@ -19,6 +19,8 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.transfer_queries import active_moves, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
 from consensus.state.volume_groups import outermost, owners, reference
+from consensus.state.volume_links import removal_conflict
+from consensus.state.volume_queries import IDENTITY_SCHEMA
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, StateRevision, display_name
 from orca.model.storage import volumes_of
@@ -111,6 +113,8 @@ def _check_unused(state: ClusterState, volume: str) -> None:
     if users:
         names = ", ".join(map(display_name, sorted(users)))
         raise CommandRejected("conflict", f"volume {volume} is in use by {names}; {hint}")
+    if state.schema >= IDENTITY_SCHEMA and (conflict := removal_conflict(state, volume)):
+        raise CommandRejected("conflict", conflict)
     if active_moves(state, (volume,)):
         raise CommandRejected("conflict", f"volume {volume} is being moved; wait for the move or cancel it")
     if standbys_of(state, (volume,)):

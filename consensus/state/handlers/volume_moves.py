@@ -40,6 +40,8 @@ from consensus.state.handlers.volumes import hand_over
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
 from consensus.state.transfer_records import Cleanup, MoveRecord, Replica, StandbyRecord, VolumeRef
 from consensus.state.volume_groups import added_volumes, allocations_using, outermost, owners
+from consensus.state.volume_links import move_conflict
+from consensus.state.volume_queries import IDENTITY_SCHEMA
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, StateRevision
 from orca.model.units import WallMs
@@ -121,6 +123,7 @@ def _put(state: ClusterState, move: MoveRecord) -> None:
 def _begin_move(state: ClusterState, command: MoveVolume) -> None:
     check_transfer_id(state, command.move)
     group = require_copyable(state, command.volume, command.source, command.target)
+    _check_unlinked(state, group.volume_ids, command.source)
     names = state.nodes[command.source].name, state.nodes[command.target].name
     _add(state, _new_move(command.move, group.volumes, (command.source, command.target), names, command.at_ms))
 
@@ -186,6 +189,13 @@ def _check_unchanged(state: ClusterState, move: MoveRecord) -> None:
     check_vacant(state, move.volume_ids, move.target)
     if not move.standby and (added := added_volumes(state, move)):
         raise CommandRejected("conflict", f"volume {added[0].label} was added during the move; start the move again")
+    if not move.standby:
+        _check_unlinked(state, move.volume_ids, move.source)
+
+
+def _check_unlinked(state: ClusterState, volumes: frozenset[str], source: NodeId) -> None:
+    if state.schema >= IDENTITY_SCHEMA and (conflict := move_conflict(state, volumes, source)):
+        raise CommandRejected("conflict", conflict)
 
 
 def _running(state: ClusterState, move: MoveRecord) -> list[Replica]:
@@ -254,7 +264,7 @@ def _follow(state: ClusterState, standby: StandbyRecord, move: MoveRecord, new_i
 
 def _finish(state: ClusterState, move: MoveRecord, at_ms: WallMs, *, is_proven: bool) -> None:
     for volume in () if move.standby else outermost(move.volumes):
-        is_disposable = is_proven and not volume.path and not volume.engine_name
+        is_disposable = is_proven and not move.has_lost_copy and not volume.path and not volume.engine_name
         action = Cleanup.DELETE if is_disposable else Cleanup.SET_ASIDE
         add_leftovers(state, move.id, (volume,), move.source, action, at_ms)
     _put(state, replace(move, phase=MovePhase.DONE, changed_at_ms=at_ms, restarts=()))

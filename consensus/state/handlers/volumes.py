@@ -17,8 +17,8 @@ from consensus.state.commands import (
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
-from consensus.state.transfer_queries import barred_nodes, standbys_of
-from consensus.state.volume_queries import STORAGE_SCHEMA, losses_of, slots_of
+from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
+from consensus.state.volume_queries import IDENTITY_SCHEMA, STORAGE_SCHEMA, has_home_elsewhere, losses_of, slots_of
 from consensus.state.volume_records import VolumeHome, VolumeLocation, VolumeRecord, volume_ids
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
@@ -53,8 +53,10 @@ def apply_volume(state: ClusterState, at: StateRevision, command: VolumeCommand)
 
 
 def settle_volumes(state: ClusterState, placement: Allocation) -> None:
-    """Record that the data of this replica is on its node from now on."""
+    """Record that the data of this replica is on its node from now on, unless another node has it."""
     spec = state.spec_of(placement)
+    if state.schema >= IDENTITY_SCHEMA and has_home_elsewhere(state, placement, spec):
+        return
     if state.schema < STORAGE_SCHEMA or spec.is_global:
         paths = dict.fromkeys(volume_ids(spec), "")
     else:
@@ -70,18 +72,6 @@ def settle_volumes(state: ClusterState, placement: Allocation) -> None:
         replica = (placement.service, placement.slot)
         for move in [one for one in state.volume_moves.values() if replica in one.restarts]:
             state.volume_moves[move.id] = replace(move, restarts=tuple(one for one in move.restarts if one != replica))
-
-
-def has_moved_away(state: ClusterState, allocation: Allocation) -> bool:
-    """Return whether another node has taken over data of this replica, which the scheduler has yet to stop."""
-    spec = state.spec_of(allocation)
-    if state.schema < STORAGE_SCHEMA or spec.is_global:
-        return False
-    return any(
-        (home.service, home.slot) == (allocation.service, allocation.slot) and home.node != allocation.node
-        for volume in pinned_volumes(spec, allocation.slot)
-        for home in _record(state, volume.id, volume.path).homes
-    )
 
 
 def hand_over(
@@ -102,7 +92,8 @@ def _rehomed(record: VolumeRecord, source: NodeId, target: NodeId) -> VolumeReco
 
 def adopt_volumes(state: ClusterState) -> None:
     """Migrate to schema 2: pin the bind mounts of running replicas. Of two in one slot, the newer wins."""
-    for one in sorted(state.allocations.values(), key=lambda one: (one.created_at_ms, one.id)):
+    first_wins = state.schema >= IDENTITY_SCHEMA
+    for one in sorted(state.allocations.values(), key=lambda one: (one.created_at_ms, one.id), reverse=first_wins):
         if one.desired is DesiredStatus.RUNNING:
             settle_volumes(state, one)
 
@@ -118,7 +109,10 @@ def lose_volumes(state: ClusterState, node: NodeId, at_ms: WallMs = WallMs(0)) -
 
 
 def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
-    """Stop expecting the volumes of a removed service to exist: deleting them is now up to the user."""
+    """Stop expecting the volumes of a removed service to exist: deleting them is now up to the user.
+
+    One that is being copied keeps its fingerprint, or an empty volume of its name could replace the standby.
+    """
     unused = _volume_ids(removed)
     if not unused or state.schema < STORAGE_SCHEMA:
         return
@@ -133,6 +127,8 @@ def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
             unused -= _volume_ids(other.spec)
     for volume in sorted(unused & state.volumes.keys()):
         record = state.volumes[volume]
+        if state.schema >= IDENTITY_SCHEMA and (standbys_of(state, (volume,)) or active_moves(state, (volume,))):
+            continue
         kept = (_new_location(state, one.node) if one.node in state.nodes else one for one in record.locations)
         state.volumes[volume] = replace(record, locations=tuple(kept))
 
@@ -197,6 +193,9 @@ def _report_missing(state: ClusterState, command: ReportMissingVolume) -> None:
     if location is not None and location.fingerprint:
         _put_location(state, record, replace(location, lost_at_ms=command.at_ms))
         state.allocations[allocation.id] = replace(allocation, desired=DesiredStatus.STOPPED)
+        for move in active_moves(state, (record.id,)) if state.schema >= IDENTITY_SCHEMA else ():
+            if move.target == allocation.node:
+                state.volume_moves[move.id] = replace(move, has_lost_copy=True)
 
 
 def _accept_empty(state: ClusterState, command: AcceptEmptyVolumes) -> None:

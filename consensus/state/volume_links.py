@@ -1,0 +1,37 @@
+"""Protect a Docker volume that a service uses under another ID, as after a project was renamed."""
+
+from collections.abc import Iterable
+
+from consensus.state.cluster import ClusterState
+from consensus.state.volume_writers import engine_name_of, held_data, linked_writers
+from orca.model.ids import NodeId, ServiceId, display_name
+
+
+def removal_conflict(state: ClusterState, volume: str) -> str:
+    """Return why the files of one of Orca's own volumes must not be deleted; empty if no other ID uses them."""
+    record = state.volumes.get(volume)
+    if record is not None and (record.path or record.engine_name):
+        return ""
+    return _describe(state, volume, linked_writers(state, volume))
+
+
+def move_conflict(state: ClusterState, volumes: Iterable[str], source: NodeId) -> str:
+    """Return why these volumes must stay on `source`; empty if no service there uses one under another ID."""
+    for volume in sorted(volumes):
+        name = engine_name_of(state, volume)
+        users = [
+            service
+            for service in linked_writers(state, volume)
+            if any(
+                name in one.names and source in (one.nodes or {source})
+                for one in held_data(state, state.services[service])
+            )
+        ]
+        if users:
+            return f"{_describe(state, volume, users)}; a move would leave that behind"
+    return ""
+
+
+def _describe(state: ClusterState, volume: str, users: list[ServiceId]) -> str:
+    names = ", ".join(map(display_name, users))
+    return names and f"volume {volume} is Docker volume {engine_name_of(state, volume)}, which is in use by {names}"
