@@ -11,6 +11,9 @@ from typing import Final
 import msgspec
 import trio
 
+from node.runtime.inode_marks import birth_ns, inode_generation
+from node.runtime.volume_identity import Fingerprint
+
 COPIES: Final = ".orca-copies"
 """The directory, or the suffix of its name, in which copies of a volume are staged."""
 PLACEHOLDERS: Final = frozenset({"lost+found", ".gitkeep", ".keep", ".gitignore", COPIES})
@@ -28,7 +31,7 @@ class PathKind(enum.Enum):
 
 
 class PathInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of a path. `fingerprint` changes when another file, directory or file system takes its place."""
+    """The state of a path. `fingerprint` is a stored `Fingerprint`, or empty if the path is missing."""
 
     kind: PathKind = PathKind.MISSING
     has_data: bool = False
@@ -62,8 +65,15 @@ def _inspect(path: Path) -> PathInfo:
     elif stat.S_ISREG(info.st_mode):
         kind, has_data = PathKind.FILE, info.st_size > 0
     else:
-        kind, has_data = PathKind.SPECIAL, True
-    return PathInfo(kind=kind, has_data=has_data, fingerprint=f"{kind.value}:{_host_id()}:{info.st_ino}")
+        return PathInfo(kind=PathKind.SPECIAL, has_data=True, fingerprint=f"special:{_host_id()}:{info.st_ino}")
+    fingerprint = Fingerprint(
+        place=f"{kind.value}:{_host_id()}:{info.st_ino}",
+        inode=info.st_ino,
+        birth_ns=birth_ns(path),
+        generation=inode_generation(path),
+        is_empty=not has_data,
+    )
+    return PathInfo(kind=kind, has_data=has_data, fingerprint=str(fingerprint))
 
 
 def _has_entries(directory: Path) -> bool:

@@ -14,9 +14,12 @@ from pathlib import Path
 from typing import Final
 
 from node.runtime.bind_source_inspection import COPIES, PLACEHOLDERS
+from node.runtime.inode_marks import birth_ns, inode_generation
 
 _INSTALLED: Final = "installed"
 """Holds the path, relative to its own directory, that the volume's files came from."""
+_SEAL: Final = ".seal"
+"""The suffix of the file next to a staged copy that says which refresh completed it, and whether it had data."""
 
 
 class VolumeDirectory:
@@ -31,7 +34,8 @@ class VolumeDirectory:
         if not self.path.exists():
             return ""
         info = self.path.stat()
-        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{info.st_dev}:{info.st_ino}"
+        boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+        return f"{boot}:{info.st_dev}:{info.st_ino}:{birth_ns(self.path)}:{inode_generation(self.path)}"
 
     def has_data(self) -> bool:
         """Return whether it holds anything but placeholders."""
@@ -49,6 +53,33 @@ class VolumeDirectory:
         staged = self._make_copies() / transfer / generation
         staged.mkdir(parents=True, exist_ok=True)
         return staged
+
+    def seal(self, transfer: str, generation: str, token: str) -> None:
+        """Mark a staged copy as complete, so that no other directory in its place can pass for it."""
+        staged = self._copies() / transfer / generation
+        if not staged.exists():
+            raise FileNotFoundError(errno.ENOENT, "the copy has been deleted", str(staged))
+        write_durably(staged.with_suffix(_SEAL), f"{token} {VolumeDirectory(staged).has_data()}".encode())
+
+    def has_copy(self, transfer: str, generation: str, token: str) -> bool:
+        """Return whether the copy that was sealed with `token` is still there. Older releases sealed none."""
+        files = self._files_of_copy(transfer, generation)
+        if not token or not files.path.exists():
+            return files.path.exists()
+        try:
+            seal = (self._copies() / transfer / generation).with_suffix(_SEAL).read_bytes()
+        except FileNotFoundError:
+            return False
+        return seal in {f"{token} False".encode(), f"{token} {files.has_data()}".encode()}
+
+    def copy_has_data(self, transfer: str, generation: str) -> bool:
+        """Return whether a copy holds anything but placeholders."""
+        return self._files_of_copy(transfer, generation).has_data()
+
+    def _files_of_copy(self, transfer: str, generation: str) -> "VolumeDirectory":
+        staged = VolumeDirectory(self._copies() / transfer / generation)
+        is_installed = (self._copies() / transfer / _INSTALLED).exists() and not staged.has_data()
+        return self if is_installed else staged
 
     def install(self, transfer: str, generation: str, *, file: str = "") -> None:
         """Make a staged copy, or the one `file` in it, the volume. Never replaces data."""

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
     from orca.cli.console import Console
     from orca.client import NodeClient
-    from orca.model.backup import BackupContents, BackupsReply, VolumeContents
+    from orca.model.backup import BackupContents, BackupsReply, VolumeContents, VolumeRestored
     from orca.model.ids import ProjectName
 
 TIMEOUT_S: Final = 300.0
@@ -184,6 +184,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
     from orca.cli.recovery_key_input import read_recovery_key
     from orca.client import discover_node, open_client
     from orca.client.volumes import TRANSFER_TIMEOUT_S
+    from orca.errors import NotFoundError
 
     console = session.console
     key = await trio.to_thread.run_sync(read_recovery_key, console, flags["recovery_key_file"], abandon_on_cancel=True)
@@ -196,13 +197,22 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
                 yield piece
 
     address = discover_node(session.node, console.environ)
-    async with (
-        open_client(address, timeout_s=TRANSFER_TIMEOUT_S, credentials=session.credentials()) as client,
-        aclosing(read()) as pieces,
-    ):
-        reply = await client.about_volumes.restore(
-            project, name, pieces, on=flags["on_node"], overwrite=flags["overwrite"]
-        )
+
+    async def restore(create: str | None) -> "VolumeRestored":
+        async with (
+            open_client(address, timeout_s=TRANSFER_TIMEOUT_S, credentials=session.credentials()) as client,
+            aclosing(read()) as pieces,
+        ):
+            return await client.about_volumes.restore(
+                project, name, pieces, on=flags["on_node"], overwrite=flags["overwrite"], create=create
+            )
+
+    try:
+        reply = await restore(None)  # older nodes reject `create`
+    except NotFoundError:
+        if f"{project}/{name}" != about.volume:  # the name may be mistyped
+            raise
+        reply = await restore(about.storage or "unknown")
     if console.as_json:
         console.data(reply)
     else:

@@ -77,9 +77,10 @@ class VolumeCalls:
         *,
         on: str | None = None,
         overwrite: bool = False,
+        create: str | None = None,
     ) -> VolumeRestored:
-        """Restore a volume from a gzipped tar stream."""
-        target = target_of(_path(project, volume), (("on", on), ("overwrite", overwrite or None)))
+        """Restore a volume from a gzipped tar stream. `create` says how to create it if nothing is left of it."""
+        target = target_of(_path(project, volume), (("on", on), ("overwrite", overwrite or None), ("create", create)))
         async with self._caller.open("PUT", target, headers=(("content-type", PACKED),), body=pieces) as stream:
             answer = await stream.read(ERROR_BYTES_MAX)
             if stream.status >= 400:

@@ -59,7 +59,8 @@ class BackupContents(msgspec.Struct, frozen=True, kw_only=True):
 class VolumeContents(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Contents and origin of the backup of a volume, named `<project>/<name>`.
 
-    `files` and `size_bytes` are known only after reading the whole backup.
+    `files` and `size_bytes` are known only after reading the whole backup. `storage` is `docker`, `wasm` or the host
+    path of a bind mount; older releases left it empty.
     """
 
     format: int
@@ -70,6 +71,7 @@ class VolumeContents(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     made_at_ms: WallMs
     files: int = 0
     size_bytes: Bytes = Bytes(0)
+    storage: str = ""
 
 
 class VolumeRestored(msgspec.Struct, frozen=True, kw_only=True):

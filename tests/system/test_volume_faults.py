@@ -1,6 +1,7 @@
 """Moves and standbys of a volume with unusual files, while daemons are killed and disks fill up."""
 
 import hashlib
+import json
 import os
 import random
 import signal
@@ -283,12 +284,36 @@ def test_standby_that_cannot_be_refreshed_keeps_its_copy_and_can_replace_a_delet
     owner.docker("container", "prune", "--force")
     owner.docker("volume", "rm", "orca-files-data")
     assert "is missing" in owner.orca("volume", "standby", VOLUME, "--max-pause", "30s").err
+    owner.docker("run", "--rm", "-v", "orca-files-data:/data", WEB_IMAGE, "true")
+    assert "taken its place" in owner.orca("volume", "standby", VOLUME).err
     assert view(cluster, VOLUME)["standby"]["data_at_ms"] == stated_ms
     cluster.orca("start", SERVICE, "--detach")
     cluster.assert_blocked(SERVICE)
     assert f"orca volume promote {VOLUME}" in cluster.orca("why", SERVICE).out
     cluster.orca("volume", "promote", VOLUME)
     cluster.orca("volume", "standby", VOLUME, "--off")
+    files.check(standby)
+
+
+def test_recreated_volume_is_not_copied_and_its_live_owner_does_not_prevent_a_promotion(cluster, files):
+    owner = files.owner
+    standby = cluster.others(owner)[0]
+    cluster.orca("backup", "key", "--new")
+    cluster.orca("stop", SERVICE)
+    files.note_progress()
+    cluster.orca("volume", "standby", VOLUME, "--to", standby.name, "--every", "1h")
+    assert "is alive and owns" in owner.orca("volume", "promote", VOLUME).err
+
+    labels = json.loads(owner.docker("volume", "inspect", "orca-files-data"))[0]["Labels"]
+    owner.docker("container", "prune", "--force")
+    owner.docker("volume", "rm", "orca-files-data")
+    owner.docker("volume", "create", *(f"--label={name}={value}" for name, value in labels.items()), "orca-files-data")
+    assert "taken its place" in owner.orca("volume", "move", VOLUME, "--to", cluster.others(owner)[1].name).err
+    assert "taken its place" in standby.orca("backup", "volume", VOLUME, "empty.age").err
+    assert not standby.path("empty.age").exists()
+    cluster.orca("volume", "promote", VOLUME)
+    cluster.orca("volume", "standby", VOLUME, "--off")
+    cluster.orca("start", SERVICE)
     files.check(standby)
 
 

@@ -38,7 +38,7 @@ class BackupManager:
             reply,
             every_s=None if known.every_ms is None else known.every_ms // 1000,
             overdue_s=0 if known.due_at_ms is None else self._late_s(known.due_at_ms),
-            volumes=tuple(self._view(state, one) for one in marked_volumes(state)),
+            volumes=self._volume_views(state),
             failure=known.failure,
             backups=tuple(
                 BackupView(
@@ -61,6 +61,25 @@ class BackupManager:
 
     def _late_s(self, due_at_ms: int) -> int:
         return max(0, self._proposer.clock.wall() - due_at_ms) // 1000
+
+    def _volume_views(self, state: ClusterState) -> tuple[SavedVolumeView, ...]:
+        """Return the marked volumes, and the last backup of each one whose service is stopped or removed."""
+        views = [self._view(state, one) for one in marked_volumes(state)]
+        current = {one.volume for one in views if one.place}
+        former: dict[str, SavedVolumeView] = {}
+        for key, saved in state.known_backups.volumes.items():
+            volume, _, node = key.rpartition("@")
+            if (made := saved.made) is None or volume in current:
+                continue
+            if volume not in former or made.at_ms > (former[volume].made_at_ms or 0):
+                former[volume] = SavedVolumeView(
+                    volume=volume,
+                    node=_name_of(state, NodeId(node)),
+                    made_at_ms=made.at_ms,
+                    place=made.place,
+                    size_bytes=Bytes(made.size_bytes),
+                )
+        return tuple(sorted((*views, *former.values()), key=lambda one: one.volume))
 
     def _view(self, state: ClusterState, volume: MarkedVolume) -> SavedVolumeView:
         saved = state.known_backups.volumes.get(volume.key)

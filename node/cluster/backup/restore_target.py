@@ -1,11 +1,18 @@
-"""Choose the node to which a lost volume is restored. No I/O."""
+"""Choose the node to which a lost or removed volume is restored. No I/O."""
+
+import re
+from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.volume_queries import data_nodes, losses_of
 from consensus.state.volume_records import VolumeRecord
-from orca.errors import ConflictError, NotFoundError
-from orca.model.ids import NodeId
-from orca.model.storage import pinned_volumes
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.ids import NodeId, ProjectName, ServiceName
+from orca.model.spec import ContainerImage, MountKind, MountSpec, RuntimeKind, ServiceSpec
+from orca.model.storage import pinned_volumes, volumes_of
+
+_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
+_DERIVED_NAME: Final = re.compile(r".*-[0-9a-f]{8}")
 
 
 def replaced_node(record: VolumeRecord, target: NodeId) -> NodeId | None:
@@ -28,10 +35,7 @@ def restore_target(state: ClusterState, record: VolumeRecord, on: str | None, he
             raise ConflictError(f"volume {record.id} is lost on one node and intact on another", hint="add `--on NODE`")
         candidates = _companion_nodes(state, record, here) or record.lost.keys() & state.nodes.keys()
         return min(candidates, default=here)
-    target = next((node for node, one in state.nodes.items() if on in {node, one.name}), None)
-    if target is None:
-        names = ", ".join(sorted(one.name for one in state.nodes.values()))
-        raise NotFoundError(f"node {on[:80]!r} not found; available nodes: {names}")
+    target = named_node(state, on)
     required = _companion_nodes(state, record, target)
     if required and target not in required:
         name = state.nodes[min(required)].name
@@ -39,6 +43,34 @@ def restore_target(state: ClusterState, record: VolumeRecord, on: str | None, he
             f"the service that needs {record.id} has its other data on {name}", hint=f"use `--on {name}`"
         )
     return target
+
+
+def named_node(state: ClusterState, name: str) -> NodeId:
+    """Return the node with this name or ID. Raises NotFoundError."""
+    found = next((node for node, one in state.nodes.items() if name in {node, one.name}), None)
+    if found is None:
+        names = ", ".join(sorted(one.name for one in state.nodes.values()))
+        raise NotFoundError(f"node {name[:80]!r} not found; available nodes: {names}")
+    return found
+
+
+def check_creatable(project: ProjectName, volume: str, storage: str) -> None:
+    """Raise InvalidRequestError unless a volume that the cluster does not know can be created as `storage`."""
+    if not _NAME.fullmatch(project) or not _NAME.fullmatch(volume):
+        raise InvalidRequestError(f"invalid volume name {f'{project}/{volume}'[:120]!r}: use letters, digits and _.-")
+    if storage == "unknown" and _DERIVED_NAME.fullmatch(volume):
+        raise InvalidRequestError(
+            f"this backup is from an older release and does not say whether {project}/{volume} is a bind mount",
+            hint="deploy its service, stop it, and restore with --overwrite",
+        )
+    if storage in {"unknown", *(one.value for one in RuntimeKind)}:
+        return
+    mount = MountSpec(target="/", kind=MountKind.BIND, source=storage)
+    binds = volumes_of(ServiceSpec(name=ServiceName("restore"), source=ContainerImage(image="none"), mounts=(mount,)))
+    if not storage.startswith("/") or "\0" in storage or [one.name for one in binds] != [volume]:
+        raise InvalidRequestError(
+            f"cannot create volume {volume} as {storage[:200]!r}: use docker, wasm or the host path of that bind mount"
+        )
 
 
 def _companion_nodes(state: ClusterState, record: VolumeRecord, target: NodeId) -> set[NodeId]:

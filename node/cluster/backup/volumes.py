@@ -10,13 +10,18 @@ import trio
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, barred_nodes
-from consensus.state.volume_queries import has_moved_away
+from consensus.state.volume_groups import is_inside
+from consensus.state.volume_links import removal_conflict
+from consensus.state.volume_queries import STORAGE_SCHEMA, describe_replacement, has_moved_away
+from consensus.state.volume_records import VolumeRecord
+from consensus.state.volume_writers import engine_name_of
 from node.cluster.backup.restore_locks import RestoreLocks
-from node.cluster.backup.restore_target import replaced_node, restore_target
+from node.cluster.backup.restore_target import check_creatable, named_node, replaced_node, restore_target
 from node.cluster.backup.thread_streams import iterate_in_thread, stream_from_thread
 from node.core.proposer import Log
 from node.core.request_to_command import raise_if_rejected
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
+from node.runtime.volume_identity import is_same_volume
 from node.store.node_identity import Identity
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NotFoundError, OrcaError
@@ -45,7 +50,7 @@ class VolumeData(Protocol):
         ...
 
     async def fingerprint(self, project: ProjectName, volume: str) -> str:
-        """Return the identity of the engine or directory that holds the volume; empty if it is missing."""
+        """Return the volume's `Fingerprint` in its stored form; empty if it is missing."""
         ...
 
     async def create(self, project: ProjectName, volume: str) -> None:
@@ -98,6 +103,8 @@ class VolumeBackups:
             if _mounts(state.spec_of(one), project, volume, one.slot)
             and not has_moved_away(state, one, f"{project}/{volume}")
         ]
+        if record is not None and not homes:  # restored, and not used since
+            homes = [one.node for one in record.locations if one.fingerprint]
         names = {node: state.nodes[node].name for node in sorted(set(homes)) if node in state.nodes}
         if not names and record is not None and record.lost:
             raise NotFoundError(
@@ -122,25 +129,40 @@ class VolumeBackups:
             )
         return found[0]
 
-    def restore_target(self, project: ProjectName, volume: str, on: str | None) -> NodeId:
-        """Return the node to restore to: any node for a lost volume, else its `home`."""
+    def restore_target(self, project: ProjectName, volume: str, on: str | None, create: str | None = None) -> NodeId:
+        """Return the node to restore to: any node for a lost volume or one to `create`, else its `home`."""
         state = self._replica.state
         record = state.volumes.get(f"{project}/{volume}")
+        if create is not None and self._is_unknown(project, volume):
+            check_creatable(project, volume, create)
+            return self._node if on is None else named_node(state, on)
         if record is None or not record.lost:
             return self.home(project, volume, on)
         return restore_target(state, record, on, self._node)
 
-    def host_path(self, project: ProjectName, volume: str) -> str:
+    def host_path(self, project: ProjectName, volume: str, create: str | None = None) -> str:
         """Return the source of a bind mount; empty for any other volume."""
         record = self._replica.state.volumes.get(f"{project}/{volume}")
+        if record is None and create is not None and create.startswith("/") and self._is_unknown(project, volume):
+            return create
         return "" if record is None else record.path
+
+    def _is_unknown(self, project: ProjectName, volume: str) -> bool:
+        """Return whether no node is known to have, or to have lost, the volume, and the state could record one."""
+        state = self._replica.state
+        record = state.volumes.get(f"{project}/{volume}")
+        if record is not None and (record.homes or record.lost or any(one.fingerprint for one in record.locations)):
+            return False
+        is_mounted = any(_mounts(state.spec_of(one), project, volume, one.slot) for one in state.allocations.values())
+        return state.schema >= STORAGE_SCHEMA and not is_mounted
 
     async def save(
         self, project: ProjectName, volume: str, *, is_live: bool, before: str
     ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         """Stream the volume, encrypted to the recovery key. The shell command `before` first runs in a replica.
 
-        Raises ConflictError without a recovery key, or if replicas may write to it (unless `is_live` or `before`).
+        Raises ConflictError without a recovery key, if it is not the recorded volume, or if replicas may write to it
+        (unless `is_live` or `before`).
         """
         state = self._replica.state
         if not state.settings.backup_recipient:
@@ -150,6 +172,7 @@ class VolumeBackups:
             )
         data = await self._data(project, volume)
         self.restores.check_free(project, volume)
+        await self._check_identity(data, project, volume)
         writers = self._writers(project, volume)
         if before:
             await self._run(before, volume, writers)
@@ -168,9 +191,26 @@ class VolumeBackups:
             volume=f"{project}/{volume}",
             node=self._name,
             made_at_ms=self._clock.wall(),
+            storage=self.host_path(project, volume) or next(k.value for k, one in self._volumes.items() if one is data),
         )
-        files = data.read(project, self.host_path(project, volume) or volume)
-        return self._encrypted(files, state.settings.backup_recipient, about)
+        return self._encrypted(self._read(data, project, volume), state.settings.backup_recipient, about)
+
+    @asynccontextmanager
+    async def _read(
+        self, data: VolumeData, project: ProjectName, volume: str
+    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        async with data.read(project, self.host_path(project, volume) or volume) as tar:
+            await self._check_identity(data, project, volume)  # Docker creates a volume that vanished meanwhile
+            yield tar
+
+    async def _check_identity(self, data: VolumeData, project: ProjectName, volume: str) -> None:
+        """A backup of an empty replacement would in time push out the good ones."""
+        state = self._replica.state
+        record = state.volumes.get(f"{project}/{volume}")
+        if record is not None and (known := record.fingerprint(self._node)):
+            found = await data.fingerprint(project, record.path or volume)
+            if not is_same_volume(known, found):
+                raise ConflictError(f"on {self._name}: {describe_replacement(state, record.id, self._node)}")
 
     @asynccontextmanager
     async def _encrypted(
@@ -191,16 +231,26 @@ class VolumeBackups:
                 await self._replica.propose(RecordVolumeBackup(at_ms=about.made_at_ms, volume=about.volume))
 
     async def restore(
-        self, project: ProjectName, volume: str, pieces: AsyncIterator[bytes], *, overwrite: bool
+        self,
+        project: ProjectName,
+        volume: str,
+        pieces: AsyncIterator[bytes],
+        *,
+        overwrite: bool,
+        create: str | None = None,
     ) -> None:
         """Restore a backup into the volume. Replicas placed in the meantime wait for it.
 
+        `create` is the backup's `storage`, for a volume that is gone and that no service mounts.
         Raises ConflictError if a replica or another restore uses the volume, or if files would be lost.
         """
         record = self._replica.state.volumes.get(f"{project}/{volume}")
         replaces = None if record is None else replaced_node(record, self._node)
-        source = self.host_path(project, volume) or volume
-        data = await self._data(project, volume, may_be_missing=record is not None)
+        path = self.host_path(project, volume, create)
+        source = path or volume
+        is_new = create is not None and self._is_unknown(project, volume)
+        is_tracked = is_new or replaces is not None or (record is not None and record.location(self._node) is not None)
+        data = await self._data(project, volume, may_be_missing=record is not None or is_new, create=create)
         users = self._users(project, volume)
         if users:
             raise ConflictError(
@@ -212,27 +262,58 @@ class VolumeBackups:
             if not await data.has(project, source):
                 await data.create(project, source)
             await data.write(project, source, pieces, overwrite=overwrite)
-            if record is not None and replaces is not None:
-                fingerprint = await data.fingerprint(project, source)
-                command = ConfirmVolume(
-                    at_ms=self._clock.wall(),
-                    volume=record.id,
-                    node=self._node,
-                    fingerprint=fingerprint,
-                    replaces=replaces,
-                )
-                raise_if_rejected(await self._replica.propose(command))
+            if is_tracked:
+                await self._confirm(f"{project}/{volume}", path, await data.fingerprint(project, source), replaces)
+            for other in self._overlapping(f"{project}/{volume}", path):
+                # A nested directory that the backup lacks stays missing.
+                if found := await data.fingerprint(project, other.path or volume):
+                    await self._confirm(other.id, other.path, found)
+
+    def _overlapping(self, volume: str, path: str) -> list[VolumeRecord]:
+        """Return the other volumes here that a restore replaces: binds inside it, or the same Docker volume."""
+        state = self._replica.state
+        name = engine_name_of(state, volume)
+        return [
+            one
+            for one in state.volumes.values()
+            if one.id != volume and one.fingerprint(self._node) and self._node not in one.lost
+            if (is_inside(one.path, path) if path else not one.path and engine_name_of(state, one.id) == name)
+        ]
+
+    async def _confirm(self, volume: str, path: str, fingerprint: str, replaces: NodeId | None = None) -> None:
+        """Record the fingerprint of restored data, because a restore may recreate the volume."""
+        record = self._replica.state.volumes.get(volume)
+        if replaces is None and record is not None and record.fingerprint(self._node) == fingerprint:
+            return
+        command = ConfirmVolume(
+            at_ms=self._clock.wall(),
+            volume=volume,
+            node=self._node,
+            fingerprint=fingerprint,
+            path=path,
+            replaces=replaces,
+        )
+        try:
+            outcome = await self._replica.propose(command)
+        except OrcaError as error:
+            message = f"the files of {volume} are restored, but the cluster has not recorded that: {error.message}"
+            raise type(error)(message, hint="restore again with --overwrite") from error
+        raise_if_rejected(outcome)
 
     def _check_no_transfer(self, volume: str) -> None:
         state = self._replica.state
+        if conflict := removal_conflict(state, volume):
+            raise ConflictError(conflict, hint="name that service's volume: `orca backup restore FILE PROJECT/NAME`")
         if reason := barred_nodes(state, volume).get(self._node):
             raise ConflictError(f"cannot restore volume {volume} to {self._name}, which {reason}")
         if any(one.phase in BEFORE_SWITCH for one in active_moves(state, (volume,))):
             raise ConflictError(f"volume {volume} is being moved", hint="wait for the move, or cancel it")
 
-    async def _data(self, project: ProjectName, volume: str, *, may_be_missing: bool = False) -> VolumeData:
+    async def _data(
+        self, project: ProjectName, volume: str, *, may_be_missing: bool = False, create: str | None = None
+    ) -> VolumeData:
         """Return the storage of the runtime that has the volume, preferring that of the services that mount it."""
-        if self.host_path(project, volume):
+        if self.host_path(project, volume, create):
             if self._binds is None:
                 raise ConflictError(f"backups of bind mounts need Docker, which is disabled on {self._name}")
             return self._binds
@@ -245,12 +326,17 @@ class VolumeBackups:
         usable = [self._volumes[kind] for kind in used if kind in self._volumes]
         if may_be_missing and usable:
             return usable[0]
+        named = [data for kind, data in self._volumes.items() if kind.value == create]
+        if may_be_missing and named:
+            return named[0]
         for data in (*usable, *self._volumes.values()):
             if await data.has(project, volume):
                 return data
+        if may_be_missing and create == "unknown":
+            return self._volumes.get(RuntimeKind.DOCKER) or self._volumes[RuntimeKind.WASM]
         raise NotFoundError(
             f"volume {volume} of project {project} not found on this node",
-            hint="a volume can be restored to a node that has the runtime of a deployed service that mounts it",
+            hint="a volume can be restored only to a node that has its runtime",
         )
 
     def _users(self, project: ProjectName, volume: str) -> list[Allocation]:

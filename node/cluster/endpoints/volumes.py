@@ -43,6 +43,10 @@ class RestoreQuery(msgspec.Struct, frozen=True, kw_only=True):
 
     on: _On = None
     overwrite: Annotated[bool, Meta(description="replace the volume's existing contents")] = False
+    create: Annotated[
+        str | None,
+        Meta(description="what to create if the volume is gone: `docker`, `wasm`, a bind's host path, or `unknown`"),
+    ] = None
 
 
 _VARIABLES: Final = {"project": "the volume's project", "name": "the volume's name, as used in the project's mounts"}
@@ -93,15 +97,18 @@ class VolumeEndpoints:
     async def restore_volume(self, call: Call[RestoreQuery, NoBody]) -> VolumeRestored:
         check_content_type(call.request, (PACKED,))
         project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
-        if call.caller.projects and (path := self.volumes.host_path(project, volume)):
+        path = self.volumes.host_path(project, volume, query.create)
+        if call.caller.projects and path:
             raise ForbiddenError(f"a project-scoped token cannot restore to the host path {path}")
-        home = self.volumes.restore_target(project, volume, query.on)
+        home = self.volumes.restore_target(project, volume, query.on, query.create)
         pieces = call.request.chunks(VOLUME_BYTES_MAX)
         if self._is_remote(call, home):
             assert call.far is not None, "checked by _is_remote"
             async with call.far.client(home, call.caller, answer_s=TRANSFER_TIMEOUT_S) as client:
-                return await client.about_volumes.restore(project, volume, pieces, on=home, overwrite=query.overwrite)
-        await self.volumes.restore(project, volume, pieces, overwrite=query.overwrite)
+                return await client.about_volumes.restore(
+                    project, volume, pieces, on=home, overwrite=query.overwrite, create=query.create
+                )
+        await self.volumes.restore(project, volume, pieces, overwrite=query.overwrite, create=query.create)
         return VolumeRestored(volume=f"{project}/{volume}", node=home)
 
     def _is_remote(self, call: Call[SaveQuery, NoBody] | Call[RestoreQuery, NoBody], home: NodeId) -> bool:

@@ -22,6 +22,7 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.legacy_anonymous_volumes import keep_image_volumes
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_NODE
 from node.runtime.docker.sdk_threads import SdkPool
+from node.runtime.docker.volume_fingerprint import fingerprint_of
 from node.runtime.docker.volumes import EngineName, Volumes
 from node.runtime.volume_tar_validation import CHUNK_BYTES, spooled
 from orca.errors import ConflictError, NotFoundError
@@ -70,14 +71,18 @@ class DockerVolumeData:
         return await ComposeProjects(self._calls).services_writing(name)
 
     async def fingerprint(self, project: ProjectName, volume: str) -> str:
-        """Return the engine's id if it has the volume, otherwise empty."""
-        if not await self.has(project, volume):
+        """Return the volume's fingerprint, or empty if it is missing."""
+        name = await self._find(project, volume)
+        if name is None:
             return ""
         try:
             info = await self._calls.query("info", lambda client: client.info())
+            found = await self._calls.query("inspect_volume", lambda client: client.inspect_volume(name))
         except DockerApiError as refusal:
-            raise as_error(refusal, "report its id") from refusal
-        return f"docker:{info.get('ID', '')}"
+            if refusal.status == 404:
+                return ""
+            raise as_error(refusal, f"inspect volume {name}") from refusal
+        return await fingerprint_of(info.get("ID", ""), found, partial(self._is_empty, name))
 
     async def create(self, project: ProjectName, volume: str) -> None:
         """Create the volume unless it exists."""

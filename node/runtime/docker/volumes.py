@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.legacy_anonymous_volumes import LABEL_ALIAS
-from node.runtime.docker.ownership import is_own_volume, owner_labels, volume_name
+from node.runtime.docker.ownership import LABEL_CLUSTER, is_own_volume, owner_labels, volume_name
 from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.volume_names import candidate_names
 from orca.errors import RuntimeFailedError
@@ -52,7 +52,7 @@ class Volumes:
             present = found.get("Labels") or {}
             if exact or is_own_volume(present, self._cluster, project):
                 _check_driver(candidate, found, options)
-                return exact or str(present.get(LABEL_ALIAS, candidate))
+                return self._target(exact, present) if exact else str(present.get(LABEL_ALIAS, candidate))
         raise RuntimeFailedError(
             f"Docker could not create volume {name}: the name is taken by another cluster or project",
             hint=f"Check it with `docker volume inspect {name}`, and choose another volume name.",
@@ -61,7 +61,10 @@ class Volumes:
     async def find(self, project: ProjectName, volume: str) -> str | None:
         """Return the volume's actual Docker name, or None if it does not exist."""
         if exact := self._engine_name(project, volume):
-            return exact if await self.exists(exact) else None
+            if (found := await self._labels(exact)) is None:
+                return None
+            target = self._target(exact, found)
+            return target if target == exact or await self.exists(target) else None
         for candidate in await self._candidates(project, volume):
             try:
                 labels = await self._calls.query("inspect_volume", partial(_labels, candidate))
@@ -77,13 +80,19 @@ class Volumes:
 
     async def exists(self, name: str) -> bool:
         """Return whether the engine has a volume with exactly this name."""
+        return await self._labels(name) is not None
+
+    def _target(self, exact: str, labels: dict[str, str]) -> str:
+        """An exact name may be that of one of our aliases, as after a project was renamed."""
+        return labels.get(LABEL_ALIAS, exact) if labels.get(LABEL_CLUSTER) == self._cluster else exact
+
+    async def _labels(self, name: str) -> dict[str, str] | None:
         try:
-            await self._calls.query("inspect_volume", partial(_labels, name))
+            return await self._calls.query("inspect_volume", partial(_labels, name))
         except DockerApiError as refusal:
             if refusal.status == 404:
-                return False
+                return None
             raise as_error(refusal, f"inspect volume {name}") from refusal
-        return True
 
     async def _candidates(self, project: ProjectName, volume: str) -> tuple[str, ...]:
         try:

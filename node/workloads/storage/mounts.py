@@ -13,6 +13,7 @@ from node.cluster.backup.volumes import VolumeData
 from node.core.proposer import Log
 from node.runtime.bind_source_inspection import inspect_path
 from node.workloads.storage.config_bundles import unpack_bundle
+from node.workloads.storage.start_check import has_own_data
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.allocation import Allocation
@@ -123,13 +124,8 @@ class Mounts:
         location = None if record is None else record.location(allocation.node)
         if location is None or not location.fingerprint:
             return
-        if volume.path:
-            # Empty, and not the directory that was used: typically the mount point of a disk that is not mounted.
-            info = await inspect_path(volume.path)
-            is_there = info.has_data or info.fingerprint == location.fingerprint
-        else:
-            is_there = await self._volumes[runtime].has(volume.project, volume.name)
-        if is_there and location.lost_at_ms is None:
+        found = await take_fingerprint(volume, self._volumes[runtime])
+        if has_own_data(self._replica.state, allocation.node, volume, found) and location.lost_at_ms is None:
             return
         report = ReportMissingVolume(at_ms=self._clock.wall(), volume=volume.id, allocation=allocation.id)
         with trio.move_on_after(REPORT_TIMEOUT_S), suppress(OrcaError):  # reported again at the next attempt
@@ -157,6 +153,13 @@ class Mounts:
         except (OSError, ValueError) as error:
             raise NotAvailableError(f"cannot unpack the files for {mount.target}: {error}") from error
         return replace(mount, source=str(destination), content=None)
+
+
+async def take_fingerprint(volume: Volume, data: VolumeData) -> str:
+    """Return the fingerprint of what is in the volume's place now; empty if nothing is."""
+    if volume.path:
+        return (await inspect_path(volume.path)).fingerprint
+    return await data.fingerprint(volume.project, volume.name)
 
 
 async def _make_directory(path: str) -> None:

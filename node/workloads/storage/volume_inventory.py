@@ -30,10 +30,14 @@ class InventoryRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FoundVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume on one node. `containers` use it without belonging to Orca."""
+    """A volume on one node. `containers` use it without belonging to Orca.
+
+    It `is_lost` if it no longer has its recorded fingerprint. Both are known only if the request names the volume.
+    """
 
     size_bytes: int | None = None
     containers: tuple[str, ...] = ()
+    is_lost: bool = False
 
 
 Inventory: TypeAlias = dict[NodeId, dict[str, FoundVolume]]
@@ -91,9 +95,13 @@ class VolumeInventory:
             if request.volume in {"", name} and (not request.projects or name.partition("/")[0] in request.projects):
                 found[name] = FoundVolume()
                 with trio.move_on_at(deadline), suppress(RuntimeUnavailableError):
+                    if request.volume and name in state.volumes:
+                        known = state.volumes[name].fingerprint(context.node)
+                        found[name] = FoundVolume(is_lost=not await context.volumes.is_recorded_data(ref, known))
                     volumes = await context.volumes.find(ref)
                     users = await context.volumes.users(volumes) if request.volume else ()
-                    found[name] = FoundVolume(containers=tuple(one.name for one in users if one.allocation is None))
+                    foreign = tuple(one.name for one in users if one.allocation is None)
+                    found[name] = msgspec.structs.replace(found[name], containers=foreign)
                     paths = [one.directory.path for one in volumes if one.docker is None or one.docker.is_plain]
                     sizes = [size for path in paths if (size := await disk_usage(path)) is not None]
                     found[name] = msgspec.structs.replace(found[name], size_bytes=sum(sizes) if sizes else None)

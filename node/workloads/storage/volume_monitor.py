@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
-from consensus.state.commands import ConfirmVolume
+from consensus.state.commands import ConfirmVolume, ReportMissingVolume
 from consensus.state.volume_queries import (
     STORAGE_SCHEMA,
     Loss,
@@ -17,16 +17,19 @@ from consensus.state.volume_queries import (
     has_moved_away,
     losses_of,
     may_reappear,
+    slots_of,
 )
 from node.cluster.backup.restore_locks import RestoreLocks
 from node.cluster.backup.volumes import VolumeData
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.request_to_command import raise_if_rejected
 from node.runtime.bind_source_inspection import inspect_path
+from node.runtime.volume_identity import Fingerprint, has_returned, is_same_volume, proves_replacement
 from node.store.event_log import EventLog
-from node.workloads.storage.mounts import EngineVolumes
+from node.workloads.storage.mounts import EngineVolumes, take_fingerprint
+from node.workloads.storage.start_check import has_own_data
 from orca.clock_rng_ids import Clock
-from orca.errors import OrcaError
+from orca.errors import ConflictError, OrcaError
 from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ServiceId, display_name
@@ -38,6 +41,8 @@ _log = structlog.get_logger("orca.storage")
 PAUSE_S: Final = 0.2
 RETRY_S: Final = 3.0
 STEP_TIMEOUT_S: Final = 60.0
+RECHECK_S: Final = 30.0
+"""Time between looks at a running replica's volume while its fingerprint is provisional."""
 _Step = Callable[[], Awaitable[None]]
 
 
@@ -66,7 +71,8 @@ class VolumeMonitor:
         self._engine = engine
         self._restores = restores
         self._fetch = fetch
-        self._confirmed: set[tuple[AllocationId, str]] = set()
+        self._confirm_at: dict[tuple[AllocationId, str], float] = {}
+        self._examined: set[str] = set()
         self._untracked: dict[str, str] | None = None
         self._fetched: set[BlobDigest] = set()
         self._scanned_revision = -1
@@ -83,12 +89,14 @@ class VolumeMonitor:
         while True:
             seen, steps = self._observed.changes, []
             if self._replica.state.schema >= STORAGE_SCHEMA and self._node in self._replica.state.nodes:
-                steps = [*self._confirmations(), *self._discoveries(), *self._reclaims(), *self._fetches()]
+                steps = [*self._confirmations(), *self._discoveries(), *self._upgrades(), *self._reclaims()]
+                steps += self._fetches()
                 for step in steps:
                     await _attempt(step)
                 self._report_losses()
             await trio.sleep(PAUSE_S)
-            with trio.move_on_after(RETRY_S if steps else math.inf):
+            has_rechecks = any(at < math.inf for at in self._confirm_at.values())
+            with trio.move_on_after(RETRY_S if steps else RECHECK_S if has_rechecks else math.inf):
                 await self._observed.wait_change(seen)
 
     def _confirmations(self) -> list[_Step]:
@@ -101,12 +109,13 @@ class VolumeMonitor:
             and one.id in statuses
             and statuses[one.id].phase in {Phase.RUNNING, Phase.COMPLETED}
         ]
-        self._confirmed = {key for key in self._confirmed if key[0] in state.allocations}
+        self._confirm_at = {key: at for key, at in self._confirm_at.items() if key[0] in state.allocations}
         return [
             partial(self._confirm, one, state.spec_of(one).runtime, volume)
             for one in sorted(started, key=lambda one: not statuses[one.id].is_ready)
             for volume in local_volumes(state.spec_of(one), one.slot)
-            if (one.id, volume.id) not in self._confirmed and not has_moved_away(state, one, volume.id)
+            if self._confirm_at.get((one.id, volume.id), -math.inf) <= trio.current_time()
+            and not has_moved_away(state, one, volume.id)
         ]
 
     async def _confirm(self, allocation: Allocation, runtime: RuntimeKind, volume: Volume) -> None:
@@ -118,15 +127,59 @@ class VolumeMonitor:
             return
         if volume.kind is VolumeKind.IMAGE and not known and self._engine is not None:
             await self._engine.adopt(allocation.id, 0 if state.spec_of(allocation).is_global else allocation.slot)
-        if volume.path:
-            info = await inspect_path(volume.path)
-            fingerprint = info.fingerprint if info.has_data or not known else known
-        else:
-            fingerprint = await self._volumes[runtime].fingerprint(volume.project, volume.name)
+        found = await take_fingerprint(volume, self._volumes[runtime])
+        status = self._observed.statuses.get(allocation.id)
+        # Docker does not remove a volume that is in use, but a path can be replaced under a running replica.
+        is_held = runtime is RuntimeKind.DOCKER and not volume.path and status and status.phase is Phase.RUNNING
+        is_same = has_own_data(state, self._node, volume, found)
         is_tracked = not volume.mount.read_only if location is None else location.lost_at_ms is None
-        if is_tracked and fingerprint not in {"", known} and allocation.service in self._replica.state.services:
-            await self._propose(volume.id, volume.path, fingerprint)
-        self._confirmed.add((allocation.id, volume.id))
+        is_tracked = is_tracked and bool(found) and allocation.service in self._replica.state.services
+        if is_tracked and (is_same or (is_held and not proves_replacement(known, found))):
+            await self._record(volume, known, found)
+        elif is_tracked and is_held:  # it was replaced between the check and the start
+            report = ReportMissingVolume(at_ms=self._clock.wall(), volume=volume.id, allocation=allocation.id)
+            raise_if_rejected(await self._replica.propose(report))
+        is_provisional = is_tracked and Fingerprint.parse(found).is_provisional
+        self._confirm_at[allocation.id, volume.id] = trio.current_time() + RECHECK_S if is_provisional else math.inf
+
+    def _upgrades(self) -> list[_Step]:
+        """Return a step per volume of this node whose fingerprint is from an older release, in use or not."""
+        state = self._replica.state
+        old = {
+            name
+            for name, record in state.volumes.items()
+            if name not in self._examined and (known := record.fingerprint(self._node))
+            if self._node not in record.lost and not Fingerprint.parse(known).has_marks
+        }
+        specs = [record.spec for record in state.services.values()] if old else []
+        steps: dict[str, _Step] = {
+            volume.id: partial(self._upgrade, spec.runtime, volume)
+            for spec in specs
+            for slot in slots_of(spec)
+            for volume in local_volumes(spec, slot)
+            if volume.id in old and spec.runtime in self._volumes
+        }
+        self._examined |= old - steps.keys()
+        return list(steps.values())
+
+    async def _upgrade(self, runtime: RuntimeKind, volume: Volume) -> None:
+        """An empty volume may have been recreated already, so it waits for a replica to start on it."""
+        record = self._replica.state.volumes.get(volume.id)
+        known = "" if record is None else record.fingerprint(self._node)
+        found = await take_fingerprint(volume, self._volumes[runtime])
+        if known and is_same_volume(known, found) and not Fingerprint.parse(found).is_empty:
+            await self._record(volume, known, found)
+        self._examined.add(volume.id)
+
+    async def _record(self, volume: Volume, known: str, found: str) -> None:
+        """Replace the fingerprint `known`. Raises ConflictError if that was from a state which is out of date."""
+        if found == known or (known and not Fingerprint.parse(found).has_marks):
+            return
+        await self._replica.read_barrier()
+        record = self._replica.state.volumes.get(volume.id)
+        if known != ("" if record is None else record.fingerprint(self._node)):
+            raise ConflictError(f"the record of volume {volume.label} has changed")
+        await self._propose(volume.id, volume.path, found)
 
     def _discoveries(self) -> list[_Step]:
         """Return a step per bind that had no replica during the schema upgrade, so that its node is unknown."""
@@ -155,12 +208,10 @@ class VolumeMonitor:
 
     async def _reclaim(self, runtime: RuntimeKind, loss: Loss) -> None:
         volume, location = loss.volume, loss.location
-        if volume.path:
-            info = await inspect_path(volume.path)
-            fingerprint = info.fingerprint if info.has_data else ""
-        else:
-            fingerprint = await self._volumes[runtime].fingerprint(volume.project, volume.name)
-        is_same = fingerprint and location.fingerprint in {fingerprint, ""}
+        fingerprint = await take_fingerprint(volume, self._volumes[runtime])
+        is_same = has_returned(
+            location.fingerprint, fingerprint, is_same_node=location.node == self._node, is_bind=bool(volume.path)
+        )
         if is_same and not self._restores.is_incomplete(volume.project, volume.name):
             await self._propose(volume.id, volume.path, fingerprint, replaces=location.node)
 

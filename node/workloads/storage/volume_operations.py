@@ -15,6 +15,7 @@ from consensus.state.schema import explain_lag
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
 from consensus.state.transfer_records import StandbyRecord
 from consensus.state.volume_groups import VolumeGroup, added_volumes, group_of, owners
+from consensus.state.volume_links import move_conflict, removal_conflict
 from consensus.state.volume_queries import STORAGE_SCHEMA
 from node.cluster.node_admin_and_placement import find_node
 from node.core.proposer import Proposer
@@ -69,6 +70,8 @@ class VolumeOperations:
         if not await self._is_repeat(request.request_id):
             group, target = self._group(volume, request.source), find_node(self._context.state, request.to).id
             self._check_copy(group, target)
+            if conflict := move_conflict(self._context.state, group.volume_ids, group.node):
+                raise ConflictError(conflict)
             command = MoveVolume(
                 **self._proposer.stamp(by, request.request_id),
                 volume=volume,
@@ -137,12 +140,10 @@ class VolumeOperations:
         if await self._is_repeat(request.request_id):
             return self._reply(volume)
         standby = self._standby(volume, request.source)
-        if standby.source in self._context.observed.nodes:
-            # A node that has just died does not respond, and gossip notices that while this waits.
-            await self._inventory.collect(InventoryRequest(volume=volume))
+        is_lost = standby.source in self._context.observed.nodes and await self._source_lacks_data(standby)
         situation = self._context.replica.situation()
         state, group = situation.state, group_of(situation.state, volume, standby.source)
-        is_lost = any(standby.source in state.volumes[one].lost for one in standby.volume_ids & state.volumes.keys())
+        is_lost |= any(standby.source in state.volumes[one].lost for one in standby.volume_ids & state.volumes.keys())
         if standby.source in situation.places.sites and standby.source in state.nodes and not is_lost:
             raise ConflictError(
                 f"{standby.source_name} is alive and owns volume {volume}; a promotion would lose its latest writes",
@@ -165,6 +166,19 @@ class VolumeOperations:
         lacking = (f"the standby lacks volume {one.label}, so its services stay blocked" for one in added)
         return self._reply(volume, (*lacking, *(() if is_lost else (warning,))))
 
+    async def _source_lacks_data(self, standby: StandbyRecord) -> bool:
+        """Ask the owner: a loss is recorded only once a replica tries to start.
+
+        A node that has just died does not respond, and gossip notices that while this waits.
+        """
+        for volume in standby.volumes:
+            found = (await self._inventory.collect(InventoryRequest(volume=volume.id))).get(standby.source)
+            if found is None:
+                break
+            if volume.id in found and found[volume.id].is_lost:
+                return True
+        return False
+
     async def remove(
         self, volume: str, request_id: RequestId | None, by: Author, *, is_set_aside: bool
     ) -> VolumeChangeReply:
@@ -175,6 +189,8 @@ class VolumeOperations:
         view = self._view(volume, found)
         if view is None:
             raise self._not_found(volume)
+        if not is_set_aside and (conflict := removal_conflict(self._context.state, volume)):
+            raise ConflictError(conflict)
         is_own = not view.path and not view.docker_name
         for node, volumes in found.items():
             if is_own and volume in volumes and volumes[volume].containers:

@@ -7,6 +7,7 @@ from consensus.scheduler.volume_moves import move_message
 from consensus.state.cluster import ClusterState
 from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.volume_links import removal_conflict
 from consensus.state.volume_records import VolumeRecord
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.storage import Volume, volumes_of
@@ -51,7 +52,7 @@ def volume_views(situation: SchedulingContext, sizes: Sizes, only: str = "") -> 
                 for user, target in sorted(mounts)
             ),
             locations=_locations(state, record, sizes, left),
-            is_orphan=not mounts,
+            is_orphan=not mounts and not removal_conflict(state, volume_id),
             docker_name=record.engine_name,
             move=_move_view(situation, moves[volume_id]) if volume_id in moves else None,
             standby=_standby_view(standbys[volume_id], situation.now_ms) if volume_id in standbys else None,

@@ -18,6 +18,7 @@ from consensus.state.volume_queries import slots_of
 from node.cluster.backup.volumes import VolumeData
 from node.runtime.bind_source_inspection import COPIES, inspect_path
 from node.runtime.volume_directory import VolumeDirectory
+from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.runtime.wasm.mounts import VOLUME_NAME
 from node.workloads.storage.transfer.messages import Storage
 from orca.errors import ConflictError, RuntimeUnavailableError
@@ -123,6 +124,13 @@ class LocalVolumes:
         if ref.path:
             return (await inspect_path(ref.path)).fingerprint
         return await self._data[RuntimeKind(storage.value)].fingerprint(*_split(ref))
+
+    async def is_recorded_data(self, ref: VolumeRef, recorded: str) -> bool:
+        """Return whether the volume is the one with the fingerprint `recorded`."""
+        storage = Storage.DOCKER if Fingerprint.parse(recorded).kind == "docker" else Storage.WASM
+        if storage is Storage.DOCKER and self._docker is None:
+            raise ConflictError(f"volume {ref.label} needs Docker, which is disabled")
+        return not recorded or is_same_volume(recorded, await self.fingerprint(ref, storage))
 
     async def users(self, volumes: Iterable[LocalVolume]) -> list["ContainerMount"]:
         """Return the mounts of running containers that lie in one of `volumes`."""

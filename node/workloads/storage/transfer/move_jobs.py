@@ -34,8 +34,6 @@ GENERATION: Final = "data"
 POLL_S: Final = 0.25
 PROGRESS_S: Final = 2.0
 REJECTED_S: Final = 10.0
-CHECKSUM_BYTES_MAX: Final = 2**30
-"""Up to this size, all contents are compared once more before the switch. Beyond it that would add to the downtime."""
 _PASSING: Final = (NodeUnreachableError, NotLeaderError, NotAvailableError)
 
 
@@ -93,7 +91,7 @@ class MoveJobs:
             outcome = await context.settle(BeginSwitch(at_ms=context.clock.wall(), move=move.id))
             if self._phase(move.id) is not MovePhase.SWITCHING:  # a repeated proposal is rejected, but has succeeded
                 raise_if_rejected(outcome)
-            await receiver.copy_frozen(compares_contents=receiver.total_bytes <= CHECKSUM_BYTES_MAX)
+            await receiver.copy_frozen(compares_contents=True)
             await receiver.sync()
         except ConflictError:
             for volume in receiver.volumes:  # on a full disk, the node could not even record the failure

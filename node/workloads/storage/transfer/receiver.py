@@ -39,6 +39,8 @@ RESERVE_BYTES: Final = 64 * 2**20
 """Left free for the node's own store, which may share the disk."""
 SHORT_PASS_S: Final = 5.0
 PASSES_MAX: Final = 5
+_BY_CONTENT: Final = ("--checksum", "--timeout=0")
+"""rsync is silent while it reads a large file. The mesh notices a peer that is gone."""
 
 
 class Receiver:
@@ -47,12 +49,16 @@ class Receiver:
     `since_ms` is a time on the source's clock: the staged copy has the contents of all files that last changed earlier.
     """
 
-    def __init__(self, context: TransferContext, transfer: Transfer, frames: FrameStream, opened: Opened) -> None:
+    def __init__(
+        self, context: TransferContext, transfer: Transfer, frames: FrameStream, request: Open, opened: Opened
+    ) -> None:
         self._context = context
         self._transfer = transfer
         self._frames = frames
         self._sizes = opened.sizes_bytes
+        self._versions = (request.rsync_version, opened.rsync_version)
         self.parts = opened.parts
+        self.identified = opened.identified
         self.total_bytes = sum(opened.sizes_bytes)
         self.received_bytes = 0
         self.since_ms = WallMs(0)
@@ -62,7 +68,6 @@ class Receiver:
 
     async def stage(self, directory: str, generation: str) -> None:
         """Check that this node can take the volumes, and create their staging directories."""
-        rsync.check_installed()
         refs = {one.id: one for one in self._transfer.volumes}
         for part, size in zip(self.parts, self._sizes, strict=True):
             if part.volume not in refs or "/" in part.file or part.file == "..":
@@ -94,7 +99,7 @@ class Receiver:
             self._sparse_parts, received = flushed.sparse_parts, self.received_bytes
             for index in range(len(self.parts)):
                 is_complete &= await self._mark_changed(index)
-                result = await self._pull(index, "--inplace")
+                result = await self._pull(index, is_in_place=True)
                 if result.code and not result.is_partial:
                     raise result.error()
             # A changed file that this pass skipped is still marked as outdated.
@@ -116,7 +121,7 @@ class Receiver:
         frozen = await self._call(Freeze())
         problem = ""
         for index in range(len(self.parts)):
-            problem = problem or await self._complete(index, ("--checksum",) if compares_contents else ())
+            problem = problem or await self._complete(index, _BY_CONTENT if compares_contents else ())
         await self._call(Thaw())  # first, because a writer that has resumed explains any difference
         if problem:
             raise ConflictError(problem)
@@ -126,7 +131,7 @@ class Receiver:
         """Make one copy equal to its source. Return why it is not, or empty."""
         if not await self._mark_changed(index):
             return f"cannot list all files of {self.volumes[index].ref.label} on the source"
-        result = await self._pull(index, "--inplace")
+        result = await self._pull(index, is_in_place=True)
         if result.code and not result.is_partial:
             raise result.error()
         if not result.code and not await self._difference(index, compare):
@@ -153,9 +158,10 @@ class Receiver:
         await receive_changed(self._frames, self._copies[index])
         return read_done(await self._frames.receive(), self._transfer.source).is_complete
 
-    async def _pull(self, index: int, *options: str) -> rsync.RsyncResult:
+    async def _pull(self, index: int, *options: str, is_in_place: bool = False) -> rsync.RsyncResult:
         await self._send(Rsync(part=index))
-        file, options = self.parts[index].file, (*options, *(("--sparse",) if index in self._sparse_parts else ()))
+        file = self.parts[index].file
+        options += rsync.write_options(self._versions, is_in_place=is_in_place, is_sparse=index in self._sparse_parts)
         return await rsync.pull(self._frames, self._copies[index], options, file=file, on_data=self._count)
 
     def _count(self, chunk: bytes) -> None:
@@ -172,6 +178,7 @@ class Receiver:
 @asynccontextmanager
 async def open_receiver(context: TransferContext, transfer: Transfer) -> AsyncGenerator[Receiver, None]:
     """Connect to the source. Raises OrcaError."""
+    request = Open(transfer=transfer.id, rsync_version=await rsync.installed_version())
     async with context.mesh.connect(transfer.source, Purpose.VOLUME) as frames:
-        await frames.send((msgspec.msgpack.encode(Open(transfer=transfer.id)),))
-        yield Receiver(context, transfer, frames, read_opened(await frames.receive(), transfer.source))
+        await frames.send((msgspec.msgpack.encode(request),))
+        yield Receiver(context, transfer, frames, request, read_opened(await frames.receive(), transfer.source))

@@ -4,7 +4,6 @@ import fcntl
 import os
 import re
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -31,7 +30,11 @@ OUTPUT_BYTES_MAX: Final = 2_000
 _OPTIONS: Final = (
     *("--archive", "--hard-links", "--acls", "--xattrs", "--numeric-ids", "--super"),
     *("--delete", "--modify-window=-1", "--timeout=600"),
+    # An SELinux label belongs to its host. Any such filter replaces rsync's own one for `system.*`.
+    *("--filter=-x security.selinux", "--filter=-x system.*"),
 )
+SPARSE_IN_PLACE_SINCE: Final = (3, 3, 0)
+"""Earlier versions, given `--inplace --sparse`, keep the old bytes where a file now has zeros, and report success."""
 _SO_SNDBUFFORCE: Final = 32
 _CHANGED_MEANWHILE: Final = frozenset({23, 24})
 _REMOTE_SHELL: Final = "import socket, sys; socket.send_fds(socket.socket(fileno=int(sys.argv[1])), [bytes(1)], [0, 1])"
@@ -66,10 +69,21 @@ class RsyncResult(msgspec.Struct, frozen=True, kw_only=True):
         return ConflictError(f"rsync failed: {next(iter(self.errors.splitlines()), f'exit status {self.code}')}")
 
 
-def check_installed() -> None:
-    """Raise ConflictError if rsync is missing."""
-    if shutil.which("rsync") is None:
-        raise ConflictError("rsync is not installed; install it on both nodes")
+async def installed_version() -> tuple[int, ...]:
+    """Return the version of rsync, or (0,) if it states none. Raises ConflictError if rsync is missing."""
+    try:
+        done = await trio.run_process(["rsync", "--version"], capture_stdout=True, check=False, env=_environment())
+    except OSError as error:
+        raise ConflictError("rsync is not installed; install it on both nodes") from error
+    found = re.match(rb"rsync +version v?(\d+)\.(\d+)\.(\d+)", done.stdout)
+    return (0,) if found is None else tuple(map(int, found.groups()))
+
+
+def write_options(versions: Sequence[tuple[int, ...]], *, is_in_place: bool, is_sparse: bool) -> tuple[str, ...]:
+    """Return how the receiver writes files, given the versions of both sides. An unknown version is empty."""
+    if is_sparse and min(versions) < SPARSE_IN_PLACE_SINCE:
+        return ("--sparse",)
+    return (*(("--inplace",) if is_in_place else ()), *(("--sparse",) if is_sparse else ()))
 
 
 async def has_holes(path: Path) -> bool:

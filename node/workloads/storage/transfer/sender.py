@@ -13,10 +13,12 @@ from consensus.scheduler.volume_moves import Runs, may_have_started, runs_of_use
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.transfer_records import MoveRecord, StandbyRecord, VolumeRef
 from consensus.state.volume_groups import allocations_using, outermost, owners
+from consensus.state.volume_queries import describe_replacement
 from node.cluster.backup.restore_locks import RestoreLocks
 from node.mesh.length_prefixed_stream import FrameStream
 from node.runtime.bind_source_inspection import PathKind, inspect_path
 from node.runtime.volume_directory import sync_file_system
+from node.runtime.volume_identity import Fingerprint
 from node.workloads.storage.transfer import rsync
 from node.workloads.storage.transfer.changed_files import send_changed
 from node.workloads.storage.transfer.context import TransferContext
@@ -54,6 +56,7 @@ class _Session:
     volumes: list[LocalVolume]
     parts: list[Part]
     pause: AsyncExitStack
+    may_write_holes: bool
     paused: set[str] = field(default_factory=set)
     runs: Runs | None = None
 
@@ -89,7 +92,7 @@ class Sender:
         self.sessions[first.transfer] += 1
         try:
             async with AsyncExitStack() as pause:
-                session = await self._open(first.transfer, peer, frames, pause)
+                session = await self._open(first, peer, frames, pause)
                 while True:
                     await self._handle(session)
         except NodeUnreachableError:
@@ -117,35 +120,47 @@ class Sender:
                 raise ConflictError(f"volume {volume.label} is being restored")
         return found
 
-    async def _open(self, name: str, peer: NodeId, frames: FrameStream, pause: AsyncExitStack) -> _Session:
+    async def _open(self, request: Open, peer: NodeId, frames: FrameStream, pause: AsyncExitStack) -> _Session:
         await self._context.replica.read_barrier()
-        transfer = self._transfer(name, peer)
-        rsync.check_installed()
+        transfer, version = self._transfer(request.transfer, peer), await rsync.installed_version()
         found = [pair for ref in outermost(transfer.volumes) for pair in await self._existing(ref)]
-        session = _Session(name, peer, frames, [one for one, _ in found], [part for _, part in found], pause)
+        # After the parts are described: from here on, `_check_still` notices a directory that is replaced.
+        identified = tuple([ref.id for ref in transfer.volumes if await self._identify(ref)])
+        volumes, parts = [one for one, _ in found], [part for _, part in found]
+        for ref in outermost(transfer.volumes):
+            if ref.id in identified and all(part.volume != ref.id for part in parts):
+                raise ConflictError(f"volume {ref.label} was replaced during the transfer")
+        # An older release would write holes in place, whichever rsync it has.
+        session = _Session(transfer.id, peer, frames, volumes, parts, pause, bool(request.rsync_version))
         if foreign := [one.name for one in await self._writers(session) if one.allocation is None]:
             raise ConflictError(f"container {foreign[0]}, which Orca does not manage, writes to the volume; stop it")
         sizes = [await disk_usage(one.directory.path) or 0 for one in session.volumes]
-        await session.respond(Opened(parts=tuple(session.parts), sizes_bytes=tuple(sizes)))
+        await session.respond(
+            Opened(parts=tuple(parts), sizes_bytes=tuple(sizes), identified=identified, rsync_version=version)
+        )
         return session
 
+    async def _identify(self, ref: VolumeRef) -> bool:
+        """Return whether the volume is known to be the recorded one. Raises ConflictError if it is known not to be."""
+        context = self._context
+        record = context.state.volumes.get(ref.id)
+        known = "" if record is None else record.fingerprint(context.node)
+        if not await context.volumes.is_recorded_data(ref, known):
+            raise ConflictError(describe_replacement(context.state, ref.id, context.node))
+        return Fingerprint.parse(known).has_marks
+
     async def _existing(self, ref: VolumeRef) -> list[tuple[LocalVolume, Part]]:
-        """Return the volume's data. Its absence is an error: an empty copy must never take the place of a good one."""
-        record = self._context.state.volumes.get(ref.id)
-        location = None if record is None else record.location(self._context.node)
-        known = "" if location is None else location.fingerprint
+        """Return the places that have the volume; none if no replica has created it yet."""
         found = []
         for volume in await self._context.volumes.find(ref):
             check_copyable(volume)
             info = await inspect_path(str(volume.directory.path))
             if info.kind in {PathKind.SPECIAL, PathKind.HIDDEN}:
                 raise ConflictError(f"{volume.directory.path} is not a file or directory that the node can read")
-            if info.exists and (info.has_data or not ref.path or known in {"", info.fingerprint}):
+            if info.exists:
                 file = volume.directory.path.name if info.kind is PathKind.FILE else ""
                 identity = await on_disk(volume.directory.identity)
                 found.append((volume, Part(volume=ref.id, storage=volume.storage, file=file, identity=identity)))
-        if known and not found:
-            raise ConflictError(f"volume {ref.label} is missing")
         return found
 
     async def _handle(self, session: _Session) -> None:
@@ -161,7 +176,8 @@ class Sender:
             case Flush():
                 for volume in session.volumes:
                     await on_disk(sync_file_system, volume.directory.path)
-                sparse = [at for at, one in enumerate(session.volumes) if await rsync.has_holes(one.directory.path)]
+                candidates = enumerate(session.volumes if session.may_write_holes else ())
+                sparse = [at for at, one in candidates if await rsync.has_holes(one.directory.path)]
                 done = Done(at_ms=done.at_ms, sparse_parts=tuple(sparse))
             case ListChanged():
                 is_complete = await send_changed(session.frames, *session.place(request.part), request.since_ms)
@@ -217,7 +233,8 @@ class Sender:
         if running := [one.name for one in await self._writers(session) if one.container not in session.paused]:
             raise ConflictError(f"container {running[0]} still writes to the volume")
         for volume, part in zip(session.volumes, session.parts, strict=True):
-            if not part.file and await on_disk(volume.directory.identity) != part.identity:
+            is_gone = part.file and not await on_disk(volume.directory.path.is_file)
+            if is_gone or (not part.file and await on_disk(volume.directory.identity) != part.identity):
                 raise ConflictError(f"volume {volume.ref.label} was replaced during the transfer")
 
     async def _writers(self, session: _Session) -> "list[ContainerMount]":

@@ -1,5 +1,6 @@
 """The jobs of a standby's node: refresh the copy, and promote it."""
 
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -13,11 +14,14 @@ from node.workloads.storage.transfer.context import TransferContext, failure_tex
 from node.workloads.storage.transfer.installation import install_copies
 from node.workloads.storage.transfer.local_volumes import on_disk
 from node.workloads.storage.transfer.receiver import open_receiver
+from node.workloads.storage.transfer.standby_copies import check_not_emptied, is_intact, seal_copy
 from node.workloads.storage.transfer.standby_manifest import Copy, Manifest, load_manifest, manifest_path, save_manifest
 from orca.errors import ConflictError, OrcaError
 from orca.model.units import WallMs
 
 RETRY_MS: Final = 60_000
+SETTLE_MS: Final = 10_000
+"""After two nodes swap roles, the replicas that have just started are not paused for this long, unless a user asks."""
 
 
 class StandbyJobs:
@@ -28,13 +32,14 @@ class StandbyJobs:
 
     async def refresh(self, name: str) -> None:
         """Refresh the copy whenever it is due or a user asks for it."""
-        context, due_at = self._context, None
+        context, complete = self._context, (await self._manifest(name)).complete
+        due_at = trio.current_time() if complete is not None and not complete.seal else None
         while (standby := context.state.standbys.get(name)) is not None:
             seen = context.observed.changes
             if due_at is None:
-                age_ms = (
-                    standby.interval_ms if standby.data_at_ms is None else context.clock.wall() - standby.data_at_ms
-                )
+                age_ms = standby.interval_ms - SETTLE_MS
+                if standby.data_at_ms is not None:
+                    age_ms = context.clock.wall() - standby.data_at_ms
                 due_at = trio.current_time() + (standby.interval_ms - max(0, age_ms)) / 1000
             if standby.served == standby.requests and trio.current_time() < due_at:
                 with trio.move_on_at(due_at):
@@ -46,6 +51,9 @@ class StandbyJobs:
             except OrcaError as error:
                 failure = failure_text(error)
             complete = (await self._manifest(name)).complete
+            with suppress(OrcaError):  # a copy that cannot be looked at may still be there
+                if failure and complete is not None and not await is_intact(context, standby, standby.id, complete):
+                    complete = None
             await context.settle(
                 ReportRefresh(
                     at_ms=context.clock.wall(),
@@ -73,7 +81,9 @@ class StandbyJobs:
         generation, previous = manifest.next_generation, manifest.previous
         async with open_receiver(context, standby) as receiver:
             await receiver.stage(standby.id, generation)
-            if previous is not None and previous.parts == receiver.parts:  # the same directories, since the same boot
+            # The same directories, since the same boot. Otherwise the contents of all files are compared.
+            is_continued = previous is not None and previous.seal and previous.parts == receiver.parts
+            if previous is not None and is_continued and await is_intact(context, standby, standby.id, previous):
                 receiver.since_ms = previous.since_ms
             await receiver.copy_live()
             began = trio.current_time()
@@ -86,7 +96,11 @@ class StandbyJobs:
             parts=receiver.parts,
             data_at_ms=data_at_ms,
             since_ms=receiver.since_ms,
+            seal=context.ids.fresh(),
         )
+        if manifest.complete is not None:
+            await check_not_emptied(context, standby, manifest.complete, copy, receiver.identified)
+        await seal_copy(receiver.volumes, standby.id, copy)
         path = manifest_path(context.directory, standby.id)
         await on_disk(save_manifest, path, Manifest(complete=copy, previous=manifest.complete))
         return pause_ms
@@ -112,5 +126,7 @@ class StandbyJobs:
         copy = (await self._manifest(move.standby)).complete
         if copy is None:
             raise ConflictError(f"{self._context.name} has no complete copy")
+        if not await is_intact(self._context, move, move.standby, copy):
+            raise ConflictError(f"the copy has been deleted or replaced on {self._context.name}; restore a backup")
         volumes = [one for one in move.volumes if one.id in copy.volumes]
         return await install_copies(self._context, volumes, copy.parts, move.standby, copy.generation), copy.data_at_ms

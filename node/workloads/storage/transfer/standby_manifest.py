@@ -17,13 +17,18 @@ Generation = Literal["a", "b"]
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
-    """A copy of `volumes`, with everything written before `data_at_ms`. For `since_ms` see `Receiver`."""
+    """A copy of `volumes`, with everything written before `data_at_ms`. For `since_ms` see `Receiver`.
+
+    `seal` is also stored next to each part. A copy without one is from an older release, whose rsync may have left
+    stale bytes in it.
+    """
 
     generation: Generation
     volumes: tuple[str, ...]
     parts: tuple[Part, ...]
     data_at_ms: WallMs
     since_ms: WallMs
+    seal: str = ""
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,7 +7,12 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
+from node.runtime import bind_source_inspection
+from node.runtime.bind_source_inspection import PathInfo, PathKind
 from node.runtime.docker import DockerRuntime
+from node.runtime.docker.legacy_anonymous_volumes import LABEL_ALIAS
+from node.runtime.docker.volumes import Volumes
+from node.runtime.volume_identity import is_same_volume
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName
 from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
@@ -74,3 +79,39 @@ async def test_volume_restore_keeps_owners_modes_and_links_and_removes_other_fil
         with pytest.raises(NotFoundError):
             await read(runtime, subject.project, "away")
     assert not docker("ps", "-aq", "--filter", f"volume=orca-{subject.project}-to")
+
+
+@pytest.mark.parametrize("label", ["orca.cluster", "com.docker.compose.project"])
+@pytest.mark.parametrize("is_root", [True, False])
+async def test_fingerprint_survives_use_but_not_recreation(subject: DockerSubject, monkeypatch, label, is_root) -> None:
+    if not is_root:
+        monkeypatch.setattr(bind_source_inspection, "_inspect", lambda _: PathInfo(kind=PathKind.HIDDEN, has_data=True))
+    name, runtime = f"orca-{subject.project}-data", subject.make()
+    create = ("volume", "create", "--label", f"{label}={subject.cluster}", name)
+    docker(*create)
+    try:
+        async with running(runtime):
+            look(subject, "data", "echo 100 > rows")
+            recorded = await runtime.volume_data.fingerprint(subject.project, "data")
+            look(subject, "data", "mv rows table; chown 70 .")
+            assert is_same_volume(recorded, await runtime.volume_data.fingerprint(subject.project, "data"))
+            docker("volume", "rm", name)
+            assert not await runtime.volume_data.fingerprint(subject.project, "data")
+            if is_root or label != "orca.cluster":
+                docker(*create)
+            look(subject, "data", "echo 0 > rows" if is_root else "true")
+            assert not is_same_volume(recorded, await runtime.volume_data.fingerprint(subject.project, "data"))
+    finally:
+        docker("volume", "rm", "--force", name)
+
+
+async def test_exact_name_of_an_alias_leads_to_the_volume_with_the_data(subject: DockerSubject) -> None:
+    fill(subject, "actual", "true")
+    alias, actual = f"orca-{subject.project}-alias", f"orca-{subject.project}-actual"
+    docker(
+        "volume", "create", "--label", f"orca.cluster={subject.cluster}", "--label", f"{LABEL_ALIAS}={actual}", alias
+    )
+    runtime = subject.make()
+    async with running(runtime):
+        volumes = Volumes(subject.cluster, runtime.volume_data._calls, lambda _project, _volume: alias)
+        assert await volumes.find("renamed", "data") == await volumes.ensure_one("renamed", "data") == actual

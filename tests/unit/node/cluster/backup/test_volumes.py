@@ -2,6 +2,7 @@
 
 import io
 import os
+import shutil
 import tarfile
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -10,7 +11,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.state.commands import ChangeSettings
+from consensus.state.commands import AdmitNode, ChangeSettings, ConfirmVolume, RaiseSchema
+from consensus.state.commands.volume_transfers import RemoveVolume
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.backup import is_of_volume, make_recovery_key, packed_files, read_backup, read_volume
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
@@ -54,18 +56,29 @@ class Kept(Admitted):
         self.stop("default/db")
         self.settle()
 
+    async def record_db(self) -> None:
+        """Run and stop `db` on schema 2, which records fingerprints."""
+        for node in self.nodes:
+            self.apply(AdmitNode(node=node.id, name=node.name, at_ms=self.at_ms, schema=2))
+        self.apply(RaiseSchema(**self._stamp(), to=2))
+        self.use_key()
+        self.run_db()
+        found = await self.volume_data[RuntimeKind.WASM].fingerprint(DEFAULT, "data")
+        self.apply(ConfirmVolume(at_ms=self.at_ms, volume="default/data", node="n-a", fingerprint=found))
+        self.stop_db()
+
     async def save(self, *, is_live: bool = False) -> None:
         content = await self.volumes.save(DEFAULT, "data", is_live=is_live, before="")
         async with content as pieces:
             self.file.write_bytes(b"".join([piece async for piece in pieces]))
 
-    async def restore(self, *, overwrite: bool = False) -> None:
+    async def restore(self, *, overwrite: bool = False, create: str | None = None) -> None:
         async def pieces() -> AsyncGenerator[bytes, None]:
             for piece in packed_files(self.file, KEY):
                 yield piece
 
         async with aclosing(pieces()) as given:
-            await self.volumes.restore(DEFAULT, "data", given, overwrite=overwrite)
+            await self.volumes.restore(DEFAULT, "data", given, overwrite=overwrite, create=create)
 
 
 async def test_restore_reproduces_exactly_the_volume_content(tmp_path: Path) -> None:
@@ -135,6 +148,51 @@ def test_volume_is_located_by_its_writers_and_ambiguity_needs_a_choice(tmp_path:
     world.stop_db()
     assert world.volumes.home(DEFAULT, "data", "n-a") == NodeId("n-a")
     assert ServiceId("default/db") in world.state.services
+
+
+async def test_recreated_volume_is_not_backed_up_until_a_restore_makes_it_the_data(tmp_path: Path) -> None:
+    world = Kept(tmp_path)
+    await world.record_db()
+    await world.save()
+    shutil.rmtree(world.data)
+    world.data.mkdir()
+    with pytest.raises(ConflictError, match="taken its place"):
+        await world.save()
+    await world.restore()
+    await world.save()
+    await world.restore(overwrite=True)
+    await world.save()
+    assert read_volume(world.file, KEY).files == 3
+
+
+@pytest.mark.parametrize("is_forgotten", [True, False])
+@pytest.mark.parametrize("storage", ["wasm", "unknown"])
+async def test_volume_of_a_removed_service_is_restored_without_a_deploy(tmp_path, is_forgotten, storage) -> None:
+    world = Kept(tmp_path)
+    await world.record_db()
+    await world.save()
+    assert read_volume(world.file, KEY).storage == "wasm"
+    world.remove("default/db")
+    world.settle()
+    shutil.rmtree(world.data)
+    if is_forgotten:
+        assert not world.apply(RemoveVolume(**world._stamp(), volume="default/data", removal="r")).error
+        world.state.leftovers.clear()
+    assert world.volumes.restore_target(DEFAULT, "data", None, storage) == "n-a"
+    await world.restore(create=storage)
+    assert (world.data / "same").read_bytes() == BIG
+    assert world.volumes.home(DEFAULT, "data", None) == "n-a"
+
+
+@pytest.mark.parametrize(
+    ("volume", "storage"),
+    [("..", "wasm"), ("data", "/etc"), ("data", "tape"), ("data", ""), ("srv-0123abcd", "unknown")],
+)
+async def test_restore_does_not_create_a_volume_that_it_would_have_to_guess(tmp_path, volume, storage) -> None:
+    world = Kept(tmp_path)
+    await world.record_db()
+    with pytest.raises(InvalidRequestError):
+        world.volumes.restore_target(ProjectName("other"), volume, None, storage)
 
 
 Entry = tuple[str, bytes, str]

@@ -4,72 +4,30 @@ import contextlib
 import mmap
 import os
 import shutil
-import subprocess
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 import trio
 import trio.testing
 
-from consensus.state.cluster import ClusterState
-from consensus.state.volume_records import VolumeHome, VolumeRecord
-from node.cluster.backup.restore_locks import RestoreLocks
-from node.core.clock_and_ids import SystemClock
-from node.mesh.length_prefixed_stream import FrameStream
 from node.workloads.storage.transfer import changed_files, rsync
-from node.workloads.storage.transfer.local_volumes import LocalVolumes
+from node.workloads.storage.transfer.messages import Flush, Open, read_done
 from node.workloads.storage.transfer.receiver import open_receiver
-from node.workloads.storage.transfer.sender import Sender
-from node.workloads.storage.transfer.writer_pause import WriterPause
 from orca.errors import ConflictError, NodeUnreachableError
+from tests.process.node.workloads.storage.transfer.pair import Pair, assert_same
 from tests.support.node.standby import STANDBY
-
-
-@pytest.fixture
-def source(tmp_path):
-    if not shutil.which("rsync"):
-        pytest.skip("needs rsync")
-    directory = tmp_path / "a %HOME% /shop/data"
-    directory.mkdir(parents=True)
-    return directory
+from tests.support.old_rsync import old_rsync_directory
 
 
 @asynccontextmanager
 async def receiving(source, peer="n-b"):
     """Yield a receiver of `source` and the directory of its copy."""
-    root = source.parents[2]
-    record = VolumeRecord(id="shop/data", homes=(VolumeHome(service="shop/db", slot=0, node="n-a"),))
-    state = ClusterState(volumes={record.id: record}, standbys={STANDBY.id: STANDBY})
-    sending = SimpleNamespace(
-        node="n-a",
-        name="a",
-        state=state,
-        clock=SystemClock(),
-        replica=SimpleNamespace(read_barrier=trio.lowlevel.checkpoint, situation=lambda: SimpleNamespace(state=state)),
-        volumes=LocalVolumes(None, source.parents[1], {}, ClusterState),
-    )
-    ownership = SimpleNamespace(record_copy=trio.lowlevel.checkpoint)
-    sender = Sender(sending, ownership, WriterPause("", root, None), RestoreLocks())
-
-    @asynccontextmanager
-    async def connect(node, purpose):
-        ours, theirs = trio.testing.memory_stream_pair()
-        async with trio.open_nursery() as nursery, ours:
-            nursery.start_soon(sender.serve, peer, FrameStream(theirs))
-            yield FrameStream(ours)
-
-    context = SimpleNamespace(
-        name="b", mesh=SimpleNamespace(connect=connect), volumes=LocalVolumes(None, root / "b", {}, ClusterState)
-    )
-    async with open_receiver(context, STANDBY) as receiver:
+    pair = Pair(source, peer)
+    async with open_receiver(pair.target, STANDBY) as receiver:
         await receiver.stage(STANDBY.id, "a")
-        yield receiver, root / "b/shop/.data.orca-copies/copy/a"
-
-
-def assert_same(source, staged):
-    done = subprocess.run(["diff", "-r", "--no-dereference", source, staged], capture_output=True, check=False)
-    assert not done.returncode, done
+        yield receiver, pair.copies / "a"
 
 
 async def test_change_that_keeps_the_size_and_modification_time_is_copied(source):
@@ -141,7 +99,7 @@ async def test_content_comparison_repairs_a_corrupt_copy_on_the_target(source, m
 
 
 async def test_only_the_recorded_target_is_served(source):
-    with pytest.RaisesGroup(pytest.RaisesExc(ConflictError, match="the transfer has ended"), flatten_subgroups=True):
+    with pytest.raises(ConflictError, match="the transfer has ended"):
         async with receiving(source, peer="n-c"):
             pass
 
@@ -172,3 +130,79 @@ async def test_stream_that_breaks_while_its_handler_is_cancelled_raises_no_excep
     with trio.CancelScope() as scope, contextlib.suppress(NodeUnreachableError):
         await rsync.serve(SimpleNamespace(receive=receive, send=send), source)
     assert scope.cancel_called
+
+
+@pytest.fixture(params=["installed", "3.2"])
+def any_rsync(request, monkeypatch):
+    if request.param == "3.2":
+        monkeypatch.setenv("PATH", f"{old_rsync_directory()}:{os.environ['PATH']}")
+
+
+@pytest.mark.usefixtures("any_rsync")
+async def test_bytes_that_become_zeros_do_so_in_the_copy_of_a_volume_with_a_sparse_file(source):
+    """Postgres zeroes the space of deleted rows. rsync 3.2.7 skips such bytes in place, and keeps the old ones."""
+    with (source / "sparse").open("wb") as file:
+        file.truncate(2**20)
+    pages = [os.urandom(8192) for _ in range(64)]
+    (source / "table").write_bytes(b"".join(pages))
+    async with receiving(source) as (receiver, staged):
+        await receiver.copy_live()
+        (source / "table").write_bytes(b"".join(page[:24] + bytes(8168) for page in pages))
+        await receiver.copy_frozen(compares_contents=False)
+    assert_same(source, staged)
+    assert (staged / "sparse").stat().st_blocks * 512 < 2**20
+
+
+@pytest.mark.parametrize(
+    ("versions", "is_combined"),
+    [
+        (((3, 3, 0), (3, 10, 0)), True),
+        (((3, 2, 7), (3, 4, 1)), False),
+        (((3, 4, 1), (3, 2, 7)), False),
+        (((3, 4, 1), ()), False),
+    ],
+)
+def test_holes_are_written_in_place_only_if_both_sides_are_known_to_be_recent(versions, is_combined):
+    options = rsync.write_options(versions, is_in_place=True, is_sparse=True)
+    assert options == (("--inplace", "--sparse") if is_combined else ("--sparse",))
+
+
+async def test_older_target_is_not_told_of_holes_because_it_would_write_them_in_place(source):
+    with (source / "sparse").open("wb") as file:
+        file.truncate(2**20)
+    async with Pair(source).target.mesh.connect("n-a", None) as frames:
+        for request in (Open(transfer=STANDBY.id), Flush()):
+            await frames.send((msgspec.msgpack.encode(request),))
+            response = await frames.receive()
+    assert read_done(response, "n-a").sparse_parts == ()
+
+
+@pytest.mark.usefixtures("any_rsync")
+async def test_selinux_labels_stay_on_their_host_and_other_attributes_are_copied(source):
+    if os.geteuid():
+        pytest.skip("needs root")
+    for name in ("old", "new"):
+        (source / name).write_text(name)
+        os.setxattr(source / name, "security.selinux", b"source_t")
+        os.setxattr(source / name, "trusted.kept", b"yes")
+    async with receiving(source) as (receiver, staged):
+        shutil.copy2(source / "old", staged / "old")
+        os.setxattr(staged / "old", "security.selinux", b"target_t")
+        await receiver.copy_live()
+        await receiver.copy_frozen(compares_contents=True)
+    assert os.listxattr(staged / "new") == ["trusted.kept"]
+    assert os.getxattr(staged / "old", "security.selinux") == b"target_t"
+
+
+async def test_source_that_is_recreated_during_a_transfer_is_not_copied(source):
+    (source / "rows").write_text("100")
+
+    async def copy():
+        async with receiving(source) as (receiver, _):
+            await receiver.copy_live()
+            shutil.rmtree(source)
+            source.mkdir()
+            await receiver.copy_frozen(compares_contents=True)
+
+    with pytest.raises(ConflictError, match="was replaced"):
+        await copy()
