@@ -1,10 +1,12 @@
 """Print volumes, and the progress and outcome of their moves."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from orca.cli.console import Console
 from orca.cli.response_tables import age
 from orca.cli.text_layout import Cell, Column, clean
+from orca.model.backup import SavedVolumeView
 from orca.model.ids import display_name
 from orca.model.units import format_bytes, format_duration
 from orca.model.volume_view import MovePhase, StandbyView, VolumeMoveView, VolumesReply, VolumeView, describe_phase
@@ -32,7 +34,7 @@ def volumes_table(reply: VolumesReply, console: Console) -> None:
                     if place and place.lost_at_ms
                     else name,
                     "-" if place is None or place.size_bytes is None else format_bytes(place.size_bytes),
-                    clean(users) or Cell("orphan", "yellow"),
+                    clean(users) or (Cell("orphan", "yellow") if volume.is_orphan else "another project"),
                     "-" if backup_ms is None else f"{age(backup_ms, reply.observation.at_ms)} ago",
                     "-" if standby is None else _standby_cell(standby),
                 ]
@@ -79,6 +81,25 @@ def leftover_lines(volume: VolumeView) -> list[str]:
                 f"{one.node_name} has yet to {'set aside' if one.action == 'set-aside' else 'delete'} its old data"
             )
     return list(dict.fromkeys(lines))
+
+
+def removal_line(volume: VolumeView, saved: Sequence[SavedVolumeView], *, is_set_aside: bool) -> str:
+    """Describe what `orca volume rm` is about to do, and the last backup. `saved` are the scheduled backups."""
+    nodes = ", ".join(one.node_name for one in volume.locations) or "every node"
+    if is_set_aside:
+        places = ", ".join(f"{one.path} on {one.node_name}" for one in volume.leftovers if one.path)
+        action = f"deletes the set-aside data of volume {volume.id} ({places or 'none'})"
+    elif volume.path or volume.docker_name:
+        action = f"forgets volume {volume.id}; its files stay on {nodes}"
+    else:
+        action = f"deletes volume {volume.id} and its data on {nodes}"
+    times = [one.last_backup_at_ms for one in volume.locations if one.last_backup_at_ms is not None]
+    scheduled = [(one.made_at_ms, one.place) for one in saved if one.volume == volume.id and one.made_at_ms is not None]
+    times += [at_ms for at_ms, _ in scheduled]
+    if not times:
+        return f"This {action}. It has no backup."
+    text = f"This {action}. Its last backup is from {time_text(max(times))}"
+    return f"{text}; the last scheduled one is {max(scheduled)[1]}." if scheduled else f"{text}."
 
 
 def progress_text(move: VolumeMoveView) -> str:

@@ -8,6 +8,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.client import NodeClient
+    from orca.model.backup import SavedVolumeView
     from orca.model.volume_view import VolumeChangeReply, VolumeMoveView, VolumeView
 
 TIMEOUT: Final = "24h"
@@ -17,7 +18,7 @@ REMOVAL_TIMEOUT: Final = "1m"
 _OPTIONS: Final = {
     "ls": ("--orphans",),
     "inspect": (),
-    "rm": ("--set-aside", "--timeout"),
+    "rm": ("--set-aside", "--yes", "--timeout"),
     "move": ("--to", "--from", "--cancel", "--detach", "--timeout"),
     "standby": ("--to", "--from", "--every", "--max-pause", "--off", "--detach", "--timeout"),
     "promote": ("--from", "--detach", "--timeout"),
@@ -30,6 +31,7 @@ _USAGE: Final = "ls | inspect NAME... | rm NAME... | move NAME | standby NAME | 
     argument("words", nargs=-1, metavar="[ACTION [NAME]...]"),
     option("--orphans", is_flag=True, help="ls: list only volumes that no service mounts."),
     option("--set-aside", is_flag=True, help="rm: delete only the data that former owners have set aside."),
+    option("--yes", "-y", is_flag=True, help="rm: do not prompt for confirmation in a terminal."),
     option("--to", metavar="NODE", shell_complete=complete_member, help="move, standby: the node that gets the data."),
     option("--from", metavar="NODE", shell_complete=complete_member, help="The volume's node, if several have one."),
     option("--cancel", is_flag=True, help="move: cancel it before the target owns the volume."),
@@ -54,6 +56,8 @@ async def volume_command(session: Session, words: tuple[str, ...], **values: Any
         if action in {"ls", "inspect"}:
             return await _show(client, console, names, only_orphans=values["orphans"])
         volumes = [await find_volume(client, name) for name in dict.fromkeys(names)]
+        if action == "rm" and not values["yes"]:
+            await _confirm_removal(client, console, volumes, is_set_aside=values["set_aside"])
         change = {"rm": _remove, "move": _move, "standby": _standby, "promote": _promote}[action]
         return max([await change(client, console, volume, values) for volume in volumes])
 
@@ -120,6 +124,35 @@ def _report(console: "Console", reply: "VolumeChangeReply", volume: "VolumeView 
     for warning in reply.warnings:
         console.problem(clean(f"warning: {warning}"), "yellow")
     return 0
+
+
+async def _confirm_removal(
+    client: "NodeClient", console: "Console", volumes: "list[VolumeView]", *, is_set_aside: bool
+) -> None:
+    """Prompt if a user is there to respond. Raises InvalidRequestError unless they agree."""
+    import sys
+    from contextlib import suppress
+
+    import trio
+
+    from orca.cli.text_layout import clean
+    from orca.cli.volume_output import removal_line
+    from orca.errors import InvalidRequestError, OrcaError
+
+    # The node rejects a volume that is in use, and says why.
+    volumes = [one for one in volumes if is_set_aside or one.is_orphan]
+    if not volumes or not sys.stdin.isatty() or not console.err.isatty() or console.as_json:
+        return
+    saved: tuple[SavedVolumeView, ...] = ()
+    with suppress(OrcaError):  # a token that is limited to projects cannot list backups
+        saved = (await client.about_backups.list()).volumes
+    for volume in volumes:
+        console.problem(clean(removal_line(volume, saved, is_set_aside=is_set_aside)), "yellow")
+    console.err.write("Continue? [y/N] ")
+    console.err.flush()
+    answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
+    if answer.strip().lower() not in {"y", "yes"}:
+        raise InvalidRequestError("aborted; nothing was removed")
 
 
 async def _remove(client: "NodeClient", console: "Console", volume: "VolumeView", values: dict[str, Any]) -> int:

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.process.daemon.terminal import terminal
 from tests.support.daemon import Node, running_node
 from tests.support.images import WEB_IMAGE
 from tests.support.waiting import until
@@ -19,7 +20,7 @@ backup = {{ before = "date > /data/saved; sync" }}
 """
 
 
-def test_volume_is_saved_with_its_cluster(tmp_path: Path) -> None:
+def test_scheduled_backup_outlives_its_service_and_its_volume_and_restores_without_a_deploy(tmp_path: Path) -> None:
     config = f'[backup]\nevery_hours = 6\ndirectory = "{tmp_path}"'
     with running_node(config=config) as node:
         key = node.file("key", node.cli("backup", "key", "--new").good().out)
@@ -31,6 +32,24 @@ def test_volume_is_saved_with_its_cluster(tmp_path: Path) -> None:
         (saved,) = until(lambda: [one for one in node.get("/v1/backups").json()["volumes"] if one["place"]], "known")
         assert saved["place"] == str(file)
         assert "default/books" in node.cli("backup", "ls").good().out
+
+        node.cli("rm", "ledger", "--yes").good()
+        until(lambda: not node.get("/v1/allocations").json()["allocations"], "the replica is gone")
+        for answer, code in (("", 2), ("y", 0)):
+            assert "default/books" in node.cli("volume", "ls").good().out
+            with terminal("volume", "rm", "books", environ=node.environ(), columns=400) as user:
+                user.wait_for(str(file))
+                user.wait_for("[y/N]")
+                user.type(f"{answer}\n")
+                assert user.ended() == code
+        assert "default/books" not in node.cli("volume", "ls").good().out
+        assert [one["place"] for one in node.get("/v1/backups").json()["volumes"]] == [str(file)]
+
+        restore = ("backup", "restore", "--recovery-key-file", key, str(file))
+        assert "not found" in node.cli(*restore, "boks").err
+        node.cli(*restore).good()
+        node.cli("deploy", "orca.toml").good()
+        assert node.cli("exec", "ledger", "--", "cat", "/data/log").good().out == "begun\nbegun\n"
 
 
 def test_volume_is_backed_up_while_running_and_restored_once_stopped(node: Node) -> None:
