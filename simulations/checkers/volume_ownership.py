@@ -4,6 +4,8 @@ The checker applies the log itself, so it knows the owner from the moment that t
 volume's *lineage* is the list of writes that its successive owners have acknowledged.
 
 - The owner's files are complete and equal the lineage at all times. No replica starts on other files.
+- Once its files are destroyed, no replica starts there, and no copy of what took their place becomes the volume. That
+  ends with a promotion, or when the operator accepts an empty volume, which starts a new lineage.
 - Only a promotion shortens the lineage, and only by writes after its stated time. Its volumes are from one instant.
 - A standby's complete copy is intact and from one instant, whether or not it is ever promoted.
 - Only the owner starts replicas and writes. The exception is a former owner that was cut off during a promotion: its
@@ -20,7 +22,7 @@ import msgspec
 from consensus.log_store_interface import Entry, EntryKind
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import decode_command
+from consensus.state.commands import AcceptEmptyVolumes, decode_command
 from consensus.state.commands.volume_transfers import CancelMove, FailMove, RemoveVolume, SwitchOwner
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_records import Cleanup, MoveRecord
@@ -41,6 +43,7 @@ class _FormerOwner(msgspec.Struct, kw_only=True):
     volume: str
     writes: Writes
     incarnation: int
+    is_only_copy: bool = False
 
 
 class VolumeOwnership(NodeChecker):
@@ -56,6 +59,8 @@ class VolumeOwnership(NodeChecker):
         self._hosts: dict[NodeId, VolumeHost] = {}
         self._lineages: dict[str, Writes] = {}
         self._former: list[_FormerOwner] = []
+        self._destroyed: set[tuple[NodeId, str]] = set()
+        self._accepted_at: dict[str, int] = {}
 
     def begin(self) -> None:
         """Start watching. Call after the nodes have started, and before they apply an entry."""
@@ -65,6 +70,10 @@ class VolumeOwnership(NodeChecker):
             host.volumes.watch = partial(self._check_disk, host)
             host.databases.watch = partial(self._written, host)
 
+    def destroyed(self, node: NodeId, volume: str) -> None:
+        """Note that a fault has replaced the owner's files."""
+        self._destroyed.add((node, volume))
+
     def applied(self, node: NodeId, term: Term, entry: Entry, digest: int) -> None:
         """Apply an entry when the first node does."""
         if entry.index <= self._index:
@@ -73,6 +82,7 @@ class VolumeOwnership(NodeChecker):
         if not entry.payload or entry.kind is not EntryKind.NORMAL:
             return
         command = decode_command(entry.payload)
+        lost = [(node, name) for name, one in self.state.volumes.items() for node in one.lost]
         outcome = apply(self.state, entry.index, command)
         self.state.check_invariants()
         if outcome.error:
@@ -81,11 +91,23 @@ class VolumeOwnership(NodeChecker):
             self._switched(self.state.volume_moves[command.move])
         elif isinstance(command, FailMove | CancelMove):
             self.counts["failed moves"] += 1
+        elif isinstance(command, AcceptEmptyVolumes):
+            self._accepted([(node, name) for node, name in lost if node not in self.state.volumes[name].lost])
         elif isinstance(command, RemoveVolume):
             self._former = [one for one in self._former if one.volume != command.volume]
         for volume, record in self.state.volumes.items():
             if len(owners(record)) != 1:
                 self.fail(f"{volume} is owned by {owners(record)}")
+            if any((node, volume) not in self._destroyed for node in record.lost):
+                self.fail(f"{volume} is intact, but recorded as lost")
+
+    def _accepted(self, given_up: list[tuple[NodeId, str]]) -> None:
+        for node, volume in given_up:
+            self.counts["accepted losses"] += 1
+            self._destroyed.discard((node, volume))
+            self._lineages[volume], self._accepted_at[volume] = (), self._hosts[node].world.moment()
+            for one in self._former:
+                one.is_only_copy |= (one.volume, one.move.target) == (volume, node)
 
     def container(self, machine: Host, word: str, container: Container) -> None:
         """Check the node and the files that a replica starts on."""
@@ -93,9 +115,13 @@ class VolumeOwnership(NodeChecker):
         for volume in volumes_written_by(container) if word == "started" else ():
             if len(host.databases.users((volume,))) > 1:
                 self.fail(f"two replicas use {volume} on {host.node}")
-            if self._owns(host, volume):
+            if (host.node, volume) in self._destroyed and self._owns(host, volume):
+                self.fail(f"{container.allocation} starts on {host.node}, where {volume} was recreated empty")
+            elif self._owns(host, volume):
                 self._check_files(host, volume)
-                self._former = [one for one in self._former if one.volume != volume or one.move.standby]
+                self._former = [
+                    one for one in self._former if one.volume != volume or one.move.standby or one.is_only_copy
+                ]
             elif (former := self._cut_off(host, volume)) is None:
                 self.fail(f"{container.allocation} starts on {host.node}, which does not own {volume}")
             elif former.incarnation != host.incarnations:
@@ -146,7 +172,11 @@ class VolumeOwnership(NodeChecker):
         source, target = self._hosts[move.source], self._hosts[move.target]
         self.counts["promotions" if move.standby else "moves"] += 1
         for volume in (one.id for one in move.volumes):
-            writes = self._lineages.get(volume, ())
+            is_destroyed = (move.source, volume) in self._destroyed
+            writes = () if is_destroyed else self._lineages.get(volume, ())
+            if is_destroyed:
+                self.counts["rescued volumes"] += 1
+            self._destroyed.discard((move.source, volume))
             self._former.append(_FormerOwner(move=move, volume=volume, writes=writes, incarnation=source.incarnations))
             if move.standby:
                 self._shorten(move, volume)
@@ -159,6 +189,8 @@ class VolumeOwnership(NodeChecker):
         assert move.data_at_ms is not None, "a promotion states the time of its data"
         stated = max(host.stated.get(move.data_at_ms, 0) for host in self._hosts.values())
         lineage, copy = self._lineages.get(volume, ()), self._hosts[move.target].volumes.live.get(volume, Contents())
+        if stated < self._accepted_at.get(volume, 0):  # the copy is of the lineage that was given up
+            lineage = copy.writes
         self._lineages[volume] = lineage[: max(len(copy.writes), sum(one < stated for one in lineage))]
 
     def _check_files(self, host: VolumeHost, volume: str) -> None:
@@ -170,7 +202,7 @@ class VolumeOwnership(NodeChecker):
 
     def _check_disk(self, host: VolumeHost) -> None:
         for volume in self._lineages:
-            if self._owns(host, volume):
+            if self._owns(host, volume) and (host.node, volume) not in self._destroyed:
                 self._check_files(host, volume)
         for standby, manifest in host.volumes.manifests.items():
             copies = [

@@ -65,4 +65,6 @@ VOLUME_FAULTS: Final[dict[str, FaultSpec]] = {
     "drain": FaultSpec(least=6, most=25, exists=0.4),
     "deploy": FaultSpec(least=5, most=25, exists=0.4),
     "restart": FaultSpec(least=5, most=25, exists=0.4),
+    # Mean seconds between volumes that are deleted and recreated empty.
+    "recreate": FaultSpec(least=8, most=30, exists=0.5),
 }

@@ -89,6 +89,8 @@ class ReconcilerDriver:
     ) -> None:
         self.machine = machine
         self.steps = 0
+        self.start_refusal: Callable[[Assignment], str] = lambda _: ""
+        """Returns why a replica must not start, like the checks of its mounts."""
         self._lifetime = life
         self._engine = engine
         self._listener = around
@@ -196,6 +198,8 @@ class ReconcilerDriver:
                 yield from self._call()
                 self._engine.create(order.assignment)
                 yield from self._call()
+                if not self._engine.is_running(allocation) and (refusal := self.start_refusal(order.assignment)):
+                    raise _ActionFailed(refusal)
                 self._engine.start(allocation)
                 return (yield from self._inspect(allocation))
             case Action.INSPECT:

@@ -56,7 +56,7 @@ class Volumes(NodeScenario):
         self.cluster = Cluster(self.world, nodes, self.checker_set, tuning, host_type=VolumeHost, schema=SCHEMA)
         connect(self.cluster, (self.ownership,))
         self.operator = VolumeOperator(self.world, self.cluster, self.faults, services)
-        self.nemesis = VolumeNemesis(self.cluster, self.faults)
+        self.nemesis = VolumeNemesis(self.cluster, self.faults, lambda: self.ownership.state, self.ownership.destroyed)
 
     def _run_phases(self) -> None:
         self.cluster.start_all()
@@ -106,7 +106,10 @@ class Volumes(NodeScenario):
         """Run until nothing is left to do. A rollout that has failed is the operator's to repeat, once."""
         deadline, repeated = self.world.now + SETTLED_WITHIN_S, set()
         while True:
-            failed = [one.id for one in self.ownership.state.services.values() if not can_converge(one)]
+            state = self.ownership.state
+            if self.operator.is_idle:
+                self.operator.resolve_losses(state)
+            failed = [one.id for one in state.services.values() if not can_converge(one)]
             for service in (one for one in failed if one not in repeated):
                 repeated.add(service)
                 self.operator.deploy(service)

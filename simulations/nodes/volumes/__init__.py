@@ -2,12 +2,13 @@
 
 - `disk` holds a host's volumes, staged copies and set-aside data. Their contents are lists of writes.
 - `databases` makes the containers write. `host` adds them and the disk to a host, and the real ownership fence to its
-  daemon.
+  daemon. `identity` records and checks their fingerprints with the real rules.
 - `driver` runs the jobs that the real `wanted_jobs` asks for: `move_jobs`, `standby_jobs` and `cleanup`. They copy
   through `receiver` and `sender`. Each of these modules takes the same steps, in the same order, as the real module of
   that name; change them together.
 - `context` runs jobs as generators, and can crash the node at every step.
-- `operator` moves, cancels, drains, sets standbys, promotes and redeploys. `nemesis` adds long outages of owners.
+- `operator` moves, cancels, drains, sets standbys, promotes, redeploys and resolves losses. `nemesis` adds long
+  outages of owners, and volumes that are deleted and recreated empty.
 
-Not simulated: single files, rsync and its verification, fingerprints, volumes shared by services, and node removal.
+Not simulated: single files, rsync and its verification, backups, volumes shared by services, and node removal.
 """

@@ -1,9 +1,11 @@
 """A host's volumes and their copies, with the operations of `node.runtime.volume_directory`."""
 
+from collections import Counter
 from collections.abc import Callable
 
 import msgspec
 
+from node.runtime.volume_identity import Fingerprint
 from orca.errors import ConflictError
 from orca.model.ids import StateRevision
 from orca.model.units import WallMs
@@ -47,6 +49,22 @@ class VolumeDisk:
         self.is_full = is_full
         self.watch: Callable[[], None] = lambda: None
         self._installed: dict[tuple[str, str], str] = {}
+        self._generations = Counter[str]()
+
+    def fingerprint(self, volume: str) -> str:
+        """Return the fingerprint of the volume's directory. Each new one reuses the inode number."""
+        found = Fingerprint(
+            place="directory:host:1",
+            inode=1,
+            generation=self._generations[volume] + 1,
+            is_empty=not self.has_data(volume),
+        )
+        return str(found)
+
+    def recreate(self, volume: str) -> None:
+        """Delete the volume, and put an empty one in its place."""
+        self.live[volume] = Contents()
+        self._generations[volume] += 1
 
     def check_space(self) -> None:
         """Raise ConflictError if the disk is full."""
@@ -95,6 +113,7 @@ class VolumeDisk:
             self._installed[transfer, volume] = generation
         if (transfer, volume, generation) in self.staged:
             self.live[volume] = self.staged.pop((transfer, volume, generation))
+            self._generations[volume] += 1
         self.sync()
 
     def uninstall(self, transfer: str, volume: str) -> None:

@@ -1,6 +1,7 @@
 """A simulated host with volumes, and its daemon with the ownership fence and the transfer jobs."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from consensus.replica import AppliedCommand
@@ -17,12 +18,13 @@ from simulations.nodes.volumes.context import POLL_S, Steps, Task, TransferConte
 from simulations.nodes.volumes.databases import Databases
 from simulations.nodes.volumes.disk import VolumeDisk
 from simulations.nodes.volumes.driver import TransferDriver
+from simulations.nodes.volumes.identity import record_fingerprints, start_refusal
 from simulations.nodes.volumes.sender import Sender
 from simulations.nodes.volumes.stream import Stream
 
 
 class VolumeHost(Host):
-    """`crash_chance` applies to each step of a transfer.
+    """`crash_chance` applies to each step of a transfer. Only runs that recreate volumes need `records_fingerprints`.
 
     `stated` maps each time that the host has stated for a copy to the `World.moment` at which its clock showed it.
     """
@@ -33,6 +35,7 @@ class VolumeHost(Host):
         self.databases = Databases(self.world, self.engine, self.volumes)
         self.stated: dict[WallMs, int] = {}
         self.crash_chance = 0.0
+        self.records_fingerprints = False
         self.transfer_crashes = 0
         self._rng = self.world.random_stream(f"{self.node}/transfer crashes")
 
@@ -69,12 +72,16 @@ class VolumeDaemon(Daemon):
         self._fence = OwnershipFence(self.node, host.volumes.served_at)
         self._sender = Sender(self._context)
         self._transfers = TransferDriver(self._context, self._sender)
+        self._records_fingerprints = host.records_fingerprints
+        self.reconciler.start_refusal = partial(start_refusal, self._context)
 
     def _go_live_when_ready(self, give_up_at: float) -> None:
         super()._go_live_when_ready(give_up_at)
         if self.is_live:
             Task(self, self._confirm())
             self._transfers.start()
+            if self._records_fingerprints:
+                Task(self, record_fingerprints(self._context))
 
     def _confirm(self) -> Steps[None]:
         while not self._fence.is_confirmed:

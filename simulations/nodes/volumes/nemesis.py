@@ -1,7 +1,10 @@
-"""The faults of complete nodes, plus crashes during transfers and long outages of volume owners."""
+"""The faults of complete nodes, plus crashes during transfers, long outages of owners and recreated volumes."""
 
+from collections.abc import Callable
 from typing import Final
 
+from consensus.state.cluster import ClusterState
+from consensus.state.volume_groups import groups_on
 from orca.model.ids import NodeId
 from simulations.fault_selection import FaultMix
 from simulations.nodes.cluster import Cluster
@@ -13,11 +16,21 @@ NEW_OWNER_S: Final = 2.0
 
 
 class VolumeNemesis(NodeNemesis):
-    """The fault injector of the `volumes` scenario."""
+    """The fault injector of the `volumes` scenario. `committed` returns the state, and `destroyed` hears of data."""
 
-    def __init__(self, cluster: Cluster, mood: FaultMix) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        mood: FaultMix,
+        committed: Callable[[], ClusterState],
+        destroyed: Callable[[NodeId, str], None],
+    ) -> None:
         super().__init__(cluster, mood)
-        self.done["owner_outage"] = 0
+        self.done["owner_outage"] = self.done["recreate"] = 0
+        self._committed = committed
+        self._destroyed = destroyed
+        for host in volume_hosts(cluster).values():
+            host.records_fingerprints = mood.has("recreate")
         self._lost_early: set[NodeId] = set()
 
     def start(self) -> None:
@@ -26,6 +39,8 @@ class VolumeNemesis(NodeNemesis):
         if self._mood.has("owner_outage"):
             self._repeat(self._mood["owner_outage"], self._lose_any_owner)
             self._repeat(NEW_OWNER_S, self._lose_new_owner)
+        if self._mood.has("recreate"):
+            self._repeat(self._mood["recreate"], self._recreate)
         for host in volume_hosts(self._cluster).values():
             host.crash_chance = self._mood["transfer_crash"]
 
@@ -34,6 +49,27 @@ class VolumeNemesis(NodeNemesis):
         for host in volume_hosts(self._cluster).values():
             host.crash_chance = 0.0
         super().stop()
+
+    def _recreate(self) -> None:
+        """Kill a database, prune its volumes, and have something else create them again."""
+        state, hosts = self._committed(), volume_hosts(self._cluster)
+        groups = [
+            group
+            for node in hosts
+            for group in groups_on(state, node)
+            if all(state.volumes[one.id].fingerprint(node) for one in group.volumes)
+        ]
+        if not groups:
+            return
+        group = self._rng.pick(groups)
+        host = hosts[group.node]
+        self.done["recreate"] += 1
+        self._world.note(f"{group.volumes[0].id} on {group.node} is recreated empty")
+        for container in host.databases.users(group.volume_ids):
+            host.engine.kill(container.allocation)
+        for volume in group.volumes:
+            host.volumes.recreate(volume.id)
+            self._destroyed(group.node, volume.id)
 
     def _owners_with_standby(self) -> list[NodeId]:
         leader = self._cluster.leader

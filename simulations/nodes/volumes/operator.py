@@ -6,7 +6,8 @@ from typing import Final
 
 from consensus.scheduler.reconcile import SchedulingContext
 from consensus.scheduler.volume_moves import target_refusal
-from consensus.state.commands import DrainNode, PutServices, RestartService
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import AcceptEmptyVolumes, DrainNode, PutServices, RestartService
 from consensus.state.commands.volume_transfers import (
     CancelMove,
     MoveVolume,
@@ -15,8 +16,9 @@ from consensus.state.commands.volume_transfers import (
     RemoveVolume,
     SetStandby,
 )
-from consensus.state.transfer_queries import BEFORE_SWITCH
+from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
 from consensus.state.volume_groups import VolumeGroup, group_of, groups_on
+from consensus.state.volume_queries import losses_of
 from orca.model.ids import NodeId, ServiceId, ServiceName
 from orca.model.node import NodeAvailability
 from orca.model.rollout_settings import DeploySpec
@@ -41,6 +43,8 @@ from simulations.world import World
 
 INTERVALS_MS: Final = (1_000, 3_000, 8_000, 20_000)
 PAUSES_MS: Final = (1_000, 5_000, 5_000)
+LOSS_S: Final = 6.0
+"""Mean seconds until the operator responds to lost data."""
 
 
 class VolumeOperator(OperatorBase):
@@ -66,6 +70,8 @@ class VolumeOperator(OperatorBase):
         for knob, action in self._actions.items():
             if self._mood.has(knob):
                 self._repeat(self._mood[knob], partial(self._act, action))
+        if self._mood.has("recreate"):
+            self._repeat(LOSS_S, partial(self._act, lambda situation: self.resolve_losses(situation.state)))
         for _ in self.services if self._mood.has("standby") else ():
             self._act(self._change_standby)
 
@@ -110,6 +116,19 @@ class VolumeOperator(OperatorBase):
         """Delete the data of `volume` that was set aside."""
         command = RemoveVolume(volume=volume, removal=self._ids.fresh(), is_set_aside=True, **self._stamp())
         self._submit(command, [], "move")
+
+    def resolve_losses(self, state: ClusterState) -> None:
+        """Promote the standby of each lost volume, or else accept an empty one."""
+        for record in state.services.values():
+            for loss in losses_of(state, record.spec)[:1]:
+                volumes = (loss.volume.id,)
+                standby = next((one for one in standbys_of(state, volumes) if one.data_at_ms is not None), None)
+                if standby is None:
+                    self._submit(AcceptEmptyVolumes(service=record.id, **self._stamp()), [], "deploy")
+                elif not any(one.phase in BEFORE_SWITCH for one in active_moves(state, volumes)):
+                    move = self._ids.fresh()
+                    command = PromoteStandby(volume=loss.volume.id, standby=standby.id, move=move, **self._stamp())
+                    self._submit(command, [], "promote")
 
     def _pick_copy(self, situation: SchedulingContext) -> tuple[VolumeGroup, NodeId] | None:
         """Pick a group on a live node, and a node that could take it."""

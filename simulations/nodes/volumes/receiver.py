@@ -83,5 +83,5 @@ def install_copies(
     for volume in volumes:
         yield from context.step()
         context.disk.install(transfer, volume, generation)
-        fingerprints[volume] = transfer
+        fingerprints[volume] = context.disk.fingerprint(volume)
     return fingerprints

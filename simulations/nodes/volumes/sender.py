@@ -9,6 +9,7 @@ from consensus.scheduler.volume_moves import Runs, may_have_started, runs_of_use
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.transfer_records import MoveRecord, StandbyRecord
 from consensus.state.volume_groups import owners
+from node.runtime.volume_identity import Fingerprint, is_same_volume
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.volume_view import MovePhase
@@ -27,6 +28,7 @@ class _Session(msgspec.Struct):
     stream: Stream
     pause: Pause | None = None
     runs: Runs | None = None
+    generations: dict[str, int] = {}
 
 
 class Sender:
@@ -46,7 +48,7 @@ class Sender:
         self.sessions[session.transfer] += 1
         try:
             yield from self._context.read_barrier()
-            self._transfer(session)
+            self._identify(session)
             stream.send(Response())
             while True:
                 request = msgspec.msgpack.decode((yield from stream.receive()), type=Request)
@@ -67,7 +69,17 @@ class Sender:
         for volume in found.volumes:
             if node not in owners(state.volumes.get(volume.id)):
                 raise ConflictError(f"volume {volume.label} is no longer here")
+            if node in state.volumes[volume.id].lost:
+                raise ConflictError(f"volume {volume.label} is lost")
         return found
+
+    def _identify(self, session: _Session) -> None:
+        context = self._context
+        for volume in self._transfer(session).volumes:
+            found = context.disk.fingerprint(volume.id)
+            if not is_same_volume(context.state.volumes[volume.id].fingerprint(context.node), found):
+                raise ConflictError(f"volume {volume.label} is missing, or another one has taken its place")
+            session.generations[volume.id] = Fingerprint.parse(found).generation
 
     def _handle(self, session: _Session, request: Request) -> Steps[Response]:
         context, transfer = self._context, self._transfer(session)
@@ -138,6 +150,9 @@ class Sender:
         for one in (yield from self._writers(transfer)):
             if session.pause is None or one.allocation not in session.pause.runs:
                 raise ConflictError(f"container {one.allocation} still writes to the volume")
+        for volume, generation in session.generations.items():
+            if Fingerprint.parse(self._context.disk.fingerprint(volume)).generation != generation:
+                raise ConflictError(f"volume {volume} was replaced during the transfer")
 
     def _writers(self, transfer: MoveRecord | StandbyRecord) -> Steps[list[Container]]:
         yield from self._context.step()

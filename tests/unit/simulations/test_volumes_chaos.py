@@ -37,6 +37,8 @@ def test_same_seed_gives_the_same_trace_whatever_the_hashes():
     [
         ({"move": 1.0, "transfer_crash": 0.04}, "failed moves"),
         ({"standby": 3.0, "promote": 1.0, "owner_outage": 8.0}, "cut-off writes"),
+        ({"standby": 3.0, "recreate": 8.0}, "rescued volumes"),
+        ({"move": 2.0, "recreate": 4.0}, "accepted losses"),
     ],
 )
 def test_single_fault_kind_has_its_effect_and_leaves_nothing_behind(amounts, figure):
