@@ -80,5 +80,7 @@ DeletesFormerOwner             1  promotions ownership
 KeepsOneGeneration             1  promotions ownership
 SwitchesUnsynced               1  promotions ownership
 ForgetsToUninstall             1  moves      settled
+StartsOnAnyVolume              1  prunes     ownership
+CopiesAnyVolume                3  prunes     ownership
 =========================  =====  =========  =====================
 """

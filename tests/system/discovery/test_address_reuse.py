@@ -36,6 +36,12 @@ def receives(host, project, service, sender, address):
     return False
 
 
+def has_restarted(host, service):
+    return any(
+        one["is_ready"] and one["restarts"] for one in host.ask(f"/v1/services/{service}")["service"]["allocations"]
+    )
+
+
 def routed_address(client, name):
     """Return the address of a service on another host, once the kernel forwards it."""
     address = client.resolve(name)
@@ -59,11 +65,11 @@ def test_client_without_a_daemon_never_reaches_the_service_that_started_in_anoth
             host.orca("stop", f"{project}/a").good()
             wait_for(lambda: not host.container_ids(f"{project}/a"), "a has stopped")
             host.docker("kill", *host.container_ids(f"{project}/b"))
-            wait_for(lambda: host.container_ids(f"{project}/b"), "b runs again")
-            wait_for(lambda: responder(caller, addresses["b"]) == "b", "b is reached at the address that it had")
-            assert (Client(host, "b", project).address == first) is (project == "dynamic")
+            wait_for(lambda: has_restarted(host, f"{project}/b"), "b is ready again")
             assert responder(caller, addresses["a"]) is None
             assert not receives(host, project, "b", flow, addresses["a"])
+            assert (Client(host, "b", project).address == first) is (project == "dynamic")
+            wait_for(lambda: responder(caller, addresses["b"]) == "b", "b is reached at the address that it had")
             host.orca("start", f"{project}/a").good()
             assert [responder(caller, addresses[name]) for name in "ab"] == ["a", "b"]
             assert receives(host, project, "a", flow, addresses["a"])
@@ -105,8 +111,9 @@ def test_ingress_without_gossip_never_serves_another_projects_site(cluster, host
         host.docker("kill", *host.container_ids("shop/web"))
         pause(1)
         host.docker("kill", *host.container_ids("payroll/web"))
-        wait_for(lambda: host.container_ids("payroll/web") and served("payroll") == "payroll", "payroll is back")
+        wait_for(lambda: has_restarted(host, "payroll/web"), "payroll is ready again")
         assert served("shop") != "payroll"
+        wait_for(lambda: served("payroll") == "payroll", "payroll is served again")
     finally:
         cluster.heal()
 

@@ -162,6 +162,8 @@ def test_standby_ends_when_its_snapshot_is_deleted_or_the_containers_have_stoppe
 def test_node_that_leaves_keeps_no_standby(hosts, host):
     leaving = hosts[1]
     assert standbys(leaving)
+    assert leaving.container_ids()
     leaving.orca("leave", "--force").good()
     until(lambda: leaving.has_ended and not standbys(leaving), "nothing is left running")
     assert "ORCA-DNS" not in leaving.network.run("iptables", "-t", "nat", "-S")
+    assert not leaving.container_ids()

@@ -59,6 +59,8 @@ VOLUME_BUGS = {
     "KeepsOneGeneration": ("promotions", 1, "ownership"),
     "SwitchesUnsynced": ("promotions", 1, "ownership"),
     "ForgetsToUninstall": ("moves", 1, "settled"),
+    "StartsOnAnyVolume": ("prunes", 1, "ownership"),
+    "CopiesAnyVolume": ("prunes", 3, "ownership"),
 }
 
 
