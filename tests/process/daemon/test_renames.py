@@ -5,10 +5,11 @@ import re
 import pytest
 import yaml
 
-from tests.process.daemon.test_storage import WRITER
 from tests.support.images import WEB_IMAGE, ensure_image
 
 pytestmark = pytest.mark.docker
+WRITER = "trap 'sleep 3; echo stop >> /data/log; exit' TERM; echo start >> /data/log; while :; do sleep 0.1; done"
+"""Stops more slowly than its successor starts."""
 
 
 def write(directory, project, name, mounts, volumes=None, image=WEB_IMAGE):
@@ -43,7 +44,7 @@ def test_renamed_service_and_project_keep_their_data_by_following_the_advice(nod
     node.cli("rm", "first/database", "--yes", "--detach").good()
     node.cli("deploy", linked).good()
     assert log(node, "second/database") == ["start", "stop"] * 2 + ["start"]
-    node.cli("rm", "second/database", "--yes").good()
+    node.cli("rm", "second/database", "--yes", "--detach").good()
 
 
 def test_renamed_project_directory_gets_no_second_writer(node, tmp_path):
@@ -55,4 +56,4 @@ def test_renamed_project_directory_gets_no_second_writer(node, tmp_path):
     node.cli("rm", "shop/db", "--yes", "--detach").good()
     node.cli("deploy", moved).good()
     assert log(node, "store/db") == ["start", "stop", "start"]
-    node.cli("rm", "store/db", "--yes").good()
+    node.cli("rm", "store/db", "--yes", "--detach").good()
