@@ -15,7 +15,7 @@ from orca.model.units import WallMs
 from simulations.fault_selection import only_faults
 from simulations.mutations.nodes import NodeBug
 from simulations.nodes.fault_settings import VOLUME_FAULTS
-from simulations.nodes.volumes import host, move_jobs, sender
+from simulations.nodes.volumes import host, identity, move_jobs, sender
 from simulations.nodes.volumes.context import Steps
 from simulations.nodes.volumes.disk import Manifest, VolumeDisk
 from simulations.nodes.volumes.sender import Sender
@@ -112,6 +112,24 @@ class ForgetsToUninstall:
         """Do nothing."""
 
 
+class StartsOnAnyVolume:
+    """Takes a volume of the right name for the data."""
+
+    @staticmethod
+    def put(*_: object) -> bool:
+        """Accept it."""
+        return True
+
+
+class CopiesAnyVolume:
+    """Refreshes a standby from whatever has the volume's name."""
+
+    @staticmethod
+    def put(_recorded: str, _found: str) -> bool:
+        """Accept it."""
+        return True
+
+
 BUGS: Final = (
     NodeBug(part=SkipsFence, place=host, name="OwnershipFence", put=SkipsFence),
     NodeBug(part=FencesOnlyAfterServing, place=host, name="OwnershipFence", put=FencesOnlyAfterServing),
@@ -123,6 +141,8 @@ BUGS: Final = (
     NodeBug(part=KeepsOneGeneration, place=Manifest, name="next_generation", put=property(KeepsOneGeneration.put)),
     NodeBug(part=SwitchesUnsynced, place=VolumeDisk, name="sync", put=SwitchesUnsynced.put),
     NodeBug(part=ForgetsToUninstall, place=VolumeDisk, name="uninstall", put=ForgetsToUninstall.put),
+    NodeBug(part=StartsOnAnyVolume, place=identity, name="has_own_data", put=StartsOnAnyVolume.put),
+    NodeBug(part=CopiesAnyVolume, place=sender, name="is_same_volume", put=CopiesAnyVolume.put),
 )
 PLANS: Final = (
     VolumesPlan(
@@ -151,7 +171,8 @@ PLANS: Final = (
         services=3,
         mood=only_faults(VOLUME_FAULTS, standby=1.0, death=0.3, restart=2.0, slow_network=0.05),
     ),
+    VolumesPlan(name="prunes", nodes=3, services=3, mood=only_faults(VOLUME_FAULTS, standby=2.0, recreate=4.0)),
 )
 """Plans tried for each mutation: outages of owners that have standbys, interrupted moves, outages just after a move,
-and refreshes of databases that keep exiting.
+refreshes of databases that keep exiting, and volumes that are recreated empty.
 """
