@@ -41,6 +41,7 @@ NIGHTLY = {
     "ORCA_MANY_EVENTS": "10000",
     "ORCA_CRASH_MOMENTS": "6",
     "ORCA_PROJECTS": "250",
+    "ORCA_CHAOS_EPISODES": "100",
 }
 """The variables from which tests read their length, with the values that `--nightly` gives them."""
 LONG_TEST_S = 4 * 3600

@@ -20,6 +20,7 @@ LONGEST_FIRST = (
     "tests/process/daemon/test_wasm_guest_failures.py",
     "tests/process/node/runtime/test_docker_features.py",
     "tests/system/test_upgrade.py",
+    "tests/system/chaos/test_chaos.py",
     "tests/system/network/",
     "tests/system/test_singletons.py",
     "tests/system/test_guestbook.py",

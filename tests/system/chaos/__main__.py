@@ -1,0 +1,61 @@
+"""Run the random system test by hand. Needs root."""
+
+import argparse
+import functools
+import itertools
+import secrets
+import sys
+import time
+import traceback
+
+from tests.system.chaos.run import Run, chaos_cluster
+from tests.system.chaos.schedule import episodes
+
+say = functools.partial(print, flush=True)
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(prog="python -m tests.system.chaos", description=__doc__)
+    parser.add_argument("--seed", type=int, help="run only this seed (default: fresh seeds, each on new hosts)")
+    parser.add_argument("--episodes", type=int, default=20, help="episodes per seed (default: 20)")
+    parser.add_argument("--minutes", type=float, help="start no episode after this time (default: run one seed)")
+    parser.add_argument("--commit", default="", help="install this commit instead of the working tree")
+    parser.add_argument("--list", action="store_true", help="print the episodes of --seed and run nothing")
+    arguments = parser.parse_args()
+    if arguments.list and arguments.seed is None:
+        parser.error("--list needs --seed")
+    return arguments
+
+
+def passes(seed, arguments, ends_at):
+    say(f"seed {seed}")
+    with chaos_cluster(arguments.commit) as cluster, Run(cluster, seed, arguments.commit, echo=say) as run:
+        try:
+            run.start()
+            while run.played < arguments.episodes and time.monotonic() < ends_at:
+                run.play_episode()
+        except Exception:  # noqa: BLE001 - the hosts' logs are gone once the block ends
+            failure = traceback.format_exc()
+            try:
+                say(cluster.diagnostics())
+            finally:
+                say(f"{failure}FAILED {run.summary()}")
+            return False
+        say(f"passed {run.summary()}")
+        return True
+
+
+def main():
+    arguments = parse_arguments()
+    if arguments.list:
+        for episode in itertools.islice(episodes(arguments.seed), arguments.episodes):
+            say(f"{'; '.join(map(str, episode.steps))}; hold {episode.hold_s} s")
+        return 0
+    ends_at = time.monotonic() + 60 * (arguments.minutes or float("inf"))
+    while passes(secrets.randbelow(10**6) if arguments.seed is None else arguments.seed, arguments, ends_at):
+        if arguments.seed is not None or not arguments.minutes or time.monotonic() > ends_at:
+            return 0
+    return 1
+
+
+sys.exit(main())

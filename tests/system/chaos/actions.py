@@ -1,0 +1,269 @@
+"""What an operator does. Each action is a method that takes the service and the step.
+
+A command may fail or time out during a fault, and may still take effect later. An action therefore leaves *follow-ups*,
+which `finish` repeats after the faults have stopped until they succeed. Without them, Orca must converge by itself.
+"""
+
+import itertools
+import time
+from dataclasses import replace
+
+from tests.support.waiting import pause
+
+TIMEOUT = ("--timeout", "20s")
+PATIENT = ("--timeout", "90s")
+
+
+class Operator:
+    """Works on `host`. `homes` has the host of each service at the start of the episode.
+
+    `failed_deploys` are the services whose old revision has to keep serving.
+    """
+
+    def __init__(self, cluster, workload, rows, history):
+        self.host = cluster.hosts[0]
+        self.homes = {}
+        self.failed_deploys = []
+        self._cluster = cluster
+        self._workload = workload
+        self._rows = rows
+        self._history = history
+        self._numbers = itertools.count(1)
+        self._follow_ups = []
+        self._unsettled = {"shop", "blog"}
+        self._without_data = set()
+
+    def host_of(self, step):
+        hosts = self._cluster.hosts
+        return hosts[(hosts.index(self.homes[step.subject]) + step.host) % len(hosts)]
+
+    def perform(self, step):
+        service = self._workload.services[step.subject]
+        if service.role in self._without_data or (service.is_removed and step.kind != "deploy"):
+            self._history.note(f"skipped, because {service.name} is out of service: {step}")
+            return
+        self._history.note(f"action: {step}")
+        getattr(self, step.kind)(service, step)
+
+    def finish(self, retry):
+        """Complete what was interrupted. `retry` calls a function until it returns true."""
+        self.failed_deploys.clear()
+        while self._follow_ups:
+            retry(self._follow_ups.pop(0), "the operator completes an interrupted action")
+        self._without_data.clear()
+        for service in self._workload.services.values():
+            service.is_removed = False
+        for project in sorted(self._unsettled, reverse=True):
+            retry(lambda project=project: self._deploy_project(project, PATIENT), f"{project} deploys")
+        self._unsettled.clear()
+
+    # Services
+
+    def deploy(self, service, step):
+        part = step.variant.split()[-1]
+        value = f"{next(self._numbers)}{'-recompressed' if part == 'image' and step.variant != part else ''}"
+        service.release, service.is_removed = service.release._replace(**{part: value}), False
+        service.declared.add(service.release)
+        if self._deploy([service], *TIMEOUT):
+            self._note_revision(service)
+        else:
+            self._unsettled.add(service.project)
+
+    def failed_deploy(self, service, step):
+        self._unsettled.add(service.project)
+        broken = replace(service, release=service.release._replace(**{step.variant: "broken"}))
+        if self._deploy([broken], *TIMEOUT):
+            self._history.violate(f"false success: a release of {service.name} that cannot start was deployed")
+        self.failed_deploys.append(service)
+
+    def rename(self, service, step):
+        if step.variant == "without --prune":
+            self._unsettled.add(service.project)
+            self._deploy([replace(service, name=service.other_name)], *TIMEOUT)
+            return
+        service.name = service.other_name
+        service.revisions.clear()
+        if not self._deploy_project(service.project, TIMEOUT):
+            self._unsettled.add(service.project)
+
+    def remove(self, service, _):
+        self._unsettled.add(service.project)
+        service.is_removed = True
+        service.revisions.clear()
+        self._orca("rm", "--yes", service.id, *TIMEOUT)
+
+    def roll_back(self, service, step):
+        if not self._rollback_targets(service):
+            self.deploy(service, step)
+        if targets := self._rollback_targets(service):
+            service.release, service.replicas = service.revisions[targets[-1]]
+            if not self._orca("rollback", service.id, "--to", str(targets[-1]), *TIMEOUT):
+                self._unsettled.add(service.project)
+            else:  # whether a rollback also restores the number of replicas is not under test
+                service.replicas = self._view(service).get("replicas", service.replicas)
+
+    def restart(self, service, _):
+        if not self._orca("restart", service.id, *TIMEOUT):
+            self._unsettled.add(service.project)
+
+    def scale(self, service, step):
+        service.replicas = int(step.variant)
+        if not self._orca("scale", f"{service.id}={step.variant}", *TIMEOUT):
+            self._follow_up("scale", f"{service.id}={step.variant}", "--detach", unless_removed=service)
+            self._unsettled.add(service.project)
+
+    def crash(self, service, _):
+        for host in self._cluster.live:
+            for container in host.container_ids(service.id):
+                self._docker(host, "kill", container)
+
+    def drain(self, service, step):
+        name = self.homes[service.role].name
+        self._follow_up("undrain", name)
+        self._orca("drain", name, *filter(None, [step.variant]), "--timeout", "20s" if step.variant else "8s")
+
+    # Volumes
+
+    def move(self, service, step):
+        self._orca("volume", "move", service.volume, "--to", self.host_of(step).name, *TIMEOUT)
+
+    def standby(self, service, step):
+        """Return whether the volume has a standby with everything that was written before this call."""
+        volume, began_at = self._volume(service), time.time()
+        owners = [one["node_name"] for one in volume.get("locations", ())]
+        target = next(one.name for one in (self.host_of(step), *self._cluster.hosts) if one.name not in owners)
+        options = () if volume.get("standby") else ("--to", target, "--every", "1h")
+        if not self._orca("volume", "standby", service.volume, *options, *TIMEOUT):
+            return False
+        if (self._volume(service).get("standby") or {}).get("data_at_ms", began_at * 1000) < began_at * 1000:
+            self._history.violate(f"false success: the standby of {service.role} was not refreshed")
+        return True
+
+    def promote(self, service, _):
+        """Follows a power cut. The old server has acknowledged nothing since, so no later row is excused."""
+        cut_at = time.time()
+
+        def note_announcement():
+            move = self._volume(service).get("move") or {}
+            if move.get("is_promotion") and move["started_at_ms"] > cut_at * 1000 and move.get("data_at_ms"):
+                self._rows.announce_loss(service.role, move["data_at_ms"] / 1000, cut_at)
+            return move.get("phase", "done") in {"done", "failed"}
+
+        self._cluster.wait_for_members()
+        self._orca("volume", "promote", service.volume, *TIMEOUT)
+        self._follow_ups.append(note_announcement)
+
+    def prune(self, service, step):
+        """Stop a database, copy it, and have Docker delete its volume. Orca must wait for the copy."""
+        uses_standby = step.variant.startswith("standby")
+        if not self._stop(service) or not (self.standby(service, step) if uses_standby else self._back_up(service)):
+            return
+        owners = [one["node_name"] for one in self._volume(service).get("locations", ())]
+        owner = next((one for one in self._cluster.live if [one.name] == owners), None)
+        name = f"orca-shop-{service.role}-data"
+        if owner is None or not self._docker(owner, "system", "prune", "--force"):
+            return
+        self._docker(owner, "volume", "rm", name)
+        if step.variant.endswith("recreated"):
+            self._docker(owner, "run", "--rm", "--network=none", "-v", f"{name}:/data", "postgres:15", "true")
+        if uses_standby:
+            self._orca("volume", "standby", service.volume, "--timeout", "10s")
+        self._orca("start", service.id, "--timeout", "8s")
+        self._without_data.add(service.role)
+        host = self.host
+
+        def recover():
+            # A fault may have kept Docker from deleting the volume, and only its own files can tell.
+            if (owner.directory / "docker/volumes" / name / "_data/PG_VERSION").exists():
+                return True
+            if uses_standby:
+                move = self._volume(service).get("move") or {}
+                is_promoted = move.get("is_promotion") and move["source"] == owner.name and move["phase"] == "done"
+                is_elsewhere = owner.name not in [one["node_name"] for one in self._volume(service)["locations"]]
+                return (is_promoted and is_elsewhere) or self._orca("volume", "promote", service.volume, *PATIENT)
+            return self._orca("backup", "restore", self._backup_of(service), "--on", owner.name, host=host)
+
+        self._follow_ups.insert(0, lambda: self._orca("start", service.id, "--detach"))
+        self._follow_ups.insert(1, recover)
+
+    def restore(self, service, _):
+        """Back up a database, let it take more rows, and go back to the backup."""
+        if not self._stop(service) or not self._back_up(service):
+            return
+        backed_up_at, host = time.time(), self.host
+        if self._orca("start", service.id, *TIMEOUT):
+            pause(2)
+
+        def go_back():
+            if not self._orca("stop", service.id, *TIMEOUT):
+                return False
+            self._rows.announce_loss(service.role, backed_up_at, time.time())
+            return self._orca("backup", "restore", self._backup_of(service), "--overwrite", host=host)
+
+        if go_back():
+            self._orca("start", service.id, *TIMEOUT)
+        else:
+            self._without_data.add(service.role)
+            self._follow_ups.insert(0, go_back)
+
+    # Commands
+
+    def _stop(self, service):
+        self._follow_up("start", None, "--detach", unless_removed=service)
+        return self._orca("stop", service.id, *TIMEOUT)
+
+    def _back_up(self, service):
+        self.host.path(self._backup_of(service)).unlink(missing_ok=True)
+        return self._orca("backup", "volume", service.volume, self._backup_of(service))
+
+    @staticmethod
+    def _backup_of(service):
+        return f"/tmp/{service.role}.age"
+
+    def _follow_up(self, *words, unless_removed=None):
+        """Queue a command. It is dropped if the service is removed or renamed meanwhile."""
+        service, name = unless_removed, unless_removed and unless_removed.name
+        words = [service.id if word is None else word for word in words]
+        self._follow_ups.append(
+            lambda: (service and (service.is_removed or service.name != name)) or self._orca(*words)
+        )
+
+    def _rollback_targets(self, service):
+        retained = self._view(service).get("earlier_revisions", ())
+        return sorted(
+            one for one, (release, _) in service.revisions.items() if release != service.release and one in retained
+        )
+
+    def _deploy_project(self, project, timeout):
+        services = self._workload.of_project(project)
+        is_done = self._deploy(services, "--prune", *timeout, has_client=project == "shop")
+        for service in services if is_done else ():
+            self._note_revision(service)
+        return is_done
+
+    def _deploy(self, services, *options, has_client=False):
+        return self._orca("deploy", self._workload.write_files(self.host, services, has_client=has_client), *options)
+
+    def _note_revision(self, service):
+        if view := self._view(service):
+            service.revisions[view["revision"]] = (service.release, service.replicas)
+
+    def _view(self, service):
+        return self.host.get(f"/v1/services/{service.id}").get("service", {})
+
+    def _volume(self, service):
+        return next(iter(self.host.get(f"/v1/volumes?volume={service.volume}").get("volumes", ())), {})
+
+    def _docker(self, host, *words):
+        return self._report(host, "docker", words, host.run("timeout", "20", "docker", *words))
+
+    def _orca(self, *words, host=None):
+        self._history.check()
+        host = host or self.host
+        return self._report(host, "orca", words, host.orca(*words))
+
+    def _report(self, host, program, words, done):
+        ending = " | ".join(line.strip() for line in (done.out + done.err).strip().splitlines()[-3:])
+        result = f"exit code {done.code}: {ending[:400]}" if done.code else "ok"
+        self._history.note(f"  {host.name}$ {program} {' '.join(words)}: {result}")
+        return done.code == 0

@@ -1,0 +1,200 @@
+"""Boot the cluster, keep the checks running, and play episodes."""
+
+import contextlib
+import secrets
+import threading
+import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.support.hosts.cluster import powered_off_cluster
+from tests.support.hosts.engines import current_docker
+from tests.support.hosts.host import WAIT_S
+from tests.support.hosts.releases import export_commit
+from tests.support.waiting import pause
+from tests.system.chaos.actions import Operator
+from tests.system.chaos.checks import Health, Responses, Rows, check_one_server_per_volume, is_healthy
+from tests.system.chaos.faults import Faults, own_disk
+from tests.system.chaos.history import History
+from tests.system.chaos.schedule import FAULTS, episodes
+from tests.system.chaos.traffic import REPORT_PORT, Traffic
+from tests.system.chaos.workload import DATABASES, Workload, protocols_of
+
+
+@contextlib.contextmanager
+def chaos_cluster(commit=""):
+    """Yield three hosts, each with a disk of its own, that run `commit` or else the working tree."""
+    with powered_off_cluster([current_docker()] * 3, has_registry=True) as cluster, contextlib.ExitStack() as stack:
+        for host in cluster.hosts:
+            stack.enter_context(own_disk(host))
+            stack.callback(host.cut_power)
+        cluster.provision(cluster.hosts, export_commit(commit) if commit else None)
+        cluster.form()
+        cluster.create_recovery_key()
+        yield cluster
+
+
+class Run:
+    """One seed on one cluster. Entering it starts the checks; `start` deploys the workload."""
+
+    def __init__(self, cluster, seed, commit="", echo=None):
+        self.played = 0
+        self._cluster, self._seed, self._commit = cluster, seed, commit
+        self._episodes = episodes(seed)
+        self._tag = secrets.token_hex(4)
+        history = self._history = History(echo)
+        self._workload = Workload(cluster.registry, self._tag, (cluster.client.address, REPORT_PORT))
+        self._responses, self._rows, self._health = Responses(self._workload, history), Rows(history), Health(history)
+        self._traffic = Traffic(cluster, self._judge)
+        self._faults = Faults(cluster, history)
+        self._operator = Operator(cluster, self._workload, self._rows, history)
+        self._stopping = threading.Event()
+        self._threads = []
+
+    def __enter__(self):
+        self._repeat(0, self._traffic.receive_report)
+        self._repeat(0.5, check_one_server_per_volume, self._tag, self._history)
+        for host in self._cluster.hosts:
+            self._repeat(1, self._traffic.request_domains, host)
+            self._repeat(2, self._observe, host)
+        return self
+
+    def __exit__(self, *_):
+        self._stopping.set()
+        for thread in self._threads:
+            thread.join()
+        self._traffic.close()
+
+    def start(self):
+        with self._reporting():
+            for host in self._cluster.hosts:  # so that each has the layer that a recompressed image repeats
+                host.docker("pull", "python:3.11-slim")
+            self._converge()
+
+    def play_episode(self):
+        episode = next(self._episodes)
+        self.played += 1
+        with self._reporting():
+            self._history.note(f"episode {self.played}: {'; '.join(map(str, episode.steps))}")
+            self._play(episode.steps)
+            ends_at = time.monotonic() + (episode.hold_s if self._faults.affected else 2)
+            self._wait(lambda: time.monotonic() > ends_at, "the faults have lasted")
+            self._history.note("the faults stop")
+            self._faults.heal()
+            self._converge()
+
+    def summary(self):
+        rows = sum(map(len, self._rows.acknowledged.values()))
+        return f"seed {self._seed}: {self.played} episodes, {self._responses.count} responses, {rows} acknowledged rows"
+
+    def _play(self, steps):
+        operator = self._operator
+        targets = {operator.host_of(one) for one in steps if one.kind in FAULTS}
+        hosts = [one for one in self._cluster.hosts if one not in targets]
+        operator.host = hosts[self.played % len(hosts)]
+        for step in steps:
+            self._history.check()
+            if step.delay_s:
+                # The fault stays on this thread: a host that another thread boots would not outlive that thread.
+                with ThreadPoolExecutor(1) as pool:
+                    action = pool.submit(operator.perform, steps[-1])
+                    pause(step.delay_s)
+                    self._faults.inject(operator.host_of(step), step)
+                    action.result()
+                return
+            if step.kind in FAULTS:
+                self._faults.inject(operator.host_of(step), step)
+            else:
+                operator.perform(step)
+
+    def _converge(self):
+        for service in self._operator.failed_deploys:
+            if not service.is_removed:
+                self._wait_for_responses(service, "after its failed deploy")
+        self._operator.finish(lambda attempt, description: self._wait(attempt, description, interval_s=2))
+        services = self._workload.services.values()
+        replicas = self._wait(self._settled_replicas, "every node reports the services of the files as healthy")
+        since = time.time()
+        for service in services:
+            self._operator.homes[service.role] = replicas[service.id][0].host
+            for outcome in self._wait_for_responses(service, "although it is healthy", since):
+                if outcome.release != service.release:
+                    self._history.violate(
+                        f"wrong revision: {service.name} runs {outcome.release}, not {service.release}"
+                    )
+        for role in DATABASES:
+            (replica,) = replicas[self._workload.services[role].id]
+            self._rows.check(role, lambda replica=replica: replica.sql("SELECT id FROM rows"))
+        self._history.check()
+        self._history.note(f"converged: {', '.join(f'{k} on {v.name}' for k, v in self._operator.homes.items())}")
+
+    def _settled_replicas(self):
+        """Return the containers of each service, once they are what every node reports and the files ask for."""
+        wanted = {one.id: one.replicas for one in self._workload.services.values()}
+        for host in self._cluster.hosts:
+            views = [one for one in host.get("/v1/services").get("services", ()) if one["name"] != "client"]
+            if {one["id"]: one["replicas"] for one in views} != wanted or not all(map(is_healthy, views)):
+                return None
+        volumes = self._cluster.hosts[0].get("/v1/volumes").get("volumes", ())
+        if any((one.get("move") or {}).get("phase", "done") not in {"done", "failed"} for one in volumes):
+            return None
+        found = {}
+        for replica in self._cluster.replicas():
+            found.setdefault(replica.container["Config"]["Labels"]["orca.service"], []).append(replica)
+        return found if {key: len(value) for key, value in found.items()} == wanted | {"shop/client": 3} else None
+
+    def _wait_for_responses(self, service, when, since=None):
+        """Return a response to a new request from each host over each protocol."""
+        since = since or time.time()
+        keys = [(host.name, service.name, via) for host in self._cluster.hosts for via in protocols_of(service.role)]
+
+        def responses():
+            outcomes = [self._traffic.latest.get(key) for key in keys]
+            return all(one and one.sent_at > since and not one.error for one in outcomes) and outcomes
+
+        try:
+            return self._wait(responses, f"{service.name} responds on every host {when}")
+        except AssertionError as error:
+            error.add_note("\n".join(str(self._traffic.latest.get(key, f"no request: {key}")) for key in keys))
+            raise
+
+    def _wait(self, condition, description, interval_s=0.5):
+        ends_at = time.monotonic() + WAIT_S
+        while True:
+            self._history.check()
+            if result := condition():
+                return result
+            if time.monotonic() > ends_at:
+                self._history.violate(f"no convergence within {WAIT_S} s: {description}")
+            pause(interval_s)
+
+    def _judge(self, outcome):
+        for check in (self._responses, self._rows, self._health):
+            check.judge(outcome)
+
+    def _observe(self, host):
+        views = ()
+        with contextlib.suppress(OSError):
+            views = () if host in self._faults.affected else host.ask("/v1/services").get("services", ())
+        self._health.observe(host.name, views)
+
+    def _repeat(self, interval_s, function, *arguments):
+        def loop():
+            try:
+                while not self._stopping.wait(interval_s):
+                    function(*arguments)
+            except Exception:  # noqa: BLE001 - a check that has stopped must not pass
+                self._history.violate(f"a check crashed: {traceback.format_exc()}")
+
+        self._threads.append(threading.Thread(target=loop))
+        self._threads[-1].start()
+
+    @contextlib.contextmanager
+    def _reporting(self):
+        try:
+            yield
+        except Exception as error:
+            commit = f" --commit {self._commit}" if self._commit else ""
+            replay = f"python -m tests.system.chaos --seed {self._seed} --episodes {self.played}{commit}"
+            error.add_note("\n".join((f"history of seed {self._seed}:", *self._history.lines, f"replay: {replay}")))
+            raise

@@ -1,0 +1,145 @@
+"""The steps of a run, as a function of its seed."""
+
+import itertools
+import random
+from dataclasses import dataclass
+
+from tests.system.chaos.workload import DATABASES, DOMAINS, NAMED, SERVERS
+
+SERVICES = (*SERVERS, *DATABASES)
+FAULTS = {
+    "power": ("off", "reboot"),
+    "daemon": ("killed",),
+    "hung_daemon": ("stopped",),
+    "dockerd": ("stopped", "frozen"),
+    "partition": ("both ways", "one way"),
+    "late_gossip": ("dropped",),
+    "full_disk": ("full",),
+}
+"""The variants of each fault."""
+ACTIONS = {
+    "deploy": (SERVICES, ("env", "image", "recompressed image", "secret")),
+    "failed_deploy": (SERVERS, ("env", "secret")),
+    "rename": ((*DATABASES, *NAMED), ("with --prune", "without --prune")),
+    "remove": (SERVICES, ("",)),
+    "roll_back": (SERVICES, ("env", "image", "secret")),
+    "restart": (SERVICES, ("",)),
+    "scale": (SERVERS, ("1", "2", "3")),
+    "drain": (SERVICES, ("", "--with-volumes")),
+    "move": (DATABASES, ("",)),
+    "prune": (DATABASES, ("standby", "standby, recreated", "backup", "backup, recreated")),
+    "restore": (DATABASES, ("",)),
+}
+"""The subjects and variants of each action."""
+HOLDS_S = (2, 2, 2, 5, 5, 10, 25, 45)
+"""How long faults outlast the actions. The longer ones exceed the delay before replicas are replaced."""
+STALE_HOLD_S = 10
+"""Time for replicas to start, and for clients with a stale view to call them."""
+
+
+@dataclass(frozen=True)
+class Step:
+    """An action or a fault. `host` counts from the host that `subject` ran on when the episode began.
+
+    A fault with `delay_s` strikes that long after the next step has begun.
+    """
+
+    kind: str
+    subject: str
+    variant: str = ""
+    host: int = 0
+    delay_s: float = 0
+
+    def __str__(self):
+        delay = f" after {self.delay_s} s" if self.delay_s else ""
+        return f"{self.kind}({', '.join(filter(None, (self.subject, self.variant)))}, host +{self.host}){delay}"
+
+
+@dataclass(frozen=True)
+class Episode:
+    steps: tuple[Step, ...]
+    hold_s: int
+
+
+def episodes(seed):
+    """Yield episodes without end."""
+    for number in itertools.count():
+        rng = random.Random(f"{seed}/{number}")
+        patterns, weights = zip(*_PATTERNS.items(), strict=True)
+        pattern = rng.choices(patterns, weights)[0]
+        steps, hold_s = tuple(pattern(rng)), rng.choice(HOLDS_S)
+        needs_requests = pattern in {_changes_behind_a_stale_view, _two_faults}
+        yield Episode(steps, max(hold_s, STALE_HOLD_S) if needs_requests else hold_s)
+
+
+def _action(rng, kinds=tuple(ACTIONS), subject=None):
+    kind = rng.choice([one for one in kinds if subject is None or subject in ACTIONS[one][0]])
+    subjects, variants = ACTIONS[kind]
+    subject, variant = subject or rng.choice(subjects), rng.choice(variants)
+    if subject in DATABASES and kind in {"deploy", "roll_back"}:
+        variant = "env"
+    return Step(kind, subject, variant, rng.choice((1, 2)))
+
+
+def _fault(rng, subject, kinds=tuple(FAULTS), hosts=(0, 0, 1, 2), delay_s=0):
+    kind = rng.choice(kinds)
+    return Step(kind, subject, rng.choice(FAULTS[kind]), rng.choice(hosts), delay_s)
+
+
+def _action_during_fault(rng):
+    action = _action(rng)
+    return [_fault(rng, action.subject), action]
+
+
+def _fault_during_action(rng):
+    action = _action(rng)
+    return [_fault(rng, action.subject, hosts=(0, action.host), delay_s=rng.choice((0.5, 1, 2, 3, 5))), action]
+
+
+def _changes_behind_a_stale_view(rng):
+    """Replicas swap addresses while another host cannot hear of it."""
+    first, second = rng.sample(rng.choice((NAMED, DATABASES, DATABASES, tuple(DOMAINS))), 2)
+    stale = _fault(rng, first, ("daemon", "hung_daemon", "late_gossip", "full_disk"), hosts=(1, 2))
+    frees = _action(rng, ("deploy", "restart", "remove", "remove"), first)
+    takes = rng.choice((_action(rng, ("deploy", "restart"), second), Step("crash", second)))
+    # A reboot starts the remaining containers in another order. It needs the quorum no longer.
+    return [stale, frees, rng.choice((takes, takes, Step("power", first, "reboot")))]
+
+
+def _two_actions(rng):
+    first = _action(rng)
+    return [first, _action(rng, subject=first.subject)]
+
+
+def _crash_after_action(rng):
+    """What an action left behind shows only when a replica has to start again."""
+    action = _action(rng, ("failed_deploy", "failed_deploy", "deploy", "roll_back", "rename", "move"))
+    return [action, rng.choice((Step("crash", action.subject), Step("power", action.subject, "reboot")))]
+
+
+def _two_faults(rng):
+    subject = rng.choice(SERVICES)
+    return [
+        _fault(rng, subject, ("late_gossip", "partition", "daemon"), hosts=(1, 2)),
+        _fault(rng, subject, hosts=(0,)),
+    ]
+
+
+def _failover(rng):
+    database = rng.choice(DATABASES)
+    return [
+        Step("standby", database, host=rng.choice((1, 2))),
+        Step("power", database, "off"),
+        Step("promote", database),
+    ]
+
+
+_PATTERNS = {
+    _action_during_fault: 4,
+    _fault_during_action: 4,
+    _changes_behind_a_stale_view: 3,
+    _two_actions: 3,
+    _crash_after_action: 2,
+    _two_faults: 2,
+    _failover: 1,
+}

@@ -1,0 +1,67 @@
+"""The random system test repeats its steps, covers every kind, and its checks notice what they are meant to."""
+
+import itertools
+import time
+
+import pytest
+
+from tests.system.chaos.checks import UNRESPONSIVE_S, Health, Responses, Rows
+from tests.system.chaos.history import History, ViolationError
+from tests.system.chaos.schedule import ACTIONS, FAULTS, episodes
+from tests.system.chaos.traffic import Outcome
+from tests.system.chaos.workload import Release, Workload
+
+
+def outcome(at=0, **fields):
+    defaults = {"name": "orders", "via": "sql", "service": "orders", "release": Release(), "files": "1"}
+    return Outcome("n1", sent_at=at, ended_at=at + 0.1, **defaults | fields)
+
+
+def test_steps_follow_from_the_seed_and_include_every_action_and_fault():
+    first, again, other = (list(itertools.islice(episodes(seed), 200)) for seed in (1, 1, 2))
+    assert first == again != other
+    assert {step.kind for one in first for step in one.steps} >= {*ACTIONS, *FAULTS}
+
+
+@pytest.mark.parametrize(
+    ("fields", "violation"),
+    [
+        ({"service": "users"}, "wrong service"),
+        ({"release": Release(env="9")}, "wrong revision"),
+        ({"files": "2"}, "lost data"),
+    ],
+)
+def test_response_from_elsewhere_is_a_violation(fields, violation):
+    history = History()
+    responses = Responses(Workload(None, "", None), history)
+    responses.judge(outcome())
+    history.check()
+    responses.judge(outcome(**fields))
+    with pytest.raises(ViolationError, match=violation):
+        history.check()
+
+
+def test_only_an_announced_loss_of_rows_is_excused():
+    history = History()
+    rows = Rows(history)
+    for at in (1, 2, 3):
+        rows.judge(outcome(at, row=f"orders:{at}"))
+    rows.announce_loss("orders", 1.5, 2.5)
+    rows.check("orders", lambda: ["orders:1", "orders:3"])
+    history.check()
+    rows.check("orders", lambda: ["orders:1"])
+    with pytest.raises(ViolationError, match="lacks 1 of 2 rows"):
+        history.check()
+
+
+def test_healthy_service_that_never_responds_is_a_violation():
+    history = History()
+    health = Health(history)
+    views = [{"name": "orders", "is_stopped": False, "rollout": {"state": "completed"}, "ready": 1, "replicas": 1}]
+    health.observe("n1", views)
+    for delay_s in (1, 2, UNRESPONSIVE_S, UNRESPONSIVE_S + 2):
+        history.check()
+        health.judge(outcome(time.time() + delay_s, error="timed out"))
+        health.observe("n1", views)
+    with pytest.raises(ViolationError, match="not healthy"):
+        history.check()
