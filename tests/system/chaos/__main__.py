@@ -4,6 +4,7 @@ import argparse
 import functools
 import itertools
 import secrets
+import signal
 import sys
 import time
 import traceback
@@ -51,6 +52,7 @@ def main():
         for episode in itertools.islice(episodes(arguments.seed), arguments.episodes):
             say(f"{'; '.join(map(str, episode.steps))}; hold {episode.hold_s} s")
         return 0
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the hosts are removed
     ends_at = time.monotonic() + 60 * (arguments.minutes or float("inf"))
     while passes(secrets.randbelow(10**6) if arguments.seed is None else arguments.seed, arguments, ends_at):
         if arguments.seed is not None or not arguments.minutes or time.monotonic() > ends_at:

@@ -183,8 +183,7 @@ class Operator:
                 return (is_promoted and is_elsewhere) or self._orca("volume", "promote", service.volume, *PATIENT)
             return self._orca("backup", "restore", self._backup_of(service), "--on", owner.name, host=host)
 
-        self._follow_ups.insert(0, lambda: self._orca("start", service.id, "--detach"))
-        self._follow_ups.insert(1, recover)
+        self._follow_ups.insert(0, recover)
 
     def restore(self, service, _):
         """Back up a database, let it take more rows, and go back to the backup."""
