@@ -7,8 +7,8 @@ import pytest
 from tests.system.chaos.run import Run, chaos_cluster
 
 pytestmark = pytest.mark.steps
-SEED = 1
-EPISODES = int(os.environ.get("ORCA_CHAOS_EPISODES", "4"))
+SEED = 256
+EPISODES = int(os.environ.get("ORCA_CHAOS_EPISODES", "5"))
 
 
 @pytest.fixture(scope="module")
