@@ -89,6 +89,23 @@ def test_rollback_restores_the_previous_image_and_config(cluster, site):
     assert current == previous != pushed
 
 
+def test_renamed_database_never_runs_beside_the_old_one(cluster, site):
+    host = cluster.hosts[0]
+    site.check_out(host)
+    host.edit("compose.yaml", "  db:\n", "  database:\n    networks: { default: { aliases: [db] } }\n")
+    host.edit("compose.yaml", "db: { condition", "database: { condition")
+    assert f"orca rm {DB}" in host.orca("deploy", ".").err
+    host.orca("deploy", ".", "--prune").good()
+    site.writer.database = "guestbook/database"
+    renamed = site.writer.check()
+    assert "database system was shut down at" in renamed.host.run("docker", "logs", renamed.container["Id"]).err
+
+    cluster.orca("rm", "guestbook/database", "--yes", "--detach")
+    site.writer.database = DB
+    site.deploy(host)
+    site.check()
+
+
 def test_database_updates_to_a_new_image_under_the_same_tag(cluster, site):
     site.database_build = "2"
     digest = cluster.registry.push("postgres:15", build="2")
