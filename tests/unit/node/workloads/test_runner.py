@@ -83,7 +83,13 @@ class Parts:
         self.cluster = ClusterServices(self.context, log, started, self.facts, lambda: None)
         self.cluster.replica.observed_state_changed = self.plan
         builder = WorkloadBuilder(
-            identity=identity, restores=self.restores, blobs=None, secrets=None, files=None, mounts=None
+            identity=identity,
+            restores=self.restores,
+            blobs=None,
+            secrets=None,
+            files=None,
+            mounts=None,
+            previous_writers=None,
         )
         traffic = SimpleNamespace(publish_routes=lambda: None, address_of=lambda _: "", addresses_changed=Hook())
         self.runner = ReplicaRunner(self.context, self.cluster, {RuntimeKind.DOCKER: FakeRuntime()}, builder, traffic)
