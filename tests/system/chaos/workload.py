@@ -150,11 +150,13 @@ def _python(module, environment):
 
 
 def _server(service):
-    routed = {"labels": {"orca.domain": DOMAINS.get(service.role)}, "networks": ["edge"], "expose": ["8000"]}
+    # Without a health check, a Compose service is healthy after a second, in which Python may not even have started.
+    labels = {"orca.health": "/"}
+    routed = {"labels": labels | {"orca.domain": DOMAINS.get(service.role)}, "networks": ["edge"], "expose": ["8000"]}
     return _python("tests.system.chaos.server_program", {"SERVICE": service.name, "RELEASE": service.release.env}) | {
         "image": f"{service.role}:1",
         "pull_policy": "always",
         "secrets": [{"source": f"{service.role}-key", "target": "key"}],
         "deploy": {"replicas": service.replicas},
-        **(routed if service.role in DOMAINS else {"expose": ["8000", "8000/udp"]}),
+        **(routed if service.role in DOMAINS else {"labels": labels, "expose": ["8000", "8000/udp"]}),
     }
