@@ -23,7 +23,7 @@ from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.image_pin import image_of, pin_of
 from orca.model.image_reference import parse_reference
 from orca.model.job_derivation import is_run
-from orca.model.spec import ServiceSpec
+from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.storage import Volume, written_volumes
 
 WRITERS_SCHEMA: Final = 3
@@ -64,7 +64,7 @@ class AddedWriter(msgspec.Struct, frozen=True):
         new, old = self.new.spec, self.existing.spec
         target = self.existing.volume.mount.target
         is_program_data = target == self.new.volume.mount.target and target in pin_of(old).volumes
-        return new.project == old.project or new.name == old.name or is_same_image(new, old) or is_program_data
+        return new.project == old.project or new.name == old.name or _is_same_program(new, old) or is_program_data
 
     def describe(self) -> str:
         """Name both services and the volume."""
@@ -76,6 +76,14 @@ def is_same_image(one: ServiceSpec, other: ServiceSpec) -> bool:
     """Return whether both run an image of the same repository."""
     images = image_of(one), image_of(other)
     return all(images) and parse_reference(images[0]).repository == parse_reference(images[1]).repository
+
+
+def _is_same_program(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """A base image, such as `python`, runs whatever its command says."""
+    first, second = one.source, other.source
+    if not (isinstance(first, ContainerImage) and isinstance(second, ContainerImage) and is_same_image(one, other)):
+        return False
+    return (first.entrypoint, first.command) == (second.entrypoint, second.command)
 
 
 def engine_name_of(state: ClusterState, volume: str) -> str:

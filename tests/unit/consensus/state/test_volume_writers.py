@@ -122,9 +122,11 @@ def test_docker_volume_of_another_project_is_the_same_volume():
     assert_rejected(cluster, lambda: cluster.put(writer("db")), "orca rm new/db")
 
 
-def test_other_program_of_another_project_may_share_a_directory():
+@pytest.mark.parametrize(("image", "command"), [("tagger:1", None), ("player:1", ("tag",))])
+def test_other_program_of_another_project_may_share_a_directory(image, command):
     cluster = Upgraded.running(writer("player", BIND, "player:1"))
-    other = writer("tagger", BIND, "tagger:1", project="tools")
+    other = writer("tagger", BIND, image, project="tools")
+    other = replace(other, source=replace(other.source, command=command))
     assert [one.is_forbidden for one in added_writers(cluster.state, [other])] == [False]
     cluster.deploy(other)
 
