@@ -89,7 +89,7 @@ CHECKS = (
 UNIT = Tier("unit", "tests/unit tests/recorded", 2)
 TIERS = (
     UNIT,
-    Tier("process", "tests/process", 4),
+    Tier("process", "tests/process", 6),
     Tier("system", "tests/system", 3),
     # The model needs idle cores, and Chromium aborts its requests whenever another test starts a container.
     Tier("alone", "tests/system", 0, "alone"),

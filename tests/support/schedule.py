@@ -30,6 +30,7 @@ LONGEST_FIRST = (
     "tests/system/discovery/",
     "tests/system/test_systemd.py",
     "tests/system/test_tunnels.py",
+    "tests/system/test_upgrade_in_place.py",
     "tests/system/test_compose_adoption.py",
 )
 """From the slowest files that a run prints. Files that mostly wait alternate with those that need CPU time."""
