@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.transfer_queries import standbys_of
+from consensus.state.transfer_queries import barred_nodes, standbys_of
 from consensus.state.volume_records import VolumeLocation
 from orca.model.allocation import Allocation
 from orca.model.ids import NodeId, ServiceId, display_name
@@ -111,15 +111,17 @@ def has_moved_away(state: ClusterState, allocation: Allocation, volume: str) -> 
 
 
 def has_home_elsewhere(state: ClusterState, allocation: Allocation, spec: ServiceSpec) -> bool:
-    """Return whether another node has data of this replica, as after a move that the allocation has outlived."""
+    """Return whether the replica's data is not, or must not be, on its node, as after a move that it has outlived."""
     if state.schema < STORAGE_SCHEMA or spec.is_global:
         return False
-    return any(
-        (home.service, home.slot) == (allocation.service, allocation.slot) and home.node != allocation.node
-        for volume in pinned_volumes(spec, allocation.slot)
-        if volume.id in state.volumes
-        for home in state.volumes[volume.id].homes
-    )
+    for volume in pinned_volumes(spec, allocation.slot):
+        homes = state.volumes[volume.id].homes if volume.id in state.volumes else ()
+        own = (one for one in homes if (one.service, one.slot) == (allocation.service, allocation.slot))
+        if any(one.node != allocation.node for one in own):
+            return True
+        if all(one.node != allocation.node for one in homes) and allocation.node in barred_nodes(state, volume.id):
+            return True
+    return False
 
 
 def volumes_on(state: ClusterState, node: NodeId) -> dict[str, list[ServiceId]]:

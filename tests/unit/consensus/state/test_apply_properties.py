@@ -30,6 +30,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
+from consensus.state.commands.volumes import Reservation, ReserveVolumes
 from consensus.state.handlers.quotas import ResourceUsage, project_usage
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_queries import barred_nodes
@@ -142,7 +143,10 @@ def test_repeated_request_returns_its_first_result_and_changes_nothing(commands:
 
 
 @settings(
-    max_examples=examples(100), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+    max_examples=examples(100),
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+    phases=[Phase.reuse, Phase.generate],  # shrinking would outlast the time limit, which hides the failure
 )
 @given(transfer_logs(60), st.booleans())
 def test_transfers_keep_the_state_consistent_and_never_bar_a_new_owner(
@@ -173,6 +177,18 @@ def test_pinning_an_image_does_not_return_a_moved_volume_to_its_former_owner():
     _, outcomes = run([*SWITCHED, pin], state)
     assert [one.error for one in outcomes[-3:]] == ["", "", ""]
     assert [home.node for home in state.volumes["default/data"].homes] == [state.volume_moves["m"].target]
+
+
+def test_pinning_an_image_does_not_give_a_relinked_volume_to_a_node_that_has_yet_to_clean_it_up():
+    state = ClusterState()
+    relink = ReserveVolumes(
+        at_ms=0, reservations=(Reservation(volume="default/data", path="", nodes=(), engine_name="x"),)
+    )
+    pin = PinImage(at_ms=0, service="default/web", template="t", pin=ImagePin(digest="a"))
+    _, outcomes = run([*SWITCHED, FinishMove(at_ms=0, move="m", is_proven=False), relink, pin], state)
+    assert [one.error for one in outcomes[-3:]] == ["", "", ""]
+    assert any(one.occupies_volume for one in state.leftovers.values())
+    assert state.volumes["default/data"].homes == ()
 
 
 @functools.cache
