@@ -25,12 +25,12 @@ pull = "never"
 command = ["sh", "-c", '''
 trap "" TERM
 [ "$(cat /run/fence)" = "$ORCA_FENCE" ] || exit 3
-while :; do read -r up idle < /proc/uptime; echo "$ORCA_FENCE $up" >> /log/{name}; sleep 0.05; done
+while :; do read -r up idle < /proc/uptime; echo "$ORCA_FENCE $up" >> /log/runs; sleep 0.05; done
 ''']
 networks = []
 stop_timeout = "12s"
 singleton = {{ lease = "{lease}" }}
-mounts = [{{ kind = "bind", source = "/srv/log", target = "/log", shared = true }}]
+mounts = [{{ kind = "bind", source = "/srv/log/{name}", target = "/log", shared = true }}]
 env = {{ VERSION = "{version}" }}
 files = {{ "/run/fence" = {{ fence = true }} }}
 """
@@ -40,6 +40,8 @@ class Singleton:
     def __init__(self, cluster, name, lease):
         self.cluster, self.name, self.lease = cluster, name, lease
         self.id = f"default/{name}"
+        for host in cluster.hosts:
+            host.path(f"/srv/log/{name}").mkdir(parents=True)
         self.deploy("first")
         until(self.runs, "it writes")
 
@@ -48,7 +50,7 @@ class Singleton:
 
     def runs(self):
         """Return when each fencing token was first and last written, in the order of the tokens."""
-        logs = [host.path(f"/srv/log/{self.name}") for host in self.cluster.hosts]
+        logs = [host.path(f"/srv/log/{self.name}/runs") for host in self.cluster.hosts]
         found = {}
         for line in (line for log in logs if log.exists() for line in log.read_text().split("\n")[:-1]):
             token, at_s = int(line.split()[0]), float(line.split()[1])
@@ -77,7 +79,7 @@ class Singleton:
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster([current_docker()] * 3, configure=lambda host: host.path("/srv/log").mkdir()) as running:
+    with running_cluster([current_docker()] * 3) as running:
         yield running
 
 
