@@ -2,6 +2,7 @@
 
 Copies are staged on the volume's file system, so that they become the volume by a rename. They are in a hidden
 directory next to it, or inside it if it is a mount point. Every operation can be repeated after a crash.
+Workloads may be able to write to both places, so nothing is changed through a symbolic link.
 """
 
 import errno
@@ -15,6 +16,8 @@ from typing import Final
 
 from node.runtime.bind_source_inspection import COPIES, PLACEHOLDERS
 from node.runtime.inode_marks import birth_ns, inode_generation
+from orca import safe_paths
+from orca.safe_paths import Directory
 
 _INSTALLED: Final = "installed"
 """Holds the path, relative to its own directory, that the volume's files came from."""
@@ -23,10 +26,13 @@ _SEAL: Final = ".seal"
 
 
 class VolumeDirectory:
-    """The directory or file at `path`. One that `must_exist` is left as an empty directory instead of being removed."""
+    """The directory or file at `path`. One that `must_exist` is left as an empty directory instead of being removed.
 
-    def __init__(self, path: str | Path, *, must_exist: bool = False) -> None:
-        self.path = Path(os.path.realpath(path))
+    The links in `path` are trusted, unless it `is_resolved`: then any link is new, and none is followed.
+    """
+
+    def __init__(self, path: str | Path, *, must_exist: bool = False, is_resolved: bool = False) -> None:
+        self.path = Path(path if is_resolved else os.path.realpath(path))
         self._must_exist = must_exist
 
     def identity(self) -> str:
@@ -51,15 +57,15 @@ class VolumeDirectory:
     def stage(self, transfer: str, generation: str) -> Path:
         """Create the directory for one copy, if needed, and return it."""
         staged = self._make_copies() / transfer / generation
-        staged.mkdir(parents=True, exist_ok=True)
+        Directory(staged, create=0o777).close()
         return staged
 
     def seal(self, transfer: str, generation: str, token: str) -> None:
         """Mark a staged copy as complete, so that no other directory in its place can pass for it."""
-        staged = self._copies() / transfer / generation
+        staged = self._in_copies(transfer, generation)
         if not staged.exists():
             raise FileNotFoundError(errno.ENOENT, "the copy has been deleted", str(staged))
-        write_durably(staged.with_suffix(_SEAL), f"{token} {VolumeDirectory(staged).has_data()}".encode())
+        _write(staged.with_suffix(_SEAL), f"{token} {VolumeDirectory(staged).has_data()}".encode())
 
     def has_copy(self, transfer: str, generation: str, token: str) -> bool:
         """Return whether the copy that was sealed with `token` is still there. Older releases sealed none."""
@@ -77,38 +83,37 @@ class VolumeDirectory:
         return self._files_of_copy(transfer, generation).has_data()
 
     def _files_of_copy(self, transfer: str, generation: str) -> "VolumeDirectory":
-        staged = VolumeDirectory(self._copies() / transfer / generation)
+        staged = VolumeDirectory(self._in_copies(transfer, generation))
         is_installed = (self._copies() / transfer / _INSTALLED).exists() and not staged.has_data()
         return self if is_installed else staged
 
     def install(self, transfer: str, generation: str, *, file: str = "") -> None:
         """Make a staged copy, or the one `file` in it, the volume. Never replaces data."""
-        marker = self._copies() / transfer / _INSTALLED
-        staged = marker.parent / generation / file
+        marker, staged = self._in_copies(transfer, _INSTALLED), self._in_copies(transfer, generation, file)
         if not marker.exists():
             if not staged.exists():
                 raise FileNotFoundError(errno.ENOENT, "the copy has been deleted", str(staged))
             if self.has_data():
                 raise FileExistsError(errno.EEXIST, "it already has files", str(self.path))
-            write_durably(marker, os.fsencode(staged.relative_to(marker.parent)))
+            _write(marker, os.fsencode(staged.relative_to(marker.parent)))
         _move(staged, self.path, replaces_metadata=True)
         sync_file_system(self.path)
 
     def uninstall(self, transfer: str) -> None:
         """Undo an `install`, if there was one."""
-        marker = self._copies() / transfer / _INSTALLED
+        marker = self._in_copies(transfer, _INSTALLED)
         if marker.exists():
-            staged = marker.parent / os.fsdecode(marker.read_bytes())
+            staged = self._in_copies(transfer, os.fsdecode(marker.read_bytes()))
             if self.has_data() or not staged.exists():
                 _move(self.path, staged, replaces_metadata=False)
             sync_file_system(marker)
-            marker.unlink()
+            safe_paths.remove(marker)
             sync_file_system(marker.parent)
         self._restore_directory()
 
     def set_aside(self, transfer: str) -> str:
         """Move the data out of the volume and return its new path; empty if there is no data."""
-        aside = self._copies() / f"set-aside-{transfer}"
+        aside = self._in_copies(f"set-aside-{transfer}")
         if self.has_data():
             self._make_copies()
             _move(self.path, aside, replaces_metadata=False)
@@ -120,13 +125,13 @@ class VolumeDirectory:
         """Delete the data, but not the copies."""
         for entry in list(self.path.iterdir()) if self.path.is_dir() else ():
             if entry.name != COPIES:
-                _delete(entry)
+                safe_paths.remove(entry)
 
     def delete_copy(self, transfer: str, *, is_set_aside: bool = False) -> None:
         """Delete what a transfer staged or set aside."""
         copies = self._copies()
         if copies.exists():
-            _delete(self._make_copies() / (f"set-aside-{transfer}" if is_set_aside else transfer))
+            safe_paths.remove(self._make_copies() / (f"set-aside-{transfer}" if is_set_aside else transfer))
             with suppress(OSError):  # other copies remain
                 copies.rmdir()
 
@@ -134,9 +139,18 @@ class VolumeDirectory:
         is_mount_point = self.path.is_dir() and _mount_id(self.path) != _mount_id(self.path.parent)
         return self.path / COPIES if is_mount_point else self.path.with_name(f".{self.path.name}{COPIES}")
 
+    def _in_copies(self, *names: str) -> Path:
+        """Return a path among the copies. Raises PermissionError if it has a link or leads elsewhere."""
+        copies = self._copies()
+        path = copies.joinpath(*names)
+        if not path.is_relative_to(copies) or os.path.realpath(path) != str(path):
+            raise PermissionError(errno.EACCES, "it has been replaced by a symbolic link", str(path))
+        return path
+
     def _make_copies(self) -> Path:
         copies = self._copies()
-        copies.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with Directory(copies.parent, create=0o777) as parent, suppress(FileExistsError):
+            os.mkdir(copies.name, 0o700, dir_fd=parent.descriptor)
         info = copies.lstat()
         if not stat.S_ISDIR(info.st_mode) or info.st_uid != os.geteuid():  # others may be able to write next to it
             raise PermissionError(errno.EACCES, "it is not a directory of the node's user", str(copies))
@@ -155,14 +169,20 @@ def sync_file_system(path: Path) -> None:
 
 
 def write_durably(path: Path, content: bytes) -> None:
-    """Replace a small file atomically, and return once the change is on disk."""
-    draft = path.with_name(f"{path.name}.new")
-    with draft.open("wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    draft.replace(path)
-    directory = os.open(path.parent, os.O_RDONLY)
+    """Replace one of the node's own small files atomically, and return once the change is on disk."""
+    _write(path.parent.resolve() / path.name, content)
+
+
+def _write(path: Path, content: bytes) -> None:
+    with Directory(path.parent) as parent:
+        draft = parent.pinned / f"{path.name}.new"
+        draft.unlink(missing_ok=True)
+        with draft.open("xb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        draft.replace(parent.pinned / path.name)
+        directory = os.open(parent.pinned, os.O_RDONLY)
     try:
         os.fsync(directory)
     finally:
@@ -183,29 +203,30 @@ def _move(source: Path, target: Path, *, replaces_metadata: bool) -> None:
     """Rename `source`, if it exists, or else its entries: a mount point cannot be renamed or replaced."""
     if not source.exists():
         return
-    if target.exists() and target.is_dir() != source.is_dir():  # an empty placeholder of the wrong type
-        (target.rmdir if target.is_dir() else target.unlink)()
-    try:
-        source.rename(target)
-    except OSError as error:
-        if error.errno not in {errno.EBUSY, errno.EINVAL, errno.EXDEV, errno.ENOTEMPTY} or not source.is_dir():
-            raise
-    else:
-        return
-    if replaces_metadata or not target.exists():
-        target.mkdir(exist_ok=True)
-        info = source.stat()
-        os.chown(target, info.st_uid, info.st_gid)
-        shutil.copystat(source, target)
-    for entry in list(source.iterdir()):
-        if entry.name != COPIES and (replaces_metadata or entry.name != "lost+found"):
-            entry.rename(target / entry.name)
-    with suppress(OSError):  # a mount point
-        source.rmdir()
+    with Directory(source.parent) as source_parent, Directory(target.parent) as target_parent:
+        old, new = source_parent.pinned / source.name, target_parent.pinned / target.name
+        if old.is_symlink() or new.is_symlink():
+            link = source if old.is_symlink() else target
+            raise PermissionError(errno.EACCES, "it has been replaced by a symbolic link", str(link))
+        if new.exists() and new.is_dir() != old.is_dir():  # an empty placeholder of the wrong type
+            (new.rmdir if new.is_dir() else new.unlink)()
+        try:
+            old.rename(new)
+        except OSError as error:
+            if error.errno not in {errno.EBUSY, errno.EINVAL, errno.EXDEV, errno.ENOTEMPTY} or not old.is_dir():
+                raise OSError(error.errno, error.strerror, str(source)) from error
+            _move_entries(source, target, replaces_metadata=replaces_metadata)
+            with suppress(OSError):  # a mount point
+                old.rmdir()
 
 
-def _delete(path: Path) -> None:
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)
+def _move_entries(source: Path, target: Path, *, replaces_metadata: bool) -> None:
+    copies_metadata = replaces_metadata or not target.exists()
+    with Directory(source) as old, Directory(target, create=0o777) as new:
+        if copies_metadata:
+            info = old.pinned.stat()
+            os.chown(new.pinned, info.st_uid, info.st_gid)
+            shutil.copystat(old.pinned, new.pinned)
+        for entry in list(old.pinned.iterdir()):
+            if entry.name != COPIES and (replaces_metadata or entry.name != "lost+found"):
+                entry.rename(new.pinned / entry.name)

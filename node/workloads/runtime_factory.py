@@ -1,15 +1,18 @@
 """Create the runtimes that the configuration enables."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from consensus.state.cluster import ClusterState
 from node.cluster.backup.volumes import VolumeData
 from node.feature import NodeContext
 from node.proxy.server import ProxyServer
+from node.runtime.bind_sources import BindSources, writable_paths
 from node.runtime.interface import Runtime
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.volume_backup import WasmVolumeData
+from orca.errors import RuntimeUnavailableError
 from orca.model.ids import ProjectName
 from orca.model.spec import RuntimeKind
 
@@ -22,6 +25,8 @@ class Runtimes:
 
     def __init__(self, context: NodeContext, proxy: ProxyServer, state: Callable[[], ClusterState]) -> None:
         cluster, node, path = context.identity.cluster, context.identity.node, context.data_path
+        self._state = state
+        self.bind_sources = BindSources(path, self._writable_paths)
         wasm = self.wasm = WasmRuntime(
             cluster,
             node,
@@ -29,6 +34,7 @@ class Runtimes:
             cache_dir=path / "wasm",
             read_blob=context.blobs.path,
             volumes_dir=path / "volumes",
+            binds=self.bind_sources,
         )
         proxy.set_in_process_replicas(wasm.in_process_replicas)
         self.by_kind: dict[RuntimeKind, Runtime] = {RuntimeKind.WASM: wasm}
@@ -49,4 +55,13 @@ class Runtimes:
             )
             self.by_kind[RuntimeKind.DOCKER] = self.docker
             self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data
-            self.binds = self.docker.volume_data.of_binds()
+            self.binds = self.docker.volume_data.of_binds(self.bind_sources)
+
+    async def _writable_paths(self) -> list[str]:
+        """Return what the services of any node can write to, since data moves, and what this host's containers can."""
+        state = self._state()
+        paths = [path for one in state.services.values() for path in writable_paths(one.spec)]
+        paths += [one.path for one in state.volumes.values() if one.path and one.homes]
+        with suppress(RuntimeUnavailableError):  # Wasm needs no engine
+            paths += [] if self.docker is None else await self.docker.volume_paths.writable_paths()
+        return paths

@@ -3,7 +3,6 @@
 import fcntl
 import os
 import posixpath
-import shutil
 import tarfile
 import tempfile
 import time
@@ -16,6 +15,7 @@ from typing import BinaryIO, Final
 
 import trio
 
+from orca import safe_paths
 from orca.errors import InvalidRequestError, RuntimeFailedError
 from orca.image_build_fingerprint import bounded_members
 from orca.model.build import CONTEXTS_DIRECTORY
@@ -55,11 +55,13 @@ def _lock(path: Path) -> int:
 
 def _remove(path: Path, lock: int) -> None:
     try:
-        for parent, names, _ in os.walk(path):
-            for child in (Path(parent, name) for name in names):
-                if not child.is_symlink():
-                    child.chmod(0o700)  # a context may have read-only directories
-        shutil.rmtree(path)
+        pending = [path]
+        while pending:
+            directory = pending.pop()
+            directory.chmod(0o700)  # a context may have read-only directories
+            with os.scandir(directory) as entries:
+                pending += [Path(one) for one in entries if one.is_dir(follow_symlinks=False)]
+        safe_paths.remove(path.resolve())
     finally:
         os.close(lock)
 

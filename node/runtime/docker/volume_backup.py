@@ -4,7 +4,6 @@ The engine can read and write the files of a container that has never run. The v
 temporary container of an empty image, independent of the service that uses it.
 """
 
-import shutil
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -16,6 +15,7 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import trio
 
 from node.runtime.bind_source_inspection import PathKind, inspect_path
+from node.runtime.bind_sources import BindSources
 from node.runtime.docker.compose_projects import ComposeProjects
 from node.runtime.docker.engine_connection import Engine, deadline
 from node.runtime.docker.errors import DockerApiError, as_error
@@ -25,6 +25,7 @@ from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.volume_fingerprint import fingerprint_of
 from node.runtime.docker.volumes import EngineName, Volumes
 from node.runtime.volume_tar_validation import CHUNK_BYTES, spooled
+from orca import safe_paths
 from orca.errors import ConflictError, NotFoundError
 from orca.model.ids import DEFAULT_PROJECT, AllocationId, ClusterId, NodeId, ProjectName
 
@@ -119,9 +120,11 @@ class DockerVolumeData:
             if mount.get("RW") and name in {mount.get("Name"), mount.get("Source")}
         }
 
-    def of_binds(self) -> "DockerBindData":
+    def of_binds(self, sources: BindSources) -> "DockerBindData":
         """Return the equivalent accessor for bind-mounted directories."""
-        return DockerBindData(self._cluster, self._engine, self._calls, self._engine_name, spool_dir=self.spool_dir)
+        binds = DockerBindData(self._cluster, self._engine, self._calls, self._engine_name, spool_dir=self.spool_dir)
+        binds.sources = sources
+        return binds
 
     @asynccontextmanager
     async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
@@ -222,38 +225,43 @@ class DockerVolumeData:
 class DockerBindData(DockerVolumeData):
     """Bind-mounted directories, named by their host path. The engine reads and writes them, keeping file owners."""
 
+    sources: BindSources
+
     async def fingerprint(self, project: ProjectName, volume: str) -> str:
         """Return the identity of the directory, or empty if it is missing."""
         return (await inspect_path(volume)).fingerprint
 
     async def create(self, project: ProjectName, volume: str) -> None:
         """Create the directory unless it exists."""
+        real = await self.sources.resolve(volume)
         try:
-            await trio.Path(volume).mkdir(parents=True, exist_ok=True)
+            await trio.to_thread.run_sync(lambda: safe_paths.Directory(real, create=0o777).close())
         except OSError as error:
             raise ConflictError(f"cannot create directory {volume}: {error.strerror}") from error
 
     async def _find(self, project: ProjectName, volume: str) -> str | None:
-        kind = (await inspect_path(volume)).kind
+        kind = (await inspect_path(str(await self.sources.resolve(volume)))).kind
         if kind in {PathKind.FILE, PathKind.SPECIAL}:
             raise ConflictError(f"{volume} is not a directory; only directories can be backed up and restored")
         return None if kind is PathKind.MISSING else volume
+
+    @asynccontextmanager
+    async def _mounted(self, name: str) -> AsyncGenerator[str, None]:
+        async with super()._mounted(str(await self.sources.resolve(name))) as container:
+            yield container
 
     async def _clear(self, name: str) -> None:
         if await self.writers(DEFAULT_PROJECT, name):
             raise ConflictError(f"a running container writes to {name}", hint="`docker ps` lists them; stop it first")
         try:
-            await trio.to_thread.run_sync(_empty_directory, Path(name))
+            await trio.to_thread.run_sync(_empty_directory, await self.sources.resolve(name))
         except OSError as error:
             raise ConflictError(f"cannot empty {name}: {error}", hint="empty it as root and restore again") from error
 
 
 def _empty_directory(directory: Path) -> None:
     for path in directory.iterdir():
-        if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
-        else:
-            path.unlink()
+        safe_paths.remove(path)
 
 
 async def _received(receive: Any, name: str) -> AsyncGenerator[bytes, None]:

@@ -89,6 +89,12 @@ class DockerVolumePaths:
             for mount in one.get("Mounts") or ()
         ]
 
+    async def writable_paths(self) -> list[str]:
+        """Return the host paths that any container, running or not, mounts read-write."""
+        containers = await self._query("list the containers", lambda client: client.containers(all=True))
+        mounts = (mount for one in containers for mount in one.get("Mounts") or ())
+        return [mount["Source"] for mount in mounts if mount.get("RW") and mount.get("Source")]
+
     def _volumes(self, exact: str) -> Volumes:
         return Volumes(self._cluster, self._calls, lambda _project, _volume: exact)
 

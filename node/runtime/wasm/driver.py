@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node.runtime.bind_sources import BindSources
 from node.runtime.interface import (
     ExecRequest,
     ExecSession,
@@ -36,8 +37,10 @@ from node.runtime.wasm.logs import AllocationLog
 from node.runtime.wasm.mounts import prepare_mounts
 from node.runtime.wasm.request_handlers import WagiHandler
 from node.runtime.wasm.wasi_command_runner import EXIT_ABANDONED, EXIT_STOPPED, define_host, run_core
+from orca import safe_paths
 from orca.clock_rng_ids import Clock
 from orca.errors import (
+    ConflictError,
     InstanceNotFoundError,
     InvalidRequestError,
     ModuleInvalidError,
@@ -50,7 +53,7 @@ from orca.model.allowed_hosts import AllowedHosts
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId
 from orca.model.job_derivation import EVENT_VARIABLE
 from orca.model.node import RuntimeState
-from orca.model.spec import Protocol, RuntimeKind, ServiceSpec, WasmModule, WasmWorld
+from orca.model.spec import MountKind, Protocol, RuntimeKind, ServiceSpec, WasmModule, WasmWorld
 from orca.model.units import WallMs
 
 if TYPE_CHECKING:
@@ -122,6 +125,7 @@ class WasmRuntime:
         cache_dir: Path,
         read_blob: Callable[[BlobDigest], Path],
         volumes_dir: Path | None = None,
+        binds: BindSources | None = None,
     ) -> None:
         self._cluster = cluster
         self._node = node
@@ -130,6 +134,7 @@ class WasmRuntime:
         self._logs_dir = cache_dir / "logs"
         self._scratch_dir = cache_dir / "scratch"
         self._volumes_dir = volumes_dir or cache_dir.parent / "volumes"
+        self._binds = binds or BindSources(self._volumes_dir.parent)
         self._version = installed_version()
         self._engine = WasmEngine(cache_dir / "aot", define_host)
         self._chores = Pool("orca-wasm-chores", _CHORE_THREADS_MAX)
@@ -340,7 +345,13 @@ class WasmRuntime:
         workload = record.workload
         source = _module_of(workload)
         scratch = self._scratch_dir / workload.allocation
-        mounts = await trio.to_thread.run_sync(prepare_mounts, workload, self._volumes_dir, scratch)
+        sources = [one.source for one in workload.spec.mounts if one.kind is MountKind.BIND]
+        try:
+            await self._binds.record(workload.spec)
+            binds = {path: await self._binds.resolve(path, is_strict=True) for path in sources}
+        except ConflictError as error:
+            raise RuntimeFailedError(error.message) from error
+        mounts = await trio.to_thread.run_sync(prepare_mounts, workload, binds, self._volumes_dir, scratch)
         return Setup(
             args=(source.name or workload.spec.name, *source.args),
             env=workload.environment,
@@ -447,7 +458,7 @@ class WasmRuntime:
         record.listener, record.call, record.is_stopping, record.endpoints = None, None, False, ()
         ended.set()
         scratch = self._scratch_dir / record.workload.allocation
-        self._chores.submit(lambda: shutil.rmtree(scratch, ignore_errors=True))
+        self._chores.submit(lambda: safe_paths.discard(scratch))
         self._publish(
             InstanceExited(
                 allocation=record.workload.allocation,
@@ -497,7 +508,7 @@ def _writer(log: AllocationLog, stream: LogStream) -> Callable[[bytes], None]:
 
 def _tidy(logs_dir: Path, scratch_dir: Path) -> None:
     """Remove leftovers of earlier processes: scratch directories and logs not written for days."""
-    shutil.rmtree(scratch_dir, ignore_errors=True)
+    safe_paths.discard(scratch_dir)
     oldest = time.time() - _LOG_AGE_S_MAX
     for directory in logs_dir.glob("*"):
         try:

@@ -5,14 +5,16 @@ from typing import Final
 
 import msgspec
 
+from orca.safe_paths import Directory
+
 MEMORY_BYTES_DEFAULT: Final = 256 * 2**20
 """The default memory limit; one is always needed, because guests share the node's process."""
 
 
 class Mount(msgspec.Struct, frozen=True, kw_only=True):
-    """A host directory that the guest sees at `target`."""
+    """A host directory that the guest sees at `target`. It is opened once, for all instances of a replica."""
 
-    source: str
+    directory: Directory
     target: str
     is_read_only: bool = False
 

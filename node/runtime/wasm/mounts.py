@@ -7,6 +7,7 @@ are next to the originals, which are in memory if one is a secret.
 import re
 import shutil
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -15,23 +16,36 @@ from node.runtime.wasm.guest_setup import Mount
 from orca.errors import RuntimeFailedError
 from orca.model.ids import split_service_id
 from orca.model.spec import MountKind, MountSpec
+from orca.safe_paths import Directory
 
 VOLUME_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 
 
-def prepare_mounts(workload: Workload, volumes_dir: Path, scratch: Path) -> tuple[Mount, ...]:
-    """Create the directories for one start and return their mounts. Blocks.
+def prepare_mounts(
+    workload: Workload, binds: Mapping[str, Path], volumes_dir: Path, scratch: Path
+) -> tuple[Mount, ...]:
+    """Create and open the directories for one start, and return their mounts. Blocks.
 
-    `scratch` holds the instance's tmpfs mounts and is deleted when it exits. Raises `RuntimeFailedError`.
+    `binds` has the resolved path of each bind source. `scratch` holds the instance's tmpfs mounts and is deleted when
+    it exits. Raises `RuntimeFailedError`.
     """
     try:
-        mounts = [_prepare(workload, mount, volumes_dir, scratch) for mount in workload.spec.mounts]
+        mounts = [
+            Mount(
+                directory=_open(workload, mount, binds, volumes_dir, scratch),
+                target=mount.target,
+                is_read_only=mount.read_only,
+            )
+            for mount in workload.spec.mounts
+        ]
         return (*mounts, *_prepare_files(workload))
     except OSError as error:
         raise RuntimeFailedError(f"cannot prepare the mounts of {workload.service}: {error}") from error
 
 
-def _prepare(workload: Workload, mount: MountSpec, volumes_dir: Path, scratch: Path) -> Mount:
+def _open(
+    workload: Workload, mount: MountSpec, binds: Mapping[str, Path], volumes_dir: Path, scratch: Path
+) -> Directory:
     match mount.kind:
         case MountKind.VOLUME:
             if VOLUME_NAME.fullmatch(mount.source) is None:
@@ -40,15 +54,16 @@ def _prepare(workload: Workload, mount: MountSpec, volumes_dir: Path, scratch: P
             directory = volumes_dir / project / mount.source
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         case MountKind.BIND:
-            directory = Path(mount.source)
-            if not directory.is_dir():
+            try:
+                return Directory(binds[mount.source])
+            except (FileNotFoundError, NotADirectoryError) as error:
                 raise RuntimeFailedError(
                     f"{mount.source} is not a directory on this node; a Wasm module can mount only directories"
-                )
+                ) from error
         case MountKind.TMPFS:
             scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
             directory = Path(tempfile.mkdtemp(dir=scratch))
-    return Mount(source=str(directory), target=mount.target, is_read_only=mount.read_only)
+    return Directory(directory.resolve())  # no workload can write to its parents
 
 
 def _prepare_files(workload: Workload) -> list[Mount]:
@@ -68,4 +83,7 @@ def _prepare_files(workload: Workload) -> list[Mount]:
         copied = directories[parent] / target.name
         shutil.copyfile(Path(workload.files_dir) / str(index), copied)
         copied.chmod(file.mode & 0o700)
-    return [Mount(source=str(path), target=target, is_read_only=True) for target, path in directories.items()]
+    return [
+        Mount(directory=Directory(path.resolve()), target=target, is_read_only=True)
+        for target, path in directories.items()
+    ]

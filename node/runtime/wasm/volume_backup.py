@@ -5,7 +5,6 @@ import shutil
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, asynccontextmanager
-from io import BytesIO
 from pathlib import Path
 from typing import IO
 
@@ -14,7 +13,8 @@ import trio
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.volume_tar_validation import CHUNK_BYTES, FILES, entries, spooled
 from node.runtime.wasm.mounts import VOLUME_NAME
-from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca import safe_paths
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError, RuntimeFailedError
 from orca.model.ids import ProjectName
 
 
@@ -42,7 +42,7 @@ class WasmVolumeData:
 
     @asynccontextmanager
     async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
-        """Stream the volume as a tar with its files under `volume/`. Raises NotFoundError."""
+        """Stream the volume as a tar with its files under `volume/`. Raises NotFoundError or RuntimeFailedError."""
         directory = await self._existing(project, volume)
         async with aclosing(_in_threads(_packed(directory))) as pieces:
             yield pieces
@@ -72,19 +72,14 @@ async def _in_threads(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
 
 
 def _packed(directory: Path) -> Iterator[bytes]:
-    with tarfile.open(fileobj=BytesIO(), mode="w") as tar:  # tracks hard links
-        for path in (directory, *sorted(directory.rglob("*"))):
-            if path.is_socket():
-                continue
-            try:
-                info = tar.gettarinfo(path, str(Path(FILES, path.relative_to(directory))))
-                content = path.open("rb") if info.isreg() else None
-            except FileNotFoundError:
-                continue  # removed since it was listed
-            yield info.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
+    try:
+        for member, content in safe_paths.tar_members(directory.resolve(), FILES):
+            if not member.isdev():  # a restore would reject it
+                yield member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
             if content is not None:
-                with content:
-                    yield from _exactly(info.size, content)
+                yield from _exactly(member.size, content)
+    except OSError as error:
+        raise RuntimeFailedError(f"cannot read volume {directory.name}: {error}") from error
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
@@ -105,23 +100,23 @@ def _exactly(size: int, file: IO[bytes]) -> Iterator[bytes]:
 def _replace(directory: Path, packed: IO[bytes]) -> None:
     """Unpack next to the volume and then swap, so that it changes only if every file was extracted."""
     beside = directory.with_name(f".{directory.name}.new")
-    shutil.rmtree(beside, ignore_errors=True)
+    safe_paths.discard(beside)
     beside.mkdir(mode=0o700)
     try:
         with tarfile.open(fileobj=packed, mode="r:gz") as tar:
             for entry in entries(tar):
                 _unpack(tar, entry, beside)
         old = directory.with_name(f".{directory.name}.old")
-        shutil.rmtree(old, ignore_errors=True)
+        safe_paths.discard(old)
         directory.rename(old)
         try:
             (beside / FILES).rename(directory)
         except OSError:
             old.rename(directory)
             raise
-        shutil.rmtree(old, ignore_errors=True)
+        safe_paths.discard(old)
     finally:
-        shutil.rmtree(beside, ignore_errors=True)
+        safe_paths.discard(beside)
 
 
 def _unpack(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:

@@ -238,10 +238,10 @@ def _make_wasi(setup: Setup, *streams: Output) -> tuple[Any, tuple[int, ...]]:
         vector = ffi.bytes_to_capi(setup.stdin)
         ffi.wasi_config_set_stdin_bytes(config, ctypes.byref(vector))
     for mount in setup.mounts:
-        source, target = mount.source.encode(), mount.target.encode()
+        source, target = bytes(mount.directory.pinned), mount.target.encode()
         if not ffi.wasi_config_preopen_dir(config, source, target, not mount.is_read_only):
             ffi.wasi_config_delete(config)
-            raise wasmtime.WasmtimeError(f"cannot open the directory {mount.source} for {mount.target}")
+            raise wasmtime.WasmtimeError(f"cannot open the directory {mount.directory.path} for {mount.target}")
     numbers: list[int] = []
     setters = (ffi.wasi_config_set_stdout_custom, ffi.wasi_config_set_stderr_custom)
     for output, set_output in zip(streams, setters, strict=False):

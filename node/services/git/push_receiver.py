@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 import tempfile
@@ -17,6 +16,7 @@ import trio
 from node.api.caller import Caller
 from node.services.git.git_runner import Git
 from node.services.git.pkt_line import fatal_error_packet
+from orca import safe_paths
 from orca.clock_rng_ids import IdSource
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.ids import ProjectName
@@ -143,7 +143,7 @@ def _tidy(path: Path) -> None:
 
 def _remove(folders: Iterable[Path]) -> None:
     for folder in folders:
-        shutil.rmtree(folder, ignore_errors=True)
+        safe_paths.discard(folder)
 
 
 @asynccontextmanager

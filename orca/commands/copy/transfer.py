@@ -15,6 +15,7 @@ from typing import IO, Final
 import msgspec
 import trio
 
+from orca import safe_paths
 from orca.client.replica_files import ReplicaFileCalls
 from orca.commands.copy.extraction import extract
 from orca.commands.copy.paths import Placement, names_directory, place
@@ -109,16 +110,15 @@ class Transfer:
         return size
 
     def _pack(self, path: str, name: str, archive: IO[bytes]) -> None:
-        def owned(member: tarfile.TarInfo) -> tarfile.TarInfo:
-            member.uname = member.gname = ""
-            if not self.keeps_owner:
-                member.uid = member.gid = 0
-            return member
-
-        entries = {name: Path(path)} if name else {one.name: one for one in sorted(Path(path).iterdir())}
+        real = Path(path).parent.resolve() / Path(path).name if name else Path(path).resolve()
         with tarfile.open(fileobj=archive, mode="w") as tar:
-            for entry_name, entry in entries.items():
-                tar.add(entry, entry_name, filter=owned)
+            for member, content in safe_paths.tar_members(real, name or "."):
+                if not self.keeps_owner:
+                    member.uid = member.gid = 0
+                if name or member.name != ".":
+                    member.name = member.name.removeprefix("./")
+                    member.linkname = member.linkname.removeprefix("./") if member.islnk() else member.linkname
+                    tar.addfile(member, content)
 
 
 def _resolve_local(text: str, *, follows: bool) -> tuple[str, ReplicaPathKind]:

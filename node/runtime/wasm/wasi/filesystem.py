@@ -305,7 +305,7 @@ def filesystem_error_code(failure: StreamFailure) -> str | None:
 def get_directories() -> list[tuple[Descriptor, str]]:
     directories = []
     for mount in running.host.setup.mounts:
-        file = _OpenFile(mount.source, os.O_RDONLY | os.O_DIRECTORY)
+        file = _OpenFile(".", os.O_RDONLY | os.O_DIRECTORY, mount.directory.descriptor)
         flags = frozenset(("read",) if mount.is_read_only else ("read", _MUTATE))
         directories.append((Descriptor(file, flags, may_change=not mount.is_read_only), mount.target))
     return directories

@@ -9,6 +9,8 @@ import os
 import stat
 import subprocess
 from collections.abc import Iterable
+from contextlib import suppress
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +19,7 @@ from node.runtime.bind_source_inspection import COPIES
 from node.workloads.storage.transfer.local_volumes import on_disk
 from node.workloads.storage.transfer.rsync import child_process
 from orca.model.units import WallMs
+from orca.safe_paths import Directory, UntrustedLinkError
 
 MARGIN_MS: Final = 2_000
 """Covers coarse timestamps, and a write that was under way when the flush began."""
@@ -34,12 +37,13 @@ async def send_changed(frames: FrameStream, directory: Path, file: str, since_ms
         *("find", ".", "-ignore_readdir_race", "-path", f"./{COPIES}", "-prune", "-o", "-type", "f"),
         *("(", "-newerct", since, "-o", *_UNTRACKED, ")", "-printf", r"%P\0"),
     ]
-    async with child_process(command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as find:
-        assert find.stdout is not None, "it is a pipe"
-        async for chunk in find.stdout:
-            await frames.send((bytes(chunk),))
-        await frames.send((b"",))
-        return await find.wait() == 0
+    with await on_disk(Directory, directory) as opened:
+        async with child_process(command, cwd=opened.pinned, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as find:
+            assert find.stdout is not None, "it is a pipe"
+            async for chunk in find.stdout:
+                await frames.send((bytes(chunk),))
+            await frames.send((b"",))
+            return await find.wait() == 0
 
 
 async def receive_changed(frames: FrameStream, copy: Path) -> None:
@@ -51,19 +55,22 @@ async def receive_changed(frames: FrameStream, copy: Path) -> None:
 
 
 def _mark_outdated(copy: Path, names: Iterable[bytes]) -> None:
-    parent, is_inside = None, False
-    for name in names:
-        path = copy / os.fsdecode(name)
-        if path.parent != parent:  # the copy may have a symbolic link where the source now has a directory
-            parent = path.parent
-            is_inside = parent.is_relative_to(copy) and os.path.realpath(parent) == str(parent) and parent.is_dir()
-        try:
-            info = path.lstat() if is_inside else None
-        except FileNotFoundError:
+    paths = (copy / os.fsdecode(name) for name in names)
+    for parent, files in groupby(paths, key=lambda path: path.parent):
+        if not parent.is_relative_to(copy) or ".." in parent.parts:
             continue
-        if info is None or not stat.S_ISREG(info.st_mode):
-            continue
-        if info.st_nlink > 1:
-            path.unlink()  # an update in place would also change names that the source no longer links to it
-        else:
-            os.utime(path, ns=(_OUTDATED_NS, _OUTDATED_NS))
+        # The copy may have a symbolic link or a file where the source now has a directory.
+        with suppress(FileNotFoundError, NotADirectoryError, UntrustedLinkError), Directory(parent) as opened:
+            for file in files:
+                with suppress(FileNotFoundError):
+                    _mark(opened.pinned / file.name)
+
+
+def _mark(path: Path) -> None:
+    info = path.lstat()
+    if not stat.S_ISREG(info.st_mode):
+        return
+    if info.st_nlink > 1:
+        path.unlink()  # an update in place would also change names that the source no longer links to it
+    else:
+        os.utime(path, ns=(_OUTDATED_NS, _OUTDATED_NS), follow_symlinks=False)

@@ -22,6 +22,7 @@ from node.mesh.length_prefixed_stream import FrameStream
 from node.runtime.bind_source_inspection import COPIES
 from node.workloads.storage.transfer.local_volumes import on_disk
 from orca.errors import ConflictError, OrcaError
+from orca.safe_paths import Directory
 
 CHUNK_BYTES: Final = 2**20
 BULK_BYTES: Final = 32 * 1024
@@ -109,12 +110,13 @@ def _environment() -> dict[str, str]:
 
 async def serve(frames: FrameStream, directory: Path) -> None:
     """Let the peer's client read `directory`."""
-    with await on_disk(_write_config) as config:
+    with await on_disk(Directory, directory) as opened, await on_disk(_write_config) as config:
         async with child_process(
             ["rsync", "--server", "--daemon", f"--config={config.name}", "."],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env={**_environment(), "ORCA_VOLUME": str(directory)},
+            pass_fds=(opened.descriptor,),
+            env={**_environment(), "ORCA_VOLUME": str(opened.pinned)},
         ) as daemon:
             assert isinstance(daemon.stdout, trio.lowlevel.FdStream), "it is a pipe"
             assert daemon.stdin is not None, "it is a pipe"
@@ -134,17 +136,19 @@ async def pull(
     """Make `into` equal to the directory that the peer serves, or to its one `file`."""
     escaped = re.sub(r"([*?[\\])", r"\\\1", file) if re.search(r"[*?[]", file) else file
     filters = (f"--include=/{escaped}", "--exclude=*", "--omit-dir-times") if file else (f"--exclude=/{COPIES}",)
+    opened = await on_disk(Directory, into)
     ours, theirs = socket.socketpair()
     shell = shlex.join((sys.executable, "-I", "-S", "-c", _REMOTE_SHELL, str(theirs.fileno())))
-    command = ["rsync", *_OPTIONS, *options, *filters, f"--rsh={shell}", "source::volume/", f"{into}/"]
+    command = ["rsync", *_OPTIONS, *options, *filters, f"--rsh={shell}", "source::volume/", "./"]
     output, errors = bytearray(), bytearray()
-    with ours, theirs:
+    with opened, ours, theirs:
         async with child_process(
             command,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             pass_fds=(theirs.fileno(),),
+            cwd=opened.pinned,
             env=_environment(),
         ) as client:
             theirs.close()
