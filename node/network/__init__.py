@@ -7,7 +7,8 @@ The daemon programs the network and the kernel carries it, so traffic does not d
   tells the other nodes.
 * Other nodes may act on an old status, so an address stays with one service (`address_leases`, `address_keeper`) until
   all of them have confirmed that they no longer use it (`stale_routes`). Where Docker chooses the addresses, only this
-  host uses them, and it stops doing so before it starts the next container.
+  host uses them, and it stops doing so before it starts the next container. Containers that others start are kept out
+  by `iptables.port_bindings`.
 * `dns` resolves a service's name to its virtual address (`service_addresses`), which never changes, so a client may
   cache it forever. No port has to be declared.
 * `service_directory` turns the desired and observed state into a `forwarding_table`, and `iptables_sync` writes that to

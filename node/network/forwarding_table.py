@@ -60,7 +60,8 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
 
     `multihomed` are the containers on more than one network. TCP handshakes with `starting` addresses are dropped, so
     the client's kernel retries them until a replica is ready. `isolated` containers are on internal networks only.
-    `subnets` and `tunnel_address` are the node's own; they are empty while it is alone.
+    `subnets` and `tunnel_address` are the node's own; they are empty while it is alone. Docker may give the
+    `reusable` addresses to other containers.
     """
 
     services: tuple[ServiceRoute, ...] = ()
@@ -72,6 +73,7 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
     subnets: tuple[str, ...] = ()
     tunnel_address: str = ""
     mappings: tuple[AddressMapping, ...] = ()
+    reusable: tuple[Attachment, ...] = ()
 
     @property
     def local_backends(self) -> frozenset[Attachment]:

@@ -5,9 +5,10 @@ from ipaddress import IPv4Address, IPv4Network
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
-from node.network.address_leases import AddressLeases, owner_of
+from node.network.address_leases import DYNAMIC_ADDRESSES, AddressLeases, owner_of
 from node.network.forwarding_table import AddressMapping, Container
 from node.network.subnet_plan import mapped_addresses
+from node.runtime.network_attachment_types import Attachment
 from orca.model.allocation import AllocationStatus, Phase
 from orca.model.ids import AllocationId
 
@@ -50,6 +51,13 @@ def routed_address(subnets: Collection[str], container: Container) -> str:
     """Return a container's own address if other hosts can route to it; otherwise an empty string."""
     own = container.attachments[0].address
     return own if any(IPv4Address(own) in IPv4Network(one) for one in subnets) else ""
+
+
+def is_reusable(subnets: Collection[str], attachment: Attachment) -> bool:
+    """Return whether Docker may give the address to any container once this one has exited."""
+    address = IPv4Address(attachment.address)
+    is_leased = attachment.is_static and any(address in IPv4Network(one) for one in subnets)
+    return not is_leased or address.packed[-1] <= DYNAMIC_ADDRESSES + 1  # the first is the gateway
 
 
 class RemoteAddresses:

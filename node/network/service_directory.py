@@ -18,7 +18,7 @@ from node.network.backend_selection import (
     taking_traffic,
 )
 from node.network.forwarding_table import Container, Inherited, RemoteContainer, ServiceRoute, Table
-from node.network.replica_addresses import LocalAddresses, RemoteAddresses
+from node.network.replica_addresses import LocalAddresses, RemoteAddresses, is_reusable
 from node.network.service_addresses import (
     AddressBook,
     range_of,
@@ -143,6 +143,8 @@ class Directory:
         state = self._state()
         running = self._running(containers)
         node = state.nodes.get(self.own)
+        subnets = () if node is None else node.subnets
+        reusable = (each for one in running.values() for each in one.attachments if is_reusable(subnets, each))
         if node is None or len(state.nodes) == 1 or not node.subnets:
             node, reachable = None, frozenset()
         own = {one.service for one in state.allocation_table.of_node(self.own).values()}
@@ -176,6 +178,7 @@ class Directory:
             subnets=() if node is None else node.subnets,
             tunnel_address="" if node is None else str(tunnel_address(node)),
             mappings=() if node is None else self._local.assign(state, node, running.values()),
+            reusable=tuple(reusable),
         )
 
     def _route(

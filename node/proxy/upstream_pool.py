@@ -10,6 +10,7 @@ from weakref import WeakSet
 
 import trio
 
+from node.core.packet_mark import FOR_REPLICA
 from node.proxy.buffered_socket import BufferedSocket, bare_socket
 from node.proxy.epoll_reactor import BROKEN, READABLE, Reactor
 from node.proxy.errors import UpstreamLostError
@@ -37,7 +38,21 @@ async def dial_local(target: Target) -> trio.SocketStream:
     """Connect to a target whose address this node can reach. Raises OSError."""
     if target.needs_mesh:
         raise OSError(f"target is on {target.node}, but connections to other nodes are not available")
-    return await trio.open_tcp_stream(target.host, target.host_port)
+    connection = trio.socket.from_stdlib_socket(_socket(socket.AF_INET6 if ":" in target.host else socket.AF_INET))
+    try:
+        await connection.connect((target.host, target.host_port))
+        return trio.SocketStream(connection)
+    except BaseException:
+        connection.close()
+        raise
+
+
+def _socket(family: int) -> socket.socket:
+    """Return a socket that reaches only the replica, even if its routes are stale because the daemon hangs."""
+    created = socket.socket(family, _NOT_BLOCKING)
+    with suppress(OSError):  # a node without root binds no addresses either
+        created.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA)
+    return created
 
 
 def dial_through(remote: Dial) -> Dial:
@@ -132,7 +147,7 @@ class UpstreamPool:
         if known is None or self.reactor is None:
             return None
         try:
-            connected = socket.socket(known[0], _NOT_BLOCKING)
+            connected = _socket(known[0])
         except OSError:
             return None
         try:

@@ -12,6 +12,7 @@ from typing import Final
 from node.network.bridge_setup import Bridges
 from node.network.forwarding_table import Inherited, Table
 from node.network.host_commands import run_command, succeeds
+from node.network.iptables.port_bindings import PortBindings
 from node.network.iptables.rules import Chains
 from orca.errors import RuntimeUnavailableError
 from orca.model.units import WallMs
@@ -32,6 +33,7 @@ class Kernel:
         self._own = own
         self._node = node
         self._chains = chains = Chains(own, node, tunnel)
+        self.ports = PortBindings(chains.ports)
         self._hooks = (
             ("filter", "INPUT", chains.input),
             ("filter", "DOCKER-USER", chains.forward),  # Docker keeps it ahead of its own isolation rules
@@ -64,6 +66,7 @@ class Kernel:
     async def install(self, relay_port: int, upgraded_at_ms: WallMs) -> None:
         """Create and attach the chains; rules for replicas are kept. Raises RuntimeUnavailableError."""
         chains, self._relay_port = self._chains, relay_port
+        self.ports.forget()
         nat = (chains.local, chains.source, chains.direct)
         for table, names in (("nat", nat), ("filter", (chains.forward, "DOCKER-USER"))):
             for chain in names:
@@ -88,8 +91,9 @@ class Kernel:
 
     async def forward(self, table: Table) -> None:
         """Replace the rules for replicas. Raises RuntimeUnavailableError."""
-        rules = self._chains.table_rules(table, self._relay_port, unfiltered=self.bridges.unfiltered)
-        await run_command(_RESTORE, rules)
+        async with self.ports.binding(table.reusable) as bound:
+            rules = self._chains.table_rules(table, self._relay_port, unfiltered=self.bridges.unfiltered, bound=bound)
+            await run_command(_RESTORE, rules)
 
     async def clear_local(self) -> bool:
         """Remove the rules for replicas, which leaves TCP to the relay. Return whether that succeeded."""
@@ -109,6 +113,7 @@ class Kernel:
                 await succeeds(_iptables(table, *arguments))
         await succeeds(_iptables("nat", "-F", self._chains.local))
         await succeeds(_iptables("nat", "-X", self._chains.local))
+        await self.ports.uninstall()
         await succeeds(["ip", "address", "del", f"{self._node}/32", "dev", "lo"])
 
 

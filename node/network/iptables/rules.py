@@ -13,13 +13,18 @@ from ipaddress import IPv4Address, IPv4Network
 from itertools import permutations
 from typing import Final
 
+from node.core.packet_mark import FOR_REPLICA
+from node.network.address_leases import DYNAMIC_ADDRESSES
 from node.network.forwarding_table import Container, Inherited, ServiceRoute, Table
 from node.network.service_addresses import Reservation
+from node.network.subnet_plan import BRIDGE_PREFIX
 from orca.model.ids import ServiceId
 from orca.model.units import WallMs
 
 BRIDGES: Final = "br-+"
 """Matches the bridges of Docker's user-defined networks."""
+BOUND: Final = f"{FOR_REPLICA:#x}/{FOR_REPLICA:#x}"
+"""Marks a packet that may leave its bridge only by the port that its address is bound to."""
 _UNTRANSLATED: Final = "169.254.0.0/16"
 """The source of packets that Docker masqueraded into the tunnel, because their host has lost these rules."""
 _ESTABLISHED: Final = "-m conntrack --ctstate ESTABLISHED,RELATED"
@@ -40,6 +45,7 @@ class Chains:
         self.source = f"ORCA-SNAT-{suffix}"
         self.input = f"ORCA-IN-{suffix}"
         self.forward = f"ORCA-FWD-{suffix}"
+        self.ports = f"ORCA-PORT-{suffix}"
 
     def relay_rules(self, port: int, upgraded_at_ms: WallMs) -> str:
         """Try local replicas, then the relay at `port`. Only containers may use the node's address."""
@@ -61,8 +67,13 @@ class Chains:
         """Move the source rules ahead of Docker's masquerading, which is inserted first for every new network."""
         return f"*nat\n-D POSTROUTING -j {self.source}\n-I POSTROUTING -j {self.source}\nCOMMIT\n"
 
-    def table_rules(self, table: Table, relay_port: int, *, unfiltered: Collection[str] = ()) -> str:
-        """Forward `table`. Packets between the ports of the `unfiltered` bridges bypass iptables."""
+    def table_rules(
+        self, table: Table, relay_port: int, *, unfiltered: Collection[str] = (), bound: Collection[str] = ()
+    ) -> str:
+        """Forward `table`. Packets between the ports of the `unfiltered` bridges bypass iptables.
+
+        The `bound` addresses are bound to a bridge port.
+        """
         translated = f"-m conntrack --ctstate DNAT --ctorigdst {self._own}"
         local = [rule for service in table.services for rule in _balancing_rules(service, table.multihomed)]
         local += [f"-d {address} -j ACCEPT" for address in table.starting]  # untranslated, and dropped below
@@ -73,7 +84,9 @@ class Chains:
         masqueraded = [*(f"-s {one} -d {one}" for one in addresses), *(f"-o {one}" for one in sorted(unfiltered))]
         source = [f"{match} {translated} -j MASQUERADE" for match in masqueraded]
         source += self._tunnel_sources(table)
-        forward = list(self._tunnel_filter(table, translated))
+        sent = (f"{translated} --ctdir ORIGINAL", f"-i {self._tunnel} -m conntrack --ctdir ORIGINAL")
+        forward = [f"-d {one} {match} -j MARK --set-xmark {BOUND}" for one in sorted(bound) for match in sent]
+        forward += self._tunnel_filter(table, translated)
         crossings = sorted({pair for client in table.multihomed for pair in permutations(client.addresses, 2)})
         forward += [f"-i {first} -o {second} {translated} -j ACCEPT" for first, second in crossings]
         forward.append(f"-i {BRIDGES} -d {self._own} -p tcp -j DROP")
@@ -88,6 +101,12 @@ class Chains:
             yield f"-o {tunnel} {_ESTABLISHED} -j ACCEPT"
             yield f"-i {tunnel} {_ESTABLISHED} -j ACCEPT"
             yield f"-i {tunnel} -s {_UNTRANSLATED} -j DROP"
+            # Whatever has one of Docker's dynamic addresses is a replica only if the table says so.
+            known = sorted({one.address for one in table.reusable})
+            for subnet in map(IPv4Network, table.subnets):
+                replicas = (one for one in known if IPv4Address(one) in subnet)
+                yield from (f"-i {tunnel} -o {BRIDGES} -d {one} -j ACCEPT" for one in replicas)
+                yield f"-i {tunnel} -d {_dynamic_addresses(subnet)} -j DROP"
             yield from (f"-i {tunnel} -o {BRIDGES} -m conntrack --ctorigdst {one} -j ACCEPT" for one in table.subnets)
             yield f"-i {BRIDGES} -o {tunnel} {translated} -j ACCEPT"
         for service in table.services:
@@ -133,6 +152,12 @@ class Chains:
             ),
             upgraded_at_ms=WallMs(int(upgraded[1]) if upgraded else 0),
         )
+
+
+def _dynamic_addresses(subnet: IPv4Network) -> str:
+    """Return an address and a mask that match the lowest addresses of every Docker network in `subnet`."""
+    host_bits, low_bits = 2 ** (32 - BRIDGE_PREFIX) - 1, 2 ** DYNAMIC_ADDRESSES.bit_length() - 1
+    return f"{subnet.network_address}/{IPv4Address(int(subnet.netmask) | host_bits & ~low_bits)}"
 
 
 def _callers(service: ServiceRoute, multihomed: Sequence[Container]) -> Iterator[tuple[str, str, str]]:

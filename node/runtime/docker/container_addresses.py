@@ -145,7 +145,12 @@ def read_addresses(reply: Mapping[str, Any]) -> dict[str, Attachment]:
     settings = reply["NetworkSettings"]
     namespace = settings.get("SandboxKey", "")
     return {
-        name: Attachment(bridge=bridge_name(entry["NetworkID"]), address=entry["IPAddress"], namespace=namespace)
+        name: Attachment(
+            bridge=bridge_name(entry["NetworkID"]),
+            address=entry["IPAddress"],
+            namespace=namespace,
+            is_static=(entry.get("IPAMConfig") or {}).get("IPv4Address") == entry["IPAddress"],
+        )
         for name, entry in sorted((settings.get("Networks") or {}).items(), key=_gateway_rank)
         if entry.get("IPAddress")
     }

@@ -4,10 +4,12 @@ import contextlib
 import json
 import signal
 import socket
+from pathlib import Path
 
 import pytest
 
 from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.network import socket_in
 from tests.support.service_files import worker
 from tests.support.waiting import pause
 from tests.system.echo_service import PORT, Client, echo, start
@@ -16,6 +18,17 @@ NETWORKS = {
     "leased": "",
     "dynamic": 'networks = { default = { ipam = { config = [{ subnet = "192.168.81.0/24" }] } } }',
 }
+DIAL = f"""
+import sys, types, trio
+from node.proxy.upstream_pool import dial_local
+async def main():
+    with trio.move_on_after(2):
+        await dial_local(types.SimpleNamespace(needs_mesh=False, host=sys.argv[1], host_port={PORT}))
+        return 0
+    return 3
+sys.exit(trio.run(main))
+"""
+"""Connects as a proxy worker does whose daemon hangs."""
 
 
 def responder(client, address):
@@ -76,6 +89,54 @@ def test_client_without_a_daemon_never_reaches_the_service_that_started_in_anoth
         finally:
             far.send(signal.SIGCONT)
     wait_for(lambda: {one["state"] for one in host.ask("/v1/nodes")["members"]} == {"alive"}, "both nodes are back")
+
+
+def test_container_that_takes_an_address_while_the_daemon_is_down_gets_none_of_its_traffic(hosts, host):
+    more = NETWORKS["dynamic"].replace(".81.", ".82.")
+    services = echo("a", "a", more=more) + echo("near", more=more) + echo("far", node="n2", more=more)
+    host.deploy(services, "--project", "taken")
+    callers = [Client(host, "near", "taken"), Client(hosts[1], "far", "taken")]
+    addresses = {one: routed_address(one, "a") for one in callers}
+    assert [responder(one, address) for one, address in addresses.items()] == ["a", "a"]
+    replica = Client(host, "a", "taken")
+    (network,) = host.containers("taken/a")[0]["NetworkSettings"]["Networks"]
+    host.kill()
+    host.docker("kill", replica.id)
+    server = ("busybox", "nc", "-ll", "-p", str(PORT), "-e", "echo", "other")
+    options = ("--name", "other", "--network", network, "--ip", replica.address)
+    host.docker("run", "--detach", *options, host.containers("taken/near")[0]["Image"], *server)
+    namespace = host.docker("inspect", "--format", "{{.NetworkSettings.SandboxKey}}", "other").strip()
+    try:
+        wait_for(lambda: responder(callers[0], replica.address) == "other", "it is reachable at its own address")
+        with socket_in(Path(f"/proc/{host.init}/root{namespace}"), socket.SOCK_DGRAM) as datagrams:
+            datagrams.bind(("", PORT))
+            datagrams.settimeout(30)
+            for caller, address in addresses.items():
+                assert responder(caller, address) is None
+                with caller.open(socket.SOCK_DGRAM) as sender:
+                    sender.sendto(b"for a", (address, PORT))
+            assert [host.run("python", "-c", DIAL, one).code for one in (callers[0].address, replica.address)] == [0, 3]
+            with callers[0].open(socket.SOCK_DGRAM) as sender:
+                sender.sendto(b"for other", (replica.address, PORT))
+            assert datagrams.recv(20) == b"for other"
+    finally:
+        start(host)
+        host.docker("rm", "--force", "other")
+    for caller, address in addresses.items():
+        wait_for(lambda: responder(caller, address) == "a", "a is reached at its new address")  # noqa: B023
+
+
+def test_other_host_reaches_no_container_that_docker_gave_an_address_in_the_range(hosts, host, client):
+    (replica,) = host.containers("default/client")
+    options = ("--name", "other", "--network", *replica["NetworkSettings"]["Networks"])
+    host.docker("run", "--detach", *options, replica["Image"], "busybox", "nc", "-ll", "-p", str(PORT), "-e", "echo")
+    (other,) = json.loads(host.docker("inspect", "other"))[0]["NetworkSettings"]["Networks"].values()
+    try:
+        for address, is_reached in ((client.address, True), (other["IPAddress"], False)):
+            probe = ("busybox", "ping", "-c1", "-W1", address)
+            assert (host.run(*probe).code, hosts[1].run(*probe).code == 0) == (0, is_reached)
+    finally:
+        host.docker("rm", "--force", "other")
 
 
 def site(project):

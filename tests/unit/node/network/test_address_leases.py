@@ -12,6 +12,8 @@ from consensus.state.records import NodeRecord
 from node.network import address_keeper
 from node.network.address_keeper import FILE_NAME, RELEASE_INTERVAL_S, AddressKeeper
 from node.network.address_leases import CROWDED_LEASES, AddressLeases, bridge_pools, owner_of
+from node.network.replica_addresses import is_reusable
+from node.runtime.network_attachment_types import Attachment
 from orca.errors import RuntimeFailedError
 from orca.model.job_derivation import SCHEDULED, job_of
 from tests.support.consensus.desired_state import make_spec
@@ -149,3 +151,13 @@ async def test_full_disk_starts_only_the_services_whose_address_is_stored(tmp_pa
         with pytest.raises(RuntimeFailedError, match="No space left"):
             await node.lease(node.web)
     assert await node.lease(node.db) == address
+
+
+def test_only_a_static_address_of_the_preferred_pool_is_safe_from_other_containers():
+    def reusable(addresses, *, is_static=True):
+        attachments = (Attachment(bridge="br-1", address=one, namespace="", is_static=is_static) for one in addresses)
+        return {is_reusable(["10.48.0.0/20"], one) for one in attachments}
+
+    preferred, dynamic = bridge_pools(IPv4Network("10.48.3.0/24"))
+    assert reusable(preferred) == {False}
+    assert reusable(preferred, is_static=False) == reusable(dynamic) == reusable(["172.18.0.200"]) == {True}
