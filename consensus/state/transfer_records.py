@@ -72,6 +72,7 @@ class StandbyRecord(Transfer, frozen=True, kw_only=True):
     """A periodically refreshed copy, which has everything that was written before `data_at_ms`.
 
     `requests` counts the refreshes that users asked for, and `served` is the last of them that has ended.
+    `main_volume` is the largest volume in the copy that has files, since schema 3.
     """
 
     interval_ms: int
@@ -82,6 +83,7 @@ class StandbyRecord(Transfer, frozen=True, kw_only=True):
     failure: str = ""
     requests: int = 1
     served: int = 0
+    main_volume: str = ""
 
 
 class Cleanup(enum.Enum):

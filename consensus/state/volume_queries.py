@@ -92,14 +92,22 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
     return f"{lost}. Restore it with `orca backup restore FILE --on NODE`, or start {other}: {accept}"
 
 
+def must_have_files(state: ClusterState, volume: str, node: NodeId) -> bool:
+    """Return whether `volume` counts as lost when it is empty, because its standby would be the next to go.
+
+    Only the main volume of a group does. The others include directories for sockets and temporary files.
+    """
+    return any(one.data_at_ms and one.main_volume == volume for one in standbys_of(state, (volume,), node))
+
+
 def describe_replacement(state: ClusterState, volume: str, node: NodeId) -> str:
     """Describe a volume that no longer has its fingerprint on `node`, and how to resolve that."""
     has_standby = any(one.data_at_ms for one in standbys_of(state, (volume,), node))
     label = volume_label(volume, state.volumes[volume].path if volume in state.volumes else "")
     way = f"run `orca volume promote {volume}`" if has_standby else "restore a backup"
     return (
-        f"volume {label} is missing, or another one has taken its place; {way}, or start its service to see how to "
-        "keep the files that are there"
+        f"volume {label} is missing or emptied, or another one has taken its place; {way}, or start its service to see "
+        "how to keep the files that are there"
     )
 
 

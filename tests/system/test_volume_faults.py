@@ -295,7 +295,7 @@ def test_standby_that_cannot_be_refreshed_keeps_its_copy_and_can_replace_a_delet
     files.check(standby)
 
 
-def test_recreated_volume_is_not_copied_and_its_live_owner_does_not_prevent_a_promotion(cluster, files):
+def test_emptied_or_recreated_volume_is_not_copied_and_its_live_owner_does_not_prevent_a_promotion(cluster, files):
     owner = files.owner
     standby = cluster.others(owner)[0]
     cluster.orca("backup", "key", "--new")
@@ -303,6 +303,19 @@ def test_recreated_volume_is_not_copied_and_its_live_owner_does_not_prevent_a_pr
     files.note_progress()
     cluster.orca("volume", "standby", VOLUME, "--to", standby.name, "--every", "1h")
     assert "is alive and owns" in owner.orca("volume", "promote", VOLUME).err
+
+    kept = data_path(owner).with_name("kept")
+    kept.mkdir()
+    for one in data_path(owner).iterdir():
+        one.rename(kept / one.name)
+    assert "emptied" in owner.orca("volume", "standby", VOLUME).err
+    cluster.orca("start", SERVICE, "--detach")
+    cluster.assert_blocked(SERVICE)
+    assert not list(data_path(owner).iterdir())
+    cluster.orca("stop", SERVICE)
+    for one in kept.iterdir():
+        one.rename(data_path(owner) / one.name)
+    wait_for(lambda: not owner.orca("volume", "standby", VOLUME).code, "the files are recognized")
 
     labels = json.loads(owner.docker("volume", "inspect", "orca-files-data"))[0]["Labels"]
     owner.docker("container", "prune", "--force")

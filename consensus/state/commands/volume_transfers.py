@@ -113,11 +113,14 @@ class ExtendStandby(_Report, frozen=True, kw_only=True, tag="extend_standby"):
 class ReportRefresh(_Report, frozen=True, kw_only=True, tag="report_standby_refresh"):
     """A refresh that began after `request` has ended, and the copy now has the data as of `data_at_ms`."""
 
+    fields_since: ClassVar[dict[str, int]] = {"main_volume": 3}
+
     standby: str
     request: int
     data_at_ms: WallMs | None = None
     pause_ms: int = 0
     failure: str = ""
+    main_volume: str = ""
 
 
 class ReportCleanup(_Report, frozen=True, kw_only=True, tag="report_volume_cleanup"):

@@ -162,6 +162,8 @@ def _extend(state: ClusterState, standby: StandbyRecord) -> None:
 def _report(state: ClusterState, command: ReportRefresh) -> None:
     check_text("the failure", command.failure, length_max=TEXT_MAX, may_be_empty=True)
     standby = _require_refreshable(state, command.standby)
+    if command.main_volume and command.main_volume not in standby.volume_ids:
+        raise CommandRejected("invalid_request", "the main volume is not one of the standby's")
     if command.request >= standby.served:
         if not command.failure and command.data_at_ms is not None:
             _drop_covered(state, standby, command.at_ms)
@@ -171,4 +173,5 @@ def _report(state: ClusterState, command: ReportRefresh) -> None:
             data_at_ms=command.data_at_ms,
             pause_ms=standby.pause_ms if command.failure else command.pause_ms,
             failure=command.failure,
+            main_volume=standby.main_volume if command.failure else command.main_volume,
         )

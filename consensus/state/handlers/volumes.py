@@ -212,6 +212,9 @@ def give_up_losses(state: ClusterState, spec: ServiceSpec) -> None:
     """Forget the lost data of `spec`. A replica whose node still exists stays on it."""
     for loss in losses_of(state, spec):
         record, node = _record(state, loss.volume.id, loss.volume.path), loss.location.node
+        for standby in standbys_of(state, (record.id,), node):
+            if standby.main_volume == record.id:
+                state.standbys[standby.id] = replace(standby, main_volume="")
         if node in state.nodes:
             _put_location(state, record, _new_location(state, node))
         else:

@@ -12,7 +12,7 @@ from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, barred_nodes
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_links import removal_conflict
-from consensus.state.volume_queries import STORAGE_SCHEMA, describe_replacement, has_moved_away
+from consensus.state.volume_queries import STORAGE_SCHEMA, describe_replacement, has_moved_away, must_have_files
 from consensus.state.volume_records import VolumeRecord
 from consensus.state.volume_writers import engine_name_of
 from node.cluster.backup.restore_locks import RestoreLocks
@@ -21,7 +21,7 @@ from node.cluster.backup.thread_streams import iterate_in_thread, stream_from_th
 from node.core.proposer import Log
 from node.core.request_to_command import raise_if_rejected
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
-from node.runtime.volume_identity import is_same_volume
+from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.store.node_identity import Identity
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NotFoundError, OrcaError
@@ -209,7 +209,8 @@ class VolumeBackups:
         record = state.volumes.get(f"{project}/{volume}")
         if record is not None and (known := record.fingerprint(self._node)):
             found = await data.fingerprint(project, record.path or volume)
-            if not is_same_volume(known, found):
+            is_emptied = Fingerprint.parse(found).is_empty and must_have_files(state, record.id, self._node)
+            if is_emptied or not is_same_volume(known, found):
                 raise ConflictError(f"on {self._name}: {describe_replacement(state, record.id, self._node)}")
 
     @asynccontextmanager

@@ -96,8 +96,9 @@ class VolumeInventory:
                 found[name] = FoundVolume()
                 with trio.move_on_at(deadline), suppress(RuntimeUnavailableError):
                     if request.volume and name in state.volumes:
-                        known = state.volumes[name].fingerprint(context.node)
-                        found[name] = FoundVolume(is_lost=not await context.volumes.is_recorded_data(ref, known))
+                        found[name] = FoundVolume(
+                            is_lost=not await context.volumes.is_recorded_data(ref, state, context.node)
+                        )
                     volumes = await context.volumes.find(ref)
                     users = await context.volumes.users(volumes) if request.volume else ()
                     foreign = tuple(one.name for one in users if one.allocation is None)

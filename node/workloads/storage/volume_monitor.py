@@ -27,7 +27,7 @@ from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.volume_identity import Fingerprint, has_returned, is_same_volume, proves_replacement
 from node.store.event_log import EventLog
 from node.workloads.storage.mounts import EngineVolumes, take_fingerprint
-from node.workloads.storage.start_check import has_own_data
+from node.workloads.storage.start_check import has_own_data, is_emptied
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError
 from orca.model.allocation import Allocation, DesiredStatus, Phase
@@ -212,6 +212,7 @@ class VolumeMonitor:
         is_same = has_returned(
             location.fingerprint, fingerprint, is_same_node=location.node == self._node, is_bind=bool(volume.path)
         )
+        is_same = is_same and not is_emptied(self._replica.state, location.node, volume.id, fingerprint)
         if is_same and not self._restores.is_incomplete(volume.project, volume.name):
             await self._propose(volume.id, volume.path, fingerprint, replaces=location.node)
 

@@ -20,9 +20,10 @@ from node.runtime.bind_source_inspection import COPIES, inspect_path
 from node.runtime.volume_directory import VolumeDirectory
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.runtime.wasm.mounts import VOLUME_NAME
+from node.workloads.storage.start_check import is_emptied
 from node.workloads.storage.transfer.messages import Storage
 from orca.errors import ConflictError, RuntimeUnavailableError
-from orca.model.ids import ProjectName
+from orca.model.ids import NodeId, ProjectName
 from orca.model.spec import RuntimeKind
 from orca.model.storage import local_volumes
 
@@ -125,12 +126,20 @@ class LocalVolumes:
             return (await inspect_path(ref.path)).fingerprint
         return await self._data[RuntimeKind(storage.value)].fingerprint(*_split(ref))
 
-    async def is_recorded_data(self, ref: VolumeRef, recorded: str) -> bool:
-        """Return whether the volume is the one with the fingerprint `recorded`."""
+    async def is_recorded_data(self, ref: VolumeRef, state: ClusterState, node: NodeId) -> bool:
+        """Return whether the volume is the one that this `node` has recorded. Only a running writer may empty it."""
+        recorded = state.volumes[ref.id].fingerprint(node) if ref.id in state.volumes else ""
+        if not recorded:
+            return True
         storage = Storage.DOCKER if Fingerprint.parse(recorded).kind == "docker" else Storage.WASM
         if storage is Storage.DOCKER and self._docker is None:
             raise ConflictError(f"volume {ref.label} needs Docker, which is disabled")
-        return not recorded or is_same_volume(recorded, await self.fingerprint(ref, storage))
+        found = await self.fingerprint(ref, storage)
+        if is_emptied(state, node, ref.id, found):
+            users = await self.users(await self.find(ref))
+            if not any(one.is_writable and one.allocation for one in users):
+                return False
+        return is_same_volume(recorded, found)
 
     async def users(self, volumes: Iterable[LocalVolume]) -> list["ContainerMount"]:
         """Return the mounts of running containers that lie in one of `volumes`."""

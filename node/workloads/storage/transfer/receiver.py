@@ -55,7 +55,7 @@ class Receiver:
         self._context = context
         self._transfer = transfer
         self._frames = frames
-        self._sizes = opened.sizes_bytes
+        self.sizes_bytes = opened.sizes_bytes
         self._versions = (request.rsync_version, opened.rsync_version)
         self.parts = opened.parts
         self.identified = opened.identified
@@ -69,7 +69,7 @@ class Receiver:
     async def stage(self, directory: str, generation: str) -> None:
         """Check that this node can take the volumes, and create their staging directories."""
         refs = {one.id: one for one in self._transfer.volumes}
-        for part, size in zip(self.parts, self._sizes, strict=True):
+        for part, size in zip(self.parts, self.sizes_bytes, strict=True):
             if part.volume not in refs or "/" in part.file or part.file == "..":
                 raise PeerProtocolError(f"the source offers {part.volume}, which is not part of the transfer")
             volume = await self._context.volumes.create(refs[part.volume], part.storage)

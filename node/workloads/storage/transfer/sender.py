@@ -145,7 +145,7 @@ class Sender:
         context = self._context
         record = context.state.volumes.get(ref.id)
         known = "" if record is None else record.fingerprint(context.node)
-        if not await context.volumes.is_recorded_data(ref, known):
+        if not await context.volumes.is_recorded_data(ref, context.state, context.node):
             raise ConflictError(describe_replacement(context.state, ref.id, context.node))
         return Fingerprint.parse(known).has_marks
 

@@ -49,6 +49,15 @@ async def check_not_emptied(
         )
 
 
+async def main_volume(context: TransferContext, standby: StandbyRecord, copy: Copy, sizes_bytes: Sequence[int]) -> str:
+    """Return the largest volume that has files in `copy`; empty if none has. `sizes_bytes` are those of its parts."""
+    for _, part in sorted(zip(sizes_bytes, copy.parts, strict=True), key=lambda pair: -pair[0]):
+        directory = await _directory(context, standby, part)
+        if directory is not None and await on_disk(directory.copy_has_data, standby.id, copy.generation):
+            return part.volume
+    return ""
+
+
 async def _directory(context: TransferContext, transfer: Transfer, part: Part) -> VolumeDirectory | None:
     found = [one for ref in transfer.volumes if ref.id == part.volume for one in await context.volumes.find(ref)]
     return next((one.directory for one in found if one.storage is part.storage), None)

@@ -9,12 +9,13 @@ from consensus.scheduler.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import ExtendStandby, FailMove, ReportRefresh, SwitchOwner
 from consensus.state.transfer_records import MoveRecord, StandbyRecord
 from consensus.state.volume_groups import added_volumes
+from consensus.state.volume_queries import IDENTITY_SCHEMA
 from node.core.request_to_command import raise_if_rejected
 from node.workloads.storage.transfer.context import TransferContext, failure_text
 from node.workloads.storage.transfer.installation import install_copies
 from node.workloads.storage.transfer.local_volumes import on_disk
 from node.workloads.storage.transfer.receiver import open_receiver
-from node.workloads.storage.transfer.standby_copies import check_not_emptied, is_intact, seal_copy
+from node.workloads.storage.transfer.standby_copies import check_not_emptied, is_intact, main_volume, seal_copy
 from node.workloads.storage.transfer.standby_manifest import Copy, Manifest, load_manifest, manifest_path, save_manifest
 from orca.errors import ConflictError, OrcaError
 from orca.model.units import WallMs
@@ -45,9 +46,9 @@ class StandbyJobs:
                 with trio.move_on_at(due_at):
                     await context.observed.wait_change(seen)
                 continue
-            failure, pause_ms = "", 0
+            failure, pause_ms, main = "", 0, ""
             try:
-                pause_ms = await self._refresh_once(standby)
+                pause_ms, main = await self._refresh_once(standby)
             except OrcaError as error:
                 failure = failure_text(error)
             complete = (await self._manifest(name)).complete
@@ -62,6 +63,7 @@ class StandbyJobs:
                     data_at_ms=None if complete is None else complete.data_at_ms,
                     pause_ms=pause_ms,
                     failure=failure,
+                    main_volume=main if context.state.schema >= IDENTITY_SCHEMA else "",
                 )
             )
             due_at = (
@@ -71,8 +73,8 @@ class StandbyJobs:
     async def _manifest(self, name: str) -> Manifest:
         return await on_disk(load_manifest, manifest_path(self._context.directory, name))
 
-    async def _refresh_once(self, standby: StandbyRecord) -> int:
-        """Return for how many milliseconds the writers were paused."""
+    async def _refresh_once(self, standby: StandbyRecord) -> tuple[int, str]:
+        """Return for how many milliseconds the writers were paused, and the main volume."""
         context = self._context
         if added_volumes(context.state, standby):
             raise_if_rejected(await context.settle(ExtendStandby(at_ms=context.clock.wall(), standby=standby.id)))
@@ -100,10 +102,11 @@ class StandbyJobs:
         )
         if manifest.complete is not None:
             await check_not_emptied(context, standby, manifest.complete, copy, receiver.identified)
+        main = await main_volume(context, standby, copy, receiver.sizes_bytes)
         await seal_copy(receiver.volumes, standby.id, copy)
         path = manifest_path(context.directory, standby.id)
         await on_disk(save_manifest, path, Manifest(complete=copy, previous=manifest.complete))
-        return pause_ms
+        return pause_ms, main
 
     async def promote(self, name: str) -> None:
         """Make the complete copy the volume, or fail the promotion."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.state.commands import ConfirmVolume, RemoveNode
+from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, RemoveNode, ReportMissingVolume
 from consensus.state.commands.volume_transfers import (
     CancelMove,
     ExtendStandby,
@@ -14,7 +14,9 @@ from consensus.state.commands.volume_transfers import (
     SetStandby,
 )
 from consensus.state.transfer_queries import stale_at_ms
+from consensus.state.volume_queries import must_have_files
 from orca.model.spec import PlacementSpec
+from tests.unit.consensus.state.test_volume_homes import raise_schema
 from tests.unit.consensus.volume_cluster import DATA, WAL, A, B, C, D, VolumeCluster, database
 
 SET = {"volume": DATA, "standby": "s2", "source": A, "target": B, "interval_ms": 5_000, "pause_max_ms": 100}
@@ -189,3 +191,23 @@ def test_standby_follows_a_restore_but_not_to_its_own_node():
     assert "b keeps its standby" in cluster.refusal(ConfirmVolume, volume=DATA, node=B, fingerprint="f", replaces=A)
     cluster.do(ConfirmVolume, volume=DATA, node=D, fingerprint="f", replaces=A)
     assert roles(cluster) == [(D, B, 77)]
+
+
+def test_main_volume_must_have_files_until_a_refresh_or_the_user_says_otherwise():
+    cluster = with_standby(database("data", "wal"))
+    raise_schema(cluster)
+
+    def guarded():
+        return [one for one in (DATA, WAL) if must_have_files(cluster.state, one, A)]
+
+    cluster.refresh(main_volume=DATA)
+    cluster.refresh(failure="the volume was emptied")
+    assert guarded() == [DATA]
+    cluster.refresh()
+    assert guarded() == []
+    cluster.refresh(main_volume=DATA)
+    cluster.do(ConfirmVolume, volume=DATA, node=A, fingerprint="recorded")
+    cluster.do(ReportMissingVolume, volume=DATA, allocation=cluster.copies()[0].id)
+    assert guarded() == [DATA]
+    cluster.order(AcceptEmptyVolumes, service="default/web")
+    assert guarded() == []

@@ -80,6 +80,17 @@ async def test_replaced_source_does_not_replace_the_copy_which_can_be_promoted(p
     assert (pair.copies.parents[1] / "data/rows").read_text() == "100"
 
 
+async def test_main_volume_that_was_emptied_without_a_replica_does_not_replace_the_copy(pair):
+    await pair.record_fingerprint()
+    pair.state.schema = 3
+    report = await refresh(pair)
+    pair.state.standbys[STANDBY.id] = replace(STANDBY, data_at_ms=report.data_at_ms, main_volume=report.main_volume)
+    (pair.source / "rows").unlink()
+    assert "emptied" in (await refresh(pair)).failure
+    assert isinstance(await promote(pair), SwitchOwner)
+    assert (pair.copies.parents[1] / "data/rows").read_text() == "100"
+
+
 async def test_recorded_source_that_its_application_has_emptied_is_copied(pair):
     await pair.record_fingerprint()
     (pair.source / "rows").unlink()
