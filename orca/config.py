@@ -14,6 +14,7 @@ import msgspec
 
 from orca import compat
 from orca.errors import UNREADABLE, InvalidConfigError, Problem
+from orca.model.allowed_hosts import parse_rule
 from orca.model.backup import BackupSection
 from orca.model.node import Transport
 from orca.model.remedy import RemedyAction
@@ -230,7 +231,19 @@ class NetworkSection(_Section, frozen=True):
     port: int = TUNNEL_PORT
     """UDP port of the tunnel."""
 
+    egress_allow: tuple[str, ...] = ()
+    """Private hosts that the node may contact for project-limited tokens, such as a registry or a git host."""
+
     def __post_init__(self) -> None:
+        for entry in self.egress_allow:
+            try:
+                if parse_rule(entry).name == "*":
+                    raise ValueError("it would allow every address")
+            except ValueError as error:
+                raise ValueError(
+                    f'network.egress_allow has the invalid entry {entry!r}: {error}; use "git.example.com", '
+                    '"10.0.0.5:5000" or "10.0.0.0/24"'
+                ) from None
         if not 0 < self.port <= 65535:
             raise ValueError(f"network.port is {self.port}; must be between 1 and 65535")
         try:

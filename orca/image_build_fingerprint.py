@@ -23,18 +23,23 @@ UNPACKED_BYTES_MAX: Final = 16 * 2**30
 _MODE_MASK: Final = 0o5755
 """Group write permission and the set-group-ID bit depend on where a repository was checked out."""
 _HEREDOC: Final = re.compile(r"""\d?<<-?["']?([A-Za-z_]\w*)["']?""")
+_SYNTAX: Final = re.compile(
+    rb"^(?:\xef\xbb\xbf)?[ \t]*(?:#|//)[ \t]*syntax[ \t]*=[ \t]*(\S+)", re.IGNORECASE | re.MULTILINE
+)
 _VARIABLE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)(?::?-([^}]*))?\})")
 
 
 class BuildSource(NamedTuple):
     """`digest` covers the context and the build options; `bases` are the images that the Dockerfile builds on.
 
-    `downloads` is set if the engine itself would fetch a URL.
+    `downloads` is set if the engine itself would fetch a URL. `frontends` are the images that may interpret the
+    Dockerfile.
     """
 
     digest: str
     bases: tuple[str, ...]
     downloads: bool = False
+    frontends: tuple[str, ...] = ()
 
 
 def bounded_members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
@@ -75,8 +80,10 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
         return BuildSource("", ())
     bases = images_used(dockerfile, build.args, options)
     downloads = _downloads(dockerfile, build)
+    named = [one.decode(errors="replace") for one in _SYNTAX.findall(dockerfile)]
+    frontends = (*named, *build.args.get("BUILDKIT_SYNTAX", "").split()[:1])
     if downloads or options.no_cache or options.no_cache_stages:
-        return BuildSource("", bases, downloads)
+        return BuildSource("", bases, downloads, frontends)
     ignored = (".",) if re.search(rb"\bgit\b", dockerfile) else (".", ".git")
     kept = sorted(item for item in entries.items() if item[0].partition("/")[0] not in ignored)
     # The digest is stored in the cluster, so it must reveal nothing about a secret. Docker's cache ignores them too.
@@ -85,7 +92,7 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
     )
     settings = (posixpath.normpath(build.dockerfile), build.target, build.args, public)
     digest = hashlib.sha256(msgspec.json.encode(settings, order="sorted") + ascii(kept).encode())
-    return BuildSource(digest.hexdigest(), bases)
+    return BuildSource(digest.hexdigest(), bases, frontends=frontends)
 
 
 def chained_digest(digest: str, bases: Collection[str]) -> str:

@@ -114,7 +114,7 @@ class ScalingRecord(Record, frozen=True, kw_only=True):
 class ServiceRecord(Record, frozen=True, kw_only=True):
     """One service. `revisions` are those available for rollback, oldest first.
 
-    The last one is the current revision.
+    The last one is the current revision. For `approved` (schema 3), see `consensus.state.approvals`.
     """
 
     id: ServiceId
@@ -125,6 +125,7 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
     is_stopped: bool = False
     maintenance: MaintenanceRecord | None = None
     scaling: ScalingRecord | None = None
+    approved: tuple[str, ...] = ()
 
     @property
     def current(self) -> RevisionRecord:

@@ -26,6 +26,7 @@ from node.cluster.backup_setup import Backups
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
 from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.supervisor import start_supervised
 from node.feature import Counters, Feature, NodeContext
@@ -49,7 +50,7 @@ from node.workloads.runtime_factory import Runtimes
 from node.workloads.setup import Workloads
 from orca.client.node_discovery import SOCKET_NAME
 from orca.config import NodeConfig
-from orca.model.core_api_view import IngressView, NodeView
+from orca.model.core_api_view import NodeView
 from orca.model.event import EventKind
 
 
@@ -63,10 +64,10 @@ class Agent:
         context = self._context = self._build_context(config, directory, log.environment, started.identity)
         clock = context.clock
         self._started_at_ms = clock.wall()
-        self._ingress_views: tuple[IngressView, ...] = ()
         self._api_url = ""
         cluster = ClusterServices(context, log, started, own_facts(context.identity, config), stop.set)
         self._cluster: ClusterServices = cluster
+        egress = self._egress = Egress(config, lambda: cluster.replica.state)
         proxy = self._proxy = make_proxy(config, context.data_path, clock, context.rng())
         runtimes = Runtimes(context, proxy, lambda: cluster.replica.state)
         local = LocalAllocations(context.identity.node, clock, cluster.replica, context.observed, runtimes.by_kind)
@@ -81,6 +82,7 @@ class Agent:
             restores=backups.volumes.restores,
             traffic=ingress,
             connect=network.remote.connect,
+            egress=egress,
         )
         self._decommission = Decommission(context, cluster, runtimes)
         gate = self._build_authenticator(started)
@@ -145,7 +147,7 @@ class Agent:
         """
         context, cluster, features = self._context, self._cluster, self._features
         ports = await open_ingress(context.config)
-        self._ingress_views = ports.views
+        self._egress.listening(ingress=ports.views)
         async with AsyncExitStack() as stack:
             stack.enter_context(marked_as_node())
             nursery = await stack.enter_async_context(trio.open_nursery())
@@ -211,7 +213,7 @@ class Agent:
         )
 
     def _build_network(self, runtimes: Runtimes) -> Network:
-        network = Network(self._context, self._cluster, runtimes.docker, self._proxy.activity)
+        network = Network(self._context, self._cluster, runtimes.docker, self._proxy.activity, self._egress)
         runtimes.wasm.cluster_access = network.guests
         return network
 
@@ -225,7 +227,7 @@ class Agent:
             tls=self._cluster.trust.credentials.web_context if config.has_api_tls else None,
         )
         addresses: ApiAddresses = await nursery.start(self._api.serve, listen)
-        self._network.guests.control_ports.update(port for _, port in addresses.tcp)
+        self._egress.listening(control=(port for _, port in addresses.tcp))
         if addresses.tcp:
             self._api_url = api_url(*addresses.tcp[0], config.gossip.advertise, is_tls=config.has_api_tls)
 
@@ -245,6 +247,6 @@ class Agent:
             allocations=len(replica.state.allocation_table.of_node(self._context.identity.node)),
             started_at_ms=self._started_at_ms,
             api=self._api_url,
-            ingress=self._ingress_views,
+            ingress=self._egress.ingress,
             data_dir=str(self._context.data_path),
         )

@@ -1,10 +1,11 @@
-"""Describe mounts for `orca plan`. No I/O."""
+"""Describe mounts and public ports for `orca plan`. No I/O."""
 
 from msgspec.structs import replace
 
 from consensus.scheduler.reconcile import effective_order
 from consensus.state.cluster import ClusterState
 from consensus.state.volume_queries import data_nodes, losses_of, slots_of
+from node.core.published_ports import public_ports
 from orca.model.ids import NodeId
 from orca.model.plan_view import MountPlan, ServicePlan
 from orca.model.rollout_settings import UpdateOrder
@@ -13,7 +14,7 @@ from orca.model.storage import image_mounts, local_volumes, volumes_of
 
 
 def with_mounts(state: ClusterState, plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
-    """Return `plan` with its update order and, for each mount, whether it is shipped or pinned and where."""
+    """Return `plan` with its update order, its public ports, and whether and where each mount is pinned."""
     volumes = {one.mount.target: one for one in volumes_of(spec)}
     pinned = _pinned_nodes(state, plan, spec)
     losses = losses_of(state, spec)
@@ -37,7 +38,12 @@ def with_mounts(state: ClusterState, plan: ServicePlan, spec: ServiceSpec) -> Se
                 volume="" if volume is None else volume.id,
             )
         )
-    return replace(plan, mounts=tuple(mounts), stops_first=effective_order(spec) is UpdateOrder.STOP_FIRST)
+    return replace(
+        plan,
+        mounts=tuple(mounts),
+        stops_first=effective_order(spec) is UpdateOrder.STOP_FIRST,
+        public_ports=public_ports(spec),
+    )
 
 
 def _pinned_nodes(state: ClusterState, plan: ServicePlan, spec: ServiceSpec) -> dict[str, set[NodeId]]:

@@ -1,14 +1,16 @@
 """Field-by-field differences between two specs, for display."""
 
+from collections import Counter
 from typing import Any
 
 import msgspec
 
 from consensus.state.records import SecretPin
 from consensus.state.secret_pins import Pins
+from node.core.listen_addresses import join_host_port
 from orca.model.core_api_view import FieldChange
 from orca.model.ids import StateRevision
-from orca.model.spec import Protocol, ServiceSpec, canonical
+from orca.model.spec import PortSpec, ServiceSpec, canonical
 
 _NAMED_BY = {
     "ports": "port",
@@ -62,22 +64,29 @@ def _walk(prefix: str, value: Any, found: dict[str, str]) -> None:
     if isinstance(value, dict) and value:
         for key, inner in value.items():
             _walk(f"{prefix}.{key}" if prefix else str(key), inner, found)
-    elif isinstance(value, list | tuple) and prefix in _NAMED_BY and value:
+    elif isinstance(value, list | tuple) and (prefix in _NAMED_BY or prefix == "routes") and value:
         for name, inner in zip(_unique_names(prefix, value), value, strict=True):
-            _walk(f"{prefix}.{name}", inner, found)
-    elif isinstance(value, list | tuple) and prefix == "routes" and value:
-        for inner in value:
-            conditions = "".join(f" {one}" for one in (*inner.get("methods", ()), *inner.get("headers", ())))
-            name = f"{prefix}.{inner.get('domain') or '*'}{inner.get('path', '/')}{conditions}"
-            _walk(name, inner or {"path": "/"}, found)
+            _walk(f"{prefix}.{name}", inner or {"path": "/"}, found)
     else:
         found[prefix] = msgspec.json.encode(value).decode()
 
 
 def _unique_names(prefix: str, value: list[Any] | tuple[Any, ...]) -> list[str]:
-    """Return a name for each item, adding the protocol to duplicate ports (53/tcp and 53/udp)."""
-    names = [str(inner[_NAMED_BY[prefix]]) for inner in value]
-    return [
-        f"{name}/{inner.get('protocol', Protocol.TCP.value)}" if prefix == "ports" and names.count(name) > 1 else name
-        for name, inner in zip(names, value, strict=True)
-    ]
+    """Return the shortest name of each item that no other has. An item would otherwise hide its namesake."""
+    choices = [(*_names(prefix, inner), f"{_names(prefix, inner)[-1]}#{n}") for n, inner in enumerate(value, 1)]
+    counts = Counter(name for names in choices for name in set(names))
+    return [next(name for name in names if counts[name] == 1) for names in choices]
+
+
+def _names(prefix: str, item: dict[str, Any]) -> tuple[str, ...]:
+    """Return ever longer names for an item, such as `53`, `53/udp` and `53/udp@127.0.0.1:5353`."""
+    if prefix == "routes":
+        place = " ".join((f"{item.get('domain') or '*'}{item.get('path', '/')}", *item.get("methods", ())))
+        headers = item.get("headers", {})
+        return " ".join((place, *headers)), " ".join((place, *map("=".join, headers.items())))
+    if prefix != "ports":
+        return (str(item[_NAMED_BY[prefix]]),)
+    port = msgspec.convert(item, PortSpec)
+    name = f"{port.port}/{port.protocol.value}"
+    host = "unpublished" if port.host_port is None else join_host_port(port.host_ip.strip("[]"), port.host_port)
+    return str(port.port), name, f"{name}@{host}"

@@ -64,6 +64,7 @@ class Ingress:
         )
         proxy.set_breaker_callback(self._breaker_changed)
         proxy.set_secret_reader(secrets.named_by_ingress)
+        proxy.set_auth_access(network.auth_services)
         cluster.peer_facts.on_rates.subscribe(proxy.demand.update_peer)
         cluster.on_peers.subscribe(self.routes.publish)
 

@@ -5,10 +5,12 @@ from dataclasses import dataclass
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from consensus.replica import AppliedCommand
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
+from node.core.published_ports import public_port_findings
 from node.feature import Counters, Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
@@ -26,6 +28,7 @@ from node.monitoring.timeseries.queries import SeriesQueries
 from node.monitoring.timeseries.reader import SeriesReader
 from node.monitoring.timeseries.recorder import MetricsCollector
 from node.monitoring.timeseries.store import SeriesStore
+from node.network.denied_destinations import destination_findings
 from node.network.setup import Network
 from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch
@@ -127,7 +130,9 @@ class Monitoring:
 
     async def _examine(self) -> DoctorReply:
         voters = frozenset(self._cluster.replica.raft.membership.voters)
-        return await self._doctor.examine(self._cluster.reader.observation(), voters)
+        reply = await self._doctor.examine(self._cluster.reader.observation(), voters)
+        denied = await destination_findings(self._monitored.network.egress)
+        return replace(reply, findings=(*reply.findings, *denied, *public_port_findings(self._cluster.replica.state)))
 
     async def _scrape(self) -> tuple[bytes, str]:
         return await trio.to_thread.run_sync(_expose, await self._snapshot())

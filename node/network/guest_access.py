@@ -1,16 +1,18 @@
 """Give WebAssembly guests the names and services that a container in their networks would have."""
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from ipaddress import IPv4Address, IPv6Address
 
 import trio
 
+from node.core.egress import Egress
 from node.network.dns.resolver import Resolver
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.service_directory import Directory
 from node.network.tcp_relay import Relay
 from orca.model.ids import AllocationId
+from orca.model.spec import WasmModule
 
 
 class GuestAccess:
@@ -21,12 +23,12 @@ class GuestAccess:
         directory: Directory,
         snapshots: SnapshotBuilder,
         relay: Relay,
-        control_ports: Collection[int],
+        egress: Egress,
     ) -> None:
         self._directory = directory
         self._snapshots = snapshots
         self._relay = relay
-        self.control_ports = set(control_ports)
+        self._egress = egress
         self._resolver: Resolver | None = None
 
     def resolve(self, caller: AllocationId, name: str) -> list[str] | None:
@@ -39,6 +41,15 @@ class GuestAccess:
     def is_reachable(self, caller: AllocationId, address: IPv4Address | IPv6Address) -> bool:
         """Return whether `address` belongs to a service or replica that shares a network with `caller`."""
         return isinstance(address, IPv4Address) and self._relay.destination(caller, address) is not None
+
+    def objection(self, caller: AllocationId, address: IPv4Address | IPv6Address, port: int, name: str) -> str:
+        """Return why the egress policy denies a destination that `allowed_hosts` match, or an empty string."""
+        state = self._egress.state()
+        placed = state.allocations.get(caller)
+        spec = None if placed is None else state.spec_of(placed)
+        if spec is None or not isinstance(spec.source, WasmModule):
+            return self._egress.guard(address, port, name)
+        return self._egress.guest_objection(spec.project, spec.source, address, port, name)
 
     @asynccontextmanager
     async def connect(

@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
-from node.core.listen_addresses import control_ports
+from node.core.egress import Egress
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.network.address_keeper import AddressKeeper
+from node.network.auth_services import AuthServices
 from node.network.discovery_startup import ServiceDiscovery
 from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
@@ -59,7 +60,12 @@ class Network:
     """Connects replicas to each other. `discovery` is None on a node without Docker."""
 
     def __init__(
-        self, context: NodeContext, cluster: ClusterServices, docker: "DockerRuntime | None", uses: ServiceActivity
+        self,
+        context: NodeContext,
+        cluster: ClusterServices,
+        docker: "DockerRuntime | None",
+        uses: ServiceActivity,
+        egress: Egress,
     ) -> None:
         self._context = context
         self._cluster = cluster
@@ -84,7 +90,9 @@ class Network:
         self._relay = Relay(self._directory, self.remote, uses, self._relay_full)
         self.discovery = None if docker is None else self._make_discovery(docker)
         names = SnapshotBuilder(node, state, context.observed, self._directory, None)
-        self.guests = GuestAccess(self._directory, names, self._relay, control_ports(context.config))
+        self.guests = GuestAccess(self._directory, names, self._relay, egress)
+        self.auth_services = AuthServices(state, self._relay, egress)
+        self.egress = egress
 
     def feature(self) -> Feature:
         """Return the mesh handlers and tasks."""

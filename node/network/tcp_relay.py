@@ -113,7 +113,14 @@ class Relay:
         found = self.destination(caller, address)
         if found is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"{address} is in none of the caller's networks")
-        record, replica = found
+        async with self.connect_to(*found, port) as stream:
+            yield stream
+
+    @asynccontextmanager
+    async def connect_to(
+        self, record: ServiceRecord, replica: Allocation | None, port: int
+    ) -> AsyncIterator[trio.abc.HalfCloseableStream]:
+        """Connect to `replica`, or to any ready one of `record`, for an authorized caller. Raises like `connect`."""
         key = object()
         self._uses.begin(id(key), record.id)
         try:

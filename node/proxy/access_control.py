@@ -6,12 +6,15 @@ requests and failed logins are counted per node. A check that cannot be performe
 
 import ssl
 from collections.abc import Awaitable, Callable
-from typing import Final
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from typing import Final, Protocol
 from urllib.parse import SplitResult, urlsplit
 
 import structlog
 import trio
 
+from node.core.egress_connector import Guard, connect
 from node.proxy.basic_auth import PasswordChecker
 from node.proxy.cluster_rate_limit import ClusterRates
 from node.proxy.errors import MAINTENANCE, RejectedRequestError
@@ -22,7 +25,8 @@ from node.proxy.route_policy import RoutePolicy, redirect_url
 from orca.client.tls import tls_connector
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
-from orca.http import HttpClient, HttpReply, tcp_connector
+from orca.http import Connect, HttpClient, HttpReply, tcp_connector
+from orca.http.messages import Headers
 from orca.model.ids import ServiceId
 from orca.model.route_rules import AskSpec, RateSpec
 
@@ -41,6 +45,16 @@ _NOT_SENT_TO_AUTH: Final = (
 )
 
 
+class AuthAccess(Protocol):
+    """The way from a routed service to its auth service."""
+
+    def connect(self, caller: ServiceId, host: str, port: int) -> AbstractAsyncContextManager[trio.abc.Stream] | None:
+        """Return a connection to the service `host` in the caller's project; None if there is no such service."""
+
+    def guard(self, caller: ServiceId, url: str) -> Guard | None:
+        """Return the guard for any other URL; None if it may have any address."""
+
+
 class Admission:
     """An admitted request; `fields` are the headers from forward auth. Call `release` when it finishes."""
 
@@ -55,6 +69,8 @@ class AccessControl:
 
     def __init__(self, clock: Clock) -> None:
         self.read_secret: ReadSecret = _no_secret
+        self.auth_access: AuthAccess | None = None
+        """None in a proxy without a cluster, which has no projects."""
         self._clock = clock
         self.demand = ClusterRates()
         """Request rates exchanged with other nodes."""
@@ -62,7 +78,7 @@ class AccessControl:
         self._failed_logins = RateLimiter()
         self._in_flight: dict[tuple[str, str], int] = {}
         self._passwords = PasswordChecker()
-        self._auth_clients: dict[tuple[str, str], HttpClient] = {}
+        self._auth_clients: dict[tuple[str, str, bool], HttpClient] = {}
         self._tls: ssl.SSLContext | None = None
         """Context with the system trust store, created for the first HTTPS auth service."""
 
@@ -79,7 +95,7 @@ class AccessControl:
             if rules.users is not None:
                 await self._check_password(rules.users, service, head, client_key(client))
             if rules.ask is not None:
-                await self._forward_auth(rules.ask, head, visit, client=client, scheme=scheme)
+                await self._forward_auth(rules.ask, service, head, visit, client=client, scheme=scheme)
         except BaseException:
             visit.release()
             raise
@@ -176,11 +192,9 @@ class AccessControl:
             raise refusal
 
     async def _forward_auth(
-        self, ask: AskSpec, head: RequestHead, visit: Admission, *, client: str, scheme: str
+        self, ask: AskSpec, service: ServiceId, head: RequestHead, visit: Admission, *, client: str, scheme: str
     ) -> None:
         """Ask the auth service at `ask.url`; any non-2xx response is returned to the client."""
-        parts = urlsplit(ask.url)
-        path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         fields = without(head.fields, (*_NOT_SENT_TO_AUTH, *head.listed))
         fields += [
             (b"X-Forwarded-Method", head.method),
@@ -189,16 +203,11 @@ class AccessControl:
             (b"X-Forwarded-Uri", head.target.encode("ascii")),
             (b"X-Forwarded-For", client.encode("ascii")),
         ]
+        headers = tuple((name.decode("ascii"), value.decode("latin-1")) for name, value in fields)
         try:
-            judge = await self._client_for(parts)
-            reply = await judge.request(
-                "GET",
-                path,
-                headers=tuple((name.decode("ascii"), value.decode("latin-1")) for name, value in fields),
-                timeout_s=_AUTH_TIMEOUT_S,
-                body_bytes_max=_AUTH_RESPONSE_BYTES_MAX,
-            )
-        except (OSError, trio.BrokenResourceError, trio.TooSlowError, OrcaError) as error:
+            with trio.fail_after(_AUTH_TIMEOUT_S):
+                reply = await self._ask(service, ask.url, headers)
+        except (OSError, ValueError, trio.BrokenResourceError, trio.TooSlowError, OrcaError) as error:
             _log.warning("permission_unasked", url=ask.url, reason=str(error) or type(error).__name__)
             raise RejectedRequestError(503, "Authorization is temporarily unavailable.") from error
         if not 200 <= reply.status < 300:
@@ -211,21 +220,39 @@ class AccessControl:
             if name.encode("ascii") in wanted
         )
 
-    async def _client_for(self, url: SplitResult) -> HttpClient:
-        is_secure = url.scheme == "https"
-        if is_secure and self._tls is None:
+    async def _ask(self, service: ServiceId, url: str, headers: Headers) -> HttpReply:
+        """GET `url`. Redirects are not followed. Raises ValueError for an invalid host or port."""
+        parts, access = urlsplit(url), self.auth_access
+        host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
+        path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        if parts.scheme == "https" and self._tls is None:
             self._tls = await trio.to_thread.run_sync(ssl.create_default_context)
-        place = (url.scheme, url.netloc)
-        found = self._auth_clients.get(place)
-        if found is None:
-            host = url.hostname or ""
-            connect = tcp_connector(host, url.port or (443 if is_secure else 80), timeout_s=_AUTH_TIMEOUT_S)
-            if self._tls is not None and is_secure:
-                connect = tls_connector(connect, self._tls, host)
-            found = self._auth_clients[place] = HttpClient(connect, host=url.netloc, idle_connections_max=16)
+
+        async def get(client: HttpClient) -> HttpReply:
+            return await client.request("GET", path, headers=headers, body_bytes_max=_AUTH_RESPONSE_BYTES_MAX)
+
+        if access is not None and (connection := access.connect(service, host, port)) is not None:
+            # Not pooled: an idle connection would keep the service awake and delay the drain of its replica.
+            async with connection as stream:
+                return await get(self._new_client(parts, partial(_opened, stream), idle_max=0))
+        guard = None if access is None else access.guard(service, url)
+        place = (parts.scheme, parts.netloc, guard is None)  # an unguarded connection must never serve a guarded URL
+        client = self._auth_clients.get(place)
+        if client is None:
+            opener = tcp_connector(host, port) if guard is None else partial(connect, host, port, guard)
+            client = self._auth_clients[place] = self._new_client(parts, opener, idle_max=16)
             if len(self._auth_clients) > _AUTH_CLIENTS_MAX:
                 await self._auth_clients.pop(next(iter(self._auth_clients))).aclose()
-        return found
+        return await get(client)
+
+    def _new_client(self, url: SplitResult, opener: Connect, *, idle_max: int) -> HttpClient:
+        if self._tls is not None and url.scheme == "https":
+            opener = tls_connector(opener, self._tls, url.hostname or "")
+        return HttpClient(opener, host=url.netloc, idle_connections_max=idle_max)
+
+
+async def _opened(stream: trio.abc.Stream) -> trio.abc.Stream:
+    return stream
 
 
 def _rates_of(care: RoutePolicy, client: str) -> list[tuple[tuple[str, str], RateSpec]]:

@@ -14,7 +14,7 @@ import structlog
 import trio
 
 from node.core.trace_spans import Tracer
-from node.proxy.access_control import ReadSecret
+from node.proxy.access_control import AuthAccess, ReadSecret
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.buffered_socket import BufferedSocket, Connected, bare_socket, reset_socket
@@ -159,6 +159,10 @@ class ProxyServer:
     def set_secret_reader(self, read: ReadSecret) -> None:
         """Use `read` to load the password files of services."""
         self._traffic.access_control.read_secret = read
+
+    def set_auth_access(self, access: AuthAccess) -> None:
+        """Use `access` to reach the URLs of `forward_auth`."""
+        self._traffic.access_control.auth_access = access
 
     def run_as_worker(self, pass_on: PassOn, is_ahead: Callable[[int], bool]) -> None:
         """Run as a worker: hand clients of `ELSEWHERE` routes to `pass_on`.

@@ -51,6 +51,7 @@ class Services:
         self._context = context
         self._cluster = cluster
         self._registries = workloads.registries
+        self._egress = workloads.egress
         clock, replica, observed, decided = context.clock, cluster.replica, context.observed, cluster.changes.decided
         self._locks = Locks(cluster.proposer, cluster.reader)
         self.queries = ServiceQueries(
@@ -75,7 +76,13 @@ class Services:
             context.data_path / "git", context.ids, serve_as, pack_bytes_max=context.config.api.push_bytes_max
         )
         self.webhook_listener = WebhookListener(
-            replica, clock, context.ids, self._pushes, value=cluster.secrets.values.of_own, record=context.record
+            replica,
+            clock,
+            context.ids,
+            self._pushes,
+            value=cluster.secrets.values.of_own,
+            record=context.record,
+            egress=self._egress,
         )
         self.scale_from_zero = ServiceWaker(replica, clock)
         self._autoscaler = Autoscaler(
@@ -100,7 +107,9 @@ class Services:
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),
-                WebhookEndpoints(webhooks, self.webhook_listener.trigger, cluster.secrets.control, proposer, reader),
+                WebhookEndpoints(
+                    webhooks, self.webhook_listener.trigger, cluster.secrets.control, proposer, reader, self._egress
+                ),
             ),
             early_tasks={"cron": self._cron.run},
             tasks={

@@ -9,6 +9,7 @@ from node.api.routing import routes_of
 from node.cluster.backup.restore_locks import RestoreLocks
 from node.cluster.replication.legacy_image_sharing import share_images
 from node.cluster.setup import ClusterServices
+from node.core.egress import Egress
 from node.core.supervisor import Tasks
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
@@ -38,7 +39,7 @@ from node.workloads.volume_setup import volume_feature
 class Workloads:
     """`restores` holds back replicas whose volume is being restored; `connect` reaches a port of any replica."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - a composition root
         self,
         context: NodeContext,
         cluster: ClusterServices,
@@ -48,12 +49,12 @@ class Workloads:
         restores: RestoreLocks,
         traffic: Traffic,
         connect: ConnectPort,
+        egress: Egress,
     ) -> None:
         self._context = context
         self._cluster = cluster
         self._runtimes = runtimes
-        self._connect = connect
-        self._restores = restores
+        self._connect, self._restores, self.egress = connect, restores, egress
         node, clock, replica, observed = context.identity.node, context.clock, cluster.replica, context.observed
         files, secrets = context.data_path / "files", cluster.secrets
         engine = None if runtimes.docker is None else runtimes.docker.volume_data
@@ -89,6 +90,7 @@ class Workloads:
             runtimes.docker,
             others=cluster.other_nodes,
             alive=lambda: observed.nodes,
+            egress=egress,
         )
         self.registries = RegistryEndpoints(self.images.logins, secrets.control, cluster.proposer, cluster.reader)
         self._survey = PathSurvey(node, cluster.mesh, cluster.other_nodes, engine)

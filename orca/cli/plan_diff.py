@@ -48,6 +48,7 @@ def _service(one: "ServicePlan", console: "Console") -> None:
         console.line(f"    image {clean(short_digest(one.image_digest))}", "dim")
     for mount in one.mounts:
         _mount(mount, console)
+    _public_ports(one, console)
     if one.action is ChangeAction.NOTHING:
         return
     for change in one.fields:
@@ -86,6 +87,16 @@ def _mount(mount: "MountPlan", console: "Console") -> None:
         text += f" (volume {mount.volume})"
     for line in wrap(clean(text), console.width, "    "):
         console.line(line, "red" if mount.handling == "lost" else "cyan")
+
+
+def _public_ports(one: "ServicePlan", console: "Console") -> None:
+    for port in one.public_ports:
+        host = f"[{port.host_ip}]" if ":" in port.host_ip else port.host_ip
+        mapping = clean(f"{host}:{port.host_port} → {port.port}/{port.protocol.value}")
+        for line in wrap(f"{mapping} is open to everyone, despite the host's firewall", console.width, "    "):
+            console.line(line, "yellow")
+    if one.public_ports:
+        console.line("    to close a port, publish it on 127.0.0.1 or remove its host port", "dim")
 
 
 def _field(change: "FieldChange", console: "Console") -> None:

@@ -6,7 +6,7 @@ Any other address must be listed itself, and one on loopback together with its p
 
 import re
 from collections.abc import Iterable
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
 
 import msgspec
@@ -16,6 +16,8 @@ FORMS: Final = '"api.example.com", "*.example.com:443", "*", "10.0.0.5:5432", "1
 _ENTRY: Final = re.compile(r"(?:\[([^\[\]]+)\]|([^:\[\]]+))(?::([0-9]{1,5}))?")
 _NAME: Final = re.compile(r"\*|(\*\.)?([a-z0-9_-]{1,63}\.){0,126}[a-z][a-z0-9_-]{0,62}")
 _NAT64: Final = IPv6Network("64:ff9b::/96")
+_PLATFORM: Final = (IPv4Network("168.63.129.16/32"), IPv4Network("192.0.0.0/24"))
+"""Clouds serve their hosts here, although Python counts all or some of these addresses as global."""
 
 
 class Rule(msgspec.Struct, frozen=True, kw_only=True):
@@ -29,6 +31,11 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether the pattern covers `name`; `*` also covers the empty name of a literal address."""
         name = name.lower().removesuffix(".")
         return name.endswith(self.name[1:]) if self.name.startswith("*") else bool(name) and name == self.name
+
+    def covers(self, address: Address, port: int, name: str) -> bool:
+        """Return whether the entry names this destination, by its address or by the name that resolved to it."""
+        is_host = self.matches_name(name) if self.network is None else address in self.network
+        return is_host and self.port in (None, port)
 
 
 def parse_rule(entry: str) -> Rule:
@@ -57,6 +64,13 @@ def canonical_address(address: Address) -> Address:
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
 
 
+def embedded_address(address: Address) -> Address:
+    """Return the address at which a packet ends up: without a scope, and as IPv4 if it is mapped or translated."""
+    if address in _NAT64:
+        return IPv4Address(address.packed[12:])
+    return canonical_address(ip_address(address.packed))
+
+
 def is_public(address: Address) -> bool:
     """Return whether `address` is a unicast address on the internet."""
     if isinstance(address, IPv6Address):
@@ -64,7 +78,7 @@ def is_public(address: Address) -> bool:
             return is_public(IPv4Address(address.packed[12:]))
         if address.is_reserved or address.is_site_local or address.sixtofour is not None:
             return False
-    return address.is_global and not address.is_multicast
+    return address.is_global and not address.is_multicast and not any(address in one for one in _PLATFORM)
 
 
 def private_entries(entries: Iterable[str]) -> list[str]:

@@ -381,7 +381,7 @@ class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
 
     `dockerfile` is a path in the tar and `target` a build stage, by default the last. `logins` are credentials for its
     base images, by registry. `project` selects stored logins and cache mounts. The node sets `is_confined` for a caller
-    that is limited to projects.
+    that is limited to projects, and with it the `registries` that the build may pull from besides the default.
     """
 
     tag: str
@@ -392,3 +392,4 @@ class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
     options: BuildOptions = BuildOptions()
     project: ProjectName | None = None
     is_confined: bool = False
+    registries: tuple[str, ...] = ()

@@ -4,6 +4,7 @@ import msgspec
 
 from orca.model.core_api_view import ChangeAction, FieldChange, Observation
 from orca.model.ids import NodeId, ServiceId
+from orca.model.spec import Protocol
 
 
 class PlacementPreview(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,6 +31,15 @@ class MountPlan(msgspec.Struct, frozen=True, kw_only=True):
     volume: str = ""
 
 
+class PublicPort(msgspec.Struct, frozen=True, kw_only=True):
+    """A container's `port` that Docker publishes at `host_ip`:`host_port`, whatever the host's firewall says."""
+
+    host_ip: str
+    host_port: int
+    port: int
+    protocol: Protocol
+
+
 class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """Planned changes to one service. `replaces_copies` means that its replicas would be replaced.
 
@@ -47,6 +57,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     image_digest: str = ""
     mounts: tuple[MountPlan, ...] = ()
     stops_first: bool = False
+    public_ports: tuple[PublicPort, ...] = ()
 
 
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):

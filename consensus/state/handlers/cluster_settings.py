@@ -5,6 +5,7 @@ from typing import Final, assert_never
 import msgspec
 from msgspec import UNSET
 
+from consensus.state.approvals import adopt_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
 from consensus.state.handlers.results_and_validation import (
@@ -98,6 +99,7 @@ def _raise_schema(state: ClusterState, at: StateRevision, command: RaiseSchema) 
     lag = explain_lag(state, command.to)
     if lag:
         raise CommandRejected("conflict", f"not every node supports schema {command.to}: {lag}")
+    adopt_approvals(state, command.to)
     state.schema = command.to
     adopt_volumes(state)
     touch_plans(state, at)

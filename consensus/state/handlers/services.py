@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 import msgspec
 
+from consensus.state.approvals import is_unlimited, record_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     BeginMaintenance,
@@ -139,6 +140,9 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     make_present(state, list(changed.values()))
     before = {service: state.services.get(service) for service in ids}
     changes = [_put(state, at, entry, pins[entry.spec.id], command) for entry in command.entries]
+    approves = not command.is_edit and is_unlimited(state, command.actor)
+    if record_approvals(state, (entry.spec for entry in command.entries), approves=approves):
+        touch(state, at)
     existing = {service: record for service, record in before.items() if record is not None and not record.is_stopped}
     replaced = {one for one, old in existing.items() if old.current.template != state.services[one].current.template}
     restarted = restart_dependents(state, at, existing, replaced, command)

@@ -8,6 +8,7 @@ from cryptography import x509
 
 from consensus.raft import epoch_number, next_epoch
 from consensus.state.apply import apply
+from consensus.state.approvals import adopt_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     AdmitNode,
@@ -79,6 +80,7 @@ class _StateRestorer:
             self._apply(command)
         own = self._certify()
         # Migrate before removing the old nodes, or schema 1 would forget their volumes. They never rejoin.
+        adopt_approvals(state, SCHEMA)
         state.schema = SCHEMA
         adopt_volumes(state)
         for one in old:

@@ -38,10 +38,6 @@ _REDACTED_LENGTH_MIN: Final = 6
 """Hiding shorter values would garble the output."""
 _STEP_TITLE: Final = re.compile(rb"#\d+ (\[|resolve |FROM )")
 """These lines have no output of a step, and name the base images."""
-_NO_DOWNLOADS: Final = {
-    "rules": [{"action": "DENY", "selector": {"identifier": f"{one}://*"}} for one in ("http", "https", "git")]
-}
-"""A source policy. BuildKit enforces it since 0.11, whatever the Dockerfile or its frontend does."""
 _OLD_FRONTEND: Final = re.compile(
     r"unknown (instruction|flag)|not supported by the dockerfile|not support", re.IGNORECASE
 )
@@ -80,7 +76,7 @@ async def buildkit_build(
         await trio.to_thread.run_sync(unpack, tar, context, others)
         dockerfile = await trio.to_thread.run_sync(_prepare, root, context, request)
         if request.is_confined:
-            policy = command.share(msgspec.json.encode(_NO_DOWNLOADS))
+            policy = command.share(msgspec.json.encode(_source_policy(request)))
             command.environment["EXPERIMENTAL_BUILDKIT_SOURCE_POLICY"] = policy
         local = dict(zip(options.local_contexts, map(str, others), strict=True))
         flags = [f"--{name}={value}" for name, value in _flags(request, local, command.share)]
@@ -90,6 +86,16 @@ async def buildkit_build(
             raise RuntimeFailedError(f"cannot run `docker buildx build`: {error}") from error
         async with aclosing(_output(process, request)) as lines:
             yield lines
+
+
+def _source_policy(request: ImageBuild) -> dict[str, Any]:
+    """Deny downloads and unchecked registries. BuildKit enforces this since 0.11, whatever the frontend does.
+
+    The last rule that matches decides.
+    """
+    rules = [("DENY", f"{scheme}://*") for scheme in ("http", "https", "git", "docker-image")]
+    rules += [("ALLOW", f"docker-image://{registry}/*") for registry in (DEFAULT_REGISTRY, *request.registries)]
+    return {"rules": [{"action": action, "selector": {"identifier": pattern}} for action, pattern in rules]}
 
 
 def _prepare(root: Path, context: Path, request: ImageBuild) -> str:

@@ -52,7 +52,7 @@ FetchPinnedFromPeer = Callable[[str, ImagePin, Progress], Awaitable[str | None]]
 """Like `FetchFromPeer`, for a pinned image."""
 
 StoredLogins = Callable[[str, ProjectName], Awaitable[Sequence[RegistryCredentials]]]
-"""Returns the cluster's credentials for a registry that a project may use."""
+"""Returns the cluster's credentials for a project's pull of an image. Raises ImageNotFoundError to forbid the pull."""
 
 
 class _PullKey(NamedTuple):
@@ -170,8 +170,8 @@ class Images:
         image, digest, policy, project = pull.wanted
         if pull.pin.is_local or policy is PullPolicy.NEVER:
             raise _pin_missing(image, pull.pin) if digest else _never_pulled(image)
-        stored = await self._stored_logins(parse_reference(image).registry, project) if self._stored_logins else ()
-        await self.pull(f"{image.partition('@')[0]}@{digest}" if digest else image, stored, pull.report)
+        exact = f"{image.partition('@')[0]}@{digest}" if digest else image
+        await self.pull(exact, await self._stored_logins(exact, project) if self._stored_logins else (), pull.report)
 
     async def _fetch_from_peer(self, pull: _Pull, error: ImageNotFoundError) -> None:
         """Fetch the image from another node, or raise `error` extended with the other nodes' reasons."""

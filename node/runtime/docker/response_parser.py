@@ -169,7 +169,7 @@ def read_endpoints(reply: dict[str, Any], owner: dict[str, Any] | None = None) -
     host = next((address for address in addresses if address), "127.0.0.1" if "host" in joined else None)
     if host is None:
         return ()
-    ports = [port.partition("/") for port in _split(labels.get(LABEL_PORTS, ""))]
+    ports = [port.partition("/") for port in dict.fromkeys(_split(labels.get(LABEL_PORTS, "")))]
     return tuple(
         Endpoint(port=int(port), host=host, host_port=int(port), protocol=Protocol(protocol))
         for port, _, protocol in ports

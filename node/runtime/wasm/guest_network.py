@@ -12,6 +12,7 @@ from typing import Final, Protocol
 import structlog
 import trio
 
+from node.core.egress_connector import DeniedError, look_up
 from orca.model.allowed_hosts import Address, AllowedHosts, canonical_address
 from orca.model.ids import AllocationId
 
@@ -26,10 +27,6 @@ _DENIALS_MAX: Final = 256
 Stream = trio.abc.HalfCloseableStream
 
 
-class DeniedError(OSError):
-    """The outgoing policy forbids the destination."""
-
-
 class ConnectionLimitError(OSError):
     """The replica has `CONNECTIONS_MAX` connections."""
 
@@ -37,8 +34,8 @@ class ConnectionLimitError(OSError):
 class ClusterAccess(Protocol):
     """The cluster as a replica on this node sees it."""
 
-    control_ports: set[int]
-    """The ports of this node's daemon, which no guest may reach."""
+    def objection(self, caller: AllocationId, address: Address, port: int, name: str) -> str:
+        """Return why the egress policy denies a destination that `allowed_hosts` match. Any thread may call it."""
 
     def resolve(self, caller: AllocationId, name: str) -> list[str] | None:
         """Return the addresses of a name in the cluster, or None if the name is for the host's resolver."""
@@ -109,7 +106,7 @@ class GuestNetwork:
         if found is None:
             if not self._allowed.may_resolve(name):
                 raise self._deny(name, "it is neither a service in a shared network nor in allowed_hosts")
-            found = await trio.to_thread.run_sync(_look_up, name, limiter=self._lookups, abandon_on_cancel=True)
+            return await trio.to_thread.run_sync(look_up, name, limiter=self._lookups, abandon_on_cancel=True)
         if not found:
             raise socket.gaierror(socket.EAI_NONAME, "the name has no address")
         return [canonical_address(ip_address(one)) for one in dict.fromkeys(found)]
@@ -121,8 +118,8 @@ class GuestNetwork:
         """
         address = canonical_address(address)
         reason = self._allowed.objection(address, port, name)
-        if not reason and self._cluster is not None and port in self._cluster.control_ports and _is_own(address):
-            reason = "it is a port of the node's daemon"
+        if not reason and self._cluster is not None:
+            reason = self._cluster.objection(self._caller, address, port, name)
         if reason:
             host = f"{name} ({address})" if name and name != str(address) else address
             raise self._deny(f"{host} port {port}", reason)
@@ -166,20 +163,3 @@ class GuestNetwork:
             self._denials.add(text)
             self._note(text)
         return DeniedError(errno.EACCES, text)
-
-
-def _look_up(name: str) -> list[str]:
-    try:
-        return [str(one[4][0]) for one in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
-    except UnicodeError:  # an empty or overlong label
-        return []
-
-
-def _is_own(address: Address) -> bool:
-    """Return whether this host has `address`, or that cannot be ruled out. Sends nothing."""
-    try:
-        with socket.socket(socket.AF_INET if address.version == 4 else socket.AF_INET6, socket.SOCK_DGRAM) as probe:
-            probe.bind((str(address), 0))
-    except OSError as error:
-        return error.errno != errno.EADDRNOTAVAIL
-    return True

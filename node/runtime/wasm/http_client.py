@@ -13,8 +13,9 @@ import h11
 import msgspec
 import trio
 
+from node.core.egress_connector import DeniedError
 from node.runtime.wasm.byte_pipe import Pipe
-from node.runtime.wasm.guest_network import DeniedError, GuestNetwork
+from node.runtime.wasm.guest_network import GuestNetwork
 from node.runtime.wasm.wagi import Headers, Response
 
 _HEAD_BYTES_MAX: Final = 64 * 1024

@@ -11,10 +11,12 @@ from node.api.query_param_types import EndQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
+from node.core.egress import ALLOW_HINT, Egress
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from node.services.git.webhook_management import WebhookService, check_enabled
 from orca.errors import (
+    ForbiddenError,
     InvalidRequestError,
     NotFoundError,
 )
@@ -33,6 +35,8 @@ class WebhookEndpoints:
     secrets: SecretControl
     proposer: Proposer
     reader: StateReader
+    egress: Egress | None = None
+    """Only gives an early error: every fetch is checked anyway."""
 
     @route(
         "GET",
@@ -65,6 +69,13 @@ class WebhookEndpoints:
         request, webhook = call.body, WebhookId(call.path["webhook"])
         call.caller.check_project(request.project)
         self.webhooks.check(webhook, request, call.caller.can_access)
+        if call.caller.projects and self.egress is not None:
+            guard = self.egress.for_repository(request.project, request.repository)
+            if problem := await self.egress.url_problem(request.repository, guard):
+                raise ForbiddenError(
+                    f"permission denied: {call.caller.actor} cannot use the repository {request.repository}: {problem}",
+                    hint=ALLOW_HINT,
+                )
         reply = await forward_to_member(
             call, self.secrets, lambda member: member.about_webhooks.create(webhook, request)
         )

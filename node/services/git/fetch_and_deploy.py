@@ -4,14 +4,18 @@ import re
 import subprocess
 import sys
 from base64 import b64encode
+from contextlib import nullcontext
 from typing import Final
 
 import trio
 
 from node.api.caller import Caller
+from node.core.egress import ALLOW_HINT
+from node.core.egress_connector import DeniedError, Guard
 from node.services.git.git_runner import PROGRAM
 from node.services.git.push_receiver import PUSH_S, PushReceiver
-from orca.errors import DeployFailedError, InvalidRequestError, NotDeliveredError
+from node.services.git.socks_proxy import socks_proxy
+from orca.errors import DeployFailedError, ForbiddenError, InvalidRequestError, NotDeliveredError
 from orca.model.ids import ProjectName
 from orca.model.units import format_duration
 
@@ -44,24 +48,31 @@ class RemoteBranch:
         self._branch = branch
         self._credentials = credentials
 
-    async def fetch(self) -> str:
-        """Fetch the branch and return its head commit. Raises NotDeliveredError with git's message."""
+    async def fetch(self, guard: Guard | None) -> str:
+        """Fetch the branch and return its head commit. Raises ForbiddenError, or NotDeliveredError with git's message.
+
+        `guard` checks every connection, including those of redirects and alternates. Submodules are not fetched.
+        """
         environ = self._receiver.git.environ(
             self._name, {"GIT_ALLOW_PROTOCOL": "http:https", **self._credentials_env()}
         )
         repository = str(await self._receiver.repository(self._name))
         refs = f"+refs/heads/{self._branch}:{_FETCHED}"
-        words = ("--git-dir", repository, "fetch", "--quiet", "--depth=1", "--no-tags", "--", self._address, refs)
+        options = ("--quiet", "--depth=1", "--no-tags", "--no-recurse-submodules")
+        command = self._receiver.git.command("--git-dir", repository, "fetch", *options, "--", self._address, refs)
+        failures: list[OSError] = []
         done: subprocess.CompletedProcess[bytes] | None = None
         with trio.move_on_after(FETCH_S):
-            done = await trio.run_process(
-                self._receiver.git.command(*words), env=environ, capture_stderr=True, check=False
-            )
+            async with nullcontext("") if guard is None else socks_proxy(guard, failures) as proxy:
+                routed = [command[0], "-c", f"http.proxy={proxy}", *command[1:]]
+                done = await trio.run_process(routed, env=environ, capture_stderr=True, check=False)
         what = f"cannot fetch {self._branch} from {self._address}"
         if done is None:
             raise NotDeliveredError(f"{what}: timed out after {format_duration(FETCH_S)}")
         if done.returncode:
-            said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            if denied := next((one for one in failures if isinstance(one, DeniedError)), None):
+                raise ForbiddenError(f"{what}: {denied.strerror}; {ALLOW_HINT}")
+            said = str(failures[-1]) if failures else done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
             raise NotDeliveredError(f"{what}: {said[:MESSAGE_CHARACTERS_MAX]}")
         command = self._receiver.git.command("--git-dir", repository, "rev-parse", _FETCHED)
         return (await trio.run_process(command, env=environ, capture_stdout=True)).stdout.decode().strip()

@@ -14,6 +14,7 @@ import trio
 from consensus.state.commands import SettleWebhook
 from consensus.state.records import WebhookRecord
 from node.api.caller import Caller
+from node.core.egress import Egress
 from node.core.event_identity import Record
 from node.core.proposer import Log
 from node.core.request_to_command import raise_if_rejected
@@ -22,7 +23,14 @@ from node.services.git.push_receiver import PushReceiver
 from node.services.git.webhook_management import check_enabled
 from node.services.git.webhook_payloads import WebhookBody, changed_branch
 from orca.clock_rng_ids import Clock, IdSource
-from orca.errors import InvalidRequestError, MethodNotAllowedError, NotFoundError, OrcaError, UnauthorizedError
+from orca.errors import (
+    ForbiddenError,
+    InvalidRequestError,
+    MethodNotAllowedError,
+    NotFoundError,
+    OrcaError,
+    UnauthorizedError,
+)
 from orca.http import Request, Response, serve_http
 from orca.model.event import EventKind, Severity
 from orca.model.ids import RequestId, SecretId, WebhookId
@@ -54,6 +62,7 @@ class WebhookListener:
         *,
         value: Callable[[SecretId], Awaitable[bytes]],
         record: Record,
+        egress: Egress,
     ) -> None:
         self._replica = replica
         self._clock = clock
@@ -61,6 +70,7 @@ class WebhookListener:
         self._receiver = receiver
         self._value = value
         self._record = record
+        self._egress = egress
         self._deploys = trio.CapacityLimiter(DEPLOYS_MAX)
         self._running: set[WebhookId] = set()
         self._again: set[WebhookId] = set()
@@ -142,7 +152,8 @@ class WebhookListener:
         """Deploy the branch head and return its commit, or an empty string if it was already deployed."""
         credentials = "" if hook.credentials is None else await self._text_of(hook.credentials)
         source = RemoteBranch(self._receiver, f"webhook.{hook.id}", hook.repository, hook.branch, credentials)
-        commit = await _with_retries(source.fetch)
+        guard = self._egress.for_repository(hook.project, hook.repository) if hook.projects else None
+        commit = await _with_retries(partial(source.fetch, guard))
         if commit == hook.commit:
             return ""
         check_enabled(self._replica.state.webhooks.get(hook.id, hook))  # the fetch may have taken minutes
@@ -179,6 +190,8 @@ async def _with_retries(fetch: Callable[[], Awaitable[str]]) -> str:
     for pause_s in RETRY_PAUSES_S:
         try:
             return await fetch()
+        except ForbiddenError:
+            raise
         except OrcaError as error:
             _log.info("failed to fetch branch, retrying", reason=error.message)
         await trio.sleep(pause_s)

@@ -10,12 +10,14 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
+from node.core.egress import ALLOW_HINT, Egress
 from node.runtime.image_identity import LocalImage
 from node.workloads.images.base_images_from_build_log import BuildInputs
 from node.workloads.images.build_permissions import check_name, check_no_downloads
 from node.workloads.images.pin_policy import is_image_id, needs_registry_consent
 from node.workloads.images.registry_logins import RegistryLogins
 from node.workloads.images.registry_manifest_client import fetch_pin
+from node.workloads.images.registry_preflight import check_plain_names, pull_problem
 from orca.errors import ForbiddenError, OrcaError, RuntimeFailedError
 from orca.image_build_fingerprint import BuildSource, chained_digest, read_source
 from orca.model.core_api_view import ImageBuild
@@ -46,7 +48,8 @@ class BuildRecord:
 class ImageBuilder:
     """Builds images from a stream of their context."""
 
-    def __init__(self, docker: "DockerRuntime", logins: RegistryLogins, replica: ReplicaDriver) -> None:
+    def __init__(self, docker: "DockerRuntime", logins: RegistryLogins, replica: ReplicaDriver, egress: Egress) -> None:
+        self._egress = egress
         self._replica = replica
         self._fingerprints: dict[str, str] = {}
         self._docker = docker
@@ -69,6 +72,7 @@ class ImageBuilder:
             request = await self._with_stored_logins(request, source)
             notes = []
             if request.is_confined:
+                request = await self._with_registries(request, (*source.bases, *source.frontends))
                 await self._check_confined(request, source)
                 if request.options.cache_from:
                     # An imported cache joins the engine's own, which every project trusts.
@@ -92,6 +96,17 @@ class ImageBuilder:
             name: one for name in registries for one in (await self._logins.credentials(name, request.project))[:1]
         }
         return msgspec.structs.replace(request, logins=stored | request.logins)
+
+    async def _with_registries(self, request: ImageBuild, images: Collection[str]) -> ImageBuild:
+        """Limit a confined build to the registries of `images`. Raises ForbiddenError if the policy denies one."""
+        check_plain_names(images)
+        for name in images:
+            login = request.logins.get(parse_reference(name).registry)
+            if problem := await pull_problem(self._egress, request.project, name, login):
+                raise ForbiddenError(
+                    f"project {request.project} has no access to base image {name}: {problem}", hint=ALLOW_HINT
+                )
+        return msgspec.structs.replace(request, registries=tuple({parse_reference(one).registry for one in images}))
 
     async def _check_confined(self, request: ImageBuild, source: BuildSource) -> None:
         """Raise ForbiddenError if the build would replace or read an image that is not open to its project."""
@@ -177,11 +192,11 @@ class ImageBuilder:
         self._fingerprints[exact] = fingerprint
         return fingerprint or digest
 
-    @staticmethod
-    async def _registry_fingerprint(image: str, request: ImageBuild, platform: str) -> str:
+    async def _registry_fingerprint(self, image: str, request: ImageBuild, platform: str) -> str:
         """Return the fingerprint of `image` in its registry; empty if the build's logins cannot get it."""
         reference = parse_reference(image)
+        guard = self._egress.for_registry(request.project, reference.registry) if request.is_confined else None
         try:
-            return (await fetch_pin(reference, request.logins.get(reference.registry), platform)).fingerprint
+            return (await fetch_pin(reference, request.logins.get(reference.registry), platform, guard)).fingerprint
         except OrcaError:
             return ""

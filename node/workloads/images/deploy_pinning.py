@@ -14,7 +14,7 @@ from node.workloads.images import pin_policy
 from node.workloads.images.locate_in_cluster import ImageSearch
 from node.workloads.images.peer_rpc import FindImage, ImagePeers, InspectReplica
 from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict
-from node.workloads.images.tag_resolution import ImageLookup, query_of
+from node.workloads.images.tag_resolution import ImageLookup, ImageQuery, query_of
 from node.workloads.images.wait_for_schema import POLL_S, wait_for_schema
 from orca.errors import ForbiddenError, ImageNotFoundError, OrcaError
 from orca.model.allocation import DesiredStatus
@@ -110,6 +110,9 @@ class Resolution:
             await self._store_logins()
         return msgspec.structs.replace(self._request, specs=tuple(specs))
 
+    def _query(self, spec: ServiceSpec) -> ImageQuery:
+        return query_of(spec, is_confined=bool(self._deployer.projects))
+
     def _warn(self, spec: ServiceSpec, message: str) -> None:
         self.warnings.append(f"{display_name(spec.id)}: {message}")
 
@@ -136,7 +139,7 @@ class Resolution:
         return pin
 
     async def _find(self, spec: ServiceSpec, previous: Previous) -> Candidate | None:
-        query = query_of(spec)
+        query = self._query(spec)
         found = await self._search.find(query, previous)
         if found is not None:
             return found
@@ -164,9 +167,9 @@ class Resolution:
         if found is None:
             if not previous.pin.is_local or await self._is_available(spec, previous.pin):
                 return previous.pin
-            may_pull = query_of(spec).pull is not PullPolicy.NEVER
+            may_pull = self._query(spec).pull is not PullPolicy.NEVER
             return self._replace_lost(
-                spec, previous.pin, await self._search.in_registry(query_of(spec)) if may_pull else None
+                spec, previous.pin, await self._search.in_registry(self._query(spec)) if may_pull else None
             )
         verdict = pin_policy.compare(previous, found)
         if verdict is Verdict.SAME:
@@ -207,7 +210,7 @@ class Resolution:
         return previous if is_unchanged else ImagePin(digest=UNBUILT, volumes=previous.volumes)
 
     async def _with_consent(self, spec: ServiceSpec) -> ImagePin:
-        query = query_of(spec)
+        query = self._query(spec)
         found = None if pin_policy.is_image_id(query.image) else await self._search.in_registry(query)
         if found is None:
             raise ForbiddenError(
@@ -263,7 +266,7 @@ class Resolution:
             record = None
         found = await self._find(spec, Previous())
         running = [] if record is None else await self._running_images(record)
-        if found is None or not pin_policy.needs_alias(found, query_of(spec).pull, record, running):
+        if found is None or not pin_policy.needs_alias(found, self._query(spec).pull, record, running):
             return spec if record is None else with_image(spec, image_of(record.spec))
         alias = alias_of(reference.name, found.pin)
         if found.pin.is_local and not self._is_plan:

@@ -11,8 +11,9 @@ import trio
 
 from node.workloads.images.peer_rpc import ImagePeers, ResolveInRegistry, ResolveTag
 from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict, compare
+from node.workloads.images.registry_manifest_client import is_denial
 from node.workloads.images.tag_resolution import Depth, ImageLookup, ImageQuery
-from orca.errors import OrcaError
+from orca.errors import ForbiddenError, OrcaError
 from orca.model.ids import ProjectName
 from orca.model.image_reference import parse_reference
 from orca.model.registry_credentials import RegistryCredentials
@@ -79,6 +80,9 @@ class ImageSearch:
                     with trio.move_on_at(self._deadline):
                         found = await self._query_registry(query, Depth.PULL if self._may_pull else Depth.METADATA)
                 except OrcaError as error:
+                    if is_denial(error):
+                        message = f"project {query.project} has no access to image {query.image}: {error.message}"
+                        raise ForbiddenError(message, hint=error.hint) from error
                     self.problems[query] = error.message
                     peers = islice(self._peers.others(), REGISTRY_PEERS_MAX)
                     found = next(iter(await self._peers.ask(peers, ResolveInRegistry(query=query))), None)

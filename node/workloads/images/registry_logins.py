@@ -7,7 +7,10 @@ import msgspec
 import structlog
 
 from consensus.driver import ReplicaDriver
+from consensus.state.approvals import is_unlimited
 from node.cluster.secrets import Secrets
+from node.core.egress import ALLOW_HINT, Egress
+from node.core.egress_connector import Guard
 from node.workloads.images.registry_manifest_client import check_login
 from node.workloads.images.wait_for_schema import wait_for_schema
 from orca.errors import ForbiddenError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
@@ -24,7 +27,8 @@ _REGISTRY: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,126}[a-z0-9])?(:[0-9]{1,5}
 class RegistryLogins:
     """Stores, lists and decrypts logins. No API response contains credentials."""
 
-    def __init__(self, replica: ReplicaDriver, secrets: Secrets) -> None:
+    def __init__(self, replica: ReplicaDriver, secrets: Secrets, egress: Egress) -> None:
+        self._egress = egress
         self._replica = replica
         self._secrets = secrets
 
@@ -62,8 +66,13 @@ class RegistryLogins:
             raise InvalidRequestError(f"the login for {registry} needs a user name and a password")
         if lag := await wait_for_schema(self._replica):
             raise NotAvailableError(f"registry logins need every node to be upgraded: {lag}")
+        guard = None
+        if not is_unlimited(self._replica.state, by.actor):
+            guard = self._egress.for_registry(request.project, registry)
+            if problem := await self._egress.registry_problem(request.project, registry):
+                raise ForbiddenError(f"{by.actor} cannot use registry {registry}: {problem}", hint=ALLOW_HINT)
         if request.verify:
-            await _verify(registry, credentials)
+            await _verify(registry, credentials, guard)
         values = {login_secret(registry, request.project): msgspec.json.encode(credentials)}
         await self._secrets.control.store(values, request_id=request_id, by=by)
 
@@ -78,11 +87,12 @@ class RegistryLogins:
         await self._secrets.control.delete((secret,), request_id=request_id, by=by)
 
 
-async def _verify(registry: str, credentials: RegistryCredentials) -> None:
+async def _verify(registry: str, credentials: RegistryCredentials, guard: Guard | None) -> None:
     try:
-        await check_login(registry, credentials)
+        await check_login(registry, credentials, guard)
     except ForbiddenError as error:
-        raise ForbiddenError(f"{error.message}; nothing was stored", hint="check the user name and password") from error
+        hint = error.hint or "check the user name and password"
+        raise ForbiddenError(f"{error.message}; nothing was stored", hint=hint) from error
     except OrcaError as error:
         raise NotAvailableError(
             f"cannot verify the login: {error.message}; nothing was stored",

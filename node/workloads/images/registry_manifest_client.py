@@ -6,15 +6,16 @@ The engine reports `VOLUME` paths only after a full pull, which a plan must not 
 import hashlib
 import ipaddress
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
 import trio
 
+from node.core.egress_connector import DeniedError, Guard
 from node.runtime.image_identity import declared_volumes, fingerprint
-from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError
+from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
 from orca.model.image_pin import ImagePin
 from orca.model.image_reference import DEFAULT_REGISTRY, ImageReference
 from orca.model.registry_credentials import RegistryCredentials
@@ -31,20 +32,40 @@ _PATH: Final = re.compile(r"[a-z0-9][\w.-]*(/[a-z0-9][\w.-]*)*")
 _VERSION: Final = re.compile(r"\w[\w.-]*|sha256:[0-9a-f]{64}")
 
 
-async def fetch_pin(reference: ImageReference, credentials: RegistryCredentials | None, platform: str) -> ImagePin:
+async def fetch_pin(
+    reference: ImageReference,
+    credentials: RegistryCredentials | None,
+    platform: str,
+    guard: Guard | None = None,
+    known: Mapping[str, ImagePin] | None = None,
+) -> ImagePin:
     """Resolve a name. For a manifest list, describe the image for `platform`, or else the first Linux image.
 
+    Registries count each GET of a manifest against their pull limits, so none is sent if HEAD gives a `known` digest.
     Raises ForbiddenError if access is denied, ImageNotFoundError, and NotAvailableError for any other failure.
     """
     _check_name(reference)
-    return await _run(reference.registry, credentials, lambda session: _read_pin(session, reference, platform))
+
+    def resolve(session: _Session) -> ImagePin:
+        found = known.get(session.digest(_manifest_path(reference))) if known else None
+        return found or _read_pin(session, reference, platform)
+
+    return await _run(reference.registry, credentials, guard, resolve)
 
 
-async def check_access(reference: ImageReference, credentials: RegistryCredentials | None) -> None:
-    """Raise like `fetch_pin` if a digest cannot be pulled. Uses HEAD, which does not count against pull limits."""
+async def check_access(reference: ImageReference, credentials: RegistryCredentials | None, guard: Guard | None) -> None:
+    """Raise like `fetch_pin` if an image cannot be pulled. Uses HEAD, which does not count against pull limits."""
     _check_name(reference)
-    path = f"{reference.path}/manifests/{reference.digest}"
-    await _run(reference.registry, credentials, lambda session: session.get(path, "HEAD"))
+    await _run(reference.registry, credentials, guard, lambda session: session.get(_manifest_path(reference), "HEAD"))
+
+
+def is_denial(error: OrcaError) -> bool:
+    """Return whether `error` comes from the guard. No other login, node or client may then be tried."""
+    return isinstance(error.__cause__, DeniedError)
+
+
+def _manifest_path(reference: ImageReference) -> str:
+    return f"{reference.path}/manifests/{reference.digest or reference.tag}"
 
 
 def _check_name(reference: ImageReference) -> None:
@@ -52,18 +73,20 @@ def _check_name(reference: ImageReference) -> None:
         raise ImageNotFoundError(f"{reference.name} is not a valid image name")
 
 
-async def check_login(registry: str, credentials: RegistryCredentials) -> None:
+async def check_login(registry: str, credentials: RegistryCredentials, guard: Guard | None) -> None:
     """Raise ForbiddenError if the registry rejects `credentials`; otherwise raises like `fetch_pin`."""
-    await _run(registry, credentials, lambda session: session.get(""))
+    await _run(registry, credentials, guard, lambda session: session.get(""))
 
 
-async def _run(registry: str, credentials: RegistryCredentials | None, work: Callable[["_Session"], T]) -> T:
+async def _run(
+    registry: str, credentials: RegistryCredentials | None, guard: Guard | None, work: Callable[["_Session"], T]
+) -> T:
     def blocking() -> T:
         import requests  # only nodes that talk to a registry pay for the import
 
         try:
             with requests.Session() as http:
-                return work(_Session(http, registry, credentials))
+                return work(_Session(http, registry, credentials, guard))
         except requests.RequestException as error:
             raise NotAvailableError(f"cannot reach registry {registry} ({type(error).__name__})") from error
         except (ValueError, LookupError, TypeError, AttributeError, msgspec.DecodeError) as error:
@@ -87,6 +110,8 @@ def _read_pin(session: "_Session", reference: ImageReference, platform: str) -> 
         entries = [(_platform(one.get("platform") or {}), one["digest"]) for one in manifest["manifests"]]
         best = min(entries, key=lambda one: (one[0] != platform, not one[0].startswith("linux/")))
         _, manifest = document("manifests", best[1])
+    for url in (url for layer in manifest.get("layers") or () for url in layer.get("urls") or ()):
+        session.check_layer_url(url)
     _, image = document("blobs", manifest["config"]["digest"])
     config, layers = image.get("config") or {}, image["rootfs"].get("diff_ids") or ()
     origin = ImageOrigin(fingerprint=fingerprint(_platform(image), layers, config))
@@ -108,7 +133,12 @@ def _is_loopback(url: str) -> bool:
 class _Session:
     """Requests to one registry. Like Docker, it uses plain HTTP only on loopback. Blocks."""
 
-    def __init__(self, http: Any, registry: str, credentials: RegistryCredentials | None) -> None:
+    def __init__(self, http: Any, registry: str, credentials: RegistryCredentials | None, guard: Guard | None) -> None:
+        from node.workloads.images.guarded_http import GuardedAdapter
+
+        self._adapter = None if guard is None else GuardedAdapter(guard, TIMEOUT_S)
+        for scheme in () if guard is None else ("http://", "https://"):
+            http.mount(scheme, self._adapter)
         self._http = http
         self._registry = registry
         self._credentials = credentials
@@ -118,7 +148,23 @@ class _Session:
         http.auth = lambda request: request  # otherwise `requests` would use ~/.netrc
 
     def get(self, path: str, method: str = "GET") -> bytes:
-        """Return a resource below `/v2/`, authenticating when challenged."""
+        """Return a resource below `/v2/`."""
+        return self._content(self._request(method, path))
+
+    def digest(self, path: str) -> str:
+        """Return the digest that HEAD gives for a manifest; empty if the registry gives none."""
+        with self._request("HEAD", path) as response:
+            if response.status_code in {401, 403, 404, 429}:
+                self._content(response)  # raises
+            return str(response.headers.get("Docker-Content-Digest", "")) if response.status_code == 200 else ""
+
+    def check_layer_url(self, url: str) -> None:
+        """Raise ForbiddenError if the engine must not fetch a layer from `url`."""
+        if self._adapter is not None:
+            self._adapter.check(url)
+
+    def _request(self, method: str, path: str) -> Any:
+        """Send a request, authenticating when challenged."""
         import requests
 
         try:
@@ -133,7 +179,7 @@ class _Session:
             response.close()
             self._authenticate(response.headers.get("WWW-Authenticate", ""))
             response = self._send(method, self._url + path, headers=self._headers)
-        return self._content(response)
+        return response
 
     def _authenticate(self, challenge: str) -> None:
         login = self._credentials or RegistryCredentials()

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import PinImage
 from node.cluster.secrets import Secrets
+from node.core.egress import Egress
 from node.core.request_to_command import raise_if_rejected
 from node.core.supervisor import Tasks
 from node.core.wakeup import Wakeup
@@ -55,18 +56,19 @@ class ImageService:
         *,
         others: Callable[[], Iterable[NodeId]],
         alive: Callable[[], Mapping[NodeId, NodeFacts]],
+        egress: Egress,
     ) -> None:
         self._node = node
         self._clock = clock
         self._replica = replica
         self._docker = docker
-        self.logins = RegistryLogins(replica, secrets)
-        self.builder = None if docker is None else ImageBuilder(docker, self.logins, replica)
-        self._lookup = ImageLookup(node, docker, self.builder, self.logins)
+        self.logins = RegistryLogins(replica, secrets, egress)
+        self.builder = None if docker is None else ImageBuilder(docker, self.logins, replica, egress)
+        self._lookup = ImageLookup(node, docker, self.builder, self.logins, egress)
         self.peers = ImagePeers(node, replica, mesh, self._lookup, lambda: _with_docker(others(), alive()))
         self._replication = ImageReplication(replica, self.peers, alive)
         if docker is not None:
-            docker.images.use_cluster(self.peers.fetch, self.logins.credentials)
+            docker.images.use_cluster(self.peers.fetch, self._lookup.authorize_pull)
 
     def tasks(self, changed: Wakeup, unused_kept_s: float) -> Tasks:
         """Return the background tasks. `changed` is signalled when the state or the membership changes."""

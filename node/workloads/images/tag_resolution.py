@@ -8,16 +8,20 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 import trio
 
+from consensus.state.cluster import ClusterState
+from node.core.egress import ALLOW_HINT, Egress
+from node.core.egress_connector import Guard
 from node.runtime.image_identity import LocalImage
 from node.workloads.images.builder import ImageBuilder
 from node.workloads.images.pin_policy import Candidate, Evidence
 from node.workloads.images.registry_logins import RegistryLogins
-from node.workloads.images.registry_manifest_client import check_access, fetch_pin
+from node.workloads.images.registry_manifest_client import check_access, fetch_pin, is_denial
+from node.workloads.images.registry_preflight import pull_problem
 from node.workloads.images.wait_for_schema import POLL_S
 from orca.client.docker_credentials import docker_credentials
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
 from orca.model.ids import AllocationId, NodeId, ProjectName
-from orca.model.image_pin import CONTENT_PREFIX, ImagePin, image_of
+from orca.model.image_pin import CONTENT_PREFIX, ImagePin, image_of, pin_of
 from orca.model.image_reference import parse_reference
 from orca.model.registry_credentials import RegistryCredentials
 from orca.model.spec import ContainerImage, ImageOrigin, PullPolicy, ServiceSpec
@@ -29,6 +33,7 @@ ENGINE_PULL_S: Final = 8.0
 """Pull timeout for learning the volumes of an image whose registry only the engine can reach."""
 ENGINE_WAIT_S: Final = 2.0
 DEFAULT_PLATFORM: Final = "linux/amd64"
+PINS_KEPT: Final = 1000
 
 
 class Depth(enum.Enum):
@@ -42,11 +47,12 @@ class Depth(enum.Enum):
 
 
 class ImageQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """An image name as a service of `project` uses it."""
+    """An image name as a service of `project` uses it. Unless it `is_confined`, its registry may be anywhere."""
 
     image: str
     pull: PullPolicy
     project: ProjectName
+    is_confined: bool = False
 
 
 class RegistryResult(NamedTuple):
@@ -56,18 +62,39 @@ class RegistryResult(NamedTuple):
     credentials: RegistryCredentials | None = None
 
 
-def query_of(spec: ServiceSpec) -> ImageQuery:
+def query_of(spec: ServiceSpec, *, is_confined: bool = True) -> ImageQuery:
     """Return the query for a container service."""
     assert isinstance(spec.source, ContainerImage), "a Wasm module has no image"
-    return ImageQuery(image=image_of(spec), pull=spec.source.pull, project=spec.project)
+    return ImageQuery(image=image_of(spec), pull=spec.source.pull, project=spec.project, is_confined=is_confined)
+
+
+def _registry_pins(state: ClusterState, project: ProjectName, image: str) -> dict[str, ImagePin]:
+    """Return, by digest, the described images that `project` has from the repository of `image`."""
+    repository = parse_reference(image).repository
+    specs = (
+        one.spec for record in state.services.values() if record.spec.project == project for one in record.revisions
+    )
+    pins = (pin_of(one) for one in specs if image_of(one) and parse_reference(image_of(one)).repository == repository)
+    return {
+        pin.digest: msgspec.structs.replace(pin, origin=ImageOrigin(fingerprint=pin.fingerprint))
+        for pin in pins
+        if pin.fingerprint and not pin.is_local
+    }
 
 
 class ImageLookup:
     """Resolves image names. A node without a working engine has no local images, but can still query registries."""
 
     def __init__(
-        self, node: NodeId, docker: "DockerRuntime | None", builder: ImageBuilder | None, logins: RegistryLogins
+        self,
+        node: NodeId,
+        docker: "DockerRuntime | None",
+        builder: ImageBuilder | None,
+        logins: RegistryLogins,
+        egress: Egress,
     ) -> None:
+        self._egress = egress
+        self._resolved: dict[tuple[ProjectName, str], ImagePin] = {}
         self._node = node
         self._docker = docker
         self._builder = builder
@@ -166,24 +193,52 @@ class ImageLookup:
         async with aclosing(attempts()) as logins:
             async for credentials in logins:
                 try:
-                    pin = await self._query_registry(query.image, credentials, depth=depth)
+                    pin = await self._query_registry(query, credentials, depth=depth)
                 except (ForbiddenError, ImageNotFoundError) as error:
+                    if is_denial(error):
+                        raise
                     errors.insert(0 if credentials else len(errors), error)
                 else:
                     return RegistryResult(pin, None if credentials in stored else credentials)
         raise errors[0]
 
-    async def _query_registry(self, image: str, credentials: RegistryCredentials | None, *, depth: Depth) -> ImagePin:
-        engine, reference = self.engine, parse_reference(image)
+    async def authorize_pull(self, image: str, project: ProjectName) -> tuple[RegistryCredentials, ...]:
+        """Return the stored logins for a pull. Raises ImageNotFoundError if the egress policy denies it."""
+        stored = await self._logins.credentials(parse_reference(image).registry, project)
+        if problem := await pull_problem(self._egress, project, image, next(iter(stored), None)):
+            raise ImageNotFoundError(f"project {project} has no access to image {image}: {problem}", hint=ALLOW_HINT)
+        return stored
+
+    async def _fetch_pin(
+        self, query: ImageQuery, credentials: RegistryCredentials | None, platform: str, guard: Guard | None
+    ) -> ImagePin:
+        """Also remember the last result: a plan stores no pin, and a revision may keep another for the same content."""
+        reference = parse_reference(query.image)
+        key, known = (query.project, reference.name), _registry_pins(self._egress.state(), query.project, query.image)
+        if (last := self._resolved.get(key)) is not None:
+            known[last.digest] = last
+        pin = await fetch_pin(reference, credentials, platform, guard, known)
+        if len(self._resolved) >= PINS_KEPT:
+            self._resolved.clear()
+        self._resolved[key] = pin
+        return pin
+
+    async def _query_registry(
+        self, query: ImageQuery, credentials: RegistryCredentials | None, *, depth: Depth
+    ) -> ImagePin:
+        engine, image, reference = self.engine, query.image, parse_reference(query.image)
+        guard = self._egress.for_registry(query.project, reference.registry) if query.is_confined else None
         platform = await engine.movable_images.platform() if engine else DEFAULT_PLATFORM
         try:
             if depth is Depth.ACCESS:
-                await check_access(reference, credentials)
+                await check_access(reference, credentials, guard)
                 return ImagePin(digest=reference.digest)
-            return await fetch_pin(reference, credentials, platform)
+            return await self._fetch_pin(query, credentials, platform, guard)
         except NotAvailableError:
             if engine is None:
                 raise
+        if query.is_confined and (problem := await self._egress.image_problem(query.project, image)):
+            raise ForbiddenError(problem, hint=ALLOW_HINT)
         # The engine has settings of its own: mirrors, proxies, private CAs and insecure registries.
         pin = ImagePin(digest=await engine.images.registry_digest(image, credentials))
         if depth is Depth.PULL and not await self.has(image, pin):

@@ -1,0 +1,50 @@
+"""Describe the host ports that are open to everyone. No I/O."""
+
+from collections.abc import Iterator
+from ipaddress import ip_address
+from typing import Final
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from node.core.listen_addresses import join_host_port
+from orca.model.allowed_hosts import canonical_address
+from orca.model.doctor import Finding
+from orca.model.event import Severity
+from orca.model.ids import display_name
+from orca.model.plan_view import PublicPort
+from orca.model.spec import RuntimeKind, ServiceSpec
+
+_PORTS_SHOWN: Final = 10
+
+
+def public_ports(spec: ServiceSpec) -> tuple[PublicPort, ...]:
+    """Return the ports that Docker forwards past the host's firewall. The daemon itself listens for a Wasm service."""
+    return tuple(
+        PublicPort(host_ip=one.host_ip.strip("[]"), host_port=one.host_port, port=one.port, protocol=one.protocol)
+        for one in (spec.ports if spec.runtime is RuntimeKind.DOCKER else ())
+        if one.host_port is not None and not canonical_address(ip_address(one.host_ip.strip("[]"))).is_loopback
+    )
+
+
+def public_port_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a warning for each service with public ports, including those of replicas that are yet to be replaced."""
+    for _, record in sorted(state.services.items()):
+        ports = (one for spec in _live_specs(state, record) for one in public_ports(spec))
+        names = list(
+            dict.fromkeys(f"{join_host_port(one.host_ip, one.host_port)}/{one.protocol.value}" for one in ports)
+        )
+        if names and not record.is_stopped:
+            more = f" and {len(names) - _PORTS_SHOWN} more" if len(names) > _PORTS_SHOWN else ""
+            yield Finding(
+                severity=Severity.WARNING,
+                subject=display_name(record.id),
+                message=f"publishes {', '.join(names[:_PORTS_SHOWN])}{more} to everyone who can reach its node: "
+                "Docker forwards published ports past the host's firewall (ufw, INPUT rules)",
+                mend='if that is not intended, publish on loopback ("127.0.0.1:HOST:CONTAINER"), remove the host port, '
+                "or use `ingress.tcp` or `ingress.udp`, which the firewall covers",
+            )
+
+
+def _live_specs(state: ClusterState, record: ServiceRecord) -> list[ServiceSpec]:
+    running = {one.revision for one in state.allocation_table.of_service(record.id).values()}
+    running.add(record.current.revision)
+    return [one.spec for one in record.revisions if one.revision in running]
