@@ -46,7 +46,7 @@ SERVICE_BUGS = {
     "ForgetsQuotas": ("small rights", 1, "quotas"),
     "PutsNobodyOut": ("small rights", 1, "precedence"),
     "FollowsEveryFigure": ("small surges", 1, "swings"),
-    "ReusesAddresses": ("small outages", 1, "routes"),
+    "ReusesAddresses": ("small outages", 30, "routes"),
 }
 VOLUME_BUGS = {
     "SkipsFence": ("promotions", 1, "ownership"),
