@@ -8,8 +8,12 @@ import enum
 from collections.abc import Collection
 from dataclasses import dataclass
 from ipaddress import IPv4Network
+from typing import Final
 
 from orca.model.allowed_hosts import Address, Rule, embedded_address, is_public
+
+_PLATFORM: Final = (IPv4Network("168.63.129.16/32"), IPv4Network("192.0.0.0/24"))
+"""Clouds serve their hosts here, although Python counts all or some of these addresses as global."""
 
 
 class Route(enum.Enum):
@@ -46,6 +50,6 @@ class EgressPolicy:
             return ""
         if route is Route.CONTAINER or any(host in one for one in self.ranges):
             return "the address belongs to a container network"
-        if not is_public(host):
+        if not is_public(host) or any(host in one for one in _PLATFORM):
             return "the address is not public"
         return "the address belongs to a node" if is_node and port not in self.ingress_ports else ""

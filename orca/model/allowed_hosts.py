@@ -16,8 +16,6 @@ FORMS: Final = '"api.example.com", "*.example.com:443", "*", "10.0.0.5:5432", "1
 _ENTRY: Final = re.compile(r"(?:\[([^\[\]]+)\]|([^:\[\]]+))(?::([0-9]{1,5}))?")
 _NAME: Final = re.compile(r"\*|(\*\.)?([a-z0-9_-]{1,63}\.){0,126}[a-z][a-z0-9_-]{0,62}")
 _NAT64: Final = IPv6Network("64:ff9b::/96")
-_PLATFORM: Final = (IPv4Network("168.63.129.16/32"), IPv4Network("192.0.0.0/24"))
-"""Clouds serve their hosts here, although Python counts all or some of these addresses as global."""
 
 
 class Rule(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,7 +76,7 @@ def is_public(address: Address) -> bool:
             return is_public(IPv4Address(address.packed[12:]))
         if address.is_reserved or address.is_site_local or address.sixtofour is not None:
             return False
-    return address.is_global and not address.is_multicast and not any(address in one for one in _PLATFORM)
+    return address.is_global and not address.is_multicast
 
 
 def private_entries(entries: Iterable[str]) -> list[str]:

@@ -7,6 +7,7 @@ import os
 import shutil
 import socket
 import ssl
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 from types import SimpleNamespace
@@ -246,6 +247,36 @@ def test_api_is_unreachable_even_if_it_is_listed(node):
     assert call(node, "py", "tcp", host="127.0.0.1", port=node.api, text="x") == {"error": "EACCES"}
     assert "error" in call(node, "js", "fetch", url=f"http://127.0.0.1:{node.api}/v1/status")
     assert logged(node, "py", "it is a port of the node's daemon")
+
+
+@pytest.fixture
+def public_address():
+    """An address that counts as public but is no longer in use, on a bridge without ports."""
+    name, address = f"public{os.getpid()}", "192.88.99.77"
+    subprocess.run(["ip", "link", "add", name, "up", "type", "bridge"], check=True)
+    try:
+        subprocess.run(["ip", "address", "add", f"{address}/32", "dev", name], check=True)
+        yield address
+    finally:
+        subprocess.run(["ip", "link", "delete", name], check=True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="creating a network interface needs root")
+def test_public_address_of_the_node_is_reachable_only_if_an_admin_names_it(node, public_address):
+    made = node.cli("--json", "token", "create", "--api", "ci", "--role", "deployer", "--project", "blog").good()
+    more = f'{PATIENT}allowed_hosts = ["*", "{public_address}"]'
+    deploy = ("deploy", "--project", "blog", node.file("blog.toml", module("guest", path="python.wasm", more=more)))
+    node.cli("--token", made.json()["token"], *deploy, timeout_s=COMPILE_S).good()
+    with serving(HttpServer(host=public_address)) as server:
+        for host in (public_address, f"[::ffff:{public_address}]"):
+            assert call(node, "guest", "fetch", url=f"http://{host}:{server.port}/") == DENIED
+        for action in ("tcp", "udp"):
+            assert call(node, "guest", action, host=public_address, port=server.port, text="x") == {"error": "EACCES"}
+        assert not server.paths
+        assert logged(node, "blog/guest", "the address belongs to a node")
+        node.cli(*deploy).good()
+        call(node, "guest", "fetch", url=f"http://{public_address}:{server.port}/approved")
+        assert server.paths == ["/approved"]
 
 
 def test_volume_at_the_root_keeps_files_between_requests(node):

@@ -109,3 +109,15 @@ def test_diff_is_empty_only_for_equivalent_specs(before: ServiceSpec, after: Ser
 
     assert (not field_changes(before, after)) == (whole(before) == whole(after))
     assert [(one.key, one.after, one.before) for one in field_changes(before, after)] == shown(after, before)
+
+
+def test_mappings_of_one_container_port_do_not_hide_each_other() -> None:
+    private, public = PortSpec(port=80, host_port=81, host_ip="127.0.0.1"), PortSpec(port=80, host_port=82)
+    for ports in ((private, public), (public, private)):
+        changes = shown(make_spec(ports=(private,)), make_spec(ports=ports))
+        assert ("ports.80/tcp@0.0.0.0:82.host_port", "", "82") in changes
+
+
+def test_routes_that_differ_in_a_header_value_do_not_hide_each_other() -> None:
+    routes = tuple(RouteSpec(headers={"x-beta": value}, port=port) for value, port in (("a", 1), ("b", 2)))
+    assert {after for key, _, after in shown(None, make_spec(routes=routes)) if key.endswith(".port")} == {"1", "2"}

@@ -1,0 +1,27 @@
+"""The ports that `plan` and `doctor` call public."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.core.published_ports import public_port_findings, public_ports
+from orca.model.spec import PortSpec, WasmModule
+from tests.support.consensus.desired_state import Cluster, make_spec
+
+
+@pytest.mark.parametrize(
+    ("address", "is_public"),
+    [("0.0.0.0", True), ("[::]", True), ("10.0.0.5", True), ("127.0.0.2", False), ("[::1]", False)],
+)
+def test_every_address_but_loopback_is_public_and_only_for_containers(address, is_public):
+    spec = make_spec(ports=(PortSpec(port=80), PortSpec(port=80, host_port=8080, host_ip=address)))
+    assert [one.host_port for one in public_ports(spec)] == [8080] * is_public
+    assert not public_ports(replace(spec, source=WasmModule(module="sha256:a")))
+
+
+def test_doctor_names_the_ports_until_the_service_is_stopped():
+    cluster = Cluster()
+    cluster.put(make_spec(ports=tuple(PortSpec(port=80, host_port=n, host_ip="::") for n in range(1, 13))))
+    (finding,) = public_port_findings(cluster.state)
+    assert "[::]:10/tcp and 2 more" in finding.message
+    cluster.stop("default/web")
+    assert not list(public_port_findings(cluster.state))
