@@ -54,6 +54,7 @@ _UNFILTERED_BRIDGES: Final = NetworkLimit(
     "br_netfilter is not loaded",
     fix="run `modprobe br_netfilter`, add it to /etc/modules-load.d, and restart the node",
 )
+_UNBOUND_FIX: Final = "install the package iptables, load the kernel module nf_tables, and restart the node"
 
 
 class Network:
@@ -138,6 +139,9 @@ class Network:
         report, limits = await self.tunnels.diagnose(), []
         if self._kernel is not None and self._kernel.bridges.unfiltered:
             limits.append(_UNFILTERED_BRIDGES)
+        if self._kernel is not None and (failure := self._kernel.ports.failure):
+            problem = f"while the daemon is down, another container could get a stopped replica's traffic: {failure}"
+            limits.append(NetworkLimit(problem=problem, fix=_UNBOUND_FIX))
         if self._docker is not None and await self._uses_nftables():
             limits.append(_NFTABLES)
         return replace(report, limits=tuple(limits))
