@@ -12,6 +12,7 @@ from orca.errors import ConflictError, InvalidSpecError, OrcaError
 from orca.model.ids import ProjectName, split_service_id
 from orca.model.storage import volumes_of
 from orca.specs.compose_project_name import NAME_VARIABLE
+from orca.specs.error_collector import is_over_budget
 
 # Reading stdin or a pipe can block forever; Ctrl-C must not wait for it.
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
@@ -72,8 +73,8 @@ async def _load(client: NodeClient, paths: Sequence[str], options: FileOptions) 
         return await _in_thread(load_input, paths, options)
     except InvalidSpecError as error:
         problem = error
-    if "-" in (*paths, *options.compose_files):
-        raise problem  # stdin can be read only once
+    if is_over_budget(problem) or "-" in (*paths, *options.compose_files):  # stdin can be read only once
+        raise problem
     try:
         services = (await client.services()).services
         existing = [(await client.service(service.id)).spec for service in services]

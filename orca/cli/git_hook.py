@@ -39,6 +39,7 @@ BYTES_MAX: Final = 4 * 2**30
 _NOTE_MAX: Final = 200
 _HEADS: Final = "refs/heads/"
 _SUBMODULE: Final = b"160000"
+_DIRECTORY: Final = b"040000"
 _OPTIONS: Final = "prune, note=TEXT, lock-id=ID"
 
 
@@ -90,11 +91,11 @@ def _git(*words: str, environ: Mapping[str, str] | None = None) -> str:
 def check_tree_size(commit: str) -> list[str]:
     """Return the submodules of `commit`. Raises PayloadTooLargeError if its tree exceeds the limits.
 
-    A tiny repository can expand to any number of files, so they are counted before checkout.
+    A tiny repository can expand to any number of files and directories, so they are counted before checkout.
     """
     submodules: list[str] = []
     files = size = 0
-    command = ["git", "ls-tree", "-r", "-l", "-z", "--full-tree", commit]
+    command = ["git", "ls-tree", "-r", "-t", "-l", "-z", "--full-tree", commit]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as listing:  # noqa: S603
         assert listing.stdout is not None, "stdout is a pipe"
         rest = b""
@@ -106,8 +107,9 @@ def check_tree_size(commit: str) -> list[str]:
                 files += 1
                 if mode == _SUBMODULE:
                     submodules.append(path.decode(errors="replace"))
-                else:
+                elif mode != _DIRECTORY:
                     size += int(length)
+                size += len(path)
             if files > FILES_MAX or size > BYTES_MAX:
                 listing.kill()
                 raise PayloadTooLargeError(

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from orca.errors import InvalidRequestError
+from orca.specs.budget import Budget
 from orca.specs.env_file import Assignment, EnvTextError, assignments
 from orca.specs.file_loader import read_env_text
 from orca.specs.interpolation import InterpolationError, Interpolator
@@ -16,9 +17,10 @@ def read_secrets(path: str) -> tuple[dict[str, bytes], list[str]]:
     """
     values: dict[str, str] = {}
     warnings: list[str] = []
-    interpolator = Interpolator(values, keeps_unset=True)
+    budget = Budget()
+    interpolator = Interpolator(values, budget, keeps_unset=True)
     try:
-        for one in assignments(read_env_text(Path(path))):
+        for one in assignments(read_env_text(Path(path)), budget):
             where = f"{path}:{one.line}: {one.name}"
             if one.written is None:
                 warnings.append(f"{where} has no value and is skipped")
@@ -29,6 +31,8 @@ def read_secrets(path: str) -> tuple[dict[str, bytes], list[str]]:
             warnings += [f"{where}: {text}" for text in _changes(one, values[one.name], interpolator)]
             interpolator.unset.clear()
     except EnvTextError as error:
+        if budget.exceeded:
+            raise InvalidRequestError(f"{path}:{error.line}: {budget.exceeded}") from error
         message = "invalid variable reference" if isinstance(error.__cause__, InterpolationError) else str(error)
         hint = "put a value in single quotes to store it as written"
         raise InvalidRequestError(f"{path}:{error.line}: {message}", hint=hint) from error

@@ -8,12 +8,13 @@ from typing import Final
 
 import msgspec
 
-from orca.commands.config_bundles import ship_config
+from orca.commands.config_bundles import check_sources, ship_config
 from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
 from orca.model.ids import ProjectName
 from orca.model.spec import ServiceSpec
 from orca.specs.compose_project_name import ProjectNames
+from orca.specs.error_collector import is_over_budget
 from orca.specs.file_loader import ComposeOptions, is_override_of, load_path, read_bounded, read_env_files
 from orca.specs.text_loader import LoadedFile, load_text
 
@@ -76,6 +77,8 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
             try:
                 loaded[files] = _load(files, stdin, options, tuple(known.values()))
             except InvalidSpecError as error:
+                if is_over_budget(error):
+                    raise
                 problems += error.problems or (Problem(message=error.message, file=files[0]),)
         if not problems:
             break
@@ -95,6 +98,7 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
         ]
     )
     binds = [bind for one in loaded.values() for bind in one.relative_binds]
+    check_sources(given.specs, [path for one in loaded.values() for path in one.sources])
     return LoadedInput(
         given=ship_config(given, binds, checkout=Path(paths[0]) if options.is_foreign else None),
         projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),

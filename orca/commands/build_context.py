@@ -21,6 +21,8 @@ from orca.errors import InvalidRequestError, Problem
 from orca.image_build_fingerprint import read_source
 from orca.model.build import CONTEXTS_DIRECTORY, BuildSpec
 from orca.model.core_api_view import ImageBuild
+from orca.specs.file_loader import read_bounded
+from orca.specs.text_decoding import SPEC_BYTES_MAX
 
 _CHUNK_BYTES: Final = 1 << 18
 _BLOCK_BYTES: Final = 512
@@ -79,7 +81,7 @@ def _list(root: Path, rules_path: Path, always: Collection[str] = ()) -> list[tu
 
 def _read_rules(path: Path) -> IgnoreRules:
     try:
-        return IgnoreRules(path.read_text(encoding="utf-8-sig"))
+        return IgnoreRules(read_bounded(path, SPEC_BYTES_MAX, "an ignore file").decode("utf-8-sig"))
     except FileNotFoundError:
         return IgnoreRules("")
     except (OSError, ValueError) as error:
@@ -173,7 +175,7 @@ async def source_digest(build: BuildSpec) -> str:
 
 def _open(path: Path) -> BinaryIO:
     try:
-        return path.open("rb")
+        return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
     except OSError as error:
         raise InvalidRequestError(f"cannot read {path}: {error.strerror}") from error
 

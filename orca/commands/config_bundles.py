@@ -5,18 +5,24 @@ import os
 import stat
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
+from orca import safe_paths
 from orca.commands.deploy import DeployInput
+from orca.errors import InvalidRequestError
 from orca.model.config_bundle import BUNDLE_BYTES_MAX, BUNDLE_ENTRIES_MAX, BundleEntry, EntryKind, encode_bundle
 from orca.model.ids import BlobDigest, ServiceId
 from orca.model.mount_options import MountOptions
-from orca.model.spec import MountSpec, ServiceSpec
+from orca.model.spec import MountSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import volumes_of
 from orca.model.units import format_bytes
+from orca.specs.budget import Budget
 from orca.specs.file_loader import check_inside
 from orca.specs.relative_binds import RelativeBind
+
+_ENTRY_STEPS: Final = 5
 
 
 def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: Path | None = None) -> DeployInput:
@@ -31,19 +37,25 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
     written = _written_paths(given.specs, configs)
     shipped: dict[tuple[ServiceId, str], MountSpec] = {}
     blobs, warnings = dict(given.blobs), list(given.warnings)
+    above_written = {parent for path in written for parent in path.parents}
+    digests: dict[Path, BlobDigest] = {}
+    budget = Budget()
     for bind in configs:
-        path = Path(os.path.realpath(bind.mount.source))
-        if any(path.is_relative_to(other) or other.is_relative_to(path) for other in written):
-            continue  # a snapshot would never show what the writer adds
         try:
-            bundle = _pack(path, is_checkout=checkout is not None)
+            path = safe_paths.resolve(Path(bind.mount.source), lambda directory, _link: directory in written)
+            if path in above_written or not written.isdisjoint((path, *path.parents)):
+                continue  # a snapshot would never show what the writer adds
+            if path not in digests:
+                bundle = _pack(path, budget, is_checkout=checkout is not None)
+                digests[path] = BlobDigest(f"sha256:{hashlib.sha256(bundle).hexdigest()}")
+                blobs[digests[path]] = bundle
         except (OSError, ValueError) as error:
+            if budget.exceeded:
+                raise InvalidRequestError(f"{bind.where}: cannot ship {bind.written}: {budget.exceeded}") from error
             warnings.append(f"{bind.where}: {bind.written} is not shipped and must exist on a node: {error}")
             continue
-        digest = BlobDigest(f"sha256:{hashlib.sha256(bundle).hexdigest()}")
-        blobs[digest] = bundle
         shipped[bind.service, bind.mount.target] = replace(
-            bind.mount, source=bind.written, content=digest, read_only=True, options=_shipped_options(bind.mount)
+            bind.mount, source=bind.written, content=digests[path], read_only=True, options=_shipped_options(bind.mount)
         )
         if not bind.mount.read_only:
             warnings.append(
@@ -55,6 +67,16 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
     )
     unshipped = given.specs if checkout is None else ()
     return replace(given, specs=specs, blobs=blobs, warnings=tuple(warnings), unshipped_specs=unshipped)
+
+
+def check_sources(specs: Iterable[ServiceSpec], paths: Iterable[str]) -> None:
+    """Raise InvalidRequestError if one of the files of a deploy is behind a link that its Wasm guests can plant."""
+    written = _written_paths((one for one in specs if one.runtime is RuntimeKind.WASM), ())
+    for path in paths if written else ():
+        try:
+            safe_paths.resolve(Path(path), lambda directory, _link: directory in written)
+        except OSError as error:
+            raise InvalidRequestError(f"cannot use {path}: {error.strerror}", hint="name the file itself") from error
 
 
 def _shipped_options(mount: MountSpec) -> MountOptions | None:
@@ -72,40 +94,40 @@ def _is_config(bind: RelativeBind) -> bool:
     return stat.S_ISREG(info.st_mode) and info.st_size > 0 and bind.is_config_file()
 
 
-def _written_paths(specs: Iterable[ServiceSpec], configs: Iterable[RelativeBind]) -> list[Path]:
+def _written_paths(specs: Iterable[ServiceSpec], configs: Iterable[RelativeBind]) -> set[Path]:
     """Return the host paths that any service of the deploy writes to."""
     config_mounts = {(bind.service, bind.mount.target) for bind in configs}
-    return [
+    return {
         Path(os.path.realpath(one.path))
         for spec in specs
         for one in volumes_of(spec)
         if one.path and not one.mount.read_only and (spec.id, one.mount.target) not in config_mounts
-    ]
+    }
 
 
-def _pack(root: Path, *, is_checkout: bool) -> bytes:
+def _pack(root: Path, budget: Budget, *, is_checkout: bool) -> bytes:
     """Bundle a file or directory. Raises OSError, or ValueError for unsupported content."""
     entries: list[BundleEntry] = []
-    pending, size = [root], 0
-    while pending:
-        path = pending.pop()
-        info = path.lstat()
-        size += info.st_size if stat.S_ISREG(info.st_mode) else 0
+    size = 0
+    for parts, info, file, link in safe_paths.walk(root):
+        length = 0 if file is None else info.st_size
+        size += length
         if size > BUNDLE_BYTES_MAX or len(entries) >= BUNDLE_ENTRIES_MAX:
             raise ValueError(f"it exceeds the limit of {format_bytes(BUNDLE_BYTES_MAX)} or {BUNDLE_ENTRIES_MAX} files")
+        if not budget.spend(steps=_ENTRY_STEPS + len(parts), read_bytes=length):
+            raise ValueError(budget.exceeded)
         if stat.S_ISDIR(info.st_mode):
             kind, content = EntryKind.DIRECTORY, b""
-            pending += sorted(path.iterdir(), reverse=True)
-        elif stat.S_ISREG(info.st_mode):
-            kind, content = EntryKind.FILE, path.read_bytes()
-        elif stat.S_ISLNK(info.st_mode) and path != root:
-            kind, content = EntryKind.SYMLINK, os.fsencode(path.readlink())
+        elif file is not None:
+            kind, content = EntryKind.FILE, file.read(length)
+        elif link and parts:
+            kind, content = EntryKind.SYMLINK, os.fsencode(link)
         else:
-            raise ValueError(f"{path} is not a regular file or directory")
+            raise ValueError(f"{root.joinpath(*parts)} is not a regular file or directory")
         # Public files get the modes that git knows, so the digest does not depend on who checked them out.
         mode, owner = (0o755 if info.st_mode & stat.S_IXUSR else 0o644), None
         if not (is_checkout or info.st_mode & stat.S_IROTH):
             mode, owner = info.st_mode & 0o777, (info.st_uid, info.st_gid)
-        parts = tuple(map(os.fsencode, path.relative_to(root).parts))
-        entries.append(BundleEntry(path=parts, kind=kind, mode=mode, owner=owner, content=content))
+        path = tuple(map(os.fsencode, parts))
+        entries.append(BundleEntry(path=path, kind=kind, mode=mode, owner=owner, content=content))
     return encode_bundle(entries)

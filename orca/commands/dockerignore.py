@@ -6,8 +6,13 @@ pattern that matches a directory matches everything below it.
 """
 
 import re
+from itertools import groupby
+from typing import Final
 
 from orca import compat
+
+PATTERNS_MAX: Final = 5_000
+CHARACTERS_MAX: Final = 128 * 1024
 
 
 class IgnoreRules:
@@ -15,14 +20,22 @@ class IgnoreRules:
 
     def __init__(self, text: str) -> None:
         self._rules: list[tuple[re.Pattern[str], bool]] = []
-        for line in text.removeprefix("\ufeff").splitlines():
+        characters = 0
+        for number, line in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
             pattern = line.strip()
             if not pattern or pattern.startswith("#"):
                 continue
-            brings_back = pattern.startswith("!")
+            characters += len(pattern)
+            if characters > CHARACTERS_MAX or len(self._rules) >= PATTERNS_MAX:
+                raise ValueError(
+                    f"line {number}: the limit is {PATTERNS_MAX} patterns of {CHARACTERS_MAX} characters in all"
+                )
             parts = [part for part in pattern.removeprefix("!").strip().split("/") if part not in ("", ".")]
-            if parts:
-                self._rules.append((re.compile(_expression(parts)), brings_back))
+            try:
+                if parts:
+                    self._rules.append((re.compile(_expression(parts), re.DOTALL), pattern.startswith("!")))
+            except (ValueError, re.error) as error:
+                raise ValueError(f"line {number}: invalid pattern {pattern[:80]!r}: {error}") from error
 
     @property
     def has_exceptions(self) -> bool:
@@ -33,30 +46,35 @@ class IgnoreRules:
         """Return whether the relative, `/`-separated `path` is excluded."""
         is_out = False
         for expression, brings_back in self._rules:
-            if is_out is brings_back and expression.fullmatch(path):
+            if is_out is brings_back and expression.match(f"{path}/"):
                 is_out = not brings_back
         return is_out
 
 
 def _expression(parts: list[str]) -> str:
-    """Translate a pattern to a regular expression that also matches descendants."""
-    text = ""
-    for index, part in enumerate(parts):
-        is_last = index == len(parts) - 1
-        if part == "**":
-            text += ".+" if is_last else "(?:[^/]+/)*"
-        else:
-            text += _part_expression(part) + ("" if is_last else "/")
-    return text + "(?:/.*)?"
+    """Translate a pattern to a regular expression for the start of a path in which each segment ends with a slash.
+
+    What follows a wildcard is matched at its first place and never tried again, which is as good as any later place.
+    Otherwise a few wildcards would take exponential time.
+    """
+    text, is_anywhere = "", False
+    for is_wildcard, run in groupby([*parts, "*"] if parts[-1] == "**" else parts, key="**".__eq__):
+        if not is_wildcard:
+            segments = "".join(map(_part_expression, run))
+            text += f"(?>(?:[^/]++/)*?{segments})" if is_anywhere else segments
+        is_anywhere = is_wildcard
+    return text
 
 
 def _part_expression(part: str) -> str:
+    pieces: list[str] = []
     text, index = "", 0
     while index < len(part):
         character = part[index]
         index += 1
         if character == "*":
-            text += "[^/]*"
+            pieces.append(text)
+            text = ""
         elif character == "?":
             text += "[^/]"
         elif character == "\\" and index < len(part):
@@ -65,13 +83,14 @@ def _part_expression(part: str) -> str:
         elif character == "[":
             end = part.find("]", index + 1)
             if end < 0:
-                raise ValueError(f"invalid pattern {part!r}: missing ]")
+                raise ValueError("missing ]")
             inside = part[index:end].replace("\\", "\\\\")
-            text += "[^" + inside[1:] + "]" if inside.startswith("^") else "[" + inside + "]"
+            text += "(?!/)[^" + inside[1:] + "]" if inside.startswith("^") else "[" + inside + "]"
             index = end + 1
         else:
             text += re.escape(character)
-    return text
+    first, *rest = *pieces, f"{text}/"
+    return first + "".join(f"(?>[^/]*?{piece})" for piece in rest if piece)
 
 
 compat.alias_methods(__name__)

@@ -40,7 +40,7 @@ def decode_bundle(bundle: bytes) -> list[BundleEntry]:
     """Parse an untrusted bundle. Raises ValueError unless every entry stays inside its root."""
     try:
         entries = msgspec.msgpack.decode(bundle, type=list[BundleEntry])
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         raise ValueError(str(error)) from error
     if not 0 < len(entries) <= BUNDLE_ENTRIES_MAX:
         raise ValueError(f"a bundle has 1 to {BUNDLE_ENTRIES_MAX} entries")

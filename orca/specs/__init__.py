@@ -10,8 +10,8 @@ TOML service files (`[[service]]` tables) and Compose files share one pipeline:
    know nothing about files, so the node applies the same checks to API requests.
 4. `text_loader` returns specs only if there were no problems.
 
-Only `file_loader` does I/O, and it blocks. Input is untrusted: the limits are 1 MiB per file, 32 nesting levels,
-200,000 YAML values after alias expansion and 200 reported problems. Duplicate keys and unknown tags are rejected.
+Only `file_loader` does I/O, and it blocks. Input is untrusted: a file has at most 1 MiB and 32 nesting levels, and
+everything that expands or repeats is charged to the `budget` of the load. Duplicate keys and unknown tags are rejected.
 
 Defaults chosen here:
 

@@ -186,6 +186,7 @@ def read_secret(definition: Section, context: Context) -> bytes | None:
         return _read_file(source, text, context)
     if text not in context.environment:
         source.ignore(f"variable {shown(text)} is not set, so the build secret is empty")
+    source.spend(characters=len(context.environment.get(text, "")))
     return context.environment.get(text, "").encode(errors="surrogateescape")
 
 

@@ -26,6 +26,7 @@ def read_command_line(item: Item, text: str) -> tuple[str, ...] | None:
     """
     words: list[list[str]] = [[]]
     position = 0
+    item.spend(steps=len(text) // 2)
     while position < len(text):
         token = _TOKEN.match(text, position)
         if token is None or (token[0] == "$" and text.startswith("(", token.end())):

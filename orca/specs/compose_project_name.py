@@ -48,7 +48,7 @@ def choose_names(
     """
     written, variable = "", environment.get(NAME_VARIABLE, "")
     for node in (as_table(one)["name"] for one in documents if "name" in as_table(one)):
-        item = Item(interpolate(node, findings, Interpolator(environment)), "name", findings)
+        item = Item(interpolate(node, findings, Interpolator(environment, findings.budget)), "name", findings)
         written = (None if node.value is None else item.text()) or written
     if sources.default and variable not in {"", sources.default}:
         findings.ignore(0, NAME_VARIABLE, f"ignored because project {shown(sources.default)} was given")

@@ -12,6 +12,7 @@ from typing import Final, cast
 
 import msgspec
 
+from orca.specs.budget import Budget
 from orca.specs.interpolation import InterpolationError, Interpolator
 
 _GAP: Final = r"[ \t\v\f\r\x85\xa0]"
@@ -58,6 +59,7 @@ def parse_env(
     *,
     earlier: Mapping[str, str] | None = None,
     unset: list[tuple[int, str]] | None = None,
+    budget: Budget | None = None,
 ) -> dict[str, str | None]:
     """Return the variables in order. A bare name, which inherits its value, maps to None. Raises EnvTextError.
 
@@ -65,9 +67,10 @@ def parse_env(
     files. The line and name of every reference to an unset variable are appended to `unset`.
     """
     found: dict[str, str | None] = {}
-    own = dict(earlier or {})
-    interpolator = Interpolator(ChainMap(cast("MutableMapping[str, str]", environment), own))
-    for one in assignments(text):
+    own, budget = dict(earlier or {}), budget or Budget()
+    _spend(budget, 1, steps=len(own) // 32)
+    interpolator = Interpolator(ChainMap(cast("MutableMapping[str, str]", environment), own), budget)
+    for one in assignments(text, budget):
         if one.written is not None:
             found[one.name] = own[one.name] = one.value(interpolator)
         elif one.name in environment or one.name not in found:
@@ -78,28 +81,32 @@ def parse_env(
     return found
 
 
-def parse_raw_env(text: str) -> dict[str, str | None]:
+def parse_raw_env(text: str, budget: Budget | None = None) -> dict[str, str | None]:
     """Parse the format of `docker run --env-file`, in which everything after `=` is literal. Raises EnvTextError."""
     found: dict[str, str | None] = {}
+    budget = budget or Budget()
+    _spend(budget, 1, steps=len(text) // 64 + text.count("\n") // 4)
     for number, line in enumerate(text.split("\n"), 1):
         name, mark, value = line.removesuffix("\r").lstrip().partition("=")
         if name.startswith("#") or not (name or mark):
             continue
         if not name or " " in name or "\t" in name:
             raise EnvTextError(number, "expected NAME=value, without spaces in the name")
+        _spend(budget, number, values=1, characters=len(line))
         found[name] = value if mark else None
     return found
 
 
-def assignments(text: str) -> Iterator[Assignment]:
+def assignments(text: str, budget: Budget) -> Iterator[Assignment]:
     """Yield the variables of an env file without expanding them. Raises EnvTextError."""
     at, line, counted = 0, 1, 0
+    _spend(budget, 1, steps=len(text) // 64 + text.count("\\") // 2)
     while (at := _end_of(_SKIPPED, text, at)) < len(text):
         line, counted = line + text.count("\n", counted, at), at
         name = _NAME.match(text, at)
         if name is None:
             raise EnvTextError(line, "expected NAME=value; quote the whole value if it has quotes or several lines")
-        at = name.end()
+        start, at = at, name.end()
         quote = text[at : at + 1]
         if name[2] is None:
             yield Assignment(line=line, name=name[1])
@@ -113,6 +120,12 @@ def assignments(text: str) -> Iterator[Assignment]:
         else:
             written = text[at : (at := _end_of(_UNQUOTED, text, at))].rstrip()
             yield Assignment(line=line, name=name[1], written=written, template=written.partition(" #")[0].rstrip())
+        _spend(budget, line, values=1, characters=at - start, steps=3)
+
+
+def _spend(budget: Budget, line: int, *, values: int = 0, characters: int = 0, steps: int = 0) -> None:
+    if not budget.spend(values, characters, steps):
+        raise EnvTextError(line, budget.exceeded)
 
 
 def _end_of(pattern: re.Pattern[str], text: str, at: int) -> int:

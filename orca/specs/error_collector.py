@@ -6,11 +6,15 @@ from typing import Final
 import msgspec
 
 from orca.errors import InvalidSpecError, Problem
+from orca.specs.budget import Budget
 
 PROBLEMS_MAX: Final = 200
 """Limit on reported problems, so that a hostile file cannot inflate the response."""
 
 _SHOWN_MAX: Final = 60
+_TEXT_MAX: Final = 4_000
+_PROBLEM_STEPS: Final = 100
+_SMALLER: Final = "repeat less with aliases, include, extends, variables and ranges, or split the project"
 
 
 class Fault(msgspec.Struct, frozen=True):
@@ -34,29 +38,51 @@ def shown(value: object) -> str:
 
 
 class Findings:
-    """Errors and ignored settings of one file, in the order found."""
+    """Errors and ignored settings of one file, in the order found. `budget` is that of the whole load."""
 
-    def __init__(self, file: str) -> None:
+    def __init__(self, file: str, budget: Budget | None = None) -> None:
         self.file = file
+        self.budget = budget or Budget()
         self.problems: list[Problem] = []
         self.ignored: list[Problem] = []
         self.dropped = 0
+        self._seen: set[Problem] = set()
+
+    def spend(self, line: int, file: str = "", *, values: int = 0, characters: int = 0, steps: int = 0) -> None:
+        """Charge the budget for what is at `line`. Raises InvalidSpecError, which ends the load."""
+        if not self.budget.spend(values, characters, steps):
+            raise self.over_budget(line, file)
+
+    def over_budget(self, line: int, file: str = "", cause: str = "") -> InvalidSpecError:
+        """Return the error for a budget that ran out at `line`, with the problems found so far."""
+        found = Problem(message=f"{self.budget.exceeded} {cause}".strip(), file=file or self.file, line=line)
+        problems = in_order((found, *self.problems))
+        return InvalidSpecError(f"{found}; nothing was changed", problems=problems, hint=_SMALLER)
 
     def refuse(self, line: int, key: str, message: str, allowed: str = "", *, file: str = "") -> None:
         """Record an error. `file` names another file of the same project."""
-        found = Problem(message=message, file=file or self.file, line=line, key=key, allowed=allowed)
-        if found in self.problems:
+        self.spend(line, file, steps=_PROBLEM_STEPS + (len(message) + len(allowed)) // 64)
+        message, allowed = message[:_TEXT_MAX], allowed[:_TEXT_MAX]
+        found = Problem(message=message, file=file or self.file, line=line, key=key[:_TEXT_MAX], allowed=allowed)
+        if found in self._seen:
             return
         if len(self.problems) >= PROBLEMS_MAX:
             self.dropped += 1
             return
+        self._seen.add(found)
         self.problems.append(found)
 
     def ignore(self, line: int, key: str, message: str, *, file: str = "") -> None:
         """Record a harmless setting that has no effect."""
-        found = Problem(message=message, file=file or self.file, line=line, key=key)
-        if len(self.ignored) < PROBLEMS_MAX and found not in self.ignored:
+        found = Problem(message=message[:_TEXT_MAX], file=file or self.file, line=line, key=key)
+        if len(self.ignored) < PROBLEMS_MAX and found not in self._seen:
+            self._seen.add(found)
             self.ignored.append(found)
+
+
+def is_over_budget(error: InvalidSpecError) -> bool:
+    """Return whether a load was stopped at a limit, so that there is no point in repeating it."""
+    return error.hint == _SMALLER
 
 
 def in_order(problems: Iterable[Problem]) -> tuple[Problem, ...]:

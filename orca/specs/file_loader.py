@@ -1,9 +1,10 @@
 """Load service files from disk. Blocks; call from a thread."""
 
+import os
 import re
 import stat
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError, PayloadTooLargeError, Problem
 from orca.model.ids import ProjectName
 from orca.model.spec import ServiceSpec
+from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.compose_project_name import NameSources, former_name, project_of
 from orca.specs.env_file import EnvTextError, parse_env
 from orca.specs.error_collector import Findings
@@ -83,9 +85,9 @@ def _peek(file: Path) -> Node | None:
     """Return the first document of a readable Compose file, without interpolation."""
     try:
         text = read_bounded(file, SPEC_BYTES_MAX, "").decode("utf-8-sig") if _is_compose(file) else ""
-    except (OSError, ValueError, PayloadTooLargeError):
+        return next(iter(parse_documents(text, Findings("")) or ()), None)
+    except (OSError, ValueError, PayloadTooLargeError, InvalidSpecError):
         return None
-    return next(iter(parse_documents(text, Findings("")) or ()), None)
 
 
 def _is_compose(file: Path) -> bool:
@@ -102,6 +104,7 @@ class _Loader:
     profiles: frozenset[str]
     options: ComposeOptions
     is_foreign: bool
+    budget: Budget = field(default_factory=Budget)
 
     def readings(self) -> list[FileReading]:
         root = self.root
@@ -162,7 +165,7 @@ class _Loader:
         directory = files[0].resolve().parent
         listed = variables.get("COMPOSE_PROFILES", "").split(",")
         context = Context(
-            findings=Findings(sources[0][0]),
+            findings=Findings(sources[0][0], self.budget),
             files=FileAccess(_reader_in(directory, self.root if self.is_foreign else None)),
             project=self.project or (project_of(directory.name) if directory.parent.name == _TREE else None),
             environment=variables,
@@ -181,7 +184,8 @@ class _Loader:
         if self.options.has_env_files and file.is_file():
             text = read_bounded(file, SPEC_BYTES_MAX, "an environment file").decode("utf-8-sig", "replace")
             names = set(re.findall(r"^(?:export )?(\w+)=", text, re.MULTILINE)) - self.environment.keys()
-            if used := sorted(name for name in names if any(name.encode() in content for _, content in sources)):
+            words = {word for _, content in sources for word in re.findall(rb"\w+", content)}
+            if used := sorted(name for name in names if name.encode() in words):
                 advice = f"add `--env-file {file}` first to keep {', '.join(used)}"
                 findings.ignore(0, "", f"not read, because --env-file replaces it; {advice}", file=file.name)
 
@@ -193,7 +197,7 @@ class _Loader:
             return known
         self._check(directory / ".env")
         files = map(Path, listed.split(",")) if listed else _present(directory, (".env",))
-        return {**read_env_files(files, known), **known}
+        return {**read_env_files(files, known, self.budget), **known}
 
     def _content(self, file: Path) -> bytes:
         self._check(file)
@@ -201,9 +205,12 @@ class _Loader:
             hint = "specify a service.toml, a Compose file or a directory"
             raise NotFoundError(f"{self._shown(file)} does not exist", hint=hint)
         try:
-            return read_bounded(file, SPEC_BYTES_MAX, "a service file")
+            content = read_bounded(file, SPEC_BYTES_MAX, "a service file")
         except OSError as error:
             raise InvalidRequestError(f"cannot read {self._shown(file)}: {error.strerror or error}") from error
+        if not self.budget.spend(steps=FILE_STEPS + len(str(file)), read_bytes=len(content)):
+            raise Findings(self._shown(file), self.budget).over_budget(1)
+        return content
 
     def _check(self, path: Path) -> None:
         if self.is_foreign:
@@ -250,23 +257,30 @@ def _reader_in(directory: Path, fence: Path | None) -> Callable[[str], bytes]:
 
 def read_bounded(file: Path, limit: int, what: str) -> bytes:
     """Read a regular file. Raises OSError, or PayloadTooLargeError above `limit` bytes."""
-    with file.open("rb") as stream:
-        mode = file.stat().st_mode
-        if not stat.S_ISREG(mode):
-            raise OSError(f"{file} is not a regular file")
-        content = stream.read(limit + 1)
-    if len(content) > limit:
+    if not stat.S_ISREG(file.stat().st_mode):  # opening a pipe would block, and opening a device can have effects
+        raise OSError(f"{file} is not a regular file")
+    with open(file, "rb", opener=lambda path, flags: os.open(path, flags | os.O_NONBLOCK)) as stream:
+        size = os.fstat(stream.fileno()).st_size
+        content = b"" if size > limit else stream.read(size + 1) or b""
+        if len(content) > size:  # it has grown, or is in /proc
+            content += stream.read(limit) or b""
+    if max(size, len(content)) > limit:
         raise PayloadTooLargeError(f"{file} is too large: the limit for {what} is {limit} bytes")
     return content
 
 
-def read_env_files(files: Iterable[Path], environment: Mapping[str, str]) -> dict[str, str]:
+def read_env_files(
+    files: Iterable[Path], environment: Mapping[str, str], budget: Budget | None = None
+) -> dict[str, str]:
     """Merge env files in order; references prefer `environment`. Raises InvalidSpecError or InvalidRequestError."""
     found: dict[str, str] = {}
+    budget = budget or Budget()
     for file in files:
         try:
-            values = parse_env(read_env_text(file), environment, earlier=found)
+            values = parse_env(read_env_text(file), environment, earlier=found, budget=budget)
         except EnvTextError as error:
+            if budget.exceeded:
+                raise Findings(str(file), budget).over_budget(error.line) from error
             problem = Problem(message=str(error), file=str(file), line=error.line, allowed="NAME=value lines")
             raise InvalidSpecError(f"{problem}; nothing was deployed", problems=(problem,)) from error
         found |= {name: value for name, value in values.items() if value is not None}

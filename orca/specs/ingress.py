@@ -7,7 +7,7 @@ from orca.model.ids import ServiceName
 from orca.model.ingress import Balance, CopyProtocol, HttpsMode, IngressSpec, RelayedPort, TlsSpec
 from orca.model.spec import ServiceSpec
 from orca.specs.error_collector import Fault, shown
-from orca.specs.ports import parse_ports
+from orca.specs.ports import read_port_range
 from orca.specs.reader_types import Context
 from orca.specs.route_rules import RULE_KEYS, header_faults, read_rules
 from orca.specs.secret_files import secret_or_file
@@ -75,7 +75,7 @@ def _read_ports(item: Item, origins: dict[str, Item], protocol: str) -> tuple[Re
     found: list[RelayedPort] = []
     for one in item.items_or_one():
         try:
-            ports = parse_ports(str(one.node.value))
+            ports = read_port_range(one, str(one.node.value))
         except ValueError as problem:
             one.refuse(str(problem), _PORT_ALLOWED)
             continue

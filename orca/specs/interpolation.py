@@ -9,9 +9,9 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from orca.specs.budget import Budget
+
 DEPTH_MAX: Final = 8
-OUTPUT_CHARACTERS_MAX: Final = 4 * 2**20
-"""Limit for a whole file, so that repeating a long variable cannot exhaust memory."""
 
 _REFERENCE: Final = re.compile(
     r"\$(?:(?P<dollar>\$)|(?P<secret>\{secrets\.[^}$]*\})|(?P<bare>[A-Za-z_]\w*)"
@@ -19,6 +19,7 @@ _REFERENCE: Final = re.compile(
     re.ASCII,
 )
 _BRACE: Final = re.compile(r"\{.?|\}|\n")
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _HOW: Final = "use ${NAME}, ${NAME:-default}, or $$ for a dollar sign"
 
 
@@ -32,10 +33,12 @@ class Interpolator:
     With `keeps_unset`, a reference to an unset variable stays as written instead of becoming empty.
     """
 
-    def __init__(self, environment: Mapping[str, str], *, keeps_unset: bool = False) -> None:
+    def __init__(
+        self, environment: Mapping[str, str], budget: Budget | None = None, *, keeps_unset: bool = False
+    ) -> None:
         self._environment = environment
         self._keeps_unset = keeps_unset
-        self._budget = OUTPUT_CHARACTERS_MAX
+        self._budget = budget or Budget()
         self.unset: list[str] = []
 
     def fill(self, text: str) -> str:
@@ -44,28 +47,31 @@ class Interpolator:
 
     def _expand(self, text: str, depth: int) -> str:
         pieces, at = [], 0
+        self._spend(0, len(text) // 16)
         while (found := _REFERENCE.search(text, at)) is not None:
             pieces.append(text[at : found.start()])
             value, at = self._replace(found, depth)
-            self._spend(len(value) + len(pieces[-1]))
+            self._spend(len(value), 2)
             pieces.append(value)
         return "".join((*pieces, text[at:]))
 
-    def _spend(self, characters: int) -> None:
-        self._budget -= characters
-        if self._budget < 0:
-            raise InterpolationError(f"variables expand to more than {OUTPUT_CHARACTERS_MAX} characters")
+    def _spend(self, characters: int, steps: int) -> None:
+        if not self._budget.spend(characters=characters, steps=steps):
+            raise InterpolationError(self._budget.exceeded)
 
     def _replace(self, found: re.Match[str], depth: int) -> tuple[str, int]:
         """Return the value of one reference and the offset after it."""
         text, name, operator = found.string, found["bare"] or found["braced"], found["operator"]
         if found["dollar"] or found["secret"]:
             return found["dollar"] or found[0], found.end()
-        if name is None or depth >= DEPTH_MAX:
+        if depth >= DEPTH_MAX:
+            raise InterpolationError(f"variables are nested too deeply: the limit is {DEPTH_MAX} levels")
+        if name is None:
             raise InterpolationError(f"invalid variable {text[found.start() : found.start() + 12]!r}; {_HOW}")
         value = self._environment.get(name)
-        if value is not None and any("\ud800" <= character <= "\udfff" for character in value):
+        if value is not None and not value.isascii() and _SURROGATE.search(value):
             raise InterpolationError(f"variable {name} is not valid UTF-8")
+        self._spend(0, len(value or "") // 256)
         if operator is None:
             if value is None:
                 self.unset.append(name)

@@ -43,6 +43,20 @@ def text_at(node: Node, key: str) -> str:
     return entry.value if entry is not None and isinstance(entry.value, str) else ""
 
 
+def size_of(node: Node) -> tuple[int, int]:
+    """Return the number of values and of characters in `node`, counting shared ones each time."""
+    pending, characters = [node], 0
+    for one in pending:
+        if isinstance(value := one.value, str):
+            characters += len(value)
+        elif isinstance(value, dict):
+            characters += sum(map(len, value))
+            pending += value.values()
+        elif isinstance(value, tuple):
+            pending += value
+    return len(pending), characters
+
+
 def kind_of(value: object) -> str:
     """Return the user-facing name of the type of `value`."""
     names: tuple[tuple[type | tuple[type, ...], str], ...] = (

@@ -5,8 +5,11 @@ from typing import Final
 
 from orca.model.spec import PortSpec, Protocol
 from orca.specs.error_collector import shown
+from orca.specs.typed_cursor import Item
 
 RANGE_MAX: Final = 1_000
+TEXT_MAX: Final = 200
+"""No valid port is longer. The patterns take quadratic time on some long texts."""
 PORT_ALLOWED: Final = '80, "8080:80", "127.0.0.1:53:53/udp"'
 
 _PORT: Final = re.compile(
@@ -15,9 +18,16 @@ _PORT: Final = re.compile(
 )
 
 
+def read_port_range(item: Item, text: str) -> tuple[PortSpec, ...]:
+    """Return `parse_ports` of the `text` of `item`, and charge the load for them. Raises ValueError."""
+    ports = parse_ports(text)
+    item.spend(values=len(ports) - 1, steps=6 * len(ports))
+    return ports
+
+
 def parse_ports(text: str) -> tuple[PortSpec, ...]:
     """Parse a port or port range. The numbers are validated later. Raises ValueError."""
-    match = _PORT.fullmatch(text.strip())
+    match = _PORT.fullmatch(text.strip()) if len(text) <= TEXT_MAX else None
     if match is None:
         raise ValueError(f"invalid port {shown(text)}: expected a value such as {PORT_ALLOWED}")
     name = (match["protocol"] or "tcp").lower()

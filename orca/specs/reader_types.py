@@ -10,6 +10,7 @@ from orca.errors import OrcaError, Problem
 from orca.model.build import BuildSpec
 from orca.model.ids import BlobDigest, ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
+from orca.specs.budget import FILE_STEPS
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import Findings
 from orca.specs.typed_cursor import Item
@@ -31,23 +32,38 @@ class FileAccess:
         self.secrets: dict[str, bytes] = {}
         self._read_file = read_file
         self._contents: dict[str, bytes] = {}
+        self._digests: dict[bytes, BlobDigest] = {}
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The files that were read."""
+        return tuple(self._contents)
 
     def keep(self, content: bytes) -> BlobDigest:
         """Store `content` and return its digest."""
-        digest = BlobDigest("sha256:" + hashlib.sha256(content).hexdigest())
-        self.blobs[digest] = content
+        if (digest := self._digests.get(content)) is None:
+            digest = self._digests[content] = BlobDigest("sha256:" + hashlib.sha256(content).hexdigest())
+            self.blobs[digest] = content
         return digest
 
-    def load(self, item: Item, path: str, *, is_required: bool = True) -> bytes | None:
-        """Read `path`, or record a problem on `item` and return None. A missing optional file is not a problem."""
+    def load(self, item: Item, path: str, *, is_required: bool = True, is_inline: bool = True) -> bytes | None:
+        """Read `path`, or record a problem on `item` and return None. A missing optional file is not a problem.
+
+        Content that `is_inline` becomes a part of the spec, so it is charged at each use.
+        """
+        content = self._contents[path] if path in self._contents else self._read(item, path, is_required)
+        if content is not None and is_inline:
+            item.spend(characters=len(content))
+        return content
+
+    def _read(self, item: Item, path: str, is_required: bool) -> bytes | None:
         if self._read_file is None:
             item.refuse(
                 f"cannot read file {path!r}: a spec sent through the API cannot refer to local files",
                 "inline content, or run `orca deploy` where the file is",
             )
             return None
-        if path in self._contents:
-            return self._contents[path]
+        item.spend(steps=FILE_STEPS + len(path))
         try:
             content = self._read_file(path)
         except FileNotFoundError:
@@ -61,6 +77,7 @@ class FileAccess:
         except OrcaError as problem:
             item.refuse(problem.message)
             return None
+        item.spend(read_bytes=len(content))
         self._contents[path] = content
         return content
 
@@ -140,6 +157,7 @@ class FileReading(msgspec.Struct, kw_only=True):
     files: FileAccess
     services: list[ReadService] = []
     names: ProjectNames | None = None
+    directory: str = ""
 
     @property
     def ignored(self) -> tuple[Problem, ...]:

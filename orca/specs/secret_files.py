@@ -13,7 +13,7 @@ def secret_or_file(entry: Item, own: str, allowed: str, context: Context) -> str
         return None
     names = referenced_secrets(text)
     if not names:
-        content = context.files.load(entry, text)
+        content = context.files.load(entry, text, is_inline=False)
         if content is None:
             return None
         context.files.secrets[own] = content

@@ -34,7 +34,7 @@ from orca.specs.error_collector import shown
 from orca.specs.field_short_syntax import clean_target, read_argv, read_mode, read_volume, resolve_path
 from orca.specs.gpu import read_gpu
 from orca.specs.mount_options import VOLUME_KEYS, read_volume_options, with_volume_options
-from orca.specs.ports import PORT_ALLOWED, parse_ports
+from orca.specs.ports import PORT_ALLOWED, read_port_range
 from orca.specs.reader_types import Context, note_origins
 from orca.specs.stored_content import read_digest
 from orca.specs.typed_cursor import Item, Section
@@ -86,7 +86,7 @@ def _port(item: Item) -> tuple[PortSpec, ...]:
         )
     if isinstance(item.node.value, str):
         try:
-            return parse_ports(item.node.value)
+            return read_port_range(item, item.node.value)
         except ValueError as problem:
             item.refuse(str(problem), PORT_ALLOWED)
             return ()
@@ -284,7 +284,7 @@ def _read_file(target: str, item: Item, context: Context) -> FileSpec | None:
         return None
     if key == "secret":
         return FileSpec(target=target, secret=text, mode=mode)
-    content = text.encode() if key == "text" else context.files.load(source, text)
+    content = text.encode() if key == "text" else context.files.load(source, text, is_inline=False)
     return None if content is None else FileSpec(target=target, content=context.files.keep(content), mode=mode)
 
 

@@ -5,6 +5,7 @@ Specs from the API have only been type-checked, so every number, name and path i
 
 import re
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from typing import Final
 
 from orca.model.allowed_hosts import FORMS, parse_rule
@@ -53,7 +54,6 @@ _WORD: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 _IMAGE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:/@+-]{0,511}")
 _URL_PATH_QUERY: Final = re.compile(r"/[A-Za-z0-9\-._~!$&'()*+,;=:@%/?]{0,2047}")
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
-_OPEN_SECRET: Final = re.compile(r"\$\{secrets\.[^}]*\Z")
 _NAME_ALLOWED: Final = "1 to 63 lowercase letters, digits and inner '-', such as web-1"
 _PORT_ALLOWED: Final = "1 to 65535"
 _REFERENCE_ALLOWED: Final = "${secrets.NAME}, where NAME has letters, digits, '_', '.' and '-'"
@@ -82,6 +82,9 @@ def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
         find_scale_faults,
         _rollout,
     )
+    if excess := list(_counts(spec)):  # some checks compare every pair of entries
+        yield from excess
+        return
     for check in checks:
         yield from check(spec)
 
@@ -95,6 +98,11 @@ def _identity(spec: ServiceSpec) -> Iterator[Fault]:
         if not _LABEL.fullmatch(name):
             yield Fault(path, f"invalid name {shown(str(name))}", _NAME_ALLOWED)
     yield from _within("replicas", spec.replicas, 0, REPLICAS_MAX)
+
+
+def _counts(spec: ServiceSpec) -> Iterator[Fault]:
+    if len(spec.ports) > PORTS_MAX:
+        yield Fault("ports", f"too many ports: {len(spec.ports)}", f"at most {PORTS_MAX}")
     for path in ("env", "labels", "mounts", "files", "routes", "depends_on", "networks", "aliases"):
         if len(getattr(spec, path)) > ENTRIES_MAX:
             yield Fault(path, "too many entries", f"at most {ENTRIES_MAX}")
@@ -129,8 +137,6 @@ def _container(spec: ServiceSpec, image: ContainerImage) -> Iterator[Fault]:
 
 
 def _ports(spec: ServiceSpec) -> Iterator[Fault]:
-    if len(spec.ports) > PORTS_MAX:
-        yield Fault("ports", f"too many ports: {len(spec.ports)}", f"at most {PORTS_MAX}")
     seen: set[PortSpec] = set()
     for index, port in enumerate(spec.ports):
         path = f"ports[{index}]"
@@ -147,27 +153,27 @@ def _ports(spec: ServiceSpec) -> Iterator[Fault]:
             yield Fault(path, "an internal service cannot publish a host port", "internal = false, or no host port")
 
 
-def _tcp_ports(spec: ServiceSpec) -> tuple[int, ...]:
-    return tuple(dict.fromkeys(port.port for port in spec.ports if port.protocol is Protocol.TCP))
+def _tcp_ports(spec: ServiceSpec) -> dict[int, None]:
+    return dict.fromkeys(port.port for port in spec.ports if port.protocol is Protocol.TCP)
 
 
-def _port_fault(path: str, port: int | None, spec: ServiceSpec, what: str) -> Iterator[Fault]:
-    """Check that `port` (None for the main port) is a TCP port of `spec`."""
-    known = _tcp_ports(spec)
+def _port_fault(path: str, port: int | None, spec: ServiceSpec, known: dict[int, None], what: str) -> Iterator[Fault]:
+    """Check that `port` (None for the main port) is among the `known` TCP ports of `spec`."""
     if not known:
         message = f"{what} needs a TCP port, but the service has none"
         yield Fault(path, message, "a service with port = 80, for example", is_about_ports=True)
     elif (spec.main_port if port is None else port) not in known:
         named = f"port {port}" if port is not None else f"the main port {spec.main_port}"
-        allowed = "one of " + ", ".join(map(str, known[:20]))
+        allowed = "one of " + ", ".join(map(str, islice(known, 20)))
         yield Fault(path, f"{what} uses {named}, which is not a TCP port of the service", allowed, is_about_ports=True)
 
 
 def _routes(spec: ServiceSpec) -> Iterator[Fault]:
+    known = _tcp_ports(spec)
     for index, route in enumerate(spec.routes):
         path = f"routes[{index}]"
         yield from find_route_faults(path, route)
-        yield from _port_fault(path, route.port, spec, "a route")
+        yield from _port_fault(path, route.port, spec, known, "a route")
         if spec.internal:
             yield Fault(path, "an internal service cannot have a route", "internal = false, or no domain or path")
 
@@ -187,7 +193,7 @@ def _probe(path: str, probe: ProbeSpec, spec: ServiceSpec) -> Iterator[Fault]:
             yield Fault(path, "the probe has no command", 'a command such as ["pg_isready"]')
         yield from texts(path, check.command)
     else:
-        yield from _port_fault(path, check.port, spec, "the probe")
+        yield from _port_fault(path, check.port, spec, _tcp_ports(spec), "the probe")
     if isinstance(check, HttpCheck):
         if not _URL_PATH_QUERY.fullmatch(check.path):
             yield Fault(path, f"invalid path {shown(check.path)}", "a path such as /healthz")
@@ -206,7 +212,7 @@ def _env_and_labels(spec: ServiceSpec) -> Iterator[Fault]:
         if not name or "=" in name or "\0" in name or len(name) > 512:
             yield Fault(path, f"invalid variable name {shown(name)}", "a name without '='")
         yield from texts(path, (value,))
-        if _OPEN_SECRET.search(value):
+        if "${secrets." in value.rpartition("}")[2]:
             yield Fault(path, f"missing closing brace in secret reference {shown(value)}", _REFERENCE_ALLOWED)
         yield from _secret_names(path, referenced_secrets(value))
     for name, value in spec.labels.items():
@@ -301,11 +307,13 @@ def _mount(path: str, mount: MountSpec) -> Iterator[Fault]:
 
 def _names(spec: ServiceSpec) -> Iterator[Fault]:
     for path, names in (("networks", spec.networks), ("aliases", spec.aliases)):
+        seen: set[str] = set()
         for index, name in enumerate(names):
             if not _WORD.fullmatch(name):
                 yield Fault(f"{path}[{index}]", f"invalid name {shown(name)}", "letters, digits, '_', '.', '-'")
-            if name in names[:index]:
+            if name in seen:
                 yield Fault(f"{path}[{index}]", f"duplicate name {shown(name)}", "each name once")
+            seen.add(name)
 
 
 def _stages(spec: ServiceSpec) -> Iterator[Fault]:
@@ -403,17 +411,17 @@ def _public_names(spec: ServiceSpec) -> Iterator[Fault]:
 
 def _relayed(spec: ServiceSpec) -> Iterator[Fault]:
     """Validate TCP and UDP forwarding and TLS passthrough."""
-    ingress = spec.ingress
+    ingress, tcp = spec.ingress, _tcp_ports(spec)
     for number, one in enumerate(ingress.tcp):
         path = f"ingress.tcp[{number}]"
         yield from _within(path, one.listen, 1, 65535)
-        yield from _port_fault(path, one.port, spec, "a forwarded port")
-    known = [port.port for port in spec.ports if port.protocol is Protocol.UDP]
+        yield from _port_fault(path, one.port, spec, tcp, "a forwarded port")
+    known = dict.fromkeys(port.port for port in spec.ports if port.protocol is Protocol.UDP)
     for number, one in enumerate(ingress.udp):
         path = f"ingress.udp[{number}]"
         yield from _within(path, one.listen, 1, 65535)
         if one.port not in known:
-            allowed = f"one of {', '.join(map(str, known))}" if known else f'ports = ["{one.port}/udp"]'
+            allowed = f"one of {', '.join(map(str, islice(known, 20)))}" if known else f'ports = ["{one.port}/udp"]'
             yield Fault(path, f"port {one.port} is not a UDP port of the service", allowed, is_about_ports=True)
     if ingress.passes_tls and not any(route.domain for route in spec.routes):
         message = "TLS passthrough requires a domain"

@@ -25,7 +25,9 @@ def read_digest(item: Item, context: Context) -> BlobDigest | None:
         item.refuse(f"invalid digest {shown(text)}", "sha256: and 64 hex digits, as written by `orca export`")
         return None
     digest = BlobDigest(text)
-    content = None if context.directory is None else context.files.load(item, blob_path(digest), is_required=False)
+    if context.directory is None:
+        return digest
+    content = context.files.load(item, blob_path(digest), is_required=False, is_inline=False)
     if content is not None and context.files.keep(content) != digest:
         item.refuse(
             f"{blob_path(digest)} does not match its digest", "the unchanged file, or a path instead of a digest"

@@ -13,8 +13,9 @@ def decode_text(text: bytes | str, filename: str, findings: Findings) -> str | N
     if len(text) > SPEC_BYTES_MAX:
         raise PayloadTooLargeError(
             f"{filename} has {len(text)} bytes; the limit for a service file is {SPEC_BYTES_MAX} (1 MiB)",
-            problems=(Problem(message="the file is too large", file=filename, allowed="at most 1 MiB"),),
+            problems=(Problem(message="the file is too large", file=filename, line=1, allowed="at most 1 MiB"),),
         )
+    findings.spend(1, filename, characters=len(text))
     try:
         raw = text if isinstance(text, bytes) else text.encode()
     except UnicodeEncodeError as problem:

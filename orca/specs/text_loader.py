@@ -2,7 +2,7 @@
 
 import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -25,13 +25,15 @@ from orca.specs.text_decoding import decode_text
 from orca.specs.toml_parser import parse_toml
 from orca.specs.yaml_parser import parse_documents
 
+_ECHO_STEPS: Final = 20
+
 
 class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     """Result of loading a service file or a directory of them.
 
     `blobs` (Wasm modules and `files`, by digest) and `secrets` (values from a Compose file) must be stored, and
     `builds` built, before the specs are deployed. `ignored` lists harmless settings that have no effect. `kind` is
-    `toml` or `compose`; `names` is set for the latter.
+    `toml` or `compose`; `names` is set for the latter. `sources` are the other files that were read.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -42,6 +44,7 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     kind: str = "toml"
     relative_binds: tuple[RelativeBind, ...] = ()
     names: ProjectNames | None = None
+    sources: tuple[str, ...] = ()
 
 
 def load_text(  # noqa: PLR0913 - the inputs are independent
@@ -106,7 +109,12 @@ def read_sources(sources: Sequence[tuple[str, bytes | str]], context: Context, n
     """Parse one TOML file, or the Compose files of one project in merge order. `sources` are names and contents."""
     findings = context.findings
     texts = [(name, decode_text(content, name, findings)) for name, content in sources]
-    reading = FileReading(findings=findings, kind=_kind_of(texts[0][1] or "", texts[0][0]), files=context.files)
+    reading = FileReading(
+        findings=findings,
+        kind=_kind_of(texts[0][1] or "", texts[0][0]),
+        files=context.files,
+        directory=context.directory or "",
+    )
     root: Node | None = None
     if reading.kind == "toml":
         if len(sources) > 1:
@@ -153,6 +161,7 @@ def validate_readings(readings: list[FileReading], existing: Iterable[ServiceSpe
         kind=readings[0].kind if readings else "toml",
         relative_binds=tuple(bind for findings, service in placed for bind in relative_binds(service, findings.file)),
         names=readings[0].names if readings else None,
+        sources=tuple(posixpath.join(one.directory, path) for one in readings for path in one.files.paths),
     )
 
 
@@ -176,7 +185,9 @@ class _FaultReporter:
         """Record `fault` at the line that its field came from."""
         origin = self._service.origin(fault.path)
         is_echo = origin.line in self._known or (self._has_broken_ports and fault.is_about_ports)
-        if not is_echo:
+        if is_echo:
+            origin.spend(steps=_ECHO_STEPS)
+        else:
             origin.refuse(fault.message, fault.allowed)
 
 

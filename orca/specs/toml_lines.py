@@ -8,6 +8,7 @@ quadratic time on a key with 100,000 parts.
 import bisect
 import contextlib
 import re
+from collections.abc import Callable
 from typing import Final, NoReturn, TypeAlias
 
 import msgspec
@@ -57,17 +58,21 @@ class _InvalidTomlError(Exception):
     """The scanner reached invalid TOML."""
 
 
-def find_places(text: str) -> TomlPlaces:
-    """Scan `text` up to the first syntax error, in linear time. Raises NestedTooDeepError."""
-    scanner = _Scanner(text)
+def find_places(text: str, count: Callable[[int], None] = lambda _line: None) -> TomlPlaces:
+    """Scan `text` up to the first syntax error, in linear time. Raises NestedTooDeepError.
+
+    `count` is called with the line of every key and value.
+    """
+    scanner = _Scanner(text, count)
     with contextlib.suppress(_InvalidTomlError):  # tomllib reports it
         scanner.scan()
     return TomlPlaces(lines=scanner.lines, duplicates=tuple(scanner.duplicates))
 
 
 class _Scanner:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, count: Callable[[int], None]) -> None:
         self.text = text
+        self._count = count
         self.at = 0
         self.lines: dict[Path, int] = {}
         self.duplicates: list[Duplicate] = []
@@ -141,6 +146,7 @@ class _Scanner:
         parts: list[str] = []
         while True:
             self._skip(_SPACE)
+            self._count(self._line())
             parts.append(self._scan_key_part())
             if len(parts) > DEPTH_MAX:
                 raise NestedTooDeepError(self._line())
@@ -161,6 +167,7 @@ class _Scanner:
     def _scan_value(self, path: Path, depth: int) -> None:
         if depth > DEPTH_MAX:
             raise NestedTooDeepError(self._line())
+        self._count(self._line())
         first = self.text[self.at : self.at + 1]
         if first == "[":
             self._scan_array(path, depth)

@@ -1,5 +1,6 @@
 """Parse TOML into a document with line numbers."""
 
+import math
 import re
 import tomllib
 from typing import Any, Final
@@ -9,13 +10,16 @@ from orca.specs.parse_tree import DEPTH_MAX, Node
 from orca.specs.toml_lines import NestedTooDeepError, Path, TomlPlaces, find_places
 
 _PLACE: Final = re.compile(r"\s*\(at (?:line (\d+), column (\d+)|end of document)\)\s*$")
+_INTEGER_BITS_MAX: Final = 1_000
+"""Python can neither print nor convert a much larger number, which no setting accepts."""
 _DUPLICATE_WORDS: Final = ("overwrite", "twice", "duplicate")
 
 
 def parse_toml(text: str, findings: Findings) -> Node | None:
     """Parse `text`, or record the syntax error and return None."""
+    findings.spend(1, steps=len(text) // 16)
     try:
-        places = find_places(text)
+        places = find_places(text, lambda line: findings.spend(line, values=1, steps=2))
     except NestedTooDeepError as problem:
         findings.refuse(problem.line, "", str(problem), f"at most {DEPTH_MAX} levels")
         return None
@@ -55,6 +59,8 @@ def _to_node(value: Any, path: Path, line: int, lines: dict[Path, int]) -> Node:
         return Node({str(key): _to_node(child, (*path, key), line, lines) for key, child in value.items()}, line)
     if isinstance(value, list):
         return Node(tuple(_to_node(child, (*path, n), line, lines) for n, child in enumerate(value)), line)
+    if isinstance(value, int) and value.bit_length() > _INTEGER_BITS_MAX:
+        value = math.inf
     return Node(value, line)
 
 

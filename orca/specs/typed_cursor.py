@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final, TypeVar
 
 from orca.model.units import Bytes, MilliCpu, parse_bytes, parse_cpu, parse_duration_s
-from orca.specs.error_collector import Findings, shown
+from orca.specs.error_collector import PROBLEMS_MAX, Findings, shown
 from orca.specs.parse_tree import Node, kind_of
 
 T = TypeVar("T")
@@ -18,6 +18,9 @@ D = TypeVar("D")
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,18}")
 _TRUE: Final = frozenset({"true", "yes", "y", "on"})
 _FALSE: Final = frozenset({"false", "no", "n", "off"})
+_STEP_CHARACTERS: Final = 64
+_SUGGESTION_STEPS: Final = 500
+_PLAIN_KEY: Final = re.compile(r"[\w\-/]{1,64}")
 INTEGER_MAX: Final = 2**53
 KEY_ALIASES: Final = {
     "ask": "forward_auth",
@@ -72,10 +75,22 @@ class Item:
         """Record that this value has no effect."""
         self.findings.ignore(self.line, self.key, message, file=self.node.file)
 
+    def spend(self, *, values: int = 0, characters: int = 0, steps: int = 0, read_bytes: int = 0) -> None:
+        """Charge the load for what this value expands to. Raises InvalidSpecError."""
+        if not self.findings.budget.spend(values, characters, steps, read_bytes):
+            raise self.findings.over_budget(self.line, self.node.file)
+
     def _mistyped(self, wanted: str) -> None:
         value = self.node.value
         what = kind_of(value) if isinstance(value, (dict, tuple)) or value is None else shown(value)
         self.refuse(f"{what} is not {wanted}", wanted)
+
+    def suggestion(self, word: str, known: Iterable[str]) -> str:
+        """Return `suggestion`, which is slow, unless the problem would not be shown."""
+        if len(self.findings.problems) >= PROBLEMS_MAX:
+            return ""
+        self.spend(steps=_SUGGESTION_STEPS)
+        return suggestion(word, known)
 
     def text(self) -> str | None:
         """Read a string. In a loose file, any scalar is read as written."""
@@ -83,6 +98,8 @@ class Item:
         if not isinstance(value, str):
             self._mistyped("a string")
             return None
+        if len(value) >= _STEP_CHARACTERS:  # a definition is read again for each use
+            self.spend(steps=len(value) // _STEP_CHARACTERS)
         if "\0" in value:
             self.refuse("strings cannot contain NUL characters", "text without NUL")
             return None
@@ -166,7 +183,7 @@ class Item:
             self._mistyped(f"one of {allowed}")
             return None
         if value not in values:
-            self.refuse(f"unknown value {shown(value)}{suggestion(value, values)}", allowed)
+            self.refuse(f"unknown value {shown(value)}{self.suggestion(value, values)}", allowed)
             return None
         return values[value]
 
@@ -176,6 +193,7 @@ class Item:
         if not isinstance(value, tuple):
             self._mistyped("a list")
             return []
+        self.spend(steps=1 + len(value))
         return [Item(node, f"{self.key}[{n}]", self.findings) for n, node in enumerate(value)]
 
     def items_or_one(self) -> list["Item"]:
@@ -188,6 +206,7 @@ class Item:
         if not isinstance(value, dict):
             self._mistyped("a table")
             return []
+        self.spend(steps=1 + len(value))
         return [(key, Item(node, _joined(self.key, key), self.findings)) for key, node in value.items()]
 
     def strings(self) -> tuple[str, ...]:
@@ -240,7 +259,7 @@ class Section:
             elif ignored is not None and key in ignored:
                 entry.ignore(ignored[key])
             else:
-                entry.refuse(f"unknown key {shown(key)}{suggestion(key, self.known)}", ", ".join(self.known))
+                entry.refuse(f"unknown key {shown(key)}{entry.suggestion(key, self.known)}", ", ".join(self.known))
 
     def get(self, key: str) -> Item | None:
         """Return the item under `key`, or None."""
@@ -274,7 +293,7 @@ def suggestion(word: str, known: Iterable[str]) -> str:
 
 
 def _joined(parent: str, key: str) -> str:
-    name = key if re.fullmatch(r"[\w\-./]{1,64}", key) and "." not in key else shown(key)
+    name = key if _PLAIN_KEY.fullmatch(key) else shown(key)
     return f"{parent}.{name}" if parent else name
 
 

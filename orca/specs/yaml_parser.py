@@ -1,10 +1,11 @@
 """Parse YAML into a document with line numbers.
 
 The tree is built from parser events, so tags construct nothing, scalars keep their original text (`yes`, `1.10`,
-`0o17`), and nesting and alias expansion are limited while parsing. Aliases share their values, and a "billion laughs"
-file is rejected by counting each anchor's expanded size.
+`0o17`), and nesting and alias expansion are limited while parsing. Aliases share their values, but each is
+charged the size and depth of its anchor, so a "billion laughs" file is rejected before anything expands it.
 """
 
+import re
 from typing import Final
 
 import msgspec
@@ -15,9 +16,9 @@ from orca.specs.error_collector import Findings, shown
 from orca.specs.interpolation import InterpolationError, Interpolator
 from orca.specs.parse_tree import DEPTH_MAX, Node
 
-EXPANDED_NODES_MAX: Final = 200_000
-"""Limit on values after alias expansion. A 1 MiB Compose file without aliases has fewer."""
-
+_DIRECTIVES_MAX: Final = 1_000
+"""libyaml compares each `%TAG` directive with all earlier ones."""
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _TAGS: Final = frozenset(
     "tag:yaml.org,2002:" + name for name in ("str", "int", "float", "bool", "null", "map", "seq", "merge", "timestamp")
@@ -28,10 +29,12 @@ _LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class _Built(msgspec.Struct):
-    """A completed value, its expanded size, and its source text if it is a scalar."""
+    """A completed value, its expanded size and depth, and its source text if it is a scalar."""
 
     node: Node
     size: int = 1
+    characters: int = 0
+    depth: int = 0
     word: str | None = None
 
 
@@ -47,6 +50,7 @@ class _Open(msgspec.Struct):
     merges: list[_Built] = []
     key: _Built | None = None
     size: int = 1
+    characters: int = 0
 
 
 class _FatalYamlError(Exception):
@@ -79,7 +83,7 @@ def interpolate(node: Node, findings: Findings, interpolator: Interpolator) -> N
     try:
         value = interpolator.fill(value)
     except InterpolationError as problem:
-        findings.refuse(node.line, "", str(problem), file=node.file)
+        findings.refuse(node.line, "", str(problem), file=node.file)  # ends the load if the budget is spent
     for name in interpolator.unset:
         findings.ignore(node.line, "", f"variable {shown(name)} is not set; using an empty string", file=node.file)
     interpolator.unset.clear()
@@ -89,6 +93,10 @@ def interpolate(node: Node, findings: Findings, interpolator: Interpolator) -> N
 def parse_documents(text: str, findings: Findings, file: str = "") -> list[Node] | None:
     """Parse the non-empty documents in `text`, or record a problem and return None. `file` is set in every node."""
     composer = _Composer(findings, file)
+    if text.count("%TAG") > _DIRECTIVES_MAX:
+        line = text.count("\n", 0, text.rindex("%TAG")) + 1
+        findings.refuse(line, "", "too many %TAG directives", f"at most {_DIRECTIVES_MAX}", file=file)
+        return None
     try:
         for event in yaml.parse(text, Loader=_LOADER):
             composer.take(event)
@@ -115,34 +123,44 @@ class _Composer:
         self._file = file
         self._open: list[_Open] = []
         self._anchors: dict[str, _Built | None] = {}
-        self._size = 0
 
     def take(self, event: yaml.Event) -> None:
         """Process one parser event."""
         line = 1 if event.start_mark is None else event.start_mark.line + 1
         if isinstance(event, yaml.ScalarEvent):
+            self._findings.spend(line, self._file, values=1, steps=1)
             self._add(self._scalar(event, line), event.anchor)
         elif isinstance(event, yaml.AliasEvent):
-            self._add(self._alias(event.anchor or "", line), None)
+            built = self._alias(event.anchor or "", line)
+            if not self._findings.budget.spend(built.size, built.characters, steps=1):
+                raise self._findings.over_budget(line, self._file, "after alias expansion")
+            self._add(built, None)
         elif isinstance(event, (yaml.MappingStartEvent, yaml.SequenceStartEvent)):
             tag = _merge_tag(event.tag, line)
-            if len(self._open) >= DEPTH_MAX:
-                raise _FatalYamlError(line, "tables or lists are nested too deeply", f"at most {DEPTH_MAX} levels")
+            self._findings.spend(line, self._file, values=1, steps=3)
+            self._check_depth(1, line)
             if event.anchor is not None:
                 self._anchors[event.anchor] = None
             self._open.append(_Open(line, event.anchor, isinstance(event, yaml.MappingStartEvent), tag))
         elif isinstance(event, (yaml.MappingEndEvent, yaml.SequenceEndEvent)):
             done = self._open.pop()
-            self._add(self._close(done), done.anchor)
+            built = self._close(done)
+            self._check_depth(built.depth, done.line)
+            self._add(built, done.anchor)
+
+    def _check_depth(self, depth: int, line: int) -> None:
+        if len(self._open) + depth > DEPTH_MAX:
+            raise _FatalYamlError(line, "tables or lists are nested too deeply", f"at most {DEPTH_MAX} levels")
 
     def _scalar(self, event: yaml.ScalarEvent, line: int) -> _Built:
         value: str = event.value
         tag = _merge_tag(event.tag, line)
         is_plain = event.style in (None, "") and event.tag != "tag:yaml.org,2002:str"
-        if not value.isascii() and any("\ud800" <= character <= "\udfff" for character in value):
+        if not value.isascii() and _SURROGATE.search(value):
             raise _FatalYamlError(line, "unpaired Unicode surrogate", "Unicode text")
         content = None if is_plain and value in _NULLS else value
-        return _Built(Node(content, line, is_loose=True, is_plain=is_plain, tag=tag, file=self._file), word=value)
+        node = Node(content, line, is_loose=True, is_plain=is_plain, tag=tag, file=self._file)
+        return _Built(node, characters=len(value), word=value)
 
     def _alias(self, anchor: str, line: int) -> _Built:
         if anchor not in self._anchors:
@@ -156,14 +174,11 @@ class _Composer:
         if anchor is not None:
             self._anchors[anchor] = built
         if not self._open:
-            self._size += built.size
             self.documents.append(built.node)
             return
         parent = self._open[-1]
         parent.size += built.size
-        if self._size + parent.size > EXPANDED_NODES_MAX:
-            message = f"the file has more than {EXPANDED_NODES_MAX} values after alias expansion"
-            raise _FatalYamlError(built.node.line, message, "fewer values and aliases")
+        parent.characters += built.characters
         if not parent.is_table:
             parent.elements.append(built)
         elif parent.key is None:
@@ -180,7 +195,7 @@ class _Composer:
     def _close(self, done: _Open) -> _Built:
         if not done.is_table:
             nodes = tuple(built.node for built in done.elements)
-            return _Built(Node(nodes, done.line, is_loose=True, tag=done.tag, file=self._file), done.size)
+            return self._built(done, nodes, 1 + max((built.depth for built in done.elements), default=0))
         table: dict[str, Node] = {}
         for name, line, built in done.pairs:
             if name in table:
@@ -190,7 +205,13 @@ class _Composer:
             table[name] = replace(built.node, line=line)
         for built in done.merges:
             self._merge(table, built)
-        return _Built(Node(table, done.line, is_loose=True, tag=done.tag, file=self._file), done.size)
+        own = (1 + built.depth for _, _, built in done.pairs)
+        merged = (built.depth - isinstance(built.node.value, tuple) for built in done.merges)
+        return self._built(done, table, max((1, *own, *merged)))
+
+    def _built(self, done: _Open, value: tuple[Node, ...] | dict[str, Node], depth: int) -> _Built:
+        node = Node(value, done.line, is_loose=True, tag=done.tag, file=self._file)
+        return _Built(node, done.size, done.characters, depth)
 
     def _merge(self, table: dict[str, Node], built: _Built) -> None:
         value = built.node.value

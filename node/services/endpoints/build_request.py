@@ -11,7 +11,7 @@ from node.api.caller import Caller
 from node.api.query_param_types import BuildQuery
 from node.api.routing import BUILD_BYTES_MAX, JSON_BYTES_MAX, Call, NoBody, check_content_type, decode_json
 from node.workloads.images.build_permissions import check_confined_options, project_of_name
-from orca.errors import InvalidRequestError, PayloadTooLargeError
+from orca.errors import UNREADABLE, InvalidRequestError, PayloadTooLargeError
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, BuildOptions
 from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
@@ -55,7 +55,7 @@ def _build_logins(call: Call[Any, Any]) -> dict[str, RegistryCredentials]:
     header = call.request.header(BUILD_LOGINS_HEADER)
     try:
         return msgspec.json.decode(base64.b64decode(header), type=dict[str, RegistryCredentials]) if header else {}
-    except (ValueError, msgspec.DecodeError):
+    except (ValueError, *UNREADABLE):
         raise InvalidRequestError(
             f"invalid header {BUILD_LOGINS_HEADER}: must be base64 of a JSON object of credentials by registry"
         ) from None

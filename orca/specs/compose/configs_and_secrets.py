@@ -86,10 +86,11 @@ def _content(definition: Item, context: Context) -> bytes | None:
             definition.refuse("the content is missing", "file: ./path, content: text or environment: NAME")
         return None
     if source is table.get("file"):
-        return context.files.load(source, text)
+        return context.files.load(source, text, is_inline=False)
     if source is table.get("content"):
         return text.encode()
     if text not in context.environment:
         source.refuse(f"variable {shown(text)} is not set", "a variable from the environment or .env")
         return None
+    source.spend(steps=len(context.environment[text]) // 64)
     return context.environment[text].encode()

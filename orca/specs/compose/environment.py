@@ -1,5 +1,6 @@
 """Read the `environment` and `env_file` of a Compose service."""
 
+import posixpath
 from collections import ChainMap
 from collections.abc import Mapping, MutableMapping
 from typing import cast
@@ -8,6 +9,7 @@ from orca.specs.compose.name_value_lists import read_pairs
 from orca.specs.env_file import EnvTextError, parse_env, parse_raw_env
 from orca.specs.error_collector import shown
 from orca.specs.reader_types import Context, note_origins
+from orca.specs.text_decoding import SPEC_BYTES_MAX
 from orca.specs.typed_cursor import Item, Section
 
 
@@ -52,21 +54,33 @@ def read_env_file(
     is_raw: bool = False,
 ) -> dict[str, str]:
     """Read the env file that `item` names. For `variables` and `earlier`, see `parse_env`."""
-    content = context.files.load(item, path, is_required=is_required)
+    content = context.files.load(item, path, is_required=is_required, is_inline=False)
+    if content is not None and len(content) > SPEC_BYTES_MAX:
+        item.refuse(f"file {shown(path)} is too large", "at most 1 MiB")
+        return {}
+    budget = item.findings.budget
     unset: list[tuple[int, str]] = []
     try:
         text = (content or b"").decode("utf-8-sig")
-        values = parse_raw_env(text) if is_raw else parse_env(text, variables, earlier=earlier, unset=unset)
+        values = (
+            parse_raw_env(text, budget)
+            if is_raw
+            else parse_env(text, variables, earlier=earlier, unset=unset, budget=budget)
+        )
     except UnicodeDecodeError:
         item.refuse(f"file {shown(path)} is not valid UTF-8", "UTF-8 text")
         return {}
     except EnvTextError as problem:
+        if budget.exceeded:
+            file = posixpath.normpath(posixpath.join(posixpath.dirname(item.findings.file), path))
+            raise item.findings.over_budget(problem.line, file) from problem
         item.refuse(f"cannot parse line {problem.line} of {shown(path)}: {problem}", "NAME=value")
         return {}
     if "\r" in text and "\n" not in text:
         item.ignore(f"as in Compose, a carriage return does not end a line in {shown(path)}; save it with line feeds")
     for line, name in unset:
         item.ignore(f"variable {shown(name)} on line {line} of {shown(path)} is not set; using an empty string")
+    item.spend(characters=sum(len(variables.get(name, "")) for name, value in values.items() if value is None))
     filled = ((name, variables.get(name) if value is None else value) for name, value in values.items())
     return {name: value for name, value in filled if value is not None}
 

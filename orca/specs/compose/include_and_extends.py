@@ -10,21 +10,20 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from orca.specs.budget import FILE_STEPS
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.merge import SERVICE, merge, without_tags
 from orca.specs.compose.relative_paths import join_path, rebase, with_build_contexts
 from orca.specs.error_collector import shown
 from orca.specs.interpolation import Interpolator
-from orca.specs.parse_tree import Node, as_table, text_at
+from orca.specs.parse_tree import Node, as_list, as_table, size_of, text_at
 from orca.specs.reader_types import Context
-from orca.specs.text_decoding import decode_text
+from orca.specs.text_decoding import SPEC_BYTES_MAX, decode_text
 from orca.specs.typed_cursor import Item, Section
-from orca.specs.yaml_parser import EXPANDED_NODES_MAX, interpolate, parse_documents
+from orca.specs.yaml_parser import interpolate, parse_documents
 
 NESTING_MAX: Final = 32
 """Limit on a chain of `include` or `extends`. It also ends a cycle through symbolic links."""
-VALUES_MAX: Final = 5 * EXPANDED_NODES_MAX
-"""Limit on the values that `include` and `extends` add to a project."""
 _RESOURCES: Final = ("services", "volumes", "networks", "configs", "secrets", "models")
 
 
@@ -36,46 +35,37 @@ class _Scope(msgspec.Struct, frozen=True):
     trail: tuple[str, ...] = ()
 
 
-class _TooLargeError(Exception):
-    """The project exceeds VALUES_MAX."""
-
-
 def assemble(documents: Sequence[Node], context: Context) -> Node | None:
     """Merge parsed `documents` in order. Problems are recorded in `context.findings`."""
-    try:
-        return _Assembler(context).merged(documents, _Scope(".", context.environment))
-    except _TooLargeError:
-        context.findings.refuse(1, "", f"include and extends add more than {VALUES_MAX} values", "fewer values")
-        return None
+    return _Assembler(context).merged(documents, _Scope(".", context.environment))
 
 
 class _Assembler:
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._budget = VALUES_MAX
         self._bases: dict[tuple[str, tuple[str, ...]], dict[str, Node] | None] = {}
 
     def merged(self, documents: Sequence[Node], scope: _Scope) -> Node | None:
         """Return the complete document, with paths relative to the directory of `scope`."""
         result: Node | None = None
         for raw in documents:
-            document = interpolate(raw, self._context.findings, Interpolator(scope.environment))
+            document = self._interpolated(raw, scope)
             if not isinstance(document.value, dict):
                 self._item(document, "").entries()  # reports it
                 continue
             document = self._with_extends(self._with_includes(document, scope), scope)
-            result = without_tags(document if result is None else merge(result, document))
+            result = document if result is None else merge(result, document)
+            self._item(raw, "").spend(steps=10 + size_of(result)[0])
+            result = without_tags(result)
         return result
 
     def _item(self, node: Node, key: str) -> Item:
         return Item(node, key, self._context.findings)
 
-    def _spend(self, node: Node) -> None:
-        self._budget -= 1
-        if self._budget < 0:
-            raise _TooLargeError
-        for one in node.value if isinstance(node.value, tuple) else as_table(node).values():
-            self._spend(one)
+    def _interpolated(self, document: Node, scope: _Scope) -> Node:
+        findings = self._context.findings
+        self._item(document, "").spend(steps=size_of(document)[0] // 2)
+        return interpolate(document, findings, Interpolator(scope.environment, findings.budget))
 
     def _parse(self, item: Item, path: str) -> list[Node] | None:
         """Parse the file that `item` refers to."""
@@ -84,12 +74,13 @@ class _Assembler:
             return None
         findings = self._context.findings
         name = posixpath.normpath(posixpath.join(posixpath.dirname(findings.file), path))
-        content = self._context.files.load(item, path)
+        item.spend(steps=FILE_STEPS)
+        content = self._context.files.load(item, path, is_inline=False)
+        if content is not None and len(content) > SPEC_BYTES_MAX:
+            item.refuse(f"file {shown(path)} is too large", "at most 1 MiB")
+            return None
         text = None if content is None else decode_text(content, name, findings)
-        documents = None if text is None else parse_documents(text, findings, name)
-        for document in documents or ():
-            self._spend(document)
-        return documents
+        return None if text is None else parse_documents(text, findings, name)
 
     def _with_includes(self, document: Node, scope: _Scope) -> Node:
         table = dict(as_table(document))
@@ -97,6 +88,8 @@ class _Assembler:
         included: Node | None = None
         for item in [] if listed is None or listed.value is None else self._item(listed, "include").items():
             if (found := self._include(item, scope)) is not None:
+                sections = () if included is None else as_table(included).values()
+                item.spend(steps=sum(len(as_table(one)) + len(as_list(one)) for one in sections) // 64)
                 included = found if included is None else merge(included, _new_in(found, included))
         for key, node in ({} if included is None else as_table(included)).items():
             table[key] = merge(node, table[key], (key,)) if key in table else node
@@ -123,13 +116,17 @@ class _Assembler:
         directory = posixpath.normpath(directory or posixpath.dirname(names[0]))
         inner = join_path(scope.directory, directory)
         variables = self._variables(item, env_files, scope, inner)
+        item.spend(steps=(len(variables) + len(scope.environment)) // 32)
         parsed = [self._parse(one, file) for one, file in zip(paths, files, strict=True)]
         documents = [document for file in parsed for document in file or ()]
         found = self.merged(documents, _Scope(inner, {**variables, **scope.environment}, (*scope.trail, files[0])))
         if found is None:
             return None
         own = {name: value for name, value in variables.items() if name not in scope.environment}
+        values, characters = size_of(found)
+        item.spend(steps=2 * values + values * len(directory) // 64)
         found = _with_variables(rebase(with_build_contexts(found), directory), own)
+        item.spend(characters=max(0, size_of(found)[1] - characters))
         return replace(found, value={key: node for key, node in as_table(found).items() if key in _RESOURCES})
 
     def _variables(self, item: Item, env_files: list[Item] | None, scope: _Scope, directory: str) -> dict[str, str]:
@@ -178,7 +175,10 @@ class _Assembler:
             item.refuse(f"extends cycle: {cycle}", "services that do not extend each other")
             return service
         base = without_tags(self._extended(wanted, file, services, scope, trail), SERVICE)
-        self._spend(base)
+        values, characters = size_of(base)
+        item.spend(steps=10 + 2 * values)
+        if len(trail) == 1:  # the other links of a chain are not kept
+            item.spend(values=values, characters=characters)
         return replace(service, value=merge(base, replace(service, tag=""), SERVICE).value)
 
     def _services_of(self, item: Item, file: str, scope: _Scope) -> dict[str, Node] | None:
@@ -188,7 +188,8 @@ class _Assembler:
             documents = self._parse(item, join_path(scope.directory, file))
             services: dict[str, Node] = {}
             for raw in documents or ():
-                document = interpolate(raw, self._context.findings, Interpolator(scope.environment))
+                document = self._interpolated(raw, scope)
+                item.spend(steps=size_of(document)[0] * (1 + len(file) // 64))
                 table = as_table(rebase(document, posixpath.normpath(posixpath.dirname(file))))
                 services |= as_table(table["services"]) if "services" in table else {}
             self._bases[key] = None if documents is None else services

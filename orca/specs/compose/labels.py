@@ -29,6 +29,7 @@ def read_service_labels(
     given: dict[str, tuple[Item, str]] = {}
     for item in section.read("label_file", Item.items_or_one, []):
         if (path := item.filled_text()) is not None:
+            item.spend(steps=len(given) // 8)
             earlier = {name: value for name, (_, value) in given.items()}
             given |= {name: (item, value) for name, value in read_env_file(item, path, context, {}, earlier).items()}
     for holder in (deploy, section):
@@ -74,6 +75,7 @@ def read_routes(
         port = Item(replace(chosen[0].node, value=chosen[1]), chosen[0].key, item.findings).integer()
     prefix = "/" if path is None else clean_prefix(path[1])
     names: list[str | None] = [None] if domain is None else [name.strip().lower() for name in domain[1].split(",")]
+    item.spend(values=len(names), steps=8 * len(names))
     for index in range(len(names)):
         origins[f"routes[{index}]"] = item
         if path is not None:

@@ -23,6 +23,7 @@ def read_pairs(item: Item, environment: Mapping[str, str]) -> dict[str, str]:
             if text := entry.text():  # an unset variable leaves an empty entry
                 name, mark, value = text.partition("=")
                 given[name] = value if mark else None
+    item.spend(characters=sum(len(environment.get(name, "")) for name, value in given.items() if value is None))
     filled = ((name, environment.get(name) if value is None else value) for name, value in given.items())
     return {name: value for name, value in filled if value is not None}
 

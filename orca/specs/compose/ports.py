@@ -9,7 +9,7 @@ from orca.model.spec import (
     PortSpec,
     Protocol,
 )
-from orca.specs.ports import PORT_ALLOWED, parse_ports, parse_range
+from orca.specs.ports import PORT_ALLOWED, TEXT_MAX, parse_range, read_port_range
 from orca.specs.typed_cursor import Item, Section
 
 _CHOSEN_BY_DOCKER: Final = re.compile(r"(?:.*:)?0?:(?P<port>[0-9-]+(?:/\w+)?)")
@@ -29,8 +29,9 @@ def read_ports(section: Section, origins: dict[str, Item]) -> tuple[PortSpec, ..
             item.ignore("not published because no host port is given; routes and other services can still reach it")
         for port in made:
             _add(found, port, item, origins)
+    known = {(port.port, port.protocol) for port in found}
     for item in [] if (expose := section.get("expose")) is None else expose.items():
-        made, known = _short_port(item), {(port.port, port.protocol) for port in found}
+        made = _short_port(item)
         if made and made[0].host_port is not None:
             item.ignore("expose does not publish a host port; move this entry to `ports` for that")
         for port in made:
@@ -49,14 +50,14 @@ def _short_port(item: Item) -> tuple[PortSpec, ...]:
     text = item.text()
     if text is None:
         return ()
-    text = _EMPTY_PARTS.sub("", text.strip())
+    text = _EMPTY_PARTS.sub("", text.strip()[: 2 * TEXT_MAX])
     if (found := _CHOSEN_BY_DOCKER.fullmatch(text)) is not None:
         text = found["port"]
     elif (found := _ONE_OF_A_RANGE.fullmatch(text)) is not None:
         item.ignore(_FIRST_PORT)
         text = found["first"] + found["port"]
     try:
-        return parse_ports(text)
+        return read_port_range(item, text)
     except ValueError as problem:
         item.refuse(str(problem), PORT_ALLOWED)
         return ()
@@ -82,6 +83,7 @@ def _long_port(item: Item) -> tuple[PortSpec, ...]:
     except ValueError as problem:
         published.refuse(str(problem), '"8080"')
         return ()
+    published.spend(steps=len(hosts) // 64)
     if len(hosts) != 1:
         published.ignore(_FIRST_PORT)
     made = PortSpec(port=target, protocol=protocol, host_port=hosts[0] or None)

@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from orca.model.ids import ServiceName
@@ -65,6 +66,7 @@ def read_mounts(
                 continue
             options = declared.volume_options.get(mount.source, MountOptions())
             mount = with_volume_options(replace(mount, source=kept), options)
+            _spend(item, mount)
         origins[f"mounts[{len(found)}]"] = item
         found.append(mount)
     for item in [] if (tmpfs := section.get("tmpfs")) is None else tmpfs.items_or_one():
@@ -73,6 +75,12 @@ def read_mounts(
             origins[f"mounts[{len(found)}]"] = item
             found.append(mount)
     return tuple(found)
+
+
+def _spend(item: Item, mount: MountSpec) -> None:
+    """Charge for a mount that repeats a definition from elsewhere."""
+    size = len(msgspec.json.encode(mount))
+    item.spend(values=1, characters=size, steps=8 + size // 64)
 
 
 def _long_volume(item: Item, context: Context) -> MountSpec | None:
@@ -180,8 +188,12 @@ def _with_mounts_of(service: ReadService, other: ReadService, item: Item, is_rea
         item.refuse(f"service {other.spec.name} declares no volumes", "its image's VOLUME paths under its `volumes`")
     item.ignore(f"only the volumes that {other.spec.name} declares are shared, not other VOLUME paths of its image")
     mounts, dependencies = list(spec.mounts), list(spec.depends_on)
+    item.spend(steps=10 + len(offered) + (len(origins) + len(mounts) + len(dependencies)) // 8)
+    targets = {one.target for one in mounts}
     for index, mount in offered:
-        if all(one.target != mount.target for one in mounts):
+        if mount.target not in targets:
+            _spend(item, mount)
+            targets.add(mount.target)
             origins[f"mounts[{len(mounts)}]"] = other.origin(f"mounts[{index}]")
             mounts.append(replace(mount, read_only=mount.read_only or is_read_only))
     if all(one.service != other.spec.name for one in dependencies):

@@ -122,10 +122,10 @@ def test_problem_names_the_file_and_line_that_it_is_in(shop, files, where, said)
 
 
 def test_files_that_include_each_other_many_times_are_rejected_without_expanding(shop, monkeypatch):
-    monkeypatch.setattr("orca.specs.compose.include_and_extends.VALUES_MAX", 10_000)
+    monkeypatch.setattr("orca.specs.budget.VALUES_MAX", 10_000)
     padding = json.dumps(list(range(100)))
     files = {f"{n}.yaml": f"include: [{n + 1}.yaml, {n + 1}.yaml]\nx-a: {padding}" for n in range(25)}
-    with pytest.raises(InvalidSpecError, match="add more than"):
+    with pytest.raises(InvalidSpecError, match="more than 10000 values"):
         load_path(write_files(shop, files | {"25.yaml": APP, "compose.yaml": "include: [0.yaml]"}))
 
 
