@@ -61,7 +61,7 @@ class Findings:
 
     def refuse(self, line: int, key: str, message: str, allowed: str = "", *, file: str = "") -> None:
         """Record an error. `file` names another file of the same project."""
-        self.spend(line, file, steps=_PROBLEM_STEPS + (len(message) + len(allowed)) // 64)
+        self.spend(line, file, steps=_PROBLEM_STEPS + (len(message) + len(allowed)) // 16)
         message, allowed = message[:_TEXT_MAX], allowed[:_TEXT_MAX]
         found = Problem(message=message, file=file or self.file, line=line, key=key[:_TEXT_MAX], allowed=allowed)
         if found in self._seen:

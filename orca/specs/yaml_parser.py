@@ -137,7 +137,7 @@ class _Composer:
             self._add(built, None)
         elif isinstance(event, (yaml.MappingStartEvent, yaml.SequenceStartEvent)):
             tag = _merge_tag(event.tag, line)
-            self._findings.spend(line, self._file, values=1, steps=3)
+            self._findings.spend(line, self._file, values=1, steps=5)
             self._check_depth(1, line)
             if event.anchor is not None:
                 self._anchors[event.anchor] = None

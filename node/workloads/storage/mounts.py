@@ -12,13 +12,14 @@ from consensus.state.commands import ReportMissingVolume
 from node.cluster.backup.volumes import VolumeData
 from node.core.proposer import Log
 from node.runtime.bind_source_inspection import inspect_path
+from node.runtime.bind_sources import BindSources
 from node.workloads.storage.config_bundles import unpack_bundle
 from node.workloads.storage.start_check import has_own_data
 from orca.clock_rng_ids import Clock
-from orca.errors import NotAvailableError, OrcaError
+from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName, dns_label
-from orca.model.spec import MountSpec, RuntimeKind, ServiceSpec
+from orca.model.spec import MountKind, MountSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import (
     Volume,
     image_mounts,
@@ -28,6 +29,7 @@ from orca.model.storage import (
     volumes_of,
     written_volumes,
 )
+from orca.safe_paths import Directory
 
 REPORT_TIMEOUT_S: Final = 5.0
 
@@ -76,10 +78,12 @@ class Mounts:
         self._volumes = volumes
         self._engine = engine
         self._files_dir = files_dir
+        self._binds = BindSources(files_dir.parent)
         self._blob_path = blob_path
 
     async def prepare(self, allocation: Allocation, spec: ServiceSpec) -> ServiceSpec:
         """Return `spec` with resolved mounts. Raises NotAvailableError rather than start without known data."""
+        real = await self._resolve_binds(spec)
         if needs_exclusive_data(spec):
             await self._check_abandoned_writers(allocation, spec)
             await self._check_compose_writers(allocation, spec)
@@ -87,12 +91,23 @@ class Mounts:
             await self._check(allocation, spec.runtime, volume)
         for volume in volumes_of(spec, allocation.slot):
             if volume.path and not (await inspect_path(volume.path)).exists:
-                await self._create_directory(allocation, volume)
+                await self._create_directory(allocation, volume, real[volume.path])
         for mount in filter(is_socket_directory, spec.mounts):
-            if not mount.must_exist and not (await inspect_path(mount.source)).exists:
-                await _make_directory(mount.source)
+            if mount.source in real and not mount.must_exist and not (await inspect_path(mount.source)).exists:
+                await _make_directory(real[mount.source])
         mounts = [await self._unpack(allocation, index, mount) for index, mount in enumerate(spec.mounts)]
         return replace(spec, mounts=(*mounts, *image_mounts(spec, allocation.slot)))
+
+    async def _resolve_binds(self, spec: ServiceSpec) -> dict[str, Path]:
+        """Return where each bind source leads. The engine would follow a link that another replica has planted."""
+        sources = (one.source for one in spec.mounts if one.kind is MountKind.BIND and one.content is None)
+        try:
+            await self._binds.record(spec)
+            return {
+                path: await self._binds.resolve(path, is_strict=spec.runtime is RuntimeKind.WASM) for path in sources
+            }
+        except ConflictError as error:
+            raise NotAvailableError(error.message) from error
 
     async def _check_abandoned_writers(self, allocation: Allocation, spec: ServiceSpec) -> None:
         """Containers outlive their node, so a host that is restored or joins again may still run the old writer."""
@@ -132,7 +147,7 @@ class Mounts:
             await self._replica.propose(report)
         raise NotAvailableError(f"volume {volume.label} is missing on this node; not starting with an empty one")
 
-    async def _create_directory(self, allocation: Allocation, volume: Volume) -> None:
+    async def _create_directory(self, allocation: Allocation, volume: Volume, real: Path) -> None:
         mount, record = volume.mount, self._replica.state.volumes.get(volume.id)
         # Without a location, the other nodes were never checked, and one of them may have the data.
         is_planned = record is not None and bool(
@@ -142,7 +157,7 @@ class Mounts:
             raise NotAvailableError(
                 f"bind source {volume.path} does not exist on this node; create or mount it, then deploy again"
             )
-        await _make_directory(volume.path)
+        await _make_directory(real)
 
     async def _unpack(self, allocation: Allocation, index: int, mount: MountSpec) -> MountSpec:
         if mount.content is None:
@@ -162,9 +177,12 @@ async def take_fingerprint(volume: Volume, data: VolumeData) -> str:
     return await data.fingerprint(volume.project, volume.name)
 
 
-async def _make_directory(path: str) -> None:
+async def _make_directory(path: Path) -> None:
+    def make() -> None:
+        with Directory(path, create=0o777) as made:
+            made.pinned.chmod(0o755)
+
     try:
-        await trio.Path(path).mkdir(parents=True, exist_ok=True)
-        await trio.Path(path).chmod(0o755)
+        await trio.to_thread.run_sync(make)
     except OSError as error:
         raise NotAvailableError(f"cannot create bind source {path}: {error.strerror}") from error

@@ -14,7 +14,7 @@ from node.mesh.message_decoder import reader
 from node.mesh.stream_purpose import Purpose
 from node.workloads.storage.transfer.context import TransferContext
 from node.workloads.storage.transfer.local_volumes import disk_usage
-from orca.errors import OrcaError, RuntimeUnavailableError
+from orca.errors import ConflictError, OrcaError, RuntimeUnavailableError
 from orca.model.ids import NodeId
 
 SIZES_S: Final = 4.0
@@ -94,7 +94,7 @@ class VolumeInventory:
         for name, ref in sorted(refs.items()):
             if request.volume in {"", name} and (not request.projects or name.partition("/")[0] in request.projects):
                 found[name] = FoundVolume()
-                with trio.move_on_at(deadline), suppress(RuntimeUnavailableError):
+                with trio.move_on_at(deadline), suppress(RuntimeUnavailableError, ConflictError):
                     if request.volume and name in state.volumes:
                         found[name] = FoundVolume(
                             is_lost=not await context.volumes.is_recorded_data(ref, state, context.node)

@@ -74,7 +74,7 @@ class _Assembler:
             return None
         findings = self._context.findings
         name = posixpath.normpath(posixpath.join(posixpath.dirname(findings.file), path))
-        item.spend(steps=FILE_STEPS)
+        item.spend(steps=2 * FILE_STEPS)
         content = self._context.files.load(item, path, is_inline=False)
         if content is not None and len(content) > SPEC_BYTES_MAX:
             item.refuse(f"file {shown(path)} is too large", "at most 1 MiB")

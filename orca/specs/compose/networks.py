@@ -57,6 +57,7 @@ def _read_attachments(
     for name, item in entries:
         if name != "default" and name not in service.declared.networks:
             allowed = ", ".join(sorted({"default", *service.declared.networks}))
+            item.spend(steps=len(service.declared.networks) // 4)
             item.refuse(f"network {shown(name)} is not declared at the top level", allowed)
         origins[f"network.attachments.{name}"] = item
         found[name] = PLAIN_ATTACHMENT
@@ -90,6 +91,8 @@ def _read_links(section: Section, service: ComposeService, origins: dict[str, It
 
 def _renamed(mode: str, item: Item | None, service: ComposeService) -> str:
     """Return `mode` with the Orca name of the service that it refers to, by its own name or its container's."""
+    if mode.startswith("container:"):
+        service.item.spend(steps=len(service.names) // 4)
     for name, entry in service.declared.services.items() if mode.startswith("container:") else ():
         if mode == f"container:{text_at(entry.node, 'container_name') or f'{service.project}-{name}-1'}":
             mode = SERVICE_PREFIX + name
@@ -129,7 +132,8 @@ def with_networks(
         ports = (PortSpec(port=port.port, protocol=port.protocol) for port in spec.ports)
         spec = replace(spec, ports=tuple(dict.fromkeys(ports)))
     each = [one.aliases for one in attachments.values()]
-    common = [alias for alias in (each[0] if each else ()) if all(alias in others for others in each)]
+    everywhere = set(each[0]).intersection(*each) if each else set()
+    common = [alias for alias in (each[0] if each else ()) if alias in everywhere]
     options = options_of(spec)
     spec = with_options(
         replace(spec, networks=tuple(attachments), aliases=_names(common, section, service, origins)),
@@ -141,7 +145,7 @@ def with_networks(
         mode=mode,
         definitions=definitions,
         attachments={
-            name: replace(one, aliases=tuple(alias for alias in one.aliases if alias not in common))
+            name: replace(one, aliases=tuple(alias for alias in one.aliases if alias not in everywhere))
             for name, one in attachments.items()
         },
         links=_read_links(section, service, origins),
@@ -173,7 +177,8 @@ def connect_services(services: list[ReadService], declared: Declared) -> list[Re
     in_links = {name for one in services if _linked(one) for name in (one.spec.name, *_linked(one))}
     connected = []
     for service in services:
-        implied = [name for name in _linked(service) if all(one.service != name for one in service.spec.depends_on)]
+        listed = {one.service for one in service.spec.depends_on}
+        implied = [name for name in _linked(service) if name not in listed]
         dependencies = (*service.spec.depends_on, *(DependencySpec(service=name, restarts=True) for name in implied))
         spec = following(replace(service.spec, depends_on=dependencies))
         if network_of(spec).mode == "bridge" and spec.name in in_links and not spec.networks:

@@ -17,6 +17,7 @@ from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import slots_of
 from node.cluster.backup.volumes import VolumeData
 from node.runtime.bind_source_inspection import COPIES, inspect_path
+from node.runtime.bind_sources import BindSources
 from node.runtime.volume_directory import VolumeDirectory
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.runtime.wasm.mounts import VOLUME_NAME
@@ -26,6 +27,7 @@ from orca.errors import ConflictError, RuntimeUnavailableError
 from orca.model.ids import NodeId, ProjectName
 from orca.model.spec import RuntimeKind
 from orca.model.storage import local_volumes
+from orca.safe_paths import Directory
 
 if TYPE_CHECKING:
     from node.runtime.docker.volume_paths import ContainerMount, DockerVolume, DockerVolumePaths
@@ -59,9 +61,16 @@ async def on_disk(call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
 
 
 async def disk_usage(path: Path) -> int | None:
-    """Return the bytes that a directory or file occupies, or None if it cannot be read."""
-    command = ["du", "-sk", f"--exclude={COPIES}", "--", str(path)]
-    done = await trio.run_process(command, capture_stdout=True, stderr=subprocess.DEVNULL, check=False)
+    """Return the bytes that a directory or file occupies, or None if it cannot be read. Follows no link."""
+    try:
+        parent = await trio.to_thread.run_sync(Directory, path.parent, abandon_on_cancel=True)
+    except OSError:
+        return None
+    command = ["du", "-sk", f"--exclude={COPIES}", "--", path.name or "."]
+    with parent:
+        done = await trio.run_process(
+            command, cwd=parent.pinned, capture_stdout=True, stderr=subprocess.DEVNULL, check=False
+        )
     size = done.stdout.partition(b"\t")[0]  # files that vanish meanwhile make it fail, but it still prints the total
     return int(size) * 1024 if size.isdigit() and os.access(path, os.R_OK) else None
 
@@ -82,13 +91,14 @@ class LocalVolumes:
     ) -> None:
         self._docker = docker
         self._wasm_dir = wasm_dir
+        self._binds = BindSources(wasm_dir.parent)
         self._data = data
         self._state = state
 
     async def find(self, ref: VolumeRef) -> list[LocalVolume]:
-        """Return every place where the volume, or a copy of it, may be."""
+        """Return every place where the volume, or a copy of it, may be. Raises ConflictError for a planted link."""
         if ref.path:
-            return [LocalVolume(ref, Storage.BIND, await on_disk(VolumeDirectory, ref.path))]
+            return [await self.create(ref, Storage.BIND)]
         project, name = _split(ref)
         found = [] if ref.engine_name or not VOLUME_NAME.fullmatch(name) else [await self.create(ref, Storage.WASM)]
         try:
@@ -102,9 +112,10 @@ class LocalVolumes:
     async def create(self, ref: VolumeRef, storage: Storage) -> LocalVolume:
         """Return the place for a copy. Only Docker needs the volume to exist for that."""
         project, name = _split(ref)
+        if storage is not Storage.DOCKER and ref.path:
+            return LocalVolume(ref, storage, VolumeDirectory(await self._binds.resolve(ref.path), is_resolved=True))
         if storage is not Storage.DOCKER:
-            path = ref.path or self._wasm_dir / project / name
-            return LocalVolume(ref, storage, await on_disk(VolumeDirectory, path))
+            return LocalVolume(ref, storage, await on_disk(VolumeDirectory, self._wasm_dir / project / name))
         if self._docker is None:
             raise ConflictError(f"volume {ref.label} needs Docker, which is disabled")
         return await _of_docker(ref, await self._docker.create(project, name, ref.engine_name))

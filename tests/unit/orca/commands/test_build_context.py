@@ -87,3 +87,21 @@ async def test_context_that_cannot_be_used_is_named(tmp_path: Path) -> None:
         await tar_of(tmp_path)
     with pytest.raises(InvalidRequestError, match="not a directory"):
         await tar_of(tmp_path / "nowhere")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "path"),
+    [("*a" * 40 + "b", "a" * 200), ("**/a/" * 40 + "b", "a/" * 200 + "a"), ("**/" * 99 + "b", "a/" * 99)],
+)
+def test_ignore_pattern_with_many_wildcards_does_not_backtrack(pattern: str, path: str) -> None:
+    assert not IgnoreRules(pattern).excludes(path)
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [("a\n" * 5001, 5001), ("a\n" + "b" * 2**17, 2), ("a\n\n[z-a]", 3)],
+    ids=["count", "size", "range"],
+)
+def test_unusable_ignore_file_is_rejected_with_its_line(text: str, line: int) -> None:
+    with pytest.raises(ValueError, match=f"line {line}:"):
+        IgnoreRules(text)

@@ -116,7 +116,7 @@ EXCESSIVE = {
     "TOML arrays": (lambda: {"service.toml": "a = " + "[" * 5000 + "]" * 5000}, "nested deeper"),
     "TOML tables": (lambda: {"service.toml": "a = " + "{a = " * 5000 + "1" + "}" * 5000}, "nested deeper"),
     "TOML values": (lambda: {"service.toml": "a = " + listed("1", 100_000)}, "more than"),
-    "TOML number": (lambda: {"service.toml": TOML + "memory = 0x" + "f" * 10_000}, "is not"),
+    "TOML number": (lambda: {"service.toml": TOML + "replicas = 0x" + "f" * 10_000}, "is not"),
     "tree of files": (lambda: {f"services/p{n}/service.toml": TOML + "#" * 100_000 for n in range(30)}, "steps"),
 }
 
