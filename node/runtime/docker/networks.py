@@ -45,7 +45,7 @@ class Networks:
     def __init__(self, cluster: ClusterId, calls: SdkPool) -> None:
         self._cluster = cluster
         self._calls = calls
-        self._known: dict[str, str] = {}
+        self._known: dict[tuple[ProjectName, str], str] = {}
         self._unusual: set[str] = set()
         self._engine = ContainerEngine()
         self._creating = trio.Lock()
@@ -81,13 +81,14 @@ class Networks:
         """
         names = []
         for name, network in docker_networks(spec).items():
-            if name not in self._known:
+            key = (spec.project, name)  # `eu-default` in project `shop` has the same name as `default` in `shop-eu`
+            if key not in self._known:
                 async with self._creating:  # two new networks must not pick the same subnet
-                    if name not in self._known:
-                        self._known[name] = await self._ensure_one(spec, network, name)
+                    if key not in self._known:
+                        self._known[key] = await self._ensure_one(spec, network, name)
             elif definition_of(spec, network).name:  # others may change a shared network
-                self._known[name] = await self._ensure_one(spec, network, name)
-            names.append(self._known[name])
+                self._known[key] = await self._ensure_one(spec, network, name)
+            names.append(self._known[key])
         if names:
             require_reachable(self._engine, spec, (self.bridges.get(name, "") for name in names))
         return tuple(names)
@@ -179,10 +180,11 @@ def _find_or_create(
             if subnets <= {pool.get("Subnet") for pool in network["IPAM"].get("Config") or ()}:
                 return network
     # Containers may be on the second name from when the first had another owner, and new ones must join them.
-    fallback = f"{name}-{cluster}"
-    for candidate in (fallback,) if not definition.name and _named(client, fallback) else (name, fallback):
+    fallback, labels = f"{name}-{cluster}", owner_labels(cluster, project)
+    has_moved = not definition.name and any(_owner(one, labels) == labels for one in _named(client, fallback))
+    for candidate in (fallback,) if has_moved else (name, fallback):
         for _ in range(ATTEMPTS_MAX):
-            own, foreign = ensure_network(client, candidate, owner_labels(cluster, project), definition, subnet)
+            own, foreign = ensure_network(client, candidate, labels, definition, subnet)
             if foreign:
                 _remove_idle(client, own)
                 if definition.name:

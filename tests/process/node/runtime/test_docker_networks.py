@@ -70,3 +70,17 @@ async def test_container_stuck_on_an_ambiguous_name_joins_the_network_in_use(sub
     assert networks(subject) == in_use
     container = docker("ps", "-q", "--filter", f"label=orca.allocation={stuck.allocation}").strip()
     assert "front" in docker("inspect", "-f", "{{json .NetworkSettings.Networks}}", container)
+
+
+async def test_projects_whose_networks_have_the_same_docker_name_stay_apart(subject: DockerSubject) -> None:
+    replace = msgspec.structs.replace
+    victim, intruder, later = (subject.serving() for _ in range(3))
+    victim = replace(victim, spec=replace(victim.spec, project=f"{subject.project}-eu"))
+    intruder = replace(intruder, spec=replace(intruder.spec, networks=("eu-default",)))
+    for workloads in ((victim, intruder), (replace(later, spec=victim.spec),)):  # a new daemon has no cache
+        runtime = DockerRuntime(subject.cluster, victim.node, RealClock())
+        async with running(runtime):
+            for workload in workloads:
+                await launch(runtime, workload)
+    sizes = [docker("network", "inspect", "-f", "{{len .Containers}}", one).strip() for one in networks(subject)]
+    assert sorted(sizes) == ["1", "2"]
