@@ -128,22 +128,33 @@ def compare(previous: Previous, candidate: Candidate) -> Verdict:
 def needs_registry_consent(state: ClusterState, projects: Collection[ProjectName], image: str, pin: ImagePin) -> bool:
     """Return whether a caller limited to `projects` would get another project's image only because a node has it.
 
-    Tags on an engine are open to all projects, except those of a registry that another project logged in to.
+    Tags on an engine are open to all projects, except those that another project built, and those of a registry that
+    another project logged in to.
     """
     if not projects:
         return False
     reference = parse_reference(image)
     logins = filter(None, map(split_login_secret, state.secrets))
     is_private = any(registry == reference.registry and owner not in (None, *projects) for registry, owner in logins)
-    is_by_id = is_image_id(image)
+    is_by_id, specs = is_image_id(image), list(retained_specs(state))
+    is_private = is_private or any(one.project not in projects and _has_built(one, image, pin) for one in specs)
     if not (is_private or is_by_id or reference.digest):
         return False
-    specs = list(retained_specs(state))
     users = {one.project for one in specs if pin.fingerprint and pin_of(one).fingerprint == pin.fingerprint}
     if not users.isdisjoint(projects):
         return False
     foreign = {parse_reference(image_of(one)).repository for one in specs if one.project not in projects}
     return bool(users) or reference.repository in foreign or (is_by_id and not pin.digest)
+
+
+def _has_built(spec: ServiceSpec, image: str, pin: ImagePin) -> bool:
+    """Return whether `spec` runs a build of its project with the name `image` or the content of `pin`."""
+    own = pin_of(spec)
+    if own.origin is None or not own.is_local:
+        return False
+    repository = parse_reference(without_alias(image_of(spec))).repository
+    is_build = bool(own.origin.source) or repository == f"{spec.project}-{spec.name}"
+    return is_build and (repository == parse_reference(image).repository or is_same_image(own, pin))
 
 
 def is_image_id(image: str) -> bool:

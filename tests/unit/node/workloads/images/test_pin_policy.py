@@ -3,10 +3,19 @@
 import pytest
 
 from node.runtime.docker.response_parser import read_image
-from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict, compare, is_same_image
-from orca.model.image_pin import ImagePin
+from node.workloads.images.pin_policy import (
+    Candidate,
+    Evidence,
+    Previous,
+    Verdict,
+    compare,
+    is_same_image,
+    needs_registry_consent,
+)
+from orca.model.image_pin import ImagePin, with_pin
 from orca.model.image_reference import parse_reference
 from orca.model.spec import ImageOrigin
+from tests.support.consensus.desired_state import Cluster, make_spec
 
 RELEASED_EMPTY = "e32a262115ba1592c5bd0d296d0793e88353880404d5271b180ad424a458b1d7"
 
@@ -84,3 +93,16 @@ def test_pins_with_the_released_fingerprint_of_empty_images_differ_by_digest():
 )
 def test_names_are_read_as_docker_reads_them(image, registry, name):
     assert (parse_reference(image).registry, parse_reference(image).name) == (registry, name)
+
+
+@pytest.mark.parametrize(
+    ("image", "content", "is_denied"),
+    [("shop-web", "a", True), ("shop-web:latest", "newer", True), ("copy", "a", True), ("postgres", "b", False)],
+)
+def test_image_that_another_project_built_is_closed_to_a_limited_token(image, content, is_denied):
+    cluster = Cluster()
+    cluster.state.schema = 2
+    built = with_pin(make_spec("web", "shop-web", project="shop"), pin("a", source="s"))
+    assert not cluster.put(built, with_pin(make_spec("db", "postgres", project="shop"), pin("b"))).error
+    assert needs_registry_consent(cluster.state, ("blog",), image, pin(content)) == is_denied
+    assert not needs_registry_consent(cluster.state, ("blog", "shop"), image, pin(content))
