@@ -24,6 +24,7 @@ from consensus.state.commands import (
     ClusterCommand,
     Command,
     CommitPlan,
+    DomainCommand,
     LeaseCommand,
     LockCommand,
     MoveCommand,
@@ -67,6 +68,7 @@ from consensus.state.handlers.scaling import apply_autoscale
 from consensus.state.handlers.secret_versions import settle_secret_versions
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.handlers.services import apply_service, is_up_to_date
+from consensus.state.handlers.shared_domains import apply_domain, check_claims
 from consensus.state.handlers.tokens import apply_token
 from consensus.state.handlers.volume_cleanup import apply_cleanup
 from consensus.state.handlers.volume_moves import apply_move
@@ -99,6 +101,7 @@ def _handlers() -> dict[type, _Handler]:
         (WebhookCommand, apply_webhook),
         (LockCommand, apply_lock),
         (QuotaCommand, apply_quota),
+        (DomainCommand, apply_domain),
         (AlertCommand, apply_alert),
         (NotificationCommand, apply_notification),
         (OrderCommand, apply_order),
@@ -155,6 +158,7 @@ def _check_stamps(state: ClusterState, command: Command, request_id: RequestId |
 
 
 def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> HandlerResult:
+    check_claims(state, command)
     done = _HANDLERS[type(command)](state, at, command)
     settle_secret_versions(state, at, command)
     return done

@@ -13,13 +13,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.model.ids import ProjectName, WebhookId
 from orca.model.image_reference import DEFAULT_REGISTRY, parse_reference
 from orca.model.job_derivation import is_run
 from orca.model.spec import ContainerImage, ServiceSpec, WasmModule
 
 APPROVALS_SCHEMA: Final = 3
-_OWN_ACTORS: Final = ("auto-remediate", "schedule")
+_OWN_ACTORS: Final = (REMEDIATION_ACTOR, "schedule")
 """The cluster only deploys again what someone else chose."""
 
 

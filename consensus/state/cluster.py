@@ -113,6 +113,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     webhooks: dict[WebhookId, WebhookRecord] = {}
     locks: dict[ProjectName, LockRecord] = {}
     quotas: dict[ProjectName, QuotaRecord] = {}
+    shared_domains: dict[str, tuple[ProjectName, ...]] = {}
     silences: dict[SilenceId, SilenceRecord] = {}
     alert_marks: dict[str, AlertMarkRecord] = {}
     own_rules: dict[str, OwnRule] = {}
@@ -222,6 +223,8 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             assert lock.project == project, f"lock of {project} is stored under the wrong key"
         for project, quota in self.quotas.items():
             assert quota.project == project, f"quota of {project} is stored under the wrong key"
+        for domain, projects in self.shared_domains.items():
+            assert projects, f"{domain} is shared with no project"
         for hook in self.webhooks.values():
             assert hook.secret in self.secrets, f"webhook {hook.id} has no secret"
 

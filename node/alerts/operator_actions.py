@@ -128,9 +128,8 @@ class AlertService:
         return record
 
     def _check_project(self, project: ProjectName) -> None:
-        known = sorted({one.spec.project for one in self._proposer.state.services.values()})
-        if project not in known:
-            raise NotFoundError(f"project {project[:80]!r} not found; available: {', '.join(known) or 'none'}")
+        if all(one.spec.project != project for one in self._proposer.state.services.values()):
+            raise NotFoundError(f"project {project[:80]!r} not found; `orca ls` lists the services of each project")
 
     def own_rules(self) -> OwnRulesReply:
         """Return the custom rules, sorted by name."""

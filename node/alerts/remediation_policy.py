@@ -8,6 +8,7 @@ so the limits survive a leader change.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.config import AutoRemediateSection
 from orca.model.alert import AlertState, AlertView
 from orca.model.event import Severity
@@ -16,7 +17,7 @@ from orca.model.remedy import Remedy
 from orca.model.token_audit_view import AuditView
 from orca.model.units import WallMs
 
-ACTOR: Final = "auto-remediate"
+ACTOR: Final = REMEDIATION_ACTOR
 HOUR_MS: Final = 3_600_000
 _ACKNOWLEDGE_ACTION: Final = "acknowledge_alerts"
 """The acknowledgement that accompanies a remedy does not count as an action."""

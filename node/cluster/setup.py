@@ -21,6 +21,7 @@ from node.cluster.endpoints.members_and_gossip import GossipEndpoints
 from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
 from node.cluster.endpoints.quorum import QuorumEndpoints
 from node.cluster.endpoints.secrets import SecretEndpoints
+from node.cluster.endpoints.shared_domains import SharedDomainEndpoints
 from node.cluster.fact_publisher import LocalNode
 from node.cluster.membership import Membership
 from node.cluster.membership.fact_transport import FactTransport
@@ -138,6 +139,7 @@ class ClusterServices:
                 QuorumEndpoints(self.quorum, self.reader),
                 TrustEndpoints(self._trust_service, self.reader),
                 NodeAdminEndpoints(self.admin),
+                SharedDomainEndpoints(self.proposer, self.reader),
                 SecretEndpoints(self.secrets.control, self.proposer, self.reader),
                 ApiTokenEndpoints(self.tokens, self.audit, self.reader),
             ),
@@ -152,6 +154,7 @@ class ClusterServices:
             early_tasks={
                 "node certificates": self.trust.controller.run,
                 "data key rotation": self.secrets.keeper.run,
+                "own secret migration": self.secrets.migration.run,
                 "voter selection": self._voters.run,
                 "quorum recovery": self._recovery.run,
                 "epoch comparison": self._recovery.compare_epochs,

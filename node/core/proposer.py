@@ -6,12 +6,15 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command
 from node.core.request_to_command import raise_if_rejected
 from orca.clock_rng_ids import Clock, IdSource
+from orca.errors import InvalidRequestError
 from orca.model.ids import RequestId
 from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs
 
 CRON_ACTOR: Final = "schedule"
 """The actor of the commands that start and remove scheduled runs."""
+_RESERVED: Final = ("cron/", "drain/")
+"""Prefixes of the cluster's own, predictable request IDs. A caller that used one first would suppress that command."""
 
 
 class Log(Protocol):
@@ -48,7 +51,11 @@ class Proposer:
         return self._log.state
 
     def request_id(self, given: RequestId | None = None) -> RequestId:
-        """Return the caller's request ID, or a new one."""
+        """Return the caller's request ID, or a new one. Raises InvalidRequestError for a reserved one."""
+        if given is not None and given.startswith(_RESERVED):
+            raise InvalidRequestError(
+                f"invalid request ID {given[:80]!r}: it must not start with {' or '.join(_RESERVED)}"
+            )
         return RequestId(self._ids.fresh()) if given is None else given
 
     def stamp(self, by: Author, request_id: RequestId | None = None) -> Stamp:

@@ -13,6 +13,7 @@ from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.planner import preview
 from consensus.scheduler.reconcile import Statuses
 from consensus.state.apply import is_up_to_date
+from consensus.state.approvals import APPROVALS_SCHEMA
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
 from consensus.state.handlers.dependent_restarts import dependents_to_restart
@@ -21,6 +22,7 @@ from consensus.state.handlers.deploy_locks import lock_conflict
 from consensus.state.handlers.quotas import quota_violation
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.services import has_same_secrets, pruned_by, quota_changes_of_deploy
+from consensus.state.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
 from consensus.state.records import RevisionRecord
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
 from consensus.state.volume_writers import added_writers, writer_conflict
@@ -42,7 +44,7 @@ from orca.model.image_pin import UNBUILT, image_of, pin_of, with_image, without_
 from orca.model.image_reference import parse_reference
 from orca.model.plan_view import PlacementPreview, ServicePlan
 from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secrets_of, split_secret_id
+from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secret_id, secrets_of, split_secret_id
 from orca.model.spec import ServiceSpec, blobs_of, template_of
 from orca.model.units import WallMs
 from orca.specs.project_validation import check_services
@@ -84,10 +86,11 @@ def without_pins(request: DeployRequest) -> DeployRequest:
 
 
 def require_service(state: ClusterState, service: ServiceId) -> ServiceRecord:
-    """Return the record of `service`. Raises NotFoundError, which lists the known services."""
+    """Return the record of `service`. Raises NotFoundError, which lists only those of its project."""
     record = state.services.get(service)
     if record is None:
-        known = ", ".join(display_name(one) for one in sorted(state.services)[:10]) or "none"
+        neighbors = sorted(one for one in state.services if one.startswith(f"{service.partition('/')[0]}/"))
+        known = ", ".join(map(display_name, neighbors[:10])) or "none"
         raise NotFoundError(f"service {display_name(service)} not found; available: {known}")
     return record
 
@@ -128,8 +131,11 @@ def _missing_secrets(
 ) -> Iterator[Problem]:
     for index, spec in enumerate(specs):
         for name in (*secrets_of(spec), *ingress_secrets_of(spec)):
-            if find_secret(spec.project, name, lambda one: one in state.secrets or one in secrets) is None:
-                known = ", ".join(sorted(split_secret_id(one)[1] for one in state.secrets if _is_for(one, spec))[:10])
+            if secret_id(spec.project, name) not in secrets and is_own_name(state, spec.project, name):
+                yield Problem(key=f"services[{index}]", message=own_secret_message(display_name(spec.id), name))
+            elif find_secret(spec.project, name, lambda one: one in state.secrets or one in secrets) is None:
+                usable = (one for one in state.secrets.keys() - withheld(state) if _is_for(one, spec))
+                known = ", ".join(sorted(split_secret_id(one)[1] for one in usable)[:10])
                 yield Problem(
                     key=f"services[{index}]",
                     message=missing_secret(spec, name),
@@ -171,6 +177,7 @@ def put_command(
         prune_projects=projects,
         note=request.note,
         lock=request.lock,
+        is_edit=request.keep_images and state is not None and state.schema >= APPROVALS_SCHEMA,
     )
 
 
@@ -203,8 +210,13 @@ def rollback_command(
 
 
 def check_rollback(state: ClusterState, record: ServiceRecord, to: SpecRevision) -> None:
-    """Raise ConflictError if revision `to` writes to a volume that another service has taken over."""
+    """Raise ConflictError if revision `to` writes to a volume that another service has taken over.
+
+    Raises InvalidSpecError if it refers to one of Orca's own secrets.
+    """
     target = record.find(to)
+    for name in () if target is None else own_names_in(state, target.spec):
+        raise InvalidSpecError(own_secret_message(f"revision {to} of {display_name(record.id)}", name))
     if target is not None and (reason := writer_conflict(added_writers(state, [target.spec]))):
         raise ConflictError(reason)
 

@@ -14,6 +14,7 @@ from node.core.published_ports import public_port_findings
 from node.feature import Counters, Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
+from node.monitoring.doctor.project_checks import project_findings
 from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
 from node.monitoring.endpoints.events import EventEndpoints
 from node.monitoring.endpoints.timeseries import SeriesEndpoints
@@ -132,7 +133,9 @@ class Monitoring:
         voters = frozenset(self._cluster.replica.raft.membership.voters)
         reply = await self._doctor.examine(self._cluster.reader.observation(), voters)
         denied = await destination_findings(self._monitored.network.egress)
-        return replace(reply, findings=(*reply.findings, *denied, *public_port_findings(self._cluster.replica.state)))
+        state = self._cluster.replica.state
+        findings = (*reply.findings, *denied, *project_findings(state), *public_port_findings(state))
+        return replace(reply, findings=findings)
 
     async def _scrape(self) -> tuple[bytes, str]:
         return await trio.to_thread.run_sync(_expose, await self._snapshot())

@@ -9,7 +9,8 @@ from node.proxy.header_parser import Field, RequestHead
 from node.proxy.path_normalization import segments_of
 from node.proxy.route_policy import RoutePolicy, compile_policy
 from node.proxy.weighted_round_robin import turns_of
-from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
+from orca.model.domains import covering
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision, split_service_id
 from orca.model.ingress import RelayedPort
 from orca.model.route_rules import NO_RULES, RouteRules
 from orca.model.spec import Protocol, RouteSpec
@@ -148,24 +149,28 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Relays(msgspec.Struct, frozen=True, kw_only=True):
-    """Passthrough relays by TCP port, UDP port and TLS server name."""
+    """Passthrough relays by TCP port, UDP port and TLS server name. `projects` are those with a route for a name."""
 
     ports: dict[int, Relay] = {}
     datagrams: dict[int, Relay] = {}
     names: dict[str, Relay] = {}
+    projects: dict[str, set[ProjectName]] = {}
 
     def all(self) -> tuple[Relay, ...]:
         """Return all relays."""
         return (*self.ports.values(), *self.datagrams.values(), *self.names.values())
 
     def find(self, name: str) -> Relay | None:
-        """Return the TLS passthrough relay for `name`: an exact match, else the closest `*.domain`."""
-        found = self.names.get(name)
-        _, dot, parent = name.partition(".")
-        while found is None and dot:
-            found = self.names.get(f"*.{parent}")
-            _, dot, parent = parent.partition(".")
-        return found
+        """Return the TLS passthrough relay for `name`: an exact match, else the closest `*.domain`.
+
+        A wildcard does not take a name that only other projects serve more specifically.
+        """
+        owners: set[ProjectName] | None = None
+        for pattern in covering(name):
+            if (found := self.names.get(pattern)) is not None:
+                return found if owners is None or split_service_id(found.service)[0] in owners else None
+            owners = owners or self.projects.get(pattern)
+        return None
 
 
 class _Segment:
@@ -342,16 +347,20 @@ def _relays_of(services: Iterable[RoutedService]) -> Relays:
     ports: dict[int, Relay] = {}
     datagrams: dict[int, Relay] = {}
     names: dict[str, Relay] = {}
+    projects: dict[str, set[ProjectName]] = {}
     for service in services:
         for one in service.tcp:
             ports.setdefault(one.listen, _relay_of(service, one.port))
         for one in service.udp:
             datagrams.setdefault(one.listen, _relay_of(service, one.port, Protocol.UDP))
-        for route in service.routes if service.passes_tls else ():
-            if route.domain is not None:
+        for route in service.routes:
+            if route.domain is None:
+                continue
+            projects.setdefault(normalize_host(route.domain), set()).add(split_service_id(service.service)[0])
+            if service.passes_tls:
                 relay = _relay_of(service, service.main_port if route.port is None else route.port)
                 names.setdefault(normalize_host(route.domain), relay)
-    return Relays(ports=ports, datagrams=datagrams, names=names)
+    return Relays(ports=ports, datagrams=datagrams, names=names, projects=projects)
 
 
 def _relay_of(service: RoutedService, port: int | None, protocol: Protocol = Protocol.TCP) -> Relay:

@@ -1,6 +1,6 @@
 """Deploy and change services. Each change is one Raft command and returns once that is applied."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
@@ -21,16 +21,21 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.secret_pins import PINS_SCHEMA
+from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretControl
 from node.core import request_to_command
+from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
+from node.network.denied_destinations import check_destinations
+from node.services.host_access_policy import check_nothing_added
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
@@ -38,7 +43,7 @@ from node.workloads.images.wait_for_schema import wait_for_schema
 from node.workloads.storage.api_operations import StorageService
 from node.workloads.storage.bind_planner import StoragePlan, scale_warnings
 from node.workloads.storage.rename_warnings import rename_warnings
-from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
+from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotAvailableError
 from orca.model.core_api_view import (
     ChangeReply,
     ChangeRequest,
@@ -49,6 +54,7 @@ from orca.model.core_api_view import (
 )
 from orca.model.ids import (
     BlobDigest,
+    ProjectName,
     RequestId,
     SecretId,
     ServiceId,
@@ -57,7 +63,7 @@ from orca.model.ids import (
 from orca.model.plan_view import PlanReply
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
-from orca.model.spec import blobs_of
+from orca.model.spec import ServiceSpec, blobs_of
 
 REPLICAS_MAX = 10_000
 _Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService
@@ -79,6 +85,8 @@ class ServiceOperations:
         secrets: SecretControl,
         images: ImageService,
         storage: StorageService,
+        egress: Egress,
+        node_claims: Callable[[], NodeClaims],
     ) -> None:
         self._replica = replica
         self._proposer = proposer
@@ -90,13 +98,17 @@ class ServiceOperations:
         self._secrets = secrets
         self._images = images
         self._storage = storage
+        self._egress = egress
+        self._node_claims = node_claims
 
     async def plan(
         self, request: DeployRequest, *, deployer: Deployer = CLUSTER, may_compare_secrets: bool = True
     ) -> PlanReply:
         """Return what `deploy` would do, without changing anything. Raises InvalidSpecError."""
         request = request_to_command.without_pins(request)
+        self._check_reach(request.specs, deployer.projects)
         request_to_command.check_specs(self._replica.state, request.specs, lambda _: True, request.secrets)
+        await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
@@ -138,8 +150,11 @@ class ServiceOperations:
         Its secrets are part of the same command. Until every node supports that, they are set first.
         """
         began_at, request = trio.current_time(), request_to_command.without_pins(request)
+        request_id = self._proposer.request_id(request.request_id)
+        self._check_reach(request.specs, deployer.projects)
         await self._fetch_deployed_blobs(request)
         request_to_command.check_specs(self._replica.state, request.specs, self._blobs.has, request.secrets)
+        await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
         unsecured = await self._blob_replication.secure(request.specs)
@@ -151,10 +166,10 @@ class ServiceOperations:
         if conflict:
             raise ConflictError(conflict, hint="nothing was changed")
         await self._storage.reserve(storage)
-        request_id = self._proposer.request_id(request.request_id)
         is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, PINS_SCHEMA)
         if request.secrets and not is_atomic:
             await self._secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
+        self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
         command = request_to_command.put_command(
             request, request_id, by, self._proposer.clock.wall(), self._replica.state
         )
@@ -162,12 +177,22 @@ class ServiceOperations:
         late = await self._images.complete(request, reply, began_at)
         return _with_warnings(reply, (*warnings, *notes, *unsecured, *late))
 
+    def _check_reach(self, specs: Sequence[ServiceSpec], projects: Collection[ProjectName]) -> None:
+        """Raise ForbiddenError if `specs` reach beyond `projects`. It comes first: other errors name other services."""
+        check_nothing_added(self._replica.state, specs, projects)
+        self._check_claims(specs, projects)
+
+    def _check_claims(self, specs: Sequence[ServiceSpec], projects: Collection[ProjectName]) -> None:
+        if projects and (reason := claim_conflict(self._replica.state, specs, projects, self._node_claims())):
+            raise ForbiddenError(reason)
+
     def _review_data(
         self, request: DeployRequest, storage: StoragePlan, deployer: Deployer
     ) -> tuple[str, tuple[str, ...]]:
-        """Return why the deploy would endanger existing data, if it would, and all warnings about storage."""
+        """Return why the deploy would endanger existing data, if it would, and warnings on storage and domains."""
         planned = self._storage.preview(storage)
         conflict, sharing = request_to_command.review_writers(self._replica.state, planned, request)
+        sharing += overlap_warnings(self._replica.state, request.specs, deployer.projects)
         return conflict, (*storage.warnings, *sharing, *rename_warnings(planned, request.specs, deployer.projects))
 
     async def _fetch_deployed_blobs(self, request: DeployRequest) -> None:
@@ -261,6 +286,9 @@ class ServiceOperations:
         record = request_to_command.require_service(self._replica.state, service)
         request_id = self._proposer.request_id(request.request_id)
         command = request_to_command.rollback_command(record, request, request_id, by, self._proposer.clock.wall())
+        if (target := record.find(command.to)) is not None:
+            check = self._check_claims if by.actor == REMEDIATION_ACTOR else self._check_reach
+            check([target.spec], limited_projects(self._replica.state, by.actor, [target.spec]))
         request_to_command.check_rollback(self._replica.state, record, command.to)
         reply = await self._change(command)
         outdated = request_to_command.outdated_secret_warnings(self._replica.state, service)

@@ -27,6 +27,7 @@ from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.git.push_receiver import PushReceiver, ServeAs
 from node.services.git.webhook_listener import WebhookListener
 from node.services.git.webhook_management import WebhookService
+from node.services.node_claims import claims_of
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
 from node.services.quotas import Quotas
@@ -71,6 +72,8 @@ class Services:
             secrets=cluster.secrets.control,
             images=workloads.images,
             storage=workloads.storage,
+            egress=self._egress,
+            node_claims=claims_of(context.config, self._egress),
         )
         self._pushes = PushReceiver(
             context.data_path / "git", context.ids, serve_as, pack_bytes_max=context.config.api.push_bytes_max

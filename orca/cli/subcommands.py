@@ -44,6 +44,7 @@ SUBCOMMANDS = (
     ),
     Subcommand("lock", "Change", "orca.cli.deploy_locks", "Manage deploy locks."),
     Subcommand("quota", "Change", "orca.cli.quotas", "Limit a project's total CPU, memory and replica count."),
+    Subcommand("domain", "Change", "orca.cli.shared_domains", "Share a domain between projects."),
     Subcommand("secrets", "Change", "orca.cli.secrets", "Manage secrets."),
     Subcommand("registry", "Change", "orca.cli.registry_login", "Manage image registry credentials for all nodes."),
     Subcommand("rm", "Change", "orca.cli.service_lifecycle", "Remove services and their replicas."),
@@ -100,6 +101,8 @@ READ_ONLY_FORMS = frozenset(
     (
         "backup",
         "backup ls",
+        "domain",
+        "domain ls",
         "quota",
         "quota ls",
         "registry",

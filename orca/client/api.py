@@ -21,6 +21,7 @@ from orca.client.registries import RegistryCalls
 from orca.client.replica_files import ReplicaFileCalls
 from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
+from orca.client.shared_domains import DomainCalls
 from orca.client.typed_streams import Guarded, build_lines, events, log_records, sse_items
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
@@ -120,6 +121,7 @@ class NodeClient(NodeReads):
         self._new_request_id = new_request_id
         self.about_alerts = AlertCalls(self._caller, self._new_request_id)
         self.about_webhooks = WebhookCalls(self._caller, self._new_request_id)
+        self.about_domains = DomainCalls(self._caller, self._new_request_id)
         self.about_registries = RegistryCalls(self._caller, self._new_request_id)
         self.about_backups = BackupCalls(address, self._caller, self._new_request_id)
         self.about_compose = ComposeProjectCalls(self._caller)

@@ -20,12 +20,6 @@ class MountOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     tmpfs: tuple[str, ...] = ()
 
     @property
-    def host_access(self) -> tuple[str, ...]:
-        """The settings through which a container could reach data outside its project, whatever is deployed."""
-        wanted = {"volume driver": self.driver or self.driver_options, "mount propagation": self.propagation}
-        return tuple(name for name, value in wanted.items() if value)
-
-    @property
     def bound_path(self) -> str:
         """The host path of a volume that the local driver bind-mounts, else empty."""
         is_bound = not self.driver and not {"bind", "rbind"}.isdisjoint(self.driver_options.get("o", "").split(","))

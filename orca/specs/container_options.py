@@ -32,14 +32,6 @@ from orca.specs.value_checks import (
     words,
 )
 
-_DEFAULT_CAPABILITIES: Final = frozenset(
-    {
-        *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW"),
-        *("SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"),
-    }
-)
-"""Docker's default capabilities. Hardened specs drop all capabilities and add some of these back."""
-_CONFINING: Final = r"no-new-privileges([:=].*)?|apparmor[:=]docker-default|seccomp[:=]builtin"
 _PLAIN_IMAGE: Final = ContainerImage(image="")
 
 
@@ -49,14 +41,12 @@ class Option:
 
     `compose` is its key in a Compose service if that differs, or None if it is written elsewhere. `engine` names the
     field of Docker's host configuration (or, after `/`, of the request itself) that takes the value as it is.
-    `reaches_host` is applied to the value, or to each element of a list; project-limited tokens are denied those.
     """
 
     key: str
     read: Callable[[Item], Any]
     check: Check | None = None
     engine: str = ""
-    reaches_host: Callable[[Any], object] | None = None
     field: str = ""
     compose: str | None = ""
 
@@ -140,14 +130,6 @@ def _is_security_option(text: str) -> bool:
     return True
 
 
-def _is_host(value: str) -> bool:
-    return value == "host"
-
-
-def _is_privileged(hook: Hook) -> bool:
-    return hook.privileged
-
-
 _capabilities: Final = matching(r"[A-Za-z_]{1,40}", "capability", "a name such as NET_ADMIN")
 _host_only: Final = matching("host", "mode", "host")
 _microseconds: Final = between(-1, 2**53, " microseconds")
@@ -174,26 +156,20 @@ OPTIONS: Final = (
         matching(r"(?:SIG)?[A-Z][A-Z0-9]{1,9}(?:[+-][0-9]{1,2})?|[0-9]{1,2}", "signal", "a name such as SIGTERM"),
         "/StopSignal",
     ),
-    Option("post_start", readers.read_hooks, _hooks, reaches_host=_is_privileged),
-    Option("pre_stop", readers.read_hooks, _hooks, reaches_host=_is_privileged),
-    Option("annotations", read_settings, texts, "Annotations", bool),  # runtimes take settings from them
-    Option("log_driver", read_text, texts, reaches_host=bool, compose=None),  # it connects from the host
+    Option("post_start", readers.read_hooks, _hooks),
+    Option("pre_stop", readers.read_hooks, _hooks),
+    Option("annotations", read_settings, texts, "Annotations"),
+    Option("log_driver", read_text, texts, compose=None),
     Option("log_options", read_settings, texts, compose=None),
     # Privileges
-    Option("privileged", Item.boolean, reaches_host=bool),
+    Option("privileged", Item.boolean),
     Option("read_only", Item.boolean),
-    Option(
-        "cap_add",
-        Item.strings,
-        _capabilities,
-        reaches_host=lambda name: name.upper().removeprefix("CAP_") not in _DEFAULT_CAPABILITIES,
-    ),
+    Option("cap_add", Item.strings, _capabilities),
     Option("cap_drop", Item.strings, _capabilities),
     Option(
         "security_opt",
         Item.strings,
         matching(_is_security_option, "security option", "no-new-privileges, seccomp=..., apparmor=..., label=..."),
-        reaches_host=lambda text: not re.fullmatch(_CONFINING, text),
     ),
     Option("group_add", read_names, texts, "GroupAdd"),
     Option(
@@ -206,49 +182,46 @@ OPTIONS: Final = (
         ),
         "Sysctls",
     ),
-    Option("oci_runtime", read_text, words, "Runtime", lambda name: name != "runc", compose="runtime"),
-    Option("use_api_socket", Item.boolean, reaches_host=bool),
+    Option("oci_runtime", read_text, words, "Runtime", compose="runtime"),
+    Option("use_api_socket", Item.boolean),
     # Devices
     Option(
         "devices",
         readers.read_device_mappings,
         matching(r"/[^:]*(:/[^:]*)?(:[rwm]{1,3})?|[\w.-]+/[\w.-]+=.+", "device", "/dev/dri or /dev/sda:/dev/xvda:r"),
-        reaches_host=bool,
     ),
     Option(
         "device_cgroup_rules",
         Item.strings,
         matching(r"[abc] ([0-9]+|\*):([0-9]+|\*) [rwm]{1,3}", "device rule", "a rule such as 'c 189:* rmw'"),
         "DeviceCgroupRules",
-        bool,
     ),
-    Option("gpus", read_device_requests, _device_requests, reaches_host=bool),  # others may have reserved them
+    Option("gpus", read_device_requests, _device_requests),
     # Namespaces
-    Option("pid", read_text, matching(f"host|{SERVICE_MODE}", "mode", "host or service:NAME"), "PidMode", _is_host),
+    Option("pid", read_text, matching(f"host|{SERVICE_MODE}", "mode", "host or service:NAME"), "PidMode"),
     Option(
         "ipc",
         read_text,
         matching(f"host|none|private|shareable|{SERVICE_MODE}", "mode", "host, none, private, shareable, service:NAME"),
         "IpcMode",
-        _is_host,
     ),
-    Option("uts", read_text, _host_only, "UTSMode", bool),
-    Option("userns_mode", read_text, _host_only, "UsernsMode", bool),
-    Option("cgroup", read_text, matching("host|private", "mode", "host or private"), "CgroupnsMode", _is_host),
-    Option("cgroup_parent", read_text, texts, "CgroupParent", bool),
+    Option("uts", read_text, _host_only, "UTSMode"),
+    Option("userns_mode", read_text, _host_only, "UsernsMode"),
+    Option("cgroup", read_text, matching("host|private", "mode", "host or private"), "CgroupnsMode"),
+    Option("cgroup_parent", read_text, texts, "CgroupParent"),
     # Limits
     Option("ulimits", read_ulimits, _ulimits),
     Option("shm_size", readers.read_size, between(1, BYTES_MAX, " bytes"), "ShmSize", field="shm_bytes"),
     Option("memswap_limit", readers.read_limit, between(-1, BYTES_MAX, " bytes"), "MemorySwap"),
     Option("mem_swappiness", Item.integer, between(0, 100), "MemorySwappiness"),
     Option("mem_reservation", readers.read_size, None, "MemoryReservation"),
-    Option("oom_kill_disable", Item.boolean, None, "OomKillDisable", bool),
-    Option("oom_score_adj", Item.integer, between(-1000, 1000), "OomScoreAdj", lambda score: score < 0),
+    Option("oom_kill_disable", Item.boolean, None, "OomKillDisable"),
+    Option("oom_score_adj", Item.integer, between(-1000, 1000), "OomScoreAdj"),
     Option("cpu_shares", Item.integer, between(1, 2**18), "CpuShares"),
     Option("cpu_period", readers.read_microseconds, between(1000, 10**6, " microseconds"), "CpuPeriod"),
     Option("cpu_quota", readers.read_microseconds, _microseconds, "CpuQuota"),
-    Option("cpu_rt_period", readers.read_microseconds, _microseconds, "CpuRealtimePeriod", bool),
-    Option("cpu_rt_runtime", readers.read_microseconds, _microseconds, "CpuRealtimeRuntime", bool),
+    Option("cpu_rt_period", readers.read_microseconds, _microseconds, "CpuRealtimePeriod"),
+    Option("cpu_rt_runtime", readers.read_microseconds, _microseconds, "CpuRealtimeRuntime"),
     Option("cpuset", read_text, matching(r"\d+(-\d+)?(,\d+(-\d+)?)*", "CPU list", "such as 0-3 or 0,2"), "CpusetCpus"),
     Option("blkio_config", readers.read_block_io, _block_io),
     Option("storage_opt", read_settings, texts, "StorageOpt"),
@@ -327,11 +300,3 @@ def find_memory_conflicts(spec: ServiceSpec) -> Iterator[Fault]:
         yield Fault("source.options.memswap_limit", message, "at least the memory limit, or -1")
     if options.mem_reservation and not 6 * 2**20 <= options.mem_reservation <= (memory or BYTES_MAX):
         yield Fault("source.options.mem_reservation", "the reservation must be from 6 MiB to the memory limit")
-
-
-def host_access(image: ContainerImage) -> Iterator[str]:
-    """Describe each setting that gives the container access to its host."""
-    for option, value in given_options(image):
-        for one in value if isinstance(value, tuple) else (value,):
-            if option.reaches_host is not None and option.reaches_host(one):
-                yield f"{option.key} {one[:60]}" if isinstance(one, str) else option.key

@@ -217,16 +217,3 @@ def find_definition_conflicts(specs: Sequence[ServiceSpec]) -> Iterator[tuple[in
             if not is_wasm and definition_of(other, name) != definition_of(spec, name):
                 message = f"service {shown(str(other.name))} defines network {shown(name)} differently"
                 yield index, Fault("networks", message, "the same settings in every service")
-
-
-def network_access(spec: ServiceSpec) -> Iterator[str]:
-    """Describe each network setting that reaches the host or another project."""
-    network = network_of(spec)
-    if network.mode in {"host", "bridge"}:
-        yield f"network_mode {network.mode}"
-    for name, one in network.definitions.items():
-        if one.name:
-            yield f"shared network {one.name}"
-        if one.driver or one.driver_opts or one.pools or one.ipam_driver or one.ipam_options:
-            yield f"driver or subnet of network {name}"  # a subnet becomes a route of the host
-    yield from (f"driver_opts in network {name}" for name, one in network.attachments.items() if one.driver_opts)

@@ -53,6 +53,7 @@ from consensus.state.commands.credentials import (
     DropAuthority,
     DropDataKey,
     EncryptedEntry,
+    MoveSecret,
     PutAuthority,
     PutDataKey,
     PutIngressAuthority,
@@ -121,6 +122,7 @@ from consensus.state.commands.services_and_plans import (
     StartService,
     StopService,
 )
+from consensus.state.commands.shared_domains import DomainCommand, ShareDomain, UnshareDomain
 from consensus.state.commands.volume_transfers import CleanupCommand, MoveCommand, StandbyCommand
 from consensus.state.commands.volumes import (
     AcceptEmptyVolumes,
@@ -147,6 +149,7 @@ Command: TypeAlias = (
     | WebhookCommand
     | LockCommand
     | QuotaCommand
+    | DomainCommand
     | AlertCommand
     | NotificationCommand
     | OrderCommand
@@ -229,6 +232,7 @@ __all__ = [
     "CreateJoinToken",
     "CreateWebhook",
     "DeleteSecrets",
+    "DomainCommand",
     "DrainNode",
     "DropAuthority",
     "DropDataKey",
@@ -248,6 +252,7 @@ __all__ = [
     "LockCommand",
     "Move",
     "MoveCommand",
+    "MoveSecret",
     "NodeCommand",
     "NoticeCommand",
     "NoticeEntry",
@@ -308,6 +313,7 @@ __all__ = [
     "SettleNotifications",
     "SettleOrder",
     "SettleWebhook",
+    "ShareDomain",
     "SignBy",
     "SilenceAlerts",
     "SpecEntry",
@@ -317,6 +323,7 @@ __all__ = [
     "SystemCommand",
     "TokenCommand",
     "UndrainNode",
+    "UnshareDomain",
     "VolumeCommand",
     "WebhookCommand",
     "WrapDataKey",

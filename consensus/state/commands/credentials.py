@@ -1,6 +1,6 @@
 """Commands for tokens, CAs, encrypted secrets and webhooks. None of them carries a plaintext secret."""
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, ClassVar, TypeAlias
 
 import msgspec
 
@@ -143,6 +143,17 @@ class DeleteSecrets(Change, frozen=True, kw_only=True, tag="delete_secrets"):
     secrets: tuple[SecretId, ...]
 
 
+class MoveSecret(Change, frozen=True, kw_only=True, tag="move_secret"):
+    """Move one of Orca's own secrets out of reach of services; see `consensus.state.own_secrets`.
+
+    `entry` names the secret and its present version, and has the value encrypted for the new ID.
+    """
+
+    since: ClassVar[int] = 3
+
+    entry: EncryptedEntry
+
+
 class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
     """Deploy a branch when its Git host sends a webhook; see `WebhookRecord` for the fields."""
 
@@ -172,7 +183,9 @@ class RemoveWebhook(Change, frozen=True, kw_only=True, tag="remove_webhook"):
 
 TokenCommand: TypeAlias = CreateJoinToken | RevokeJoinToken | CreateApiToken | RevokeApiToken
 AuthorityCommand: TypeAlias = PutAuthority | PutIngressAuthority | SetSigningAuthority | DropAuthority
-SecretCommand: TypeAlias = PutDataKey | WrapDataKey | DropDataKey | PutSecrets | ReencryptSecrets | DeleteSecrets
+SecretCommand: TypeAlias = (
+    PutDataKey | WrapDataKey | DropDataKey | PutSecrets | ReencryptSecrets | DeleteSecrets | MoveSecret
+)
 WebhookCommand: TypeAlias = CreateWebhook | SettleWebhook | RemoveWebhook
 
 

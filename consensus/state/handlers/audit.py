@@ -14,6 +14,7 @@ from consensus.state.commands import (
     AdmitNode,
     Change,
     DeleteSecrets,
+    MoveSecret,
     PutCustomRules,
     PutSecrets,
     PutServices,
@@ -30,6 +31,7 @@ from consensus.state.handlers.results_and_validation import (
     HandlerResult,
     check_text,
 )
+from consensus.state.own_secrets import public_id
 from consensus.state.records import AuditRecord, Outcome
 from orca.model.ids import LogIndex, ServiceId, display_name
 
@@ -48,6 +50,7 @@ _SUBJECT_FIELDS: Final = {
     "silence": "silence ",
     "channel": "channel ",
     "project": "project ",
+    "pattern": "domain ",
     "domain": "certificate for ",
     "directory": "public CA ",
 }
@@ -110,7 +113,9 @@ def subject_of(command: Change | AdmitNode) -> str:
             return f"{services}; secrets {secrets}" if secrets else services
         case PutSecrets() | ReencryptSecrets() | DeleteSecrets():
             named = command.secrets if isinstance(command, DeleteSecrets) else [one.secret for one in command.entries]
-            return _listed(named)
+            return _listed([public_id(one) for one in named])
+        case MoveSecret():
+            return command.entry.secret
         case AcquireLock():
             return _listed([f"project {project}" for project in command.projects])
         case AcknowledgeAlerts() | ResolveAlerts():

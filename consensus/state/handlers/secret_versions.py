@@ -14,6 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, CommitPlan, EncryptedEntry
 from consensus.state.commands.base import Change
 from consensus.state.handlers.results_and_validation import CommandRejected, check_capacity, check_text
+from consensus.state.own_secrets import stored_id
 from consensus.state.records import DataKeyRecord, RevisionRecord, SecretPin, SecretRecord, ServiceRecord
 from consensus.state.secret_pins import PINS_SCHEMA, Pins, find_version, pins_of, present_pins
 from orca.model.allocation import DesiredStatus
@@ -75,6 +76,9 @@ def new_versions(
 ) -> list[SecretRecord]:
     """Validate `entries` and return their records, without storing them."""
     check_entries(state, entries)
+    for entry in entries:  # it may have moved since the proposer looked, and its new value must not land in the open
+        if stored_id(state, entry.secret) != entry.secret:
+            raise CommandRejected("conflict", f"{entry.secret} is one of Orca's own secrets; use `orca secrets set`")
     new = sum(entry.secret not in state.secrets for entry in entries)
     check_capacity("secrets", len(state.secrets) + new - 1, SECRETS_MAX, "delete some")
     return [

@@ -9,6 +9,7 @@ from consensus.state.commands import (
     DeleteSecrets,
     DropDataKey,
     EncryptedEntry,
+    MoveSecret,
     PutDataKey,
     PutSecrets,
     ReencryptSecrets,
@@ -33,6 +34,7 @@ from consensus.state.handlers.secret_versions import (
     unpin,
 )
 from consensus.state.handlers.services import roll_out_secret_users
+from consensus.state.own_secrets import movable, own_id, public_id
 from consensus.state.records import DataKeyRecord, SecretPin, SecretRecord
 from consensus.state.secret_pins import users_of
 from orca.model.ids import NodeId, SecretId, StateRevision, display_name
@@ -56,6 +58,8 @@ def apply_secret(state: ClusterState, at: StateRevision, command: SecretCommand)
             return _reencrypt_secrets(state, at, command)
         case DeleteSecrets():
             return _delete_secrets(state, at, command)
+        case MoveSecret():
+            return _move_secret(state, at, command.entry)
         case _:
             assert_never(command)
 
@@ -180,7 +184,7 @@ def _delete_secrets(state: ClusterState, at: StateRevision, command: DeleteSecre
     for name in names:
         if name not in state.secrets:
             raise CommandRejected("not_found", f"there is no secret {name}")
-        users = users_of(state, name)
+        users, shown = users_of(state, name), public_id(name)
         if users:
             raise CommandRejected(
                 "conflict",
@@ -190,17 +194,36 @@ def _delete_secrets(state: ClusterState, at: StateRevision, command: DeleteSecre
         told = [channel.name for channel in state.channels.values() if channel.secret == name]
         if told:
             raise CommandRejected(
-                "conflict", f"the secret {name} is the URL of the channel {min(told)}; remove that first"
+                "conflict", f"the secret {shown} is the URL of the channel {min(told)}; remove that first"
             )
         hooks = [hook.id for hook in state.webhooks.values() if name in {hook.secret, hook.credentials}]
         if hooks:
-            raise CommandRejected("conflict", f"the webhook {min(hooks)} needs the secret {name}; remove that first")
+            raise CommandRejected("conflict", f"the webhook {min(hooks)} needs the secret {shown}; remove that first")
         if state.issuer is not None and state.issuer.binding_secret == name:
             raise CommandRejected(
-                "conflict", f"the secret {name} authenticates the public CA account; replace it first"
+                "conflict", f"the secret {shown} authenticates the public CA account; replace it first"
             )
     for name in names:
         del state.secrets[name]
     unpin(state, names)
     touch_plans(state, at)
     return HandlerResult(secrets=names)
+
+
+def _move_secret(state: ClusterState, at: StateRevision, entry: EncryptedEntry) -> HandlerResult:
+    """No revision changes its template, so replicas that already have the value keep running."""
+    old, new, replace = entry.secret, own_id(entry.secret), msgspec.structs.replace
+    check_entries(state, (entry,))
+    if entry.expected is None or old not in movable(state):
+        raise CommandRejected("conflict", f"{old} is not one of Orca's own secrets, or was already moved")
+    _check_key_order(state.secrets[old], entry)
+    state.secrets[new] = replace(_reencrypted(state.secrets.pop(old), entry), id=new, is_deployed=False)
+    unpin(state, (old,))
+    for channel in [one for one in state.channels.values() if one.secret == old]:
+        state.channels[channel.name] = replace(channel, secret=new)
+    for hook in [one for one in state.webhooks.values() if one.secret == old]:
+        state.webhooks[hook.id] = replace(hook, secret=new)
+    if state.issuer is not None and state.issuer.binding_secret == old:
+        state.issuer = replace(state.issuer, binding_secret=new)
+    touch_plans(state, at)
+    return HandlerResult(secrets=(old,))

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Final
 
+from consensus.state.own_secrets import stored_id
 from node.alerts.notifications.channel_management import ChannelService
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import EndQuery
@@ -70,15 +71,18 @@ class ChannelEndpoints:
         if request.address and "://" not in request.address:
             raise InvalidRequestError("invalid address: missing scheme, as in json://host/path or slack://…")
         if request.secret:
-            return await self.channels.put(name, request.secret, request, by=call.author)
+            return await self.channels.put(
+                name, stored_id(self.proposer.state, request.secret), request, by=call.author
+            )
         reply = await forward_to_member(
             call, self.secrets, lambda member: member.about_alerts.put_channel(name, request)
         )
         if reply is not None:
             return reply
-        secret, request_id = channel_secret(name), self.proposer.request_id(request.request_id)
-        value = {secret: request.address.encode()}
-        await self.secrets.set(value, request_id=RequestId(f"{request_id}/address"), by=call.author)
+        request_id, address = RequestId(f"{self.proposer.request_id(request.request_id)}/address"), request.address
+        secret = await self.secrets.set_own(
+            channel_secret(name), address.encode(), request_id=request_id, by=call.author
+        )
         return await self.channels.put(name, secret, request, by=call.author)
 
     @route(

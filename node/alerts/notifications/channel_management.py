@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PutChannel, RemoveChannel
+from consensus.state.own_secrets import public_id
 from consensus.state.records import ChannelRecord
 from node.alerts.notifications.sender import send_message
 from node.alerts.notifications.templates import test_message
@@ -110,7 +111,7 @@ class ChannelService:
         notices = [one for one in self._state.notices.values() if one.channel == channel.name]
         return ChannelView(
             name=channel.name,
-            secret=channel.secret,
+            secret=public_id(channel.secret),
             severity=channel.severity,
             project=channel.project,
             created_at_ms=channel.created_at_ms,

@@ -46,7 +46,8 @@ class SecretEndpoints:
     )
     async def list_secrets(self, call: Call[SecretsQuery, NoBody]) -> SecretsReply:
         caller = call.caller
-        found = [one for one in self.secrets.list(call.query.project) if _may_see(caller, one.id)]
+        listed = self.secrets.list(call.query.project, is_limited=bool(caller.projects))
+        found = [one for one in listed if _may_see(caller, one.id)]
         shown = (
             msgspec.structs.replace(one, users=tuple(user for user in one.users if caller.can_access_service(user)))
             for one in found

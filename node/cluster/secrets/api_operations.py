@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, DeleteSecrets, EncryptedEntry, PutSecrets, PutServices
+from consensus.state.own_secrets import OWN_PREFIX, OWN_SCHEMA, own_id, public_id, stored_id, withheld
 from consensus.state.records import SecretRecord
 from consensus.state.secret_pins import changed_pins, users_of, versions_of
 from node.cluster.secrets.encryption_interface import Vault
@@ -49,19 +50,22 @@ class SecretControl:
     def _state(self) -> ClusterState:
         return self._replica.state
 
-    def list(self, project: ProjectName | None = None) -> tuple[SecretView, ...]:
-        """List all secrets, or those of `project`, sorted by ID."""
+    def list(self, project: ProjectName | None = None, *, is_limited: bool = False) -> tuple[SecretView, ...]:
+        """List all secrets, or those of `project`, by public ID. A caller that `is_limited` sees no cluster's own."""
+        state = self._state
+        hidden = {*withheld(state), *(one for one in state.secrets if one.startswith(own_id(SecretId("/"))))}
         return tuple(
             SecretView(
-                id=one.id,
+                id=public_id(one.id),
                 version=one.version,
                 created_at_ms=one.created_at_ms,
                 updated_at_ms=one.updated_at_ms,
                 updated_by=one.updated_by,
                 users=tuple(users_of(self._state, one.id)),
             )
-            for one in sorted(self._state.secrets.values(), key=lambda one: one.id)
-            if not is_internal(one.id) and (project is None or split_secret_id(one.id)[0] == project)
+            for one in sorted(self._state.secrets.values(), key=lambda one: public_id(one.id))
+            if not (is_internal(one.id) or (is_limited and one.id in hidden))
+            and (project is None or split_secret_id(public_id(one.id))[0] == project)
         )
 
     async def set(
@@ -73,7 +77,19 @@ class SecretControl:
         data key or a quorum.
         """
         _check(values)
-        return await self.store(values, request_id=request_id, by=by)
+        stored = {stored_id(self._state, secret): value for secret, value in values.items()}
+        changed, changes = await self.store(stored, request_id=request_id, by=by)
+        return tuple(sorted(map(public_id, changed))), changes
+
+    async def set_own(self, secret: SecretId, value: bytes, *, request_id: RequestId, by: Author) -> SecretId:
+        """Store one of Orca's own secrets, given by its public ID, and return where it is. Raises like `set`."""
+        _check({secret: value})
+        is_in_place = self._state.schema < OWN_SCHEMA or secret in withheld(self._state)
+        stored = secret if is_in_place else own_id(secret)
+        if not is_in_place and secret in self._state.secrets:  # it replaces an ordinary one, if that is unused
+            await self.delete((secret,), request_id=RequestId(f"{request_id}/replace"), by=by)
+        await self.store({stored: value}, request_id=request_id, by=by)
+        return stored
 
     async def store(
         self, values: Mapping[SecretId, bytes], *, request_id: RequestId, by: Author
@@ -121,9 +137,9 @@ class SecretControl:
 
     async def remove(self, secrets: tuple[SecretId, ...], *, request_id: RequestId, by: Author) -> None:
         """Delete secrets atomically. Raises NotFoundError, or ConflictError if a service uses one."""
-        for secret in filter(is_internal, secrets):
+        for secret in (one for one in secrets if is_internal(one) or one.startswith(OWN_PREFIX)):
             raise NotFoundError(f"secret {secret} not found")
-        await self.delete(secrets, request_id=request_id, by=by)
+        await self.delete(tuple(stored_id(self._state, one) for one in secrets), request_id=request_id, by=by)
 
     async def delete(self, secrets: tuple[SecretId, ...], *, request_id: RequestId, by: Author) -> None:
         """Like `remove`, but also for the cluster's own secrets."""

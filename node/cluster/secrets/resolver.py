@@ -1,18 +1,19 @@
 """Resolve the secret values of a replica, decrypting locally or fetching them from a member."""
 
 import contextlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, Protocol
 
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.own_secrets import is_own_name, own_secret_message, public_id, withheld
 from consensus.state.records import SecretRecord
 from consensus.state.secret_pins import allocation_pins, find_version
 from node.cluster.secrets.encryption_interface import Vault
 from node.core.redaction import Redact, without_secrets
 from orca.errors import NotAvailableError, OrcaError
-from orca.model.ids import AllocationId, SecretId, ServiceId, split_service_id
+from orca.model.ids import AllocationId, SecretId, ServiceId, display_name, split_service_id
 from orca.model.secrets import find_secret, missing_secret, referenced_secrets, secrets_of, split_secret_id
 from orca.model.spec import ServiceSpec
 
@@ -54,6 +55,7 @@ class SecretValues:
         if not ids:
             return {}
         wanted = tuple(dict.fromkeys(ids.values()))
+        self._check_not_own(display_name(spec.id), wanted)
         try:
             opened: Mapping[SecretId, bytes] = self.open_for(allocation, wanted)
         except NotAvailableError as own:
@@ -87,6 +89,7 @@ class SecretValues:
 
     async def of_ingress(self, service: ServiceId, secrets: tuple[SecretId, ...]) -> tuple[bytes, ...]:
         """Return the values of `secrets` for the ingress of `service`. Raises NotAvailableError."""
+        self._check_not_own(display_name(service), secrets)
         try:
             return tuple(self.open(secret) for secret in secrets)
         except NotAvailableError:
@@ -113,6 +116,7 @@ class SecretValues:
 
     async def of_own(self, secret: SecretId) -> bytes:
         """Return an ACME certificate, webhook secret or registry login. Raises NotAvailableError."""
+        self._check_not_own("the webhook", (secret,))  # as its credentials, which go to a host that its creator chose
         try:
             return self.open(secret)
         except NotAvailableError:
@@ -124,17 +128,24 @@ class SecretValues:
             return ()
         projects = {None, split_service_id(service)[0]}
         stored = (*self._state().secrets.values(), *self._state().secret_versions.values())
-        found = [self._decrypt(one) for one in stored if split_secret_id(one.id)[0] in projects]
+        found = [self._decrypt(one) for one in stored if split_secret_id(public_id(one.id))[0] in projects]
         return tuple(value.decode(errors="ignore") for value in found)
 
+    def _check_not_own(self, user: str, secrets: Iterable[SecretId]) -> None:
+        for secret in sorted(withheld(self._state()).intersection(secrets)):
+            raise NotAvailableError(own_secret_message(user, split_secret_id(secret)[1]))
+
     def _find(self, spec: ServiceSpec, name: str) -> SecretId:
+        if is_own_name(self._state(), spec.project, name):
+            raise NotAvailableError(own_secret_message(display_name(spec.id), name))
         found = find_secret(spec.project, name, self._state().secrets.__contains__)
         if found is None:
             raise NotAvailableError(missing_secret(spec, name))
         return found
 
-    def open_for(self, allocation: AllocationId, secrets: Iterable[SecretId]) -> dict[SecretId, bytes]:
+    def open_for(self, allocation: AllocationId, secrets: Collection[SecretId]) -> dict[SecretId, bytes]:
         """Decrypt `secrets` locally, in the versions that `allocation` pins, if any. Raises NotAvailableError."""
+        self._check_not_own("the service", secrets)  # a node of an earlier release may ask for one
         state = self._state()
         pinned = {pin.secret: find_version(state, pin) for pin in allocation_pins(state, allocation).values()}
         return {one: self.open(one) if (found := pinned.get(one)) is None else self._decrypt(found) for one in secrets}

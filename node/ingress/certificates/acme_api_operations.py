@@ -10,6 +10,7 @@ from cryptography import x509
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import OrderNow, PutIssuer
 from consensus.state.handlers.acme_orders import is_claimed
+from consensus.state.own_secrets import stored_id
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from node.ingress.certificates.renewal_policy import public_domains
@@ -73,7 +74,9 @@ class CertificateService:
             contacts=request.contacts,
             roots=request.roots,
             key_id=request.key_id,
-            binding_secret=secret_id(None, request.key_secret) if request.key_secret else None,
+            binding_secret=stored_id(self._proposer.state, secret_id(None, request.key_secret))
+            if request.key_secret
+            else None,
         )
         await self._proposer.commit(command)
         return self.list()

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import trio
 
 from consensus.state.commands import CreateWebhook, RemoveWebhook
+from consensus.state.own_secrets import is_own_name, own_secret_message, stored_id
 from consensus.state.records import WebhookRecord
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
@@ -80,6 +81,8 @@ class WebhookService:
     def _credentials(self, request: WebhookRequest) -> SecretId | None:
         if request.credentials is None:
             return None
+        if is_own_name(self._proposer.state, request.project, request.credentials):
+            raise ForbiddenError(own_secret_message("the webhook", request.credentials))
         found = find_secret(request.project, request.credentials, self._proposer.state.secrets.__contains__)
         if found is None:
             raise NotFoundError(
@@ -100,7 +103,7 @@ class WebhookService:
             repository=request.repository,
             branch=request.branch,
             domain=request.domain,
-            secret=webhook_secret(request.project, webhook),
+            secret=stored_id(self._proposer.state, webhook_secret(request.project, webhook)),
             credentials=credentials,
             projects=projects,
             prune=request.prune,

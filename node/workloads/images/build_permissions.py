@@ -7,6 +7,7 @@ would be run by the next project that asks for it.
 from collections.abc import Iterable
 
 from consensus.state.cluster import ClusterState
+from node.core.token_limits import Reach, settings
 from node.workloads.images.retention import retained_specs
 from orca.errors import ForbiddenError
 from orca.image_build_fingerprint import BuildSource
@@ -27,11 +28,7 @@ def project_of_name(image: str, projects: Iterable[ProjectName]) -> ProjectName 
 
 def check_confined_options(build: ImageBuild) -> None:
     """Raise ForbiddenError if a confined build asks for access to the host."""
-    options = build.options
-    wanted = [
-        *options.entitlements,
-        *([] if options.network in {"default", "none"} else [f"network {options.network}"]),
-    ]
+    wanted = [*settings(build, Reach.DENIED), *settings(build, Reach.KEPT)]
     if build.is_confined and wanted:
         raise ForbiddenError(
             f"permission denied: the build of {build.tag} requests host access ({', '.join(wanted)[:300]}); "

@@ -38,7 +38,7 @@ class Admitted(World):
             self.apply(AdmitNode(node=node.id, name=node.name, at_ms=WallMs(self.at_ms)))
         self._fresh = itertools.count()
         self.volume_data: dict[RuntimeKind, VolumeData] = {}
-        proposer = Proposer(self, self, self)
+        proposer = self.proposer = Proposer(self, self, self)
         self.node_admin = NodeAdmin(self, proposer, self)
         self.locks = Locks(proposer, self)
         self.quotas = Quotas(proposer, self)

@@ -25,6 +25,7 @@ from node.cluster.endpoints.members_and_gossip import GossipEndpoints
 from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
 from node.cluster.endpoints.quorum import QuorumEndpoints
 from node.cluster.endpoints.secrets import SecretEndpoints
+from node.cluster.endpoints.shared_domains import SharedDomainEndpoints
 from node.cluster.endpoints.volumes import VolumeEndpoints
 from node.core.open_alerts import OpenAlerts
 from node.ingress.endpoints.certificates import CertificateEndpoints
@@ -99,6 +100,7 @@ class Endpoints:
             VolumeAdminEndpoints(fake.admitted.volume_operations),
             DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             RouteEndpoints(fake, fake),
+            SharedDomainEndpoints(fake.admitted.proposer, fake),
             CertificateEndpoints(fake.certificates),
             LogsStatsEndpoints(replicas, fake),
             ExecEndpoints(replicas),

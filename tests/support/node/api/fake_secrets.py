@@ -21,7 +21,7 @@ class FakeSecrets:
     def sealers(self) -> tuple[NodeId, ...]:
         return self.elsewhere
 
-    def list(self, project: ProjectName | None = None) -> tuple[SecretView, ...]:
+    def list(self, project: ProjectName | None = None, *, is_limited=False) -> tuple[SecretView, ...]:
         return tuple(
             SecretView(
                 id=one,
@@ -40,6 +40,10 @@ class FakeSecrets:
         changed = tuple(sorted(one for one, value in values.items() if self.values.get(one) != value))
         self.values.update(values)
         return changed, ()
+
+    async def set_own(self, secret, value, *, request_id, by):
+        await self.set({secret: value}, request_id=request_id, by=by)
+        return secret
 
     async def remove(self, secrets: tuple[SecretId, ...], *, request_id: RequestId, by: Author) -> None:
         for one in secrets:

@@ -43,6 +43,7 @@ from consensus.state.commands import (
     LeaseRef,
     LeaveNode,
     Move,
+    MoveSecret,
     NotificationEntry,
     OrderNow,
     PauseService,
@@ -89,11 +90,13 @@ from consensus.state.commands import (
     SettleOrder,
     SettleWebhook,
     SetTunnel,
+    ShareDomain,
     SilenceAlerts,
     SpecEntry,
     StartService,
     StopService,
     UndrainNode,
+    UnshareDomain,
     WrapDataKey,
 )
 from consensus.state.commands.volume_transfers import (
@@ -353,6 +356,7 @@ OF_TRUST: list[Drawn] = [
     st.builds(DropDataKey, version=KEYS, **STAMP),
     st.builds(PutSecrets, entries=few(SEALED), **STAMP),
     st.builds(ReencryptSecrets, entries=few(SEALED), **STAMP),
+    st.builds(MoveSecret, entry=SEALED, **STAMP),
     st.builds(DeleteSecrets, secrets=few(SECRETS), **STAMP),
     st.builds(
         CreateWebhook,
@@ -478,6 +482,8 @@ OF_GROUP: list[Drawn] = [
         **STAMP,
     ),
     st.builds(RemoveQuota, project=PROJECTS, **STAMP),
+    st.builds(ShareDomain, pattern=mostly(st.just("a.test"), "", "*"), projects=few(PROJECTS), **STAMP),
+    st.builds(UnshareDomain, pattern=mostly(st.just("a.test"), "", "*"), projects=few(PROJECTS), **STAMP),
     st.builds(
         AcquireLease,
         lease=LEASES,

@@ -52,6 +52,7 @@ def test_expected_routes_are_served() -> None:
         "GET /v1/registries", "PUT /v1/registries/{registry}", "DELETE /v1/registries/{registry}",
         "GET /", "GET /healthz", "GET /v1/openapi.json", "GET /v1/status", "GET /v1/node", "GET /v1/services",
         "GET /v1/alerts/causes",
+        "GET /v1/shared-domains", "PUT /v1/shared-domains/{domain}", "DELETE /v1/shared-domains/{domain}",
         "GET /v1/ask", "GET /v1/alerts/remedies", "GET /v1/alerts/own-rules", "PUT /v1/alerts/own-rules",
             "DELETE /v1/alerts/own-rules/{rule}",
             "GET /v1/alerts", "GET /v1/alerts/rules", "POST /v1/alerts/ack", "POST /v1/alerts/resolve",

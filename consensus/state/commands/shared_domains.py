@@ -1,0 +1,27 @@
+"""Commands that share a domain between projects."""
+
+from typing import ClassVar, TypeAlias
+
+from consensus.state.commands.base import Change
+from orca.model.ids import ProjectName
+
+
+class ShareDomain(Change, frozen=True, kw_only=True, tag="share_domain"):
+    """Let the limited tokens of `projects` route `pattern` although another project serves it."""
+
+    since: ClassVar[int] = 3
+
+    pattern: str
+    projects: tuple[ProjectName, ...]
+
+
+class UnshareDomain(Change, frozen=True, kw_only=True, tag="unshare_domain"):
+    """Undo `ShareDomain` for `projects`, or for all if it is empty. Existing routes stay."""
+
+    since: ClassVar[int] = 3
+
+    pattern: str
+    projects: tuple[ProjectName, ...] = ()
+
+
+DomainCommand: TypeAlias = ShareDomain | UnshareDomain

@@ -1,0 +1,59 @@
+"""Handle shared domains, and reject changes that take another project's domain or port."""
+
+from typing import Final
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import Command, DomainCommand, PutServices, RollbackService, ShareDomain
+from consensus.state.handlers.results_and_validation import (
+    NOTHING,
+    CommandRejected,
+    HandlerResult,
+    check_capacity,
+    check_text,
+    touch,
+)
+from consensus.state.traffic_claims import claim_conflict, limited_projects
+from orca.model.ids import StateRevision
+
+CLAIMS_SCHEMA: Final = 3
+DOMAINS_MAX: Final = 5_000
+PROJECTS_MAX: Final = 1_000
+
+
+def apply_domain(state: ClusterState, at: StateRevision, command: DomainCommand) -> HandlerResult:
+    """Share or unshare a domain."""
+    check_text("the domain", command.pattern)
+    for project in command.projects:
+        check_text("a project", project)
+    before, named = set(state.shared_domains.get(command.pattern, ())), set(command.projects)
+    if isinstance(command, ShareDomain):
+        after = before | named
+        if not named or len(after) > PROJECTS_MAX:
+            raise CommandRejected("invalid_request", f"a domain must be shared with 1 to {PROJECTS_MAX} projects")
+        if not before:
+            check_capacity("shared domains", len(state.shared_domains), DOMAINS_MAX, "unshare some")
+    elif not before or not named <= before:
+        whom = f" with {min(named - before)}" if named else ""
+        raise CommandRejected("not_found", f"{command.pattern} is not shared{whom}; see `orca domain ls`")
+    else:
+        after = before - named if named else set()
+    if after:
+        state.shared_domains[command.pattern] = tuple(sorted(after))
+    else:
+        del state.shared_domains[command.pattern]
+    touch(state, at)
+    return NOTHING
+
+
+def check_claims(state: ClusterState, command: Command) -> None:
+    """Reject a limited actor's deploy or rollback that overlaps another project. The log's order decides a race."""
+    if state.schema < CLAIMS_SCHEMA or not isinstance(command, PutServices | RollbackService):
+        return
+    if isinstance(command, PutServices):
+        specs = [entry.spec for entry in command.entries]
+    else:
+        record = state.services.get(command.service)
+        target = None if record is None else record.find(command.to)
+        specs = [] if target is None else [target.spec]
+    if reason := claim_conflict(state, specs, limited_projects(state, command.actor, specs)):
+        raise CommandRejected("forbidden", reason)

@@ -1,0 +1,93 @@
+"""Domains that an admin has shared between projects: `/v1/shared-domains`."""
+
+import re
+from dataclasses import dataclass
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta
+
+from consensus.state.commands import ShareDomain, UnshareDomain
+from node.api.permissions import ADMIN, VIEWER, Permission, Scope
+from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.core.proposer import Proposer
+from node.core.state_freshness import StateReader
+from orca.errors import InvalidRequestError
+from orca.model.domains import ANY_DOMAIN, SharedDomain, SharedDomainsReply, ShareDomainRequest, pattern_of
+from orca.model.ids import ProjectName, RequestId
+from orca.model.spec import RouteSpec
+from orca.specs.routes import find_route_faults
+
+_PROJECT: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
+_DOMAIN: Final = {"domain": "A domain, `*.DOMAIN`, or `*` for routes without a domain"}
+
+
+class UnshareQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Query parameters of `DELETE /v1/shared-domains/{domain}`."""
+
+    project: Annotated[tuple[ProjectName, ...], Meta(description="only these projects; may be repeated")] = ()
+    request_id: Annotated[RequestId | None, Meta(description="makes a retry safe")] = None
+
+
+@dataclass(frozen=True)
+class SharedDomainEndpoints:
+    """Routes that list, share and unshare domains."""
+
+    proposer: Proposer
+    reader: StateReader
+
+    @route(
+        "GET",
+        "/v1/shared-domains",
+        Permission(VIEWER, Scope.LIST),
+        summary="List the domains that are shared with projects",
+        tag="deploys",
+        reply=SharedDomainsReply,
+    )
+    async def list_shared_domains(self, call: Call[Any, Any]) -> SharedDomainsReply:
+        found = (
+            SharedDomain(domain=domain, projects=tuple(filter(call.caller.can_access, projects)))
+            for domain, projects in sorted(self.proposer.state.shared_domains.items())
+        )
+        shown = tuple(one for one in found if one.projects)
+        return SharedDomainsReply(observation=self.reader.observation(), domains=shown)
+
+    @route(
+        "PUT",
+        "/v1/shared-domains/{domain}",
+        Permission(ADMIN, Scope.CLUSTER, action="share_domain"),
+        summary="Let project-limited tokens route a domain that another project serves",
+        tag="deploys",
+        reply=SharedDomainsReply,
+        body=BodyKind.JSON,
+        request=ShareDomainRequest,
+        errors=(InvalidRequestError, *CHANGE_ERRORS),
+        variables=_DOMAIN,
+    )
+    async def share_domain(self, call: Call[NoQuery, ShareDomainRequest]) -> SharedDomainsReply:
+        pattern, projects = pattern_of(call.path["domain"]), call.body.projects
+        for fault in () if pattern == ANY_DOMAIN else find_route_faults("", RouteSpec(domain=pattern)):
+            raise InvalidRequestError(f"{fault.message}: must be {fault.allowed}, or * for routes without a domain")
+        for project in (one for one in projects if not _PROJECT.fullmatch(one)):
+            raise InvalidRequestError(
+                f"invalid project name {project[:80]!r}: must be up to 63 lower-case letters, digits and inner '-'"
+            )
+        stamp = self.proposer.stamp(call.author, call.body.request_id)
+        await self.proposer.commit(ShareDomain(**stamp, pattern=pattern, projects=projects))
+        return await self.list_shared_domains(call)
+
+    @route(
+        "DELETE",
+        "/v1/shared-domains/{domain}",
+        Permission(ADMIN, Scope.CLUSTER, action="unshare_domain"),
+        summary="Stop sharing a domain; existing routes stay",
+        tag="deploys",
+        reply=SharedDomainsReply,
+        query=UnshareQuery,
+        errors=CHANGE_ERRORS,
+        variables=_DOMAIN,
+    )
+    async def unshare_domain(self, call: Call[UnshareQuery, NoBody]) -> SharedDomainsReply:
+        pattern, stamp = pattern_of(call.path["domain"]), self.proposer.stamp(call.author, call.query.request_id)
+        await self.proposer.commit(UnshareDomain(**stamp, pattern=pattern, projects=call.query.project))
+        return await self.list_shared_domains(call)

@@ -1,0 +1,452 @@
+"""What each spec field and API route lets a project-limited token reach. No I/O.
+
+`LIMITS` is the one record of it. The node denies fields by reading it, a test fails for a field or route that it lacks,
+and `python -m tests.unit.docs.token_limits` writes its texts into the security page.
+"""
+
+import enum
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from orca.model.allowed_hosts import private_entries
+from orca.model.build import BuildOptions
+from orca.model.container_options import BlockIo, ContainerOptions, DeviceRequest, Hook
+from orca.model.core_api_view import DeployRequest, ImageBuild
+from orca.model.gpu import GpuRequest
+from orca.model.healthcheck import Healthcheck
+from orca.model.ingress import IngressSpec, RelayedPort, TlsSpec
+from orca.model.mount_options import MountOptions
+from orca.model.network_options import AddressPool, NetworkAttachment, NetworkDefinition, NetworkOptions
+from orca.model.registry_credentials import RegistryCredentials
+from orca.model.rollout_settings import DeploySpec, JobSpec
+from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
+from orca.model.scaling import ScaleSpec
+from orca.model.spec import (
+    ContainerImage,
+    DependencySpec,
+    DisconnectSpec,
+    ExecCheck,
+    FileSpec,
+    HttpCheck,
+    ImageOrigin,
+    LogSpec,
+    MountKind,
+    MountSpec,
+    PlacementSpec,
+    PortSpec,
+    Preference,
+    ProbeSpec,
+    Resources,
+    RestartSpec,
+    RouteSpec,
+    ScheduleSpec,
+    ServiceSpec,
+    SingletonSpec,
+    TcpCheck,
+    Ulimit,
+    WasmModule,
+)
+from orca.model.volume_backup_setting import SavingSpec
+
+_DEFAULT_CAPABILITIES: Final = frozenset(
+    {
+        *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW"),
+        *("SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"),
+    }
+)
+"""Docker's default capabilities. Hardened specs drop all capabilities and add some of these back."""
+_CONFINING: Final = r"no-new-privileges([:=].*)?|apparmor[:=]docker-default|seccomp[:=]builtin"
+_SERVICE: Final = "/v1/services/{project}/{name}"
+_VOLUME: Final = "/v1/volumes/{project}/{name}"
+
+
+class Reach(enum.Enum):
+    """How far a field or route takes a project-limited token."""
+
+    OWN = "own"
+    """Only to its own projects, by construction."""
+    CHECKED = "checked"
+    """To names or addresses that others have too, so the node checks each use against the cluster's state."""
+    SHARED = "shared"
+    """To something that all projects have in common."""
+    KEPT = "kept"
+    """Denied, unless a service of the project already has the same setting."""
+    DENIED = "denied"
+
+
+@dataclass(frozen=True)
+class Limit:
+    """One row. `fields` are names separated by spaces, and `routes` are `METHOD path` separated by commas.
+
+    A denied field is allowed at its default. With an entry in `only`, just the values (or list elements) that it
+    accepts are denied. It may return the words for the error message.
+    """
+
+    reach: Reach
+    subject: str
+    text: str
+    fields: Mapping[type[msgspec.Struct], str] = field(default_factory=dict)
+    only: Mapping[str, Callable[[Any], bool | str]] = field(default_factory=dict)
+    routes: str = ""
+
+
+def _is_host(mode: str) -> bool:
+    return mode == "host"
+
+
+def _host_bind(mount: MountSpec) -> bool | str:
+    return mount.kind is MountKind.BIND and mount.content is None and f"bind mount of {mount.source}"
+
+
+LIMITS: Final = (
+    Limit(
+        Reach.OWN,
+        "Services",
+        "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
+        fields={
+            DeployRequest: "specs prune note lock keep_images has_secret_values builds",
+            ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
+            "disconnect deploy depends_on log schedule singleton backup network files",
+            RestartSpec: "policy attempts_max may_finish",
+            DisconnectSpec: "replace_after_s stop_after_s",
+            DependencySpec: "service condition is_required restarts",
+            DeploySpec: "strategy canary_copies canary_percent canary_steps auto_promote_s keep_old_s auto_rollback "
+            "order max_surge max_unavailable min_healthy_time_s deadline_s before after before_timeout_s "
+            "allows_overlap",
+            JobSpec: "command service",
+            ScheduleSpec: "cron time_zone missed overlap",
+            SingletonSpec: "lease_s",
+            SavingSpec: "before",
+        },
+        routes=f"POST /v1/deploys, POST /v1/plan, POST {_SERVICE}/scale, POST {_SERVICE}/stop, POST {_SERVICE}/start, "
+        f"POST {_SERVICE}/accept-empty, POST {_SERVICE}/restart, POST {_SERVICE}/promote, POST {_SERVICE}/pause, "
+        f"POST {_SERVICE}/resume, POST {_SERVICE}/maintenance/begin, POST {_SERVICE}/maintenance/end, "
+        f"POST {_SERVICE}/rollback, DELETE {_SERVICE}, GET /v1/git/{{project}}/info/refs, "
+        "POST /v1/git/{project}/git-receive-pack, GET /v1/locks, POST /v1/locks, DELETE /v1/locks/{project}",
+    ),
+    Limit(
+        Reach.OWN,
+        "Replicas",
+        "Set their command, user, probes, hooks and unprivileged options; run commands in them, copy files and forward "
+        "ports",
+        fields={
+            ContainerImage: "command entrypoint user working_dir hostname init read_only cap_drop ulimits stop_signal "
+            "options",
+            ContainerOptions: "sysctls group_add domainname tty stdin_open log_options post_start pre_stop",
+            Hook: "command user working_dir environment",
+            Ulimit: "soft hard",
+            WasmModule: "name world args request_timeout_s has_orca_env",
+            FileSpec: "target is_fence mode",
+            ServiceSpec: "startup readiness liveness healthcheck",
+            ProbeSpec: "check interval_s timeout_s initial_delay_s success_threshold failure_threshold",
+            HttpCheck: "path port host",
+            TcpCheck: "port",
+            ExecCheck: "command",
+            Healthcheck: "command interval_s timeout_s retries start_period_s start_interval_s restarts",
+        },
+        routes="GET /v1/allocations/{id}/exec, GET /v1/allocations/{id}/files/stat, GET /v1/allocations/{id}/files, "
+        "PUT /v1/allocations/{id}/files, GET /v1/allocations/{id}/ports/{port}",
+    ),
+    Limit(
+        Reach.OWN,
+        "Storage",
+        "Mount the project's volumes, a tmpfs and shipped files; back up, restore and remove those volumes",
+        fields={
+            MountSpec: "target kind source read_only shared is_data must_exist options",
+            MountOptions: "no_copy selinux tmpfs",
+        },
+        routes=f"GET /v1/volumes, POST {_VOLUME}/backup, PUT {_VOLUME}, DELETE {_VOLUME}",
+    ),
+    Limit(
+        Reach.OWN,
+        "Networks",
+        "Create the project's networks, and choose aliases, links and DNS servers in them",
+        fields={
+            ServiceSpec: "networks aliases internal",
+            NetworkOptions: "definitions attachments links",
+            NetworkDefinition: "external internal enable_ipv6 labels",
+            NetworkAttachment: "aliases ipv4_address ipv6_address link_local_ips mac_address",
+            ContainerImage: "extra_hosts",
+            ContainerOptions: "dns dns_search dns_opt mac_address",
+            PortSpec: "port protocol",
+        },
+    ),
+    Limit(
+        Reach.OWN,
+        "Ingress rules",
+        "Set limits, headers, error pages and balancing for the requests that its routes receive",
+        fields={
+            RouteSpec: "strip_path port new_path rules",
+            RouteRules: "timeout_s body_bytes_max allow deny rate total_rate client_max ask request_headers "
+            "response_headers security_headers compress sticky",
+            RateSpec: "requests per_s burst",
+            AskSpec: "headers",
+            RedirectSpec: "to is_permanent keeps_path",
+            IngressSpec: "queue_timeout_s queue_max https rules protocol proxy_protocol pages balance slow_start_s "
+            "copy_max has_breaker",
+            RelayedPort: "port",
+        },
+    ),
+    Limit(
+        Reach.OWN,
+        "Monitoring",
+        "Read the status, history, logs, metrics, events, routes, certificates and quota of its projects; acknowledge, "
+        "resolve and silence their alerts",
+        routes=f"GET /v1/status, GET /v1/services, GET {_SERVICE}, GET {_SERVICE}/history, GET {_SERVICE}/why, "
+        f"GET {_SERVICE}/diagnosis, GET {_SERVICE}/blobs/{{digest}}, GET /v1/allocations, GET /v1/watch, "
+        "GET /v1/ready, GET /v1/logs, GET /v1/stats, GET /v1/series, GET /v1/events, GET /v1/routes, "
+        "GET /v1/certificates, GET /v1/quotas, GET /v1/shared-domains, GET /v1/ask, GET /v1/alerts, "
+        "GET /v1/alerts/remedies, GET /v1/alerts/causes, POST /v1/alerts/ack, POST /v1/alerts/resolve, "
+        "GET /v1/silences, POST /v1/silences, DELETE /v1/silences/{silence}",
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Domains",
+        "No route, redirect, certificate or TLS passthrough that [overlaps another project](#domains)",
+        fields={
+            RouteSpec: "domain path methods headers redirect",
+            IngressSpec: "tls acme passes_tls preview_header",
+        },
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Ports",
+        "No published port and no ingress `tcp` or `udp` port that another project or Orca itself uses. Any other port "
+        "can be [opened to everyone](networking.md#published-ports)",
+        fields={PortSpec: "host_port host_ip", IngressSpec: "tcp udp", RelayedPort: "listen"},
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Secrets",
+        "Sets those of its projects. Its services can also read **every cluster-wide secret**, but none of "
+        "[Orca's own](secrets.md#orcas-own-secrets)",
+        fields={
+            DeployRequest: "secrets",
+            ServiceSpec: "env",
+            FileSpec: "secret",
+            TlsSpec: "certificate key",
+            RouteRules: "users",
+        },
+        routes="GET /v1/secrets, PUT /v1/secrets, DELETE /v1/secrets",
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Images",
+        "No image that another project built or pulled with its own login, unless the registry grants access. Sets the "
+        "registry logins of its projects, and uses the cluster's",
+        fields={
+            DeployRequest: "logins",
+            RegistryCredentials: "username password identity_token",
+            ContainerImage: "image pull digest volumes origin",
+            ImageOrigin: "fingerprint node source bases",
+        },
+        routes="GET /v1/registries, PUT /v1/registries/{registry}, DELETE /v1/registries/{registry}",
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Builds",
+        "Only under the project's image names, and [without downloads by the engine]"
+        "(images.md#builds-with-a-project-limited-token). The build cache is shared",
+        fields={
+            ImageBuild: "tag dockerfile target args logins options project is_confined registries",
+            BuildOptions: "dockerfile_text url named_contexts local_contexts secrets ssh_keys extra_hosts ulimits "
+            "no_cache_stages labels tags no_cache pull platform cache_from shm_bytes",
+        },
+        routes="POST /v1/builds",
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Requests by the node",
+        "`forward_auth`, webhook repositories, registries and `allowed_hosts` reach only [public addresses](egress.md) "
+        "that are not a node's, and what an admin has approved. `forward_auth` also reaches the project's services",
+        fields={AskSpec: "url"},
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Webhooks",
+        "Only on a domain of its projects. A webhook deploys with the limits of the token that created it",
+        routes="GET /v1/webhooks, PUT /v1/webhooks/{webhook}, POST /v1/webhooks/{webhook}/run, "
+        "DELETE /v1/webhooks/{webhook}",
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Existing volumes",
+        "An [external or named Docker volume](storage.md#existing-docker-volumes) only after an unlimited deploy has "
+        "linked it",
+        fields={MountOptions: "engine_name is_external"},
+    ),
+    Limit(
+        Reach.SHARED,
+        "Capacity",
+        "Any node, and its CPU, memory, disk and unreserved GPUs. A [quota](scheduling.md#quotas) limits CPU, memory "
+        "and replicas",
+        fields={
+            ServiceSpec: "replicas mode priority resources placement scale",
+            Resources: "cpu_milli memory_bytes pids_max gpu",
+            GpuRequest: "count model memory_bytes",
+            PlacementSpec: "labels node spread constraints prefer strategy beside apart_from copies_per_node_max",
+            Preference: "match weight",
+            ScaleSpec: "copies_max copies_min cpu_percent answers_per_s idle_s",
+            ContainerImage: "shm_bytes",
+            ContainerOptions: "memswap_limit mem_swappiness mem_reservation cpu_shares cpu_period cpu_quota cpuset "
+            "blkio_config storage_opt",
+            BlockIo: "weight weight_device device_read_bps device_write_bps device_read_iops device_write_iops",
+            MountSpec: "size_bytes",
+            LogSpec: "file_bytes_max files_max",
+        },
+    ),
+    Limit(
+        Reach.SHARED,
+        "Cluster facts",
+        "The names, addresses and health of nodes, the quorum and the CA certificate. Event-triggered jobs also get "
+        "the events of nodes, and a preemption names the services on both sides",
+        fields={ScheduleSpec: "events"},
+        routes="GET /v1/node, GET /v1/nodes, GET /v1/gossip, GET /v1/quorum, GET /v1/ca, GET /v1/alerts/rules",
+    ),
+    Limit(
+        Reach.SHARED,
+        "Uploads and request IDs",
+        "A module or shipped file is open to whoever knows its SHA-256, and a request ID to whoever uses it first. "
+        "Keep passwords in secrets, and request IDs random",
+        fields={DeployRequest: "request_id", WasmModule: "module", FileSpec: "content", MountSpec: "content"},
+        routes="PUT /v1/blobs/{digest}, HEAD /v1/blobs/{digest}",
+    ),
+    Limit(
+        Reach.SHARED,
+        "Dashboard",
+        "Its pages and the API reference. A session has the limits of its token",
+        routes="GET /, GET /healthz, GET /v1/openapi.json, GET /ui, GET /ui/, GET /ui/{folder}/{file}, "
+        "POST /v1/login-codes, POST /v1/session, GET /v1/session, DELETE /v1/session",
+    ),
+    Limit(
+        Reach.KEPT,
+        "Precedence",
+        "`preempts`, which evicts the replicas of other projects, and the `rtprio` and `nice` ulimits",
+        fields={ServiceSpec: "preempts", Ulimit: "name"},
+        only={"name": lambda name: name in {"rtprio", "nice"} and f"ulimit {name}"},
+    ),
+    Limit(
+        Reach.DENIED,
+        "Files and devices",
+        "Host bind mounts, mount `propagation`, a volume's `driver` and its options, `devices`, `device_cgroup_rules`, "
+        "`use_api_socket`, and `gpus` that are shared instead of reserved",
+        fields={
+            ServiceSpec: "mounts",
+            MountOptions: "driver driver_options propagation",
+            ContainerOptions: "devices device_cgroup_rules use_api_socket gpus",
+            DeviceRequest: "driver count device_ids capabilities options",
+        },
+        only={"mounts": _host_bind},
+    ),
+    Limit(
+        Reach.DENIED,
+        "Privileges",
+        "`privileged` (also in hooks), `cap_add` beyond Docker's defaults, `security_opt` other than "
+        "`no-new-privileges` and Docker's default profiles, an `oci_runtime` other than `runc`, `annotations`, a "
+        "`log_driver`, and a build's `entitlements`",
+        fields={
+            ContainerImage: "privileged cap_add",
+            Hook: "privileged",
+            ContainerOptions: "security_opt oci_runtime annotations log_driver",
+            BuildOptions: "entitlements",
+        },
+        only={
+            "cap_add": lambda name: name.upper().removeprefix("CAP_") not in _DEFAULT_CAPABILITIES,
+            "security_opt": lambda text: not re.fullmatch(_CONFINING, text),
+            "oci_runtime": lambda name: name != "runc",
+        },
+    ),
+    Limit(
+        Reach.DENIED,
+        "Namespaces",
+        "`host` in `pid`, `ipc`, `uts`, `userns_mode` or `cgroup`; `cgroup_parent`",
+        fields={ContainerOptions: "pid ipc uts userns_mode cgroup cgroup_parent"},
+        only={"pid": _is_host, "ipc": _is_host, "cgroup": _is_host},
+    ),
+    Limit(
+        Reach.DENIED,
+        "Priority",
+        "`oom_kill_disable`, a negative `oom_score_adj`, `cpu_rt_period`, `cpu_rt_runtime`",
+        fields={ContainerOptions: "oom_kill_disable oom_score_adj cpu_rt_period cpu_rt_runtime"},
+        only={"oom_score_adj": lambda score: score < 0},
+    ),
+    Limit(
+        Reach.DENIED,
+        "Host networks",
+        "`network_mode` `host` or `bridge`, a build's `network` other than `default` and `none`, a network with a "
+        "`name` (so every external one), a network's `driver`, `driver_opts` and `ipam`, and private addresses in "
+        "`allowed_hosts`",
+        fields={
+            NetworkOptions: "mode",
+            BuildOptions: "network",
+            NetworkDefinition: "name driver driver_opts pools ipam_driver ipam_options",
+            AddressPool: "subnet ip_range gateway aux_addresses",
+            NetworkAttachment: "driver_opts",
+            WasmModule: "allowed_hosts",
+        },
+        only={
+            "mode": lambda mode: mode in {"host", "bridge"} and f"network_mode {mode}",
+            "network": lambda name: name != "none",
+            "name": lambda name: f"shared network {name}",
+            "allowed_hosts": lambda entry: any(private_entries((entry,))) and f"allowed host {entry}",
+        },
+    ),
+    Limit(
+        Reach.DENIED,
+        "Cluster-wide reads",
+        "`doctor`, `audit`, `/metrics`, a node's details, and the lists of tokens, backups, channels, custom alert "
+        "rules and Compose projects",
+        routes="GET /v1/doctor, GET /v1/audit, GET /metrics, GET /v1/nodes/{node}, GET /v1/tokens, GET /v1/api-tokens, "
+        "GET /v1/backups, GET /v1/channels, GET /v1/alerts/own-rules, GET /v1/compose-projects/{name}, "
+        "GET /v1/gossip/keys, GET /v1/gossip/key",
+    ),
+    Limit(
+        Reach.DENIED,
+        "Administration",
+        "Changes to nodes, tokens, keys, CAs, quotas, shared domains, channels and alert rules; cluster backups, "
+        "volume moves and standbys, and adopting a Compose project",
+        routes="POST /v1/nodes/{node}/label, POST /v1/nodes/{node}/cordon, POST /v1/nodes/{node}/drain, "
+        "POST /v1/nodes/{node}/undrain, DELETE /v1/nodes/{node}, POST /v1/leave, POST /v1/rebalance, "
+        "POST /v1/quorum/recover, POST /v1/gossip/pause, POST /v1/gossip/resume, POST /v1/gossip/events, "
+        "POST /v1/gossip/keys/rotate, POST /v1/tokens, DELETE /v1/tokens/{token}, POST /v1/api-tokens, "
+        "DELETE /v1/api-tokens/{id}, POST /v1/secrets/rotate, POST /v1/ca/rotate, PUT /v1/certificates/issuer, "
+        "POST /v1/certificates/{domain}/renew, POST /v1/quotas/{project}, DELETE /v1/quotas/{project}, "
+        "PUT /v1/shared-domains/{domain}, DELETE /v1/shared-domains/{domain}, PUT /v1/channels/{channel}, "
+        "DELETE /v1/channels/{channel}, POST /v1/channels/{channel}/test, PUT /v1/alerts/own-rules, "
+        "DELETE /v1/alerts/own-rules/{rule}, PUT /v1/backups/key, POST /v1/backups, "
+        f"POST {_VOLUME}/move, POST {_VOLUME}/move/cancel, POST {_VOLUME}/standby, POST {_VOLUME}/standby/remove, "
+        f"POST {_VOLUME}/promote, POST /v1/compose-projects/{{name}}/adopt, POST /v1/compose-projects/{{name}}/revert",
+    ),
+)
+
+BY_FIELD: Final = {
+    (kind, name): limit for limit in LIMITS for kind, names in limit.fields.items() for name in names.split()
+}
+_UNLISTED: Final = Limit(Reach.DENIED, "", "")
+
+
+def settings(value: msgspec.Struct, reach: Reach) -> Iterator[str]:
+    """Describe each setting in `value`, at any depth, that has `reach`. A field without an entry is denied."""
+    for name, given in _given(value):
+        limit = BY_FIELD.get((type(value), name), _UNLISTED)
+        for one in given if isinstance(given, tuple) else (given,):
+            if limit.reach is reach and (found := limit.only.get(name, lambda _: True)(one)):
+                yield found if isinstance(found, str) else f"{name} {one[:60]}" if isinstance(one, str) else name
+                continue
+            for part in one.values() if isinstance(one, dict) else (one,):
+                if isinstance(part, msgspec.Struct):
+                    yield from settings(part, reach)
+
+
+def _given(value: msgspec.Struct) -> Iterator[tuple[str, Any]]:
+    """Yield the fields that are not at their default. Without `msgspec.structs.fields`, which resolves every type."""
+    names, defaults = value.__struct_fields__, value.__struct_defaults__
+    plain = dict(zip(reversed(names), reversed(defaults), strict=False))
+    for name in names:
+        given = getattr(value, name)
+        if given != {} and given != plain.get(name, msgspec.NODEFAULT):
+            yield name, given

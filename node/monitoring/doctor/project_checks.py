@@ -1,0 +1,38 @@
+"""Findings about services that reach beyond their project. No I/O."""
+
+import shlex
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from consensus.state.cluster import ClusterState
+from consensus.state.domain_overlaps import has_limited_actors, overlaps
+from consensus.state.own_secrets import own_names_in
+from orca.model.doctor import Finding
+from orca.model.event import Severity
+from orca.model.ids import display_name
+
+OVERLAPS_MAX: Final = 200
+
+
+def project_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the domains that projects have in common, and the services that refer to Orca's own secrets."""
+    severity, found = Severity.WARNING if has_limited_actors(state) else Severity.INFO, overlaps(state)
+    for one in islice(found, OVERLAPS_MAX):
+        share = shlex.join(("orca", "domain", "share", one.pattern, one.project))
+        yield Finding(
+            severity=severity,
+            subject=f"domain {one.pattern}",
+            message=f"overlaps: {one.describe()}",
+            mend=f"check `orca routes` and remove one side, or allow it with `{share}`",
+        )
+    if next(found, None) is not None:
+        yield Finding(severity=severity, subject="more domains", message="overlap too", mend="orca routes")
+    for service, record in sorted(state.services.items()):
+        for name in own_names_in(state, record.spec):
+            yield Finding(
+                severity=Severity.WARNING,
+                subject=display_name(service),
+                message=f"refers to Orca's own secret {name}: new replicas do not start, and old ones may know it",
+                mend="deploy the service without it, then replace that credential",
+            )
