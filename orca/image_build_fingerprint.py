@@ -16,6 +16,7 @@ import msgspec
 from orca.errors import PayloadTooLargeError
 from orca.model.build import IMAGE_SCHEME, URL_PATTERN, BuildOptions
 from orca.model.core_api_view import ImageBuild
+from orca.specs.budget import Budget
 
 DOCKERFILE_BYTES_MAX: Final = 2**20
 ENTRIES_MAX: Final = 2_000_000
@@ -26,7 +27,7 @@ _HEREDOC: Final = re.compile(r"""\d?<<-?["']?([A-Za-z_]\w*)["']?""")
 _SYNTAX: Final = re.compile(
     rb"^(?:\xef\xbb\xbf)?[ \t]*(?:#|//)[ \t]*syntax[ \t]*=[ \t]*(\S+)", re.IGNORECASE | re.MULTILINE
 )
-_VARIABLE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)(?::?-([^}]*))?\})")
+_VARIABLE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)(?:\}|:?-([^}]*)\}?))")
 
 
 class BuildSource(NamedTuple):
@@ -108,19 +109,25 @@ def chained_digest(digest: str, bases: Collection[str]) -> str:
 def _downloads(dockerfile: bytes, build: ImageBuild) -> bool:
     if build.options.url or any(re.match(URL_PATTERN, one) for one in build.options.named_contexts.values()):
         return True
-    variables = dict(build.args)
+    variables, budget = dict(build.args), Budget()
     for instruction, *words in _instructions(dockerfile):
         if instruction.upper() in {"ARG", "ENV"}:
             is_legacy = instruction.upper() == "ENV" and len(words) > 1 and "=" not in words[0]
             for name, _, value in (word.partition("=") for word in (["=".join(words[:2])] if is_legacy else words)):
-                variables[name] = variables.get(name) or _expand(value, variables)
-        elif instruction.upper() == "ADD" and re.search("://|git@", _expand(" ".join(words), variables)):
+                variables[name] = variables.get(name) or _expand(value, variables, budget)
+        elif instruction.upper() == "ADD" and re.search("://|git@", _expand(" ".join(words), variables, budget)):
             return True
     return False
 
 
-def _expand(word: str, variables: Mapping[str, str]) -> str:
-    return _VARIABLE.sub(lambda found: variables.get(found[1] or found[2]) or found[3] or "", word.strip("\"'"))
+def _expand(word: str, variables: Mapping[str, str], budget: Budget) -> str:
+    def value(found: re.Match[str]) -> str:
+        text = variables.get(found[1] or found[2]) or found[3] or ""
+        if not budget.spend(characters=len(text)):
+            raise PayloadTooLargeError(f"cannot expand {found[0][:60]} in the Dockerfile: {budget.exceeded}")
+        return text
+
+    return _VARIABLE.sub(value, word.strip("\"'"))
 
 
 def images_used(dockerfile: bytes, args: Mapping[str, str], options: BuildOptions) -> tuple[str, ...]:
@@ -133,10 +140,10 @@ def images_used(dockerfile: bytes, args: Mapping[str, str], options: BuildOption
 def base_images(dockerfile: bytes, args: Mapping[str, str]) -> tuple[str, ...]:
     """List the images named by `FROM`, `COPY --from` and `RUN --mount`, without build stages."""
     variables: dict[str, str] = {}
-    stages, images = {"scratch"}, list[str]()
+    stages, images, budget = {"scratch"}, list[str](), Budget()
 
     def expand(word: str) -> str:
-        return _expand(word, variables)
+        return _expand(word, variables, budget)
 
     def use(image: str) -> None:
         if image and image.lower() not in stages and not image.isdigit():
@@ -153,7 +160,7 @@ def base_images(dockerfile: bytes, args: Mapping[str, str]) -> tuple[str, ...]:
         elif instruction.upper() == "COPY":
             use(next((expand(word.partition("=")[2]) for word in words if word.startswith("--from=")), ""))
         elif instruction.upper() == "RUN":
-            for image in re.findall(r"--mount=(?:\S*,)?from=([^,\s]+)", " ".join(words)):
+            for image in re.findall(r"(?<!\S)--mount=(?:\S*,)?from=([^,\s]+)", " ".join(words)):
                 use(expand(image))
     return tuple(dict.fromkeys(images))
 
