@@ -43,7 +43,7 @@ def split_secret_id(secret: SecretId) -> tuple[ProjectName | None, str]:
 
 def referenced_secrets(text: str) -> tuple[str, ...]:
     """Return the secret names referenced in `text`, in order."""
-    return tuple(_REFERENCE.findall(text))
+    return tuple(_REFERENCE.findall(text, 0, text.rfind("}") + 1))  # or unclosed ones take quadratic time
 
 
 def secrets_of(spec: ServiceSpec) -> tuple[str, ...]:

@@ -18,6 +18,9 @@ from orca.specs.service_validation import find_limit_faults
 from orca.specs.typed_cursor import suggestion
 
 _ANY_ADDRESS: Final = frozenset({"0.0.0.0", "::", "[::]"})  # noqa: S104 - compared, never bound
+_ADDRESSES_MAX: Final = 256
+_SUGGESTIONS_MAX: Final = 20
+"""A suggestion compares a name with that of every service."""
 
 
 class GroupFault(msgspec.Struct, frozen=True):
@@ -67,6 +70,7 @@ def _duplicates(specs: Sequence[ServiceSpec]) -> Iterator[GroupFault]:
 
 def _dependencies(specs: Sequence[ServiceSpec], others: Sequence[ServiceSpec]) -> Iterator[GroupFault]:
     by_id = {spec.id: spec for spec in (*others, *specs)}
+    missing = 0
     for index, spec in enumerate(specs):
         seen: set[str] = set()
         for number, dependency in enumerate(spec.depends_on):
@@ -77,7 +81,9 @@ def _dependencies(specs: Sequence[ServiceSpec], others: Sequence[ServiceSpec]) -
                 yield GroupFault(index, Fault(path, f"duplicate dependency {name}", "each service once"))
             seen.add(dependency.service)
             if target not in by_id:
-                neighbours = (one for one in by_id.values() if one.project == spec.project and one.id != spec.id)
+                missing += 1
+                candidates = by_id.values() if missing <= _SUGGESTIONS_MAX else ()
+                neighbours = (one for one in candidates if one.project == spec.project and one.id != spec.id)
                 names = sorted({str(one.name) for one in neighbours})
                 message = f"service {name} does not exist in project {shown(str(spec.project))}"
                 allowed = "one of " + ", ".join(names[:20]) if names else "a service of the same project"
@@ -155,12 +161,14 @@ def _route_conflicts(specs: Sequence[ServiceSpec], others: Sequence[ServiceSpec]
 def _relay_conflicts(specs: Sequence[ServiceSpec], others: Sequence[ServiceSpec]) -> Iterator[GroupFault]:
     taken = {one.listen: other.id for other in others for one in other.ingress.tcp}
     for index, spec in enumerate(specs):
+        own: set[int] = set()
         for number, one in enumerate(spec.ingress.tcp):
             holder = taken.setdefault(one.listen, spec.id)
-            if holder != spec.id or one.listen in {other.listen for other in spec.ingress.tcp[:number]}:
+            if holder != spec.id or one.listen in own:
                 who = "this service" if holder == spec.id else f"service {shown(display_name(holder))}"
                 message = f"ingress port {one.listen} is already routed to {who}"
                 yield GroupFault(index, Fault(f"ingress.tcp[{number}]", message, "one service per port"))
+            own.add(one.listen)
 
 
 def _host_port_conflicts(specs: Sequence[ServiceSpec], others: Sequence[ServiceSpec]) -> Iterator[GroupFault]:
@@ -182,7 +190,12 @@ def _host_port_conflicts(specs: Sequence[ServiceSpec], others: Sequence[ServiceS
                     message += ", which is deployed" if is_deployed else ""
                     yield GroupFault(index, Fault(f"ports[{number}]", message, "an unused host port"))
                     break
-            holders.append((port.host_ip, spec.id, False))
+            else:
+                if len(holders) < _ADDRESSES_MAX:
+                    holders.append((port.host_ip, spec.id, False))
+                else:
+                    message = f"host port {port.host_port} is published on too many addresses"
+                    yield GroupFault(index, Fault(f"ports[{number}]", message, f"at most {_ADDRESSES_MAX}"))
 
 
 def _published(spec: ServiceSpec) -> Iterator[PortSpec]:

@@ -11,10 +11,12 @@ import shutil
 import tarfile
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import IO, Final
 
 from orca.commands.copy.paths import Placement
 from orca.errors import InvalidRequestError
+from orca.safe_paths import Directory
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _Parts = tuple[str, ...]
@@ -107,11 +109,9 @@ class _Extractor:
 
     @contextmanager
     def _opened(self, parts: _Parts) -> Generator[int, None, None]:
-        descriptor = os.open(self._placement.directory, _DIRECTORY)
+        with Directory(Path(self._placement.directory, *parts)) as directory:
+            descriptor = os.open(".", _DIRECTORY, dir_fd=directory.descriptor)
         try:
-            for part in parts:
-                parent, descriptor = descriptor, os.open(part, _DIRECTORY | os.O_NOFOLLOW, dir_fd=descriptor)
-                os.close(parent)
             yield descriptor
         finally:
             os.close(descriptor)

@@ -5,6 +5,7 @@ import tarfile
 
 import pytest
 
+from orca.errors import PayloadTooLargeError
 from orca.image_build_fingerprint import base_images, read_source
 from orca.model.build import BuildOptions
 from orca.model.core_api_view import ImageBuild
@@ -61,3 +62,10 @@ def test_digest_covers_options_but_not_the_values_of_secrets():
 
     assert digest(secrets={"key": b"one"}) == digest(secrets={"key": b"two"}) != digest() != digest(labels={"a": "b"})
     assert digest(no_cache=True) == ""
+
+
+@pytest.mark.parametrize("instruction", ["ARG", "ENV"])
+def test_variables_that_double_each_other_are_rejected(instruction):
+    lines = (f"{instruction} A{n + 1}=$A{n}$A{n}\n" for n in range(24))
+    with pytest.raises(PayloadTooLargeError, match="in the Dockerfile"):
+        digest({"Dockerfile": f"ARG A0=0123456789\n{''.join(lines)}FROM base".encode()})

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 import trio
+import trio.testing
 
 from node.runtime.interface import InstanceExited, InstanceState, LogStream
 from node.runtime.wasm.driver import WasmRuntime
@@ -155,6 +156,22 @@ async def test_mounts_are_preopened_and_what_cannot_be_mounted_is_rejected(subje
         with pytest.raises(RuntimeFailedError, match="volume name"):
             await runtime.start(other.allocation)
         assert (await runtime.status(other.allocation)).state is InstanceState.CREATED
+
+
+async def test_mounts_are_closed_when_a_replica_stops(subject: WasmSubject) -> None:
+    def is_open() -> bool:
+        return any(one.resolve() == subject.blobs for one in Path("/proc/self/fd").iterdir())
+
+    workload = subject.serving()
+    mounts = (MountSpec(target="/host", source=str(subject.blobs), kind=MountKind.BIND),)
+    workload = msgspec.structs.replace(workload, spec=msgspec.structs.replace(workload.spec, mounts=mounts))
+    runtime = subject.make()
+    async with running(runtime):
+        await launch(runtime, workload)
+        assert is_open()
+        await runtime.stop(workload.allocation, 5.0)
+        await trio.testing.wait_all_tasks_blocked()
+        assert not is_open()
 
 
 PREOPENS = """(module
