@@ -48,6 +48,7 @@ class Run:
         self._traffic = Traffic(cluster, self._judge)
         self._faults = Faults(cluster, history)
         self._operator = Operator(cluster, self._workload, self._rows, history)
+        self._unsettled = ""
         self._stopping = threading.Event()
         self._threads = []
 
@@ -113,7 +114,11 @@ class Run:
                 self._wait_for_responses(service, "after its failed deploy")
         self._operator.finish(lambda attempt, description: self._wait(attempt, description, interval_s=2))
         services = self._workload.services.values()
-        replicas = self._wait(self._settled_replicas, "every node reports the services of the files as healthy")
+        try:
+            replicas = self._wait(self._settled_replicas, "every node reports the services of the files as healthy")
+        except AssertionError as error:
+            error.add_note(self._unsettled)
+            raise
         since = time.time()
         for service in services:
             self._operator.homes[service.role] = replicas[service.id][0].host
@@ -134,19 +139,25 @@ class Run:
         for host in self._cluster.hosts:
             views = [one for one in host.get("/v1/services").get("services", ()) if one["name"] != "client"]
             if {one["id"]: one["replicas"] for one in views} != wanted:
-                return None
+                return self._is_unsettled(f"{host.name} reports {views}")
             # The crash-loop alert counts past restarts, so it rightly outlasts a few power cuts in a row.
             alerts = host.get("/v1/alerts").get("alerts", ()) if any(one.get("degraded") for one in views) else ()
             restarted = {one["subject"] for one in alerts if (one["rule"], one["state"]) == ("crash-loop", "firing")}
-            if not all(is_healthy(one | {"degraded": False} if one["id"] in restarted else one) for one in views):
-                return None
+            for one in views:
+                if not is_healthy(one | {"degraded": False} if one["id"] in restarted else one):
+                    return self._is_unsettled(f"{host.name} reports {one} and the alerts {alerts}")
         volumes = self._cluster.hosts[0].get("/v1/volumes").get("volumes", ())
         if any((one.get("move") or {}).get("phase", "done") not in {"done", "failed"} for one in volumes):
-            return None
+            return self._is_unsettled(f"a volume is being moved: {volumes}")
         found = {}
         for replica in self._cluster.replicas():
             found.setdefault(replica.container["Config"]["Labels"]["orca.service"], []).append(replica)
-        return found if {key: len(value) for key, value in found.items()} == wanted | {"shop/client": 3} else None
+        running = {service: [one.host.name for one in replicas] for service, replicas in found.items()}
+        is_exact = {service: len(hosts) for service, hosts in running.items()} == wanted | {"shop/client": 3}
+        return found if is_exact else self._is_unsettled(f"the engines run {running}")
+
+    def _is_unsettled(self, reason):
+        self._unsettled = reason
 
     def _wait_for_responses(self, service, when, since=None):
         """Return a response to a new request from each host over each protocol."""
