@@ -27,6 +27,8 @@ revision. That happens in `apply`, so at the same log index on every node, and n
 A revision can have pre-deploy and post-deploy jobs (`consensus.state.handlers.deploy_jobs`). Until the pre-deploy job
 succeeds, the new revision has no allocations and the old one stays at full count.
 
+A replica that has finished for good is recorded in the state (`job_results`) and never replaced, even if its node goes.
+
 Two features are opt-in. An allocation that fits nowhere can evict others of much lower priority (`preemption`), and
 allocations can move to nodes that have significantly fewer (`rebalance`). Both terminate: a victim can never evict its
 evictor, and every move improves the spread.

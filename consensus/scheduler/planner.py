@@ -12,6 +12,7 @@ import msgspec
 from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
 from consensus.scheduler.global_services import reconcile_global
+from consensus.scheduler.job_results import RESULTS_SCHEMA, Statuses, current_results
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.preemption import PREEMPTIONS_PER_PLAN_MAX, find_preemption, plan_evictions
 from consensus.scheduler.rank import choose_nodes
@@ -19,7 +20,6 @@ from consensus.scheduler.rebalance import Balance, balance
 from consensus.scheduler.reconcile import (
     ReconcileResult,
     SchedulingContext,
-    Statuses,
     build_context,
     leftovers,
     reconcile,
@@ -28,7 +28,7 @@ from consensus.scheduler.rollout_progress import evaluate_rollout
 from consensus.scheduler.volumes import volume_bounds
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, RolloutUpdate
-from consensus.state.records import RevisionRecord
+from consensus.state.records import JobResult, RevisionRecord
 from consensus.state.volume_queries import describe_losses
 from orca import compat
 from orca.clock_rng_ids import IdSource
@@ -64,6 +64,7 @@ class _Draft(msgspec.Struct, kw_only=True):
     wakes: list[WallMs]
     volumes: set[str] = set()
     """Mounted by the replicas in `placements`."""
+    results: dict[ServiceId, tuple[JobResult, ...]] = {}
 
     def size(self) -> int:
         """Return the number of allocations that the plan changes."""
@@ -133,7 +134,7 @@ class Planner:
             if rest is not None:
                 self._idle[service] = rest
                 draft.wakes += [] if rest.until_ms is None else [rest.until_ms]
-        is_empty = not (draft.size() or draft.rollouts)
+        is_empty = not (draft.size() or draft.rollouts or draft.results)
         balanced = balance(situation, fleet) if is_empty and not draft.wakes else Balance()
         is_empty = is_empty and not (balanced.moves or balanced.is_over)
         draft.wakes += [] if balanced.wake_at_ms is None else [balanced.wake_at_ms]
@@ -147,6 +148,7 @@ class Planner:
             evictions=tuple(draft.evictions),
             moves=balanced.moves,
             is_balanced=balanced.is_over,
+            results=draft.results,
         )
         wake_at_ms = min(draft.wakes, default=None)
         return Plan(command=None if is_empty else command, blocked=draft.blocked, wake_at_ms=wake_at_ms)
@@ -160,6 +162,7 @@ class Planner:
         others = [service_id(project, one.service) for one in record.spec.depends_on]
         return (
             self.fleet.version,
+            situation.state.schema,
             situation.leads_since_ms,
             situation.switching,
             tuple(situation.places.away.items()),
@@ -189,6 +192,9 @@ class Planner:
         if lack.reason:
             obstacle = Blocker(reason=lack.reason)
         draft.forgets += need.forgets
+        results = current_results(record, situation.copies[record.id], situation.statuses)
+        if results != record.results and situation.state.schema >= RESULTS_SCHEMA:
+            draft.results[record.id] = results
         if need.blocked:
             obstacle = Blocker(reason=need.blocked)
         elif situation.places.away:
@@ -212,7 +218,7 @@ class Planner:
             draft.evictions += evictions
         wakes = [at for at in (wake, need.matures_at_ms, need.changes_at_ms) if at is not None]
         draft.wakes += wakes
-        changes = need.slots or need.base_slots or need.stops or need.forgets
+        changes = need.slots or need.base_slots or need.stops or need.forgets or record.id in draft.results
         acts = changes or obstacle.reason or need.is_moving or update is not None
         if acts or inputs is None:
             return None

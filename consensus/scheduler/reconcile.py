@@ -2,11 +2,12 @@
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import msgspec
 
 from consensus.scheduler.capacity import NodeTable, build_node_table
+from consensus.scheduler.job_results import Statuses, is_final, recorded_results
 from consensus.scheduler.linux_namespace_colocation import is_left_behind
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.relocation_policy import (
@@ -25,18 +26,9 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name, singleton_lease
 from orca.model.job_derivation import is_healthy_on_completion
 from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import DependencyCondition, RestartPolicy, ServiceSpec
+from orca.model.spec import DependencyCondition, ServiceSpec
 from orca.model.storage import local_volumes, needs_exclusive_data, written_volumes
 from orca.model.units import WallMs
-
-
-class Statuses(Protocol):
-    """A lookup of allocation statuses."""
-
-    def get(self, name: AllocationId, /) -> AllocationStatus | None:
-        """Return the latest status, or None if it is unknown."""
-        ...
-
 
 UNPROBED_HEALTHY_S: Final = 1.0
 """Minimum healthy time for an allocation without probes, which is ready as soon as it runs.
@@ -184,10 +176,7 @@ def is_healthy(status: AllocationStatus | None, spec: ServiceSpec, now_ms: WallM
 
 def has_finished(status: AllocationStatus | None, spec: ServiceSpec) -> bool:
     """Return whether a replica of a service that may finish has exited for good, so that nothing replaces it."""
-    if status is None or not spec.restart.may_finish:
-        return False
-    gives_up = spec.restart.policy is not RestartPolicy.ALWAYS
-    return status.phase is Phase.COMPLETED or (status.phase is Phase.FAILED and gives_up)
+    return status is not None and spec.restart.may_finish and is_final(status.phase, spec)
 
 
 def is_spent(status: AllocationStatus | None, spec: ServiceSpec) -> bool:
@@ -219,9 +208,15 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
     replicas = _classify_allocations(situation, record)
     forgets = tuple(one.id for one in replicas.stopping if _is_terminal(statuses.get(one.id)))
     wanted = desired_new_replicas(record)
-    kept, surplus = _most_useful(situation, record, replicas.current, wanted)
-    healthy = sum(is_healthy(statuses.get(one.id), record.spec, now_ms) for one in kept)
-    wait = pending_prerequisite(record) or (unmet_dependency(situation, record) if not kept and wanted else None)
+    ended = {} if record.is_staged else {one.slot: one.phase for one in recorded_results(record)}
+    present = {one.slot for one in replicas.current}
+    vacant = [slot for slot in ended if slot not in present]  # their allocations are gone, but are not replaced
+    kept, surplus = _most_useful(situation, record, replicas.current, wanted - len(vacant))
+    healthy = sum(ended[slot] is Phase.COMPLETED for slot in vacant) + sum(
+        ended.get(one.slot) is Phase.COMPLETED or is_healthy(statuses.get(one.id), record.spec, now_ms) for one in kept
+    )
+    is_unplaced = not kept and wanted > len(vacant)
+    wait = pending_prerequisite(record) or (unmet_dependency(situation, record) if is_unplaced else None)
     stage = stage_of(
         record, replicas.outdated, frozenset(replicas.movers), lambda one: _is_terminal(statuses.get(one.id))
     )
@@ -231,7 +226,7 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
     outdated_stops: list[Allocation] = []
     if not keeps_old:
         outdated_stops = _outdated_stops(situation, record, replicas, healthy, is_waiting=wait is not None)
-    slots, blocked = _missing_slots(situation, record, replicas, kept, outdated_stops)
+    slots, blocked = _missing_slots(situation, record, replicas, {*vacant, *(one.slot for one in kept)}, outdated_stops)
     if slots and wait is not None:
         slots, blocked = (), wait.reason
     return ReconcileResult(
@@ -239,7 +234,7 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         stops=tuple(one.id for one in (*replicas.spent, *surplus, *outdated_stops)),
         forgets=forgets,
         healthy=healthy,
-        is_settled=len(kept) == healthy == wanted and (keeps_old or not replicas.outdated),
+        is_settled=len(kept) + len(vacant) == healthy == wanted and (keeps_old or not replicas.outdated),
         blocked=blocked,
         awaits=wait.service if wait is not None else None,
         matures_at_ms=next_healthy_at(situation, record, kept),
@@ -349,7 +344,8 @@ def _classify_allocations(situation: SchedulingContext, record: ServiceRecord) -
     for one in situation.copies.get(record.id, ()):
         standing = PlacementStatus.THERE
         is_disturbed = not is_calm or one.moves_to is not None
-        if is_disturbed and not has_finished(situation.statuses.get(one.id), record.spec):  # a move would rerun it
+        status = situation.statuses.get(one.id)
+        if is_disturbed and not (status is not None and is_final(status.phase, record.spec)):  # a move would rerun it
             standing = places.classify(
                 record,
                 one,
@@ -465,12 +461,12 @@ def _missing_slots(
     situation: SchedulingContext,
     record: ServiceRecord,
     replicas: _ClassifiedAllocations,
-    kept: list[Allocation],
+    filled: set[int],
     outdated_stops: list[Allocation],
 ) -> tuple[tuple[int, ...], str]:
     """Return the slots that need an allocation now, and why any others must wait."""
     wanted = record.replicas
-    lacking = wanted - len(kept)
+    lacking = wanted - len(filled)
     if lacking <= 0:
         return (), ""
     if record.rollout.state is RolloutState.FAILED and replicas.outdated:
@@ -481,10 +477,10 @@ def _missing_slots(
     if replicas.outdated or stop_first:
         leaving = [*replicas.stopping, *outdated_stops] if stop_first else []
         still_there = sum(not _is_terminal(situation.statuses.get(one.id)) for one in leaving)
-        occupied = len(kept) + len(replicas.outdated) - len(outdated_stops) + still_there
+        occupied = len(filled) + len(replicas.outdated) - len(outdated_stops) + still_there
         limit = wanted if stop_first else wanted + _surge(record.spec)
         lacking = min(lacking, limit - occupied)
-    taken = {one.slot for one in kept}
+    taken = set(filled)
     if stop_first and written_volumes(record.spec):
         # Two allocations in one slot would share a volume, and a slot beyond `wanted` has a different one.
         leaving = [one for one in replicas.stopping if not _is_terminal(situation.statuses.get(one.id))]
@@ -527,21 +523,22 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
         if other is None:
             return UnmetDependency(needed, f"waiting for {dependency.service}, which does not exist")
         seen = [
-            status
+            (one.slot, status)
             for one in situation.copies.get(needed, ())
             if one.template == other.current.template
             and one.desired is DesiredStatus.RUNNING
             and (status := situation.statuses.get(one.id)) is not None
         ]
-        started = [
-            one for one in seen if one.phase in {Phase.RUNNING, Phase.COMPLETED} or has_finished(one, other.spec)
-        ]
-        ready = [one for one in seen if one.is_ready or one.phase is Phase.COMPLETED]
-        completed = [one for one in seen if one.phase is Phase.COMPLETED]
+        results = recorded_results(other)
+        completed = {one.slot for one in results if one.phase is Phase.COMPLETED}
+        completed |= {slot for slot, one in seen if one.phase is Phase.COMPLETED}
+        ready = len(completed) + sum(one.is_ready and slot not in completed for slot, one in seen)
+        has_started = any(one.phase is Phase.RUNNING or has_finished(one, other.spec) for _, one in seen)
+        has_started |= bool(results) and other.spec.restart.may_finish
         met = {
-            DependencyCondition.STARTED: bool(started),
-            DependencyCondition.HEALTHY: bool(ready) and len(ready) >= other.replicas,
-            DependencyCondition.COMPLETED: bool(completed) and len(completed) >= other.replicas,
+            DependencyCondition.STARTED: has_started or bool(completed),
+            DependencyCondition.HEALTHY: ready >= max(1, other.replicas),
+            DependencyCondition.COMPLETED: len(completed) >= max(1, other.replicas),
         }
         if not met[dependency.condition]:
             return UnmetDependency(needed, f"waiting for {display_name(needed)} to be {dependency.condition.value}")

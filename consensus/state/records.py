@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from orca import compat
+from orca.model.allocation import Phase
 from orca.model.core_api_view import RolloutState, ServiceChange
 from orca.model.event import Severity
 from orca.model.ids import (
+    AllocationId,
     ChannelName,
     LeaseEpoch,
     LeaseName,
@@ -111,6 +113,17 @@ class ScalingRecord(Record, frozen=True, kw_only=True):
     limit: str = ""
 
 
+class JobResult(Record, frozen=True, kw_only=True):
+    """How the replica in `slot` ended; see `consensus.scheduler.job_results`. Since schema 3."""
+
+    allocation: AllocationId
+    slot: int
+    template: str
+    phase: Phase
+    at_ms: WallMs
+    exit_code: int | None = None
+
+
 class ServiceRecord(Record, frozen=True, kw_only=True):
     """One service. `revisions` are those available for rollback, oldest first.
 
@@ -126,6 +139,7 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
     maintenance: MaintenanceRecord | None = None
     scaling: ScalingRecord | None = None
     approved: tuple[str, ...] = ()
+    results: tuple[JobResult, ...] = ()
 
     @property
     def current(self) -> RevisionRecord:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.volume_queries import describe_losses
 from node.core.spec_diff import field_changes, secret_changes
@@ -99,14 +100,18 @@ def service_view(
     found = state.allocations_of(record.id) if placed is None else placed
     in_order = sorted(found, key=lambda one: (one.slot, one.revision, one.id))
     replicas = tuple(
-        allocation_view(one, state.spec_of(one), statuses.get(one.id), fence_of(state, one)) for one in in_order
+        allocation_view(one, state.spec_of(one), status_or_result(record, one, statuses), fence_of(state, one))
+        for one in in_order
     )
     spec = record.spec
     rollout = record.rollout
     lost = describe_losses(state, spec)
     blocked = lost or blocked  # only the leader knows other reasons
     wanted = [one for one in replicas if one.desired is DesiredStatus.RUNNING]
-    has_finished = spec.restart.may_finish and bool(wanted) and all(one.phase is Phase.COMPLETED for one in wanted)
+    gone = completed_elsewhere(record, in_order)
+    has_finished = (
+        spec.restart.may_finish and bool(wanted or gone) and all(one.phase is Phase.COMPLETED for one in wanted)
+    )
     is_job = spec.is_job or has_finished
     return ServiceView(
         id=record.id,
@@ -118,7 +123,7 @@ def service_view(
         image_volumes=pin_of(spec).volumes,
         revision=record.current.revision,
         replicas=record.replicas,
-        ready=sum(one.is_ready or (is_job and one.phase is Phase.COMPLETED) for one in wanted),
+        ready=gone + sum(one.is_ready or (is_job and one.phase is Phase.COMPLETED) for one in wanted),
         is_stopped=record.is_stopped,
         is_job=is_job,
         sleeps=record.sleeps,

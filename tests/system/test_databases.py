@@ -19,6 +19,7 @@ from tests.support.hosts.databases import (
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.volumes import disk_path, docker_volumes, owners, view, volume_of, wait_for_cleanup
 from tests.support.hosts.writer import assert_stored
+from tests.support.service_files import worker
 
 pytestmark = pytest.mark.steps
 UPDATES = int(os.environ.get("ORCA_DATABASE_UPDATES", "1"))
@@ -166,12 +167,16 @@ def test_returning_owner_does_not_start_its_database_and_sets_the_data_aside(clu
 def test_standby_replaces_a_host_that_was_removed_permanently(cluster, writers):
     lost, _, standby = cluster.hosts
     volume = volume_of(cluster, "storage/named")
+    with cluster.placing_on(lost):
+        lost.deploy(worker("seed", "true", more='restart = "never"'))
     lost.cut_power()
     cluster.wait_for_members()
     cluster.orca("nodes", "rm", lost.name, "--force")
     cluster.assert_blocked("storage/named")
     promote(cluster, writers["named"], volume, standby)
     assert owners(cluster, volume) == [standby.name]
+    seed = standby.ask("/v1/services/default/seed")["service"]
+    assert (seed["ready"], seed.get("allocations", [])) == (1, []), "the job that finished there does not run again"
 
 
 def test_removed_host_stops_its_replicas_for_good_and_sets_its_data_aside(cluster, writers):

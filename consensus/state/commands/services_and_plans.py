@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from consensus.state.commands.credentials import EncryptedEntry
+from consensus.state.records import JobResult
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ProjectName, SecretId, ServiceId, SpecRevision, StateRevision
@@ -145,7 +146,10 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     """A scheduler plan, computed from the state at revision `base`.
 
     It is rejected if any scheduler input has changed since. `is_balanced` means that no move is worthwhile.
+    `results` replace those of their service.
     """
+
+    fields_since: ClassVar[dict[str, int]] = {"results": 3}
 
     base: StateRevision
     placements: tuple[Allocation, ...] = ()
@@ -155,6 +159,7 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     evictions: tuple[Eviction, ...] = ()
     moves: tuple[Move, ...] = ()
     is_balanced: bool = False
+    results: dict[ServiceId, tuple[JobResult, ...]] = msgspec.field(default_factory=dict)
 
 
 ServiceCommand: TypeAlias = (

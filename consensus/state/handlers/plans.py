@@ -39,6 +39,9 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
         state.settings = settings
     for allocation in dict.fromkeys(plan.forgets):
         del state.allocations[allocation]
+    for service, results in plan.results.items():
+        if service in state.services:
+            state.services[service] = msgspec.structs.replace(state.services[service], results=results)
     for update in plan.rollouts:
         _update_rollout(state, update, plan.at_ms)
     forget_removed(state)

@@ -18,7 +18,14 @@ from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
-from consensus.state.volume_queries import IDENTITY_SCHEMA, STORAGE_SCHEMA, has_home_elsewhere, losses_of, slots_of
+from consensus.state.volume_queries import (
+    IDENTITY_SCHEMA,
+    STORAGE_SCHEMA,
+    Loss,
+    has_home_elsewhere,
+    losses_of,
+    slots_of,
+)
 from consensus.state.volume_records import VolumeHome, VolumeLocation, VolumeRecord, volume_ids
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
@@ -212,6 +219,7 @@ def give_up_losses(state: ClusterState, spec: ServiceSpec) -> None:
     """Forget the lost data of `spec`. A replica whose node still exists stays on it."""
     for loss in losses_of(state, spec):
         record, node = _record(state, loss.volume.id, loss.volume.path), loss.location.node
+        _forget_results(state, spec, loss)
         for standby in standbys_of(state, (record.id,), node):
             if standby.main_volume == record.id:
                 state.standbys[standby.id] = replace(standby, main_volume="")
@@ -219,6 +227,14 @@ def give_up_losses(state: ClusterState, spec: ServiceSpec) -> None:
             _put_location(state, record, _new_location(state, node))
         else:
             _store(state, _without_node(record, node))
+
+
+def _forget_results(state: ClusterState, spec: ServiceSpec, loss: Loss) -> None:
+    """Let the jobs that prepared the lost data run again: those that mount it, and those that depend on `spec`."""
+    for job in [one for one in state.services.values() if one.results and not is_run(one.spec)]:
+        depends = job.spec.project == spec.project and any(one.service == spec.name for one in job.spec.depends_on)
+        if depends or any(one.id == loss.volume.id for one in local_volumes(job.spec, loss.slot)):
+            state.services[job.id] = replace(job, results=())
 
 
 def _blocked(state: ClusterState) -> list[ServiceId]:

@@ -7,6 +7,7 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.state.cluster import ServiceRecord
 from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import Mesh, MeshCounters, PeerStatus
@@ -126,15 +127,17 @@ async def take_snapshot(sources: Sources) -> Snapshot:
 
 
 def _numbers(sources: Sources, record: ServiceRecord) -> ServiceMetrics:
+    placed = sources.replica.state.allocation_table.of_service(record.id).values()
     statuses = [
-        sources.beliefs.statuses.get(one.id)
-        for one in sources.replica.state.allocation_table.of_service(record.id).values()
+        status_or_result(record, one, sources.beliefs.statuses)
+        for one in placed
         if one.desired is DesiredStatus.RUNNING
     ]
+    gone = completed_elsewhere(record, placed)
     return ServiceMetrics(
         name=display_name(record.id),
         wanted=record.replicas,
-        ready=sum(one is not None and (one.is_ready or one.phase is Phase.COMPLETED) for one in statuses),
+        ready=gone + sum(one is not None and (one.is_ready or one.phase is Phase.COMPLETED) for one in statuses),
         restarts=sum(one.restarts for one in statuses if one is not None),
         rollout=record.rollout.state.value,
     )

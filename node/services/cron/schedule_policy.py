@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from consensus.scheduler.job_results import status_or_result
 from consensus.state.cluster import ClusterState, ServiceRecord
 from orca.model.allocation import TERMINAL_PHASES, AllocationStatus
 from orca.model.core_api_view import RolloutState
@@ -80,7 +81,7 @@ def is_finished(state: ClusterState, statuses: Statuses, record: ServiceRecord) 
     """Return whether all replicas of a run have exited."""
     if record.rollout.state is RolloutState.PROGRESSING and not record.is_stopped:
         return False
-    seen = [statuses.get(replica.id) for replica in state.allocation_table.of_service(record.id).values()]
+    seen = [status_or_result(record, one, statuses) for one in state.allocation_table.of_service(record.id).values()]
     return all(status is not None and status.phase in TERMINAL_PHASES for status in seen)
 
 
