@@ -179,7 +179,7 @@ class Replica:
         Only one plan is in flight at a time, because each must see the result of the previous one.
         """
         if not self.is_leader:
-            self._leads_since_ms = None
+            self._leads_since_ms, self.blocked = None, {}
             return None
         if self._leads_since_ms is None:
             self._leads_since_ms = now_ms

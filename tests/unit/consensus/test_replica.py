@@ -82,6 +82,15 @@ def test_replica_that_does_not_lead_plans_nothing() -> None:
     assert replica.plan(OBSERVED, WallMs(0)) is None
 
 
+def test_former_leader_forgets_why_services_were_waiting():
+    bench = Bench()
+    bench.put(make_spec())
+    bench.replica.plan(ObservedState(), WallMs(1000))
+    assert list(bench.replica.blocked) == ["default/web"]
+    bench.replica.reload_log(LoadedLog(), 0)
+    assert (bench.plan(), bench.replica.blocked) == (None, {})
+
+
 def test_rollout_deadline_restarts_after_an_hour_of_downtime() -> None:
     bench = Bench()
     bench.put(make_spec(deploy={"deadline_s": 10}))
