@@ -21,6 +21,7 @@ from orca.model.ids import ProjectName, display_name
 from orca.model.spec import Protocol, RouteSpec, ServiceSpec
 
 REMEDIATION_ACTOR: Final = "auto-remediate"
+_LOOPBACK: Final = frozenset({"localhost", "127.0.0.1"})
 _EVERY_REQUEST: Final = RouteSpec().claim[1:]
 
 
@@ -135,9 +136,9 @@ def _domain_conflicts(
     if not new:
         return
     served, index = {pattern for pattern, _ in held}, DomainIndex(others)
-    # A node's API certificate drops every name that a service has.
+    # A node's API certificate drops every name that a service has, except loopback.
     names = {pattern_of(name) for name in (*node.names, *(one.name for one in state.nodes.values()))}
-    reserved = {pattern for name in names if not _is_address(name) for pattern in covering(name)[:-1]}
+    reserved = {pattern for name in names - _LOOPBACK for pattern in covering(name)[:-1]}
 
     def takes_from(pattern: str, project: ProjectName, other: str, owner: ProjectName) -> bool:
         if is_shared(state, project, pattern, other) or (pattern in served and is_shared(state, owner, other, pattern)):
@@ -163,7 +164,7 @@ def _domain_conflicts(
 
 
 def _is_address(name: str) -> bool:
-    return name == "localhost" or name.replace(".", "").isdecimal()
+    return name == "localhost" or name.rpartition(".")[2].isdecimal()  # `*.5` matches 10.0.0.5
 
 
 def _ports(spec: ServiceSpec, offset: int) -> Iterator[_Port]:

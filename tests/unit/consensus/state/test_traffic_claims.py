@@ -90,6 +90,7 @@ def complete(cluster, service):
         (None, RouteSpec(None, "/login")),
         (None, "localhost"),
         (None, "10.0.0.5"),
+        (None, "*.0.5"),
     ],
 )
 def test_overlap_is_denied_only_to_limited_actors(cluster, theirs, ours):
@@ -256,9 +257,9 @@ def test_shared_wildcard_excludes_names_that_others_serve_more_specifically(clus
     denied(cluster, site("blog", RouteSpec("shop.test", "/login")))
 
 
-@pytest.mark.parametrize("domain", ["api.example", "*.example", "n1.nodes.example", "*.nodes.example"])
+@pytest.mark.parametrize("domain", ["api.example", "*.example", "n1.nodes.example", "*.nodes.example", "10.0.0.5"])
 def test_names_of_nodes_and_of_the_api_must_be_shared(cluster, domain):
-    node, specs = NodeClaims(names=("localhost", "API.example")), [site("blog", domain, "localhost")]
+    node, specs = NodeClaims(names=("localhost", "API.example", "10.0.0.5")), [site("blog", domain, "localhost")]
     assert "a name of a node or its API" in claim_conflict(cluster.state, specs, ("blog",), node)
     done(cluster, ShareDomain, pattern=domain, projects=("blog",))
     assert not claim_conflict(cluster.state, specs, ("blog",), node)
