@@ -1,6 +1,5 @@
 """Load service files from disk. Blocks; call from a thread."""
 
-import os
 import re
 import stat
 from collections.abc import Callable, Iterable, Mapping
@@ -257,13 +256,14 @@ def _reader_in(directory: Path, fence: Path | None) -> Callable[[str], bytes]:
 
 def read_bounded(file: Path, limit: int, what: str) -> bytes:
     """Read a regular file. Raises OSError, or PayloadTooLargeError above `limit` bytes."""
-    if not stat.S_ISREG(file.stat().st_mode):  # opening a pipe would block, and opening a device can have effects
+    status = file.stat()
+    if not stat.S_ISREG(status.st_mode):  # opening a pipe would block, and opening a device can have effects
         raise OSError(f"{file} is not a regular file")
-    with open(file, "rb", opener=lambda path, flags: os.open(path, flags | os.O_NONBLOCK)) as stream:
-        size = os.fstat(stream.fileno()).st_size
-        content = b"" if size > limit else stream.read(size + 1) or b""
+    size = status.st_size
+    with file.open("rb") as stream:
+        content = b"" if size > limit else stream.read(size + 1)
         if len(content) > size:  # it has grown, or is in /proc
-            content += stream.read(limit) or b""
+            content += stream.read(limit)
     if max(size, len(content)) > limit:
         raise PayloadTooLargeError(f"{file} is too large: the limit for {what} is {limit} bytes")
     return content
