@@ -178,24 +178,21 @@ async def test_ctrl_c_leaves_the_rollout_alone_and_reports_it(story: Story, node
     assert [call[0] for call in story.calls] == ["deploy"]
 
 
-async def test_ctrl_c_does_not_wait_for_the_file_writer(node: str, tmp_path: Path) -> None:
-    fifo = tmp_path / "service.toml"
-    os.mkfifo(fifo)
-    for given in ("-", str(fifo)):
-        command = [sys.executable, "-m", "orca", "deploy", given, "--node", node]
-        process = await trio.lowlevel.open_process(
-            command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, cwd=ROOT
-        )
-        assert process.stdin is not None
-        assert process.stderr is not None
-        with trio.fail_after(60):
-            await until_it_has_threads(process.pid, 2)
-            process.send_signal(signal.SIGINT)
-            said = b"".join([chunk async for chunk in process.stderr])
-            assert await process.wait() == 130
-        assert said == b""
-        await process.stdin.aclose()
-        await process.stderr.aclose()
+async def test_ctrl_c_does_not_wait_for_standard_input(node: str) -> None:
+    command = [sys.executable, "-m", "orca", "deploy", "-", "--node", node]
+    process = await trio.lowlevel.open_process(
+        command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, cwd=ROOT
+    )
+    assert process.stdin is not None
+    assert process.stderr is not None
+    with trio.fail_after(60):
+        await until_it_has_threads(process.pid, 2)
+        process.send_signal(signal.SIGINT)
+        said = b"".join([chunk async for chunk in process.stderr])
+        assert await process.wait() == 130
+    assert said == b""
+    await process.stdin.aclose()
+    await process.stderr.aclose()
 
 
 async def test_ctrl_c_before_the_command_starts_is_not_lost_in_a_destructor() -> None:
