@@ -10,8 +10,8 @@ from types import MappingProxyType
 import msgspec
 
 from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.job_results import Statuses
 from consensus.scheduler.planner import preview
-from consensus.scheduler.reconcile import Statuses
 from consensus.state.apply import is_up_to_date
 from consensus.state.approvals import APPROVALS_SCHEMA
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord

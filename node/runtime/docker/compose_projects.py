@@ -9,6 +9,7 @@ import trio
 
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_CLUSTER, LABEL_PROJECT
+from node.runtime.docker.running_containers import running_with_mounts
 from node.runtime.docker.sdk_threads import SdkPool
 from orca.errors import OrcaError
 from orca.model.compose_project_view import ComposeContainer
@@ -63,13 +64,13 @@ class ComposeProjects:
         """Return the running Compose containers that write to `volume`, each with its service."""
         return {
             one["Names"][0].lstrip("/"): one["Labels"][f"{_LABEL}service"]
-            for one in await self._query(lambda client: client.containers(filters={"volume": volume}))
+            for one in await self._query(lambda client: running_with_mounts(client, {"volume": volume}))
             if _is_of_compose(one) and volume in _written(one)
         }
 
     async def written_by_orca(self, project: ProjectName) -> set[str]:
         """Return the volumes and host paths that running replicas of `project` write to."""
-        listed = await self._query(lambda client: client.containers(filters={"label": f"{LABEL_PROJECT}={project}"}))
+        listed = await self._query(lambda client: running_with_mounts(client, {"label": f"{LABEL_PROJECT}={project}"}))
         return {source for one in listed for source in _written(one)}
 
     async def stop(self, containers: Sequence[ComposeContainer]) -> None:

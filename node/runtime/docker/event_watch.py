@@ -43,7 +43,17 @@ class EngineWatch:
         """Return all matching containers, in any state."""
         filters = msgspec.json.encode({"label": self._labels}).decode()
         target = self._engine.target("/containers/json", {"all": "1", "filters": filters})
-        return read_listing(await self._engine.get_json(target, timeout_s=SYNC_TIMEOUT_S))
+        listed = read_listing(await self._engine.get_json(target, timeout_s=SYNC_TIMEOUT_S))
+        return tuple([one if one.is_running else await self._inspected(one) for one in listed])
+
+    async def _inspected(self, entry: ListedContainer) -> ListedContainer:
+        """The list may show a running container as stopped; see `running_containers`."""
+        target = self._engine.target(f"/containers/{entry.container}/json")
+        try:
+            reply = await self._engine.get_json(target, timeout_s=SYNC_TIMEOUT_S)
+        except DockerApiError:  # it was removed after it was listed
+            return entry
+        return msgspec.structs.replace(entry, is_running=bool(reply["State"].get("Running")))
 
     async def follow(
         self, synced: Callable[[tuple[ListedContainer, ...]], None], handle: Callable[[EngineEvent], Awaitable[None]]

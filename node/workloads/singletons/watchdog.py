@@ -71,7 +71,12 @@ class Engine:
         """Return the ID and state of each container of `allocation`."""
         wanted = {"label": [*self._labels, f"orca.allocation={allocation}"]}
         found = self._call("GET", f"/containers/json?all=1&filters={quote(json.dumps(wanted))}")
-        return [(str(one["Id"]), str(one["State"])) for one in found or ()]
+        # After a full disk, the list can show a running container as stopped.
+        inspected = (self._call("GET", f"/containers/{one['Id']}/json") or {} for one in found or ())
+        return [
+            (str(one["Id"]), str(reply.get("State", {}).get("Status", one["State"])))
+            for one, reply in zip(found or (), inspected, strict=True)
+        ]
 
     def pid(self, container: str) -> int:
         """Return the PID of a container's init process; 0 if it is not running."""

@@ -272,8 +272,16 @@ class Host:
     def container_ids(self, service=""):
         """Return the short IDs of the running containers of one service, or of all, newest first."""
         query = json.dumps({"label": [f"orca.service{service and '='}{service}"]}, separators=(",", ":"))
+        engine = self.directory / "docker.sock"
+
+        def is_running(entry):
+            """Docker keeps listing a container as stopped if its disk was full when it started."""
+            if entry["State"] in {"running", "paused"}:
+                return True
+            return _get_json(engine, f"/containers/{entry['Id']}/json").get("State", {}).get("Running")
+
         return [
-            one["Id"][:12] for one in _get_json(self.directory / "docker.sock", f"/containers/json?filters={query}")
+            one["Id"][:12] for one in _get_json(engine, f"/containers/json?all=1&filters={query}") if is_running(one)
         ]
 
     def containers(self, service=""):
