@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from node.runtime.docker.running_containers import running_with_mounts
 from node.workloads.singletons.watchdog import Engine
 from orca.model.spec import MountSpec
 from tests.process.node.runtime.docker_subject import docker_subject
@@ -48,7 +47,7 @@ async def test_writer_that_started_on_a_full_disk_is_found(tmp_path):
             container = docker("ps", "--all", "--quiet", "--no-trunc", "--filter", f"label={label}").strip()
             start_on_a_full_disk(container, tmp_path / "state")
             assert not docker("ps", "--quiet", "--filter", f"label={label}").strip()
-            found = await runtime.calls.query("list", lambda client: running_with_mounts(client, {"label": label}))
-            assert [one["Id"] for one in found] == [container]
+            assert container in {one.container for one in await runtime.volume_paths.mounts()}
+            assert list(await runtime.volume_data.writers(subject.project, "data")) == [container[:12]]
             assert [one.is_running for one in await runtime._watch.list_containers()] == [True]
             assert Engine(f"unix://{DEFAULT_SOCKET}", ()).containers(workload.allocation) == [(container, "running")]
