@@ -21,6 +21,7 @@ from node.runtime.docker.engine_connection import Engine, deadline
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.legacy_anonymous_volumes import keep_image_volumes
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_NODE
+from node.runtime.docker.running_containers import running_with_mounts
 from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.volume_fingerprint import fingerprint_of
 from node.runtime.docker.volumes import EngineName, Volumes
@@ -110,7 +111,7 @@ class DockerVolumeData:
         if name is None:
             return {}
         try:
-            running = await self._calls.query("list", lambda client: client.containers())
+            running = await self._calls.query("list", running_with_mounts)
         except DockerApiError as refusal:
             raise as_error(refusal, "list the containers") from refusal
         return {

@@ -9,6 +9,7 @@ import msgspec
 
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_PROJECT, volume_name
+from node.runtime.docker.running_containers import running_with_mounts
 from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.volumes import Volumes
 from orca.model.ids import AllocationId, ClusterId, ProjectName
@@ -84,7 +85,7 @@ class DockerVolumePaths:
                 source=mount.get("Name") or mount.get("Source", ""),
                 is_writable=bool(mount.get("RW")),
             )
-            for one in await self._query("list the containers", lambda client: client.containers())
+            for one in await self._query("list the containers", running_with_mounts)
             for labels in (one["Labels"] or {},)
             for mount in one.get("Mounts") or ()
         ]
