@@ -264,6 +264,7 @@ def public_address():
 @pytest.mark.skipif(os.geteuid() != 0, reason="creating a network interface needs root")
 def test_public_address_of_the_node_is_reachable_only_if_an_admin_names_it(node, public_address):
     made = node.cli("--json", "token", "create", "--api", "ci", "--role", "deployer", "--project", "blog").good()
+    node.cli("domain", "share", "*", "blog").good()
     more = f'{PATIENT}allowed_hosts = ["*", "{public_address}"]'
     deploy = ("deploy", "--project", "blog", node.file("blog.toml", module("guest", path="python.wasm", more=more)))
     node.cli("--token", made.json()["token"], *deploy, timeout_s=COMPILE_S).good()
