@@ -203,8 +203,14 @@ class ImageLookup:
         raise errors[0]
 
     async def authorize_pull(self, image: str, project: ProjectName) -> tuple[RegistryCredentials, ...]:
-        """Return the stored logins for a pull. Raises ImageNotFoundError if the egress policy denies it."""
+        """Return the stored logins for a pull. Raises ImageNotFoundError if the egress policy denies it.
+
+        A repository that a revision already has its image from is exempt. Otherwise a service that was deployed before
+        the policy existed, by a token that is limited or revoked, could not start on another node.
+        """
         stored = await self._logins.credentials(parse_reference(image).registry, project)
+        if _registry_pins(self._egress.state(), project, image):
+            return stored
         if problem := await pull_problem(self._egress, project, image, next(iter(stored), None)):
             raise ImageNotFoundError(f"project {project} has no access to image {image}: {problem}", hint=ALLOW_HINT)
         return stored

@@ -4,6 +4,7 @@ import json
 import socket
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,9 +13,13 @@ from node.core.egress import Egress
 from node.core.egress_connector import connect
 from node.workloads.images.registry_manifest_client import fetch_pin, is_denial
 from node.workloads.images.registry_preflight import check_plain_names, pull_problem
+from node.workloads.images.tag_resolution import ImageLookup
 from orca.config import NetworkSection, NodeConfig
-from orca.errors import ForbiddenError
+from orca.errors import ForbiddenError, ImageNotFoundError
+from orca.model.image_pin import ImagePin, with_pin
 from orca.model.image_reference import parse_reference
+from orca.model.spec import ImageOrigin
+from tests.support.consensus.desired_state import Cluster, make_spec
 
 
 class Registry(BaseHTTPRequestHandler):
@@ -72,6 +77,22 @@ async def test_lookup_does_not_follow_the_registry(egress, registry, internal, w
 async def test_pull_is_denied_before_the_engine_starts_it(egress, registry, internal, image):
     problem = await pull_problem(egress, "blog", image.format(registry=registry, internal=internal), None)
     assert f"port {internal}: the address is not public" in problem
+
+
+async def test_project_can_still_pull_an_image_that_it_runs_from_a_registry_that_is_denied(internal):
+    async def no_logins(*_):
+        return ()
+
+    cluster, repository = Cluster(), f"127.0.0.1:{internal}/web"
+    cluster.state.schema = 2
+    pin = ImagePin(digest=f"sha256:{'a' * 64}", origin=ImageOrigin(fingerprint="b" * 64))
+    assert not cluster.put(with_pin(make_spec(image=f"{repository}:1"), pin), actor="token:revoked").error
+    egress = Egress(NodeConfig(), lambda: cluster.state)
+    lookup = ImageLookup("n-a", None, None, SimpleNamespace(credentials=no_logins), egress)
+    assert await lookup.authorize_pull(f"{repository}@{pin.digest}", "default") == ()
+    for image, project in ((f"{repository}-other:1", "default"), (f"{repository}:1", "blog")):
+        with pytest.raises(ImageNotFoundError, match="not public"):
+            await lookup.authorize_pull(image, project)
 
 
 @pytest.mark.parametrize("image", ['127.0."0".1/web', "${A:+localhost/}web", "local\\host/web"])
