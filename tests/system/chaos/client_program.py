@@ -17,6 +17,8 @@ INSERT INTO rows VALUES (%s)
 RETURNING current_setting('chaos.service'), current_setting('chaos.release'),
     (SELECT system_identifier::text FROM pg_control_system())
 """
+TIMEOUTS = {"connect_timeout": 3, "tcp_user_timeout": 5000, "keepalives_idle": 2, "keepalives_interval": 1}
+"""Without keepalives, a query whose host loses power after acknowledging it waits for two hours."""
 
 
 def call(name, kind):
@@ -30,7 +32,7 @@ def call(name, kind):
 def write(name):
     row = f"{name}:{uuid.uuid4().hex[:12]}"
     login = {"user": "postgres", "password": SETTINGS["password"], "sslmode": "disable", "gssencmode": "disable"}
-    with contextlib.closing(psycopg2.connect(host=name, connect_timeout=3, tcp_user_timeout=5000, **login)) as link:
+    with contextlib.closing(psycopg2.connect(host=name, **TIMEOUTS, **login)) as link:
         link.set_session(autocommit=True)
         cursor = link.cursor()
         cursor.execute(WRITE, (row,))
