@@ -1,7 +1,9 @@
 """A project's code and files, sent with a limited token, reach nothing else on the node and cannot exhaust it."""
 
 import base64
+import re
 import resource
+from pathlib import Path
 
 import pytest
 
@@ -98,9 +100,10 @@ def test_link_that_a_removed_container_planted_redirects_no_other_service(node, 
 
 @pytest.fixture
 def memory_cap(node):
-    """Limit the daemon and its children to 2 GiB each."""
+    """Let the daemon map 2 GiB more. The Wasm runtime has already mapped several, which it does not touch."""
+    mapped_kib = int(re.search(r"VmData:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())[1])
     before = resource.prlimit(node.pid, resource.RLIMIT_DATA)
-    resource.prlimit(node.pid, resource.RLIMIT_DATA, (2 * 2**30, before[1]))
+    resource.prlimit(node.pid, resource.RLIMIT_DATA, (mapped_kib * 2**10 + 2 * 2**30, before[1]))
     yield
     resource.prlimit(node.pid, resource.RLIMIT_DATA, before)
 
