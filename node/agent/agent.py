@@ -106,6 +106,7 @@ class Agent:
             retention=RetainedEvents,
             describe_node=self._describe,
             serve_as=self._serve_as,
+            apply_routes=network.apply_routes,
         )
         proxy.activity.wanted.subscribe(services.scale_from_zero.wanted)
         self._features = [

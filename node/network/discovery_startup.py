@@ -62,6 +62,11 @@ class ServiceDiscovery:
             return None
         return self._dns.settings(project, networks)
 
+    @property
+    def is_serving(self) -> bool:
+        """Whether this daemon keeps the kernel's rules."""
+        return self._is_settled.is_set() and not self.problem
+
     async def catch_up(self) -> bool:
         """Make the kernel follow the current state. Return False if an earlier daemon's rules may remain.
 
@@ -76,7 +81,7 @@ class ServiceDiscovery:
 
     async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
         """Take a stopping replica of any node out of its service address, and drain its connections from here."""
-        if self._is_settled.is_set() and not self.problem:
+        if self.is_serving:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._relay.drain, allocation, timeout_s)
                 await self._forwarding.drain(allocation, timeout_s)

@@ -123,6 +123,13 @@ class Network:
         if self._forwarding is not None:
             await self._forwarding.prepare_start()
 
+    async def apply_routes(self) -> None:
+        """Return once the proxy and the kernel follow the current state. Raises RuntimeUnavailableError."""
+        if self.update_proxy is not None:
+            await self.update_proxy()
+        if self.discovery is not None and self.discovery.is_serving:
+            await self.discovery.catch_up()
+
     async def withdraw(self, stopped: Callable[[], Collection[AllocationId]]) -> None:
         """Return once nothing on this host sends to the `stopped` containers. Raises RuntimeUnavailableError."""
         observed = self._context.observed

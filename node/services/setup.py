@@ -1,6 +1,6 @@
 """Build the services feature: deploys, locks, quotas, git push, cron and autoscaling."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from node.api.routing import routes_of
@@ -36,9 +36,12 @@ from orca.model.core_api_view import NodeView
 
 
 class Services:
-    """`serve_as` gives a git hook access to the API with the pusher's rights."""
+    """`serve_as` gives a git hook access to the API with the pusher's rights.
 
-    def __init__(
+    `apply_routes` returns once this node's proxy and kernel follow its state.
+    """
+
+    def __init__(  # noqa: PLR0913 - injected dependencies
         self,
         context: NodeContext,
         cluster: ClusterServices,
@@ -48,7 +51,9 @@ class Services:
         retention: NewRetention,
         describe_node: Callable[[], NodeView],
         serve_as: ServeAs,
+        apply_routes: Callable[[], Awaitable[None]],
     ) -> None:
+        self._apply_routes = apply_routes
         self._context = context
         self._cluster = cluster
         self._registries = workloads.registries
@@ -106,7 +111,7 @@ class Services:
                 DeployEndpoints(self.operations, self._registries),
                 ServiceBlobEndpoints(self.queries, self.operations.fetch_blob),
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
-                ReadinessEndpoints(self.queries, observed, membership, reader),
+                ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),

@@ -5,7 +5,7 @@ that has just deployed needs to know when every node serves the new replicas, so
 This causes no traffic at other times.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -37,12 +37,16 @@ _LIVE_STATES: Final = frozenset({MemberState.ALIVE, MemberState.SUSPECT})
 
 @dataclass(frozen=True)
 class ReadinessEndpoints:
-    """The route that waits for readiness to propagate."""
+    """The route that waits for readiness to propagate.
+
+    `apply_routes` returns once this node's proxy and kernel follow its state.
+    """
 
     queries: ServiceQueries
     observed: WatchedObservedTable
     membership: Membership
     reader: StateReader
+    apply_routes: Callable[[], Awaitable[None]]
 
     @route(
         "GET",
@@ -54,17 +58,17 @@ class ReadinessEndpoints:
         query=ReadyQuery,
     )
     async def await_ready(self, call: Call[ReadyQuery, NoBody]) -> ReadyReply:
-        """Respond as soon as all nodes know the replicas, or at the timeout with the nodes that do not."""
+        """Respond as soon as all nodes route to the replicas, or at the timeout with the nodes that do not."""
         query = call.query
         if query.copy or call.far is None:
             replicas = query.copy or await self._ready_replicas(call.caller, query.service)
             return ReadyReply(observation=self.reader.observation(), unknown=await self._wait_for(call, replicas))
         replicas = await self._ready_replicas(call.caller, query.service)
-        silent = await self._ask_others(call, call.far, replicas) if replicas else []
+        silent = await self._ask_all(call, call.far, replicas) if replicas else []
         return ReadyReply(observation=self.reader.observation(), silent=tuple(sorted(silent, key=lambda one: one.name)))
 
     async def _ready_replicas(self, caller: Caller, services: Sequence[ServiceId]) -> tuple[AllocationId, ...]:
-        """Return the replicas that this node routes to."""
+        """Return the replicas that this node knows to be ready."""
         reply = await self.queries.services(only=tuple(services))
         return tuple(
             replica.id
@@ -77,7 +81,7 @@ class ReadinessEndpoints:
     async def _wait_for(
         self, call: Call[ReadyQuery, Any], replicas: Sequence[AllocationId]
     ) -> tuple[AllocationId, ...]:
-        """Return the `replicas` that this node has not seen ready by the timeout."""
+        """Return the `replicas` that this node does not route to by the timeout."""
         missing = tuple(replicas)
         with trio.move_on_after(call.query.within_ms / 1000):
             while True:
@@ -85,28 +89,34 @@ class ReadinessEndpoints:
                 known = frozenset(await self._ready_replicas(call.caller, call.query.service))
                 missing = tuple(replica for replica in replicas if replica not in known)
                 if not missing:
-                    break
+                    if call.query.copy:  # the asking node has seen the old replicas stop, and this one may lag
+                        await self.reader.catch_up()
+                    await self.apply_routes()
+                    return ()
                 await self.observed.wait_change(seen)
-        return missing
+        return missing or tuple(replicas)
 
-    async def _ask_others(
+    async def _ask_all(
         self, call: Call[ReadyQuery, Any], far: PeerClients, replicas: Sequence[AllocationId]
     ) -> list[NodeSilence]:
-        """Return the live nodes that do not confirm `replicas` in time."""
+        """Return the live nodes, this one included, that do not confirm `replicas` in time."""
         query, within_s = call.query, call.query.within_ms / 1000
         silent: list[NodeSilence] = []
 
-        async def ask(node: NodeId) -> None:
+        async def unrouted_on_peer(node: NodeId) -> Sequence[AllocationId]:
+            for start in range(0, len(replicas), READY_COPIES_MAX):
+                some = replicas[start : start + READY_COPIES_MAX]
+                async with far.client(node, call.caller) as client:
+                    if unknown := (await client.ready(query.service, within_s=within_s, copies=some)).unknown:
+                        return unknown
+            return ()
+
+        async def ask(node: NodeId, is_own: bool) -> None:
             try:
                 with trio.fail_after(within_s + GRACE_S):
-                    for start in range(0, len(replicas), READY_COPIES_MAX):
-                        some = replicas[start : start + READY_COPIES_MAX]
-                        async with far.client(node, call.caller) as client:
-                            reply = await client.ready(query.service, within_s=within_s, copies=some)
-                        if reply.unknown:
-                            raise NotFoundError(
-                                f"it has not yet seen {len(reply.unknown)} of the replicas become ready"
-                            )
+                    unrouted = await (self._wait_for(call, replicas) if is_own else unrouted_on_peer(node))
+                if unrouted:
+                    raise NotFoundError(f"it does not route to {len(unrouted)} of the replicas yet")
             except OrcaError as error:
                 silent.append(far.unreachable(node, error))
             except trio.TooSlowError:
@@ -116,6 +126,6 @@ class ReadinessEndpoints:
 
         async with trio.open_nursery() as nursery:
             for member in self.membership.members():
-                if member.id is not None and not member.is_observer and member.state in _LIVE_STATES:
-                    nursery.start_soon(ask, member.id)
+                if member.id is not None and member.state in _LIVE_STATES:
+                    nursery.start_soon(ask, member.id, member.is_observer)
         return silent

@@ -113,7 +113,7 @@ class Endpoints:
             ServiceEndpoints(fake, fake, fake.membership, firing),
             DeployEndpoints(fake, registries),
             WatchEndpoints(fake, fake, fake.membership, firing),
-            ReadinessEndpoints(fake, fake, fake.membership, fake),
+            ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
             LockEndpoints(fake.locks),
             QuotaEndpoints(fake.quotas),
             GitPushEndpoints(fake.pushes),

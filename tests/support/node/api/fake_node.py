@@ -115,6 +115,7 @@ class FakeControl(FakeBlobs):
         self.output = ["line 0", "line 1", "line 2"]
         self.placements: tuple[PlacedReplica, ...] = ()
         self.ready: tuple[AllocationView, ...] = ()
+        self.routes_applied_at = 0.0
         self.rollout = RolloutState.PROGRESSING
         self.specs: dict[ServiceId, ServiceSpec] = {}
         self.revisions: dict[ServiceId, int] = {}
@@ -136,6 +137,9 @@ class FakeControl(FakeBlobs):
         self._changes += 1
         async with self._changed:
             self._changed.notify_all()
+
+    async def apply_routes(self) -> None:
+        await trio.sleep_until(self.routes_applied_at)
 
     def observation(self) -> Observation:
         return Observation(observer=self.id, at_ms=WallMs(1), state_revision=StateRevision(self._changes))

@@ -57,12 +57,20 @@ async def test_response_comes_once_the_other_node_knows_the_ready_replicas(autoj
     assert trio.current_time() - began_at == pytest.approx(1.5, abs=0.3), "neither before it knows nor much later"
 
 
+@pytest.mark.parametrize("slow", ["here", "there"])
+async def test_node_confirms_only_after_its_routes_are_applied(autojump_clock, pair: Pair, slow) -> None:
+    pair.there.ready = (ready(REPLICA),)
+    getattr(pair, slow).routes_applied_at = applied_at = trio.current_time() + 5
+    (silent,) = (await pair.client().ready((WEB,), within_s=3.0)).silent
+    assert silent.node == (NODE if slow == "here" else OTHER)
+    assert (await pair.client().ready((WEB,), within_s=3.0)).silent == ()
+    assert trio.current_time() >= applied_at
+
+
 async def test_lagging_live_node_is_named_on_timeout(autojump_clock, pair: Pair) -> None:
     began_at = trio.current_time()
     reply = await pair.client().ready((WEB,), within_s=2.0)
-    assert [(one.name, one.reason) for one in reply.silent] == [
-        ("n2", "it has not yet seen 1 of the replicas become ready")
-    ]
+    assert [(one.name, one.reason) for one in reply.silent] == [("n2", "it does not route to 1 of the replicas yet")]
     assert trio.current_time() - began_at == pytest.approx(2.0, abs=0.3)
 
 
