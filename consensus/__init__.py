@@ -7,8 +7,8 @@
 - `subgroup` selects the voters, and checks whether it is safe to force a new quorum.
 - `feed` streams committed entries from any node to non-voters.
 - `log_store_interface` defines the log store. `node.store.raft_log_store` implements it in its own file, because LMDB
-  syncs twice per commit and syncs dominate write latency. A full disk only rejects writes. After an I/O error the disk
-  contents are unknown, so the node steps down, reports it, and reloads the log once the disk accepts a write.
+  syncs twice per commit and syncs dominate write latency. While the disk is full or failing, the node does not vote and
+  follows the feed in memory; `log_backfill` stores the difference afterwards.
 - `replica` combines Raft and the state without I/O; `driver` runs it on trio; `proposals_and_reads` is the callers'
   API.
 

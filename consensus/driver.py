@@ -15,7 +15,8 @@ import trio
 
 from consensus.commit_index_sync import LEADERLESS_START_S, CommitAnnouncements, PersistedCommitIndex, is_ready_to_start
 from consensus.driver_interfaces import Listener, LogReplacement, NullTransport, Offload, Transport
-from consensus.log_store_interface import LoadedLog, LogWrite
+from consensus.log_backfill import backfill_writes
+from consensus.log_store_interface import LoadedLog, LogWrite, apply_write
 from consensus.pending_requests import PendingRequests
 from consensus.proposals_and_reads import RequestDriver
 from consensus.raft import (
@@ -66,7 +67,7 @@ from orca.model.units import Instant
 BATCH_MAX = 1024
 """Proposals per write. Covers the whole queue, because a write costs the same for one proposal as for a hundred."""
 RETRY_S = 1.0
-RELOAD_S_MAX = 30.0
+RELOAD_S_MAX = 4.0
 """Upper bound of the backoff, starting at `RETRY_S`, between attempts to use a failed disk."""
 _FAILED = (StoreCorruptError, StoreStalledError)
 MESSAGES_MAX = 4096
@@ -76,11 +77,14 @@ MESSAGES_MAX = 4096
 class ReplicaDriver(RequestDriver):
     """The trio driver of one replica.
 
-    `write` persists one `LogWrite` and raises StoreFullError if nothing was written. After any other store error the
-    disk contents are unknown, so the replica goes silent until `load` returns the stored log: another node takes the
-    lead and nothing unsaved is acknowledged. Without `load`, such an error ends `run`, and a new quorum cannot be
-    forced. `offload` runs slow calls off the event loop. `beliefs` returns the current observed state. Without a
-    `transport` the replica must be the only voter.
+    `write` persists one `LogWrite` and raises StoreFullError if nothing was written. A failed write starts an *outage*:
+    the machine turns passive, so it acknowledges nothing, and keeps what the feed delivers in memory. The outage ends
+    when `load`, which fails while the disk is full, returns the stored log and the rest has been added to it. A sole
+    voter with a full disk has no one to follow, so it only rejects the write. Without `load`, other store errors end
+    `run`, and a new quorum cannot be forced.
+
+    `offload` runs slow calls off the event loop. `beliefs` returns the current observed state. Without a `transport`
+    the replica must be the only voter.
     """
 
     def __init__(  # noqa: PLR0913 - its dependencies
@@ -111,6 +115,8 @@ class ReplicaDriver(RequestDriver):
         self.dropped_messages = 0
         self._pause_until = clock.now()
         self._is_compacting = False
+        self._reloading = trio.CancelScope()
+        self._reloaded: LoadedLog | None = None
 
     @property
     def state(self) -> ClusterState:
@@ -120,12 +126,12 @@ class ReplicaDriver(RequestDriver):
     @property
     def is_leader(self) -> bool:
         """Whether this node is the leader."""
-        return self._replica.is_leader and not self._outage
+        return self._replica.is_leader
 
     @property
     def leader(self) -> NodeId | None:
         """The leader, as far as this node knows."""
-        return None if self._outage else self._replica.raft.leader
+        return self._replica.raft.leader
 
     @property
     def blocked(self) -> dict[ServiceId, str]:
@@ -210,6 +216,10 @@ class ReplicaDriver(RequestDriver):
         assert self._log_replacement is not None, "no log replacement was requested"
         assert self._load is not None, "cannot replace the log without a `load` function"
         life = self._log_replacement
+        if self._outage:
+            life.error, self._log_replacement = StoreFullError(self._outage), None
+            life.end()
+            return
         try:
             with trio.CancelScope(shield=True):
                 await self._write(await self._offload(life.make_write))
@@ -252,6 +262,7 @@ class ReplicaDriver(RequestDriver):
                 await self._turn_or_load()
         finally:
             self._is_stopped = True
+            self._reloading.cancel()
             self._pending.stop()
 
     async def _wait(self, until: float = math.inf) -> None:
@@ -269,7 +280,7 @@ class ReplicaDriver(RequestDriver):
             timeout_s = min(timeout_s, pause_s)
         elif wake_at_ms is not None and self._replica.is_leader:
             timeout_s = min(timeout_s, max(0.0, (wake_at_ms - self._clock.wall()) / 1000))
-        if not (self._is_inbox_due or self._events or self._log_replacement):
+        if not (self._is_inbox_due or self._events or self._log_replacement or self._reloaded):
             with trio.move_on_after(timeout_s):
                 await self._wake.wait()
         self._wake = trio.Event()
@@ -278,36 +289,63 @@ class ReplicaDriver(RequestDriver):
         try:
             await self._turn()
         except _FAILED as error:
-            await self._recover_from_disk_failure(error)
+            self._listener.store_refused(error.message)
+            self._begin_outage(error)
         self._transport.flush()
 
-    async def _recover_from_disk_failure(self, failure: OrcaError) -> None:
-        """Recover from a disk failure: reload the log as soon as the disk is readable and accepts a write."""
+    def _begin_outage(self, failure: OrcaError) -> None:
         if self._load is None:
             raise failure
         self._outage = failure.message
-        self._pending.lose_all()
-        self._listener.store_refused(failure.message)
+        self._replica.raft.become_passive()
+        self._lose_requests()
         self._listener.group_changed()
-        loaded, pause_s = None, RETRY_S
-        while loaded is None:
-            await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RELOAD_S_MAX)
-            with suppress(StoreFullError, *_FAILED), trio.CancelScope(shield=True):
-                found = await self._offload(self._load)
-                await self._write(LogWrite(hard_state=found.hard_state))
-                loaded = found
-        for waiting in (self._inbox, self._events, self._proposals):
-            waiting.clear()  # stale, or will be resent by peers
+        self._start_reload()
+
+    def _lose_requests(self) -> None:
+        self._proposals.clear()
         self._pending.lose_all()
-        self._replica.reload_log(loaded, self._performed_index)
+
+    def _start_reload(self) -> None:
+        """Use a separate task, so that a disk that hangs does not hold up the feed."""
+        self._reloading = trio.CancelScope()
+        trio.lowlevel.spawn_system_task(self._reload, self._reloading)
+
+    async def _reload(self, scope: trio.CancelScope) -> None:
+        pause_s = RETRY_S
+        with scope:
+            while self._reloaded is None:
+                await trio.sleep(pause_s)
+                pause_s = min(2 * pause_s, RELOAD_S_MAX)
+                with suppress(OrcaError):
+                    self._reloaded = await self._offload(self._load)
+            self._wake.set()
+
+    async def _end_outage(self, stored: LoadedLog) -> None:
+        """Store what was learned meanwhile, then restart the machine from exactly what is on disk."""
+        self._reloaded = None
+        try:
+            for write in backfill_writes(stored, self._replica.raft):
+                with trio.CancelScope(shield=True):
+                    await self._write(write)
+                stored = apply_write(stored, write)
+        except (StoreFullError, *_FAILED):
+            self._start_reload()
+            return
+        if stored.snapshot is not None and stored.snapshot_index > self._performed_index:
+            self._perform(RestoreSnapshot(snapshot=stored.snapshot))  # the failed write reached the disk after all
+        self._events = deque(one for one in self._events if isinstance(one, EntriesLearned | SnapshotLearned))
+        self._lose_requests()
+        self._replica.reload_log(stored, self._performed_index)
         self._outage = ""
-        self._wake.set()  # run the reloaded machine now
         self._listener.noted("disk recovered; resuming from the stored log")
+        self._listener.applied([])
         self._listener.group_changed()
 
     async def _turn(self) -> None:
         """Handle messages before a due Tick: after a pause they may show that the leader is alive."""
+        if self._reloaded is not None:
+            await self._end_outage(self._reloaded)
         if self._log_replacement is not None:
             await self._replace_log()
         self._is_inbox_due = False
@@ -360,7 +398,8 @@ class ReplicaDriver(RequestDriver):
         before, write, rest = collect_write(effects, self._replica.raft.commit_index)
         for message in before:
             self._send(message.to, message.message)
-        if write is not None:
+        full: StoreFullError | None = None
+        if write is not None and not self._replica.raft.is_passive:
             self._transport.flush()
             try:
                 # Shielded: the machine must learn whether an in-flight transaction reached the disk before anything
@@ -370,6 +409,7 @@ class ReplicaDriver(RequestDriver):
                 self._commits.save(write.commit_index, self._clock.now())
             except StoreFullError as error:
                 self._listener.store_refused(error.message)
+                full = error
                 # Without a pause a full disk would make the planner spin.
                 self._pause()
                 rest = self._replica.step(SaveFailed(detail=error.message), self._clock.now())
@@ -383,6 +423,15 @@ class ReplicaDriver(RequestDriver):
             if isinstance(effect, Apply):
                 # A long log is applied in batches so that other tasks can run.
                 await trio.lowlevel.cancel_shielded_checkpoint()
+        if full is not None and self._needs_outage(event):
+            self._begin_outage(full)
+            if isinstance(event, EntriesLearned | SnapshotLearned):
+                await self._step(event)  # the feed is waiting for it
+
+    def _needs_outage(self, unsaved: Event) -> bool:
+        """A disk without space for a snapshot may still take entries."""
+        is_alone = self._replica.raft.membership.voters == (self._replica.node,)
+        return self._load is not None and not is_alone and not isinstance(unsaved, SnapshotTaken)
 
     def _send(self, to: NodeId, message: Message) -> None:
         if not self._announcements.hold(to, message, self._clock.now()):
@@ -397,8 +446,9 @@ class ReplicaDriver(RequestDriver):
         """Persist the commit index on its own. A node that restarts without a leader needs it."""
         write = LogWrite(commit_index=self._replica.raft.commit_index)
         self._transport.flush()
-        with trio.CancelScope(shield=True), suppress(StoreFullError):
-            await self._write(write)
+        if not self._outage:
+            with trio.CancelScope(shield=True), suppress(StoreFullError):
+                await self._write(write)
         self._commits.save(write.commit_index, self._clock.now())
 
     def _pause(self) -> None:

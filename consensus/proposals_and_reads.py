@@ -41,7 +41,16 @@ class RequestDriver:
         self._proposals: deque[Proposed] = deque()
         self._is_stopped = False
         self._outage = ""
-        """The reason this replica currently rejects writes and reads; empty if it is healthy."""
+
+    @property
+    def outage(self) -> str:
+        """The store error that keeps this replica from voting; empty if there is none."""
+        return self._outage
+
+    @property
+    def _is_unavailable(self) -> bool:
+        """Without a store, requests can still be forwarded to a leader."""
+        return bool(self._outage) and self._replica.raft.leader is None
 
     @property
     def applied_index(self) -> LogIndex:
@@ -83,7 +92,7 @@ class RequestDriver:
             check_keeps_homes(self._replica.state, command)
         if self._is_stopped:
             return [NotAvailableError("this node is shutting down and no longer accepts changes")] * len(commands)
-        if self._outage:
+        if self._is_unavailable:
             return [self._outage_error()] * len(commands)
         room = PROPOSALS_MAX - len(self._proposals)
         proposals = [self._replica.propose(command) for command in commands[:room]]
@@ -145,7 +154,7 @@ class RequestDriver:
 
         Raises NotLeaderError if no leader is known, and NotAvailableError if none responds in time.
         """
-        if self._outage:
+        if self._is_unavailable:
             raise self._outage_error()
         done = trio.Event()
         read_id, promise = self._pending.open_read(done.set)

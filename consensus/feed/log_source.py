@@ -49,7 +49,7 @@ def is_fed(raft: RaftMachine, now: Instant) -> bool:
     """Return whether the leader replicates the log to this node."""
     if raft.is_leader:
         return True
-    if raft.node not in raft.membership.members or raft.leader_contact_at is None:
+    if raft.is_passive or raft.node not in raft.membership.members or raft.leader_contact_at is None:
         return False
     return now - raft.leader_contact_at < LEADER_SILENCE_S
 

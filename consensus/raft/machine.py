@@ -141,6 +141,8 @@ class RaftMachine(FeedCatchup):
 
     def _on_message(self, sender: NodeId, message: Message) -> None:
         """Check the epoch and term before dispatching (§3.3)."""
+        if self._is_passive and not isinstance(message, ForwardReply | ForwardReadReply):
+            return
         if self._is_outranked or sender == self.node or not self._check_epoch(sender, message):
             return
         # These two do not automatically advance the term.
@@ -156,7 +158,9 @@ class RaftMachine(FeedCatchup):
             self._reject_stale_term(sender, message)
             return
         progress = self._progress.get(sender)
-        if progress is not None:
+        if progress is not None and not isinstance(
+            message, ForwardProposals | ForwardRead
+        ):  # a passive node sends these
             progress.contact_at = self._now
         self._dispatch(sender, message)
 
@@ -261,6 +265,7 @@ class RaftMachine(FeedCatchup):
         self._check_role()
 
     def _check_role(self) -> None:
+        assert self._role is Role.FOLLOWER or not self._is_passive, f"passive node is a {self._role.value}"
         match self._role:
             case Role.LEADER:
                 self._check_leader()

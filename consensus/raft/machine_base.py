@@ -124,6 +124,7 @@ class RaftCore:
         self._leader: NodeId | None = None
         self._leader_contact_at = Instant(float("-inf"))
         self._is_outranked = False
+        self._is_passive = False
         self._has_started = False
         self._elect_at = Instant(0.0)
         self._heartbeat_at = NO_TIMER
@@ -192,7 +193,7 @@ class RaftCore:
         Voters may, and so may a voter whose removal is uncommitted: if it alone has that entry, no other node can win
         (§4.2.2). Its own vote then does not count.
         """
-        if self._is_outranked:
+        if self._is_outranked or self._is_passive:
             return False
         return self.is_voter or any(
             self.node in membership.voters for membership in self._log.memberships_since(self._commit_index)
@@ -202,6 +203,11 @@ class RaftCore:
     def is_outranked(self) -> bool:
         """Whether this node has seen a higher epoch and stopped participating."""
         return self._is_outranked
+
+    @property
+    def is_passive(self) -> bool:
+        """Whether this node only follows the feed and forwards requests; see `become_passive`."""
+        return self._is_passive
 
     @property
     def commit_index(self) -> LogIndex:
@@ -406,6 +412,15 @@ class RaftCore:
         return Instant(float("-inf")) if progress is None else progress.contact_at
 
     # Failed saves.
+
+    def become_passive(self) -> None:
+        """Stop voting, campaigning and acknowledging for good, so that saves need no longer be performed.
+
+        Pending requests get no response. Only a new machine, built from the stored log, takes part again.
+        """
+        self._is_passive = True
+        self._become_follower(self.term, None if self.is_leader else self._leader)
+        self._elect_at = NO_TIMER
 
     def _on_save_failed(self, detail: str) -> None:
         """Roll back the step whose save failed and re-emit the responses that still hold.

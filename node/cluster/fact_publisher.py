@@ -32,7 +32,6 @@ class LocalNode:
         self._record = record
         self._publish = publish
         self._changed = changed
-        self._is_store_full = False
         self._runtimes = {one.kind: one for one in facts.runtimes}
         self._expected: frozenset[RuntimeKind] = frozenset()
         observed.put_node(facts)
@@ -51,17 +50,15 @@ class LocalNode:
 
     def store_failed(self, reason: str) -> None:
         """Stop accepting work until a write succeeds again."""
-        if not self._is_store_full:  # report once: a leader sends entries several times a second
+        if not self.facts.store_problem:  # report once: a leader sends entries several times a second
             _log.error("failed to write to the store", reason=reason)
-            self._is_store_full = True
-            self.update(accepts_work=False, refusal=f"its store rejects writes: {reason}")
+            self.update(accepts_work=False, refusal=f"its store rejects writes: {reason}", store_problem=reason)
             self._record(EventKind.STORE_FULL, reason, Severity.ERROR)
 
     def store_succeeded(self) -> None:
         """Accept work again after `store_failed`."""
-        if self._is_store_full:
-            self._is_store_full = False
-            self.update(accepts_work=True, refusal="")
+        if self.facts.store_problem:
+            self.update(accepts_work=True, refusal="", store_problem="")
 
     def set_gpus(self, gpus: tuple[GpuFacts, ...]) -> None:
         """Publish the host's GPUs."""

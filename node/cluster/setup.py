@@ -122,7 +122,7 @@ class ClusterServices:
         self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
         self.mesh.removed_by.subscribe(self.removal.mark_removed)
         self.peer_facts.changed.subscribe(self._peers_changed)
-        self.changes.on_stored.subscribe(self.local_node.store_succeeded)
+        self.changes.on_stored.subscribe(self._stored)
         self.changes.on_store_error.subscribe(self.local_node.store_failed)
         self.changes.on_newer_epoch.subscribe(self._recovery.outranked)
 
@@ -208,7 +208,10 @@ class ClusterServices:
 
     def _feed_sources(self) -> list[NodeId]:
         """Fall back to all nodes when gossip knows none: its key may have changed while this node was down."""
-        return self.other_nodes() or [node for node in self.replica.state.nodes if node != self._context.identity.node]
+        alive, facts = self.other_nodes(), self._context.observed.nodes
+        # Two nodes with full disks would otherwise follow each other.
+        storing = [node for node in alive if node not in facts or not facts[node].store_problem]
+        return storing or alive or [node for node in self.replica.state.nodes if node != self._context.identity.node]
 
     async def _serve_join(self, stream: TlsStream, host: str) -> None:
         serve = self.trust.join_server.serve if stream.pipe.certificate is None else self.clones.serve
@@ -216,6 +219,10 @@ class ClusterServices:
 
     def _connect_api(self, node: NodeId, subject: bytes) -> AbstractAsyncContextManager[trio.abc.Stream]:
         return self.mesh.connect_stream(node, Purpose.API, subject=subject)
+
+    def _stored(self) -> None:
+        if not self.replica.outage:
+            self.local_node.store_succeeded()
 
     def _peers_changed(self) -> None:
         if self.changes.is_live:

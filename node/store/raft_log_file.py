@@ -53,6 +53,8 @@ T = TypeVar("T")
 
 ENTRIES_PER_RECORD: Final = 1024
 ID_BYTES: Final = 16
+SPARE_BYTES: Final = 2 * STEP_BYTES
+"""A disk with less free space counts as full."""
 _FORMAT: Final = "orca-raft-log"
 _BASE, _SNAPSHOT, _CHANGE = 1, 2, 3
 _TERM_MAX: Final = 2**56 - 1
@@ -184,6 +186,17 @@ class LogFile:
             self._open()
         self._end, self._size = end, size
 
+    def check_space(self) -> None:
+        """Raise StoreFullError unless the file could grow. An append proves nothing, as it may fit in the padding."""
+        probe = self.path.with_name(self.path.name + ".new")
+        try:
+            _write_new(probe, [os.urandom(SPARE_BYTES - 1)])  # zeros take no space on a compressing file system
+        except OSError as error:
+            raise self._failure(error) from error
+        finally:
+            with suppress(OSError):
+                probe.unlink()
+
     def close(self) -> None:
         """Close the file. Idempotent."""
         if self._fd is not None:
@@ -235,17 +248,22 @@ class LogFile:
         self._size = len(data) // STEP_BYTES * STEP_BYTES
         if any(data[self._end :]):
             try:
-                _write_all(self._fd_now(), bytes(len(data) - self._end), self._end)
+                self._zero_remains()
             except OSError as error:
                 raise self._failure(error) from error
 
     def _roll_back(self) -> None:
         """Zero a failed write, so that none of it is read after a restart or a later append."""
         try:
-            fd = self._fd_now()
-            _write_all(fd, bytes(os.fstat(fd).st_size - self._end), self._end)
+            self._zero_remains()
         except OSError as error:
             self._broken = StoreCorruptError(_failed(self.path, error))
+
+    def _zero_remains(self) -> None:
+        """Leave the padding alone: overwriting it takes space in a sparse file or on a copy-on-write file system."""
+        fd = self._fd_now()
+        tail = os.pread(fd, os.fstat(fd).st_size - self._end, self._end)
+        _write_all(fd, bytes(len(tail.rstrip(b"\0"))), self._end)
 
     def _failure(self, error: OSError) -> StoreFullError | StoreCorruptError:
         if self._broken is None and error.errno in _FULL:

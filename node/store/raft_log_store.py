@@ -57,6 +57,7 @@ class FileLogStore:
         self._kept = LoadedLog()
         self._entries: list[Entry] = []
         self._quiet_bytes = 0
+        self._has_failed = False
         self._remember(loaded)
         self._writer: WriterThread[LogFile] = WriterThread(self._perform, queue_max=64, group_max=1, name="log-writer")
 
@@ -81,9 +82,9 @@ class FileLogStore:
             return self._file.read()
 
     def load_again(self) -> LoadedLog:
-        """Reload from disk after a write with unknown outcome, once all queued writes have finished.
+        """Reload from disk after a failed write, once all queued writes have finished.
 
-        Raises `StoreStalledError` while the disk is unresponsive.
+        Raises `StoreStalledError` while the disk is unresponsive, and `StoreFullError` while it is full.
         """
         return self._writer.submit_blocking(lambda _file: self._reload(), STALLED_S, str(self._file.path))
 
@@ -130,8 +131,10 @@ class FileLogStore:
                 with self._lock:
                     result = job.change(self._file)
             except Exception as error:  # noqa: BLE001 - passed to the caller of the write
+                self._has_failed = True
                 job.done(None, error)
             else:
+                self._has_failed = False
                 job.done(result, None)
 
     def _write(self, batch: LogWrite) -> None:
@@ -164,6 +167,8 @@ class FileLogStore:
             self._quiet_bytes += self._file.end_bytes - before
 
     def _reload(self) -> LoadedLog:
+        if self._has_failed:
+            self._file.check_space()
         if self._file.is_broken:
             self._file.reopen()
         loaded = self._file.read()

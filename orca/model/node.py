@@ -24,7 +24,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     `api` is its API URL, often reachable only from its own host. `takes_requests` is false while it shuts down, when
     other nodes cannot reach its replicas. `failed_gpus` maps the UUIDs of unusable devices, which are not in `gpus`,
-    to the reason.
+    to the reason. `store_problem` is set while it cannot write its Raft log, and so cannot vote.
     """
 
     id: NodeId
@@ -41,6 +41,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     api: str = ""
     gpus: tuple[GpuFacts, ...] = ()
     failed_gpus: dict[str, str] = {}
+    store_problem: str = ""
 
 
 class NodeAvailability(enum.Enum):

@@ -47,7 +47,8 @@ class QuorumMember(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 class QuorumReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Status of the Raft group. `epoch` counts forced recoveries.
 
-    `wanted` is the target number of voters. `has_quorum` is whether gossip shows a majority of voters alive.
+    `wanted` is the target number of voters. `voters_alive` counts those that gossip shows alive and able to store
+    changes, and `has_quorum` is whether they are a majority.
     """
 
     observation: Observation

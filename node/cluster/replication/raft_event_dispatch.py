@@ -22,7 +22,7 @@ class StateChanges:
         self.decided = Wakeup()
         """Signalled then too, and whenever the state changes."""
         self.on_stored = Hook[[]]()
-        """A write reached the store; called before the other hooks."""
+        """A write reached the store, unless the replica has an outage; called before the other hooks."""
         self.on_commands = Hook[[list[AppliedCommand]]]()
         """These commands were applied. Not called for a snapshot."""
         self.on_state = Hook[[]]()

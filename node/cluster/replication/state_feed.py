@@ -174,7 +174,8 @@ class StateFeed:
                 if self._replica.applied_index >= news.commit_index:
                     self._freshness.heard(self._clock.now(), news.age_ms / 1000)
                     self._fed_at = Instant(self._clock.now() - news.age_ms / 1000)
-                if (news.term, news.leader) != known:
+                has_forgotten = news.leader is not None and self._replica.leader is None  # after reloading its log
+                if (news.term, news.leader) != known or has_forgotten:
                     event = EntriesLearned(epoch=news.epoch, term=news.term, entries=(), leader=news.leader)
                     self._replica.learn(event)
                 return news.term, news.leader

@@ -131,6 +131,18 @@ class VoterController:
             tuple(self._replica.raft.progress()),
             loads_of(self._replica.state, self._facts()),
             self._clock.now(),
+            [node for node, facts in self._facts().items() if facts.store_problem],
+        )
+
+    def _store_problem(self, node: NodeId) -> str:
+        facts = self._facts().get(node)
+        return "" if facts is None else facts.store_problem
+
+    def _working_voters(self) -> int:
+        seen = self._seen()
+        return sum(
+            (node == self._node or (node in seen and seen[node].is_alive)) and not self._store_problem(node)
+            for node in self._replica.raft.membership.voters
         )
 
     def _progress(self) -> dict[NodeId, PeerProgress]:
@@ -140,17 +152,16 @@ class VoterController:
 
     def failure_tolerance(self) -> int | None:
         """Return how many more voters can fail; negative if quorum is lost, None for fewer than three voters."""
-        voters, seen = self._replica.raft.membership.voters, self._seen()
+        voters = self._replica.raft.membership.voters
         if len(voters) < 3:
             return None
-        alive = sum(node == self._node or (node in seen and seen[node].is_alive) for node in voters)
-        return alive - (len(voters) // 2 + 1)
+        return self._working_voters() - (len(voters) // 2 + 1)
 
     def describe(self, observation: Observation) -> QuorumReply:
         """Return the group as seen by this node. Only the leader knows the progress of the others."""
         raft, seen, progress = self._replica.raft, self._seen(), self._progress()
         nodes = self._replica.state.nodes
-        alive = sum(node == self._node or (node in seen and seen[node].is_alive) for node in raft.membership.voters)
+        alive = self._working_voters()
         members = tuple(self._member(node, seen, progress) for node in sorted({*raft.membership.members, *nodes}))
         return QuorumReply(
             observation=observation,
@@ -172,7 +183,7 @@ class VoterController:
         raft = self._replica.raft
         one, sight = progress.get(node), seen.get(node)
         contact_s = None if one is None else self._clock.now() - one.contact_at
-        is_own = node == self._node
+        is_own, problem = node == self._node, self._store_problem(node)
         return QuorumMember(
             id=node,
             name=self.name_of(node),
@@ -183,7 +194,7 @@ class VoterController:
             index=raft.last_index if is_own else (None if one is None else one.match_index),
             lag=0 if is_own and raft.is_leader else (None if one is None else one.lag),
             contact_age_ms=None if contact_s is None else max(0, round(contact_s * 1000)),
-            reason=self._reasons.get(node, ""),
+            reason=f"cannot vote: {problem}" if problem else self._reasons.get(node, ""),
         )
 
     def name_of(self, node: NodeId) -> str:

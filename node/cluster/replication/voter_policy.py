@@ -1,6 +1,6 @@
 """The leader's voter selection state between passes, and the next change to make. No I/O."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from consensus.log_store_interface import Membership
@@ -72,6 +72,7 @@ class VoterPolicy:
         progress: tuple[PeerProgress, ...],
         loads: Mapping[NodeId, float],
         now: Instant,
+        without_store: Collection[NodeId] = (),
     ) -> list[Peer]:
         """Return all nodes of the cluster as seen by this leader; see `make_peers`."""
         self._excused = {node: since for node, since in self._excused.items() if now - since < LEAVING_TTL_S}
@@ -89,7 +90,7 @@ class VoterPolicy:
             learner_for_s={node: now - since for node, since in self._learners_since.items()},
             excused=self._excused,
             silent_for_s=self._silent_for_s,
-            unfit=self._unfit,
+            unfit={*self._unfit, *without_store},
         )
 
     def next_change(self, peers: list[Peer]) -> Change | None:

@@ -67,13 +67,15 @@ def alert_findings(alerts: Sequence[AlertView]) -> list[Finding]:
 def fault_tolerance(nodes: Sequence[NodeExamination]) -> tuple[str, ...]:
     """Describe the cluster's fault tolerance with its current voters."""
     voters = [one for one in nodes if one.is_voter]
-    living = [one for one in voters if not one.problem]
+    full = [one for one in voters if one.report is not None and one.report.store_problem]
+    living = [one for one in voters if not one.problem and one not in full]
+    count = f"{len(living)} of {len(voters)} voters {'can store changes' if full else 'are reachable'}"
     need = len(voters) // 2 + 1
     spare = len(living) - need
     lines = ["If any node fails, replicas on the other nodes keep running, self-healing and serving traffic."]
     if spare < 0:
         lines.append(
-            f"Quorum is lost: {len(living)} of {len(voters)} voters are reachable and {need} are required. "
+            f"Quorum is lost: {count} and {need} are required. "
             "Restore a voter, or see `orca quorum recover --help` if they are permanently lost."
         )
     elif spare == 0 and len(voters) == 1:
@@ -84,7 +86,7 @@ def fault_tolerance(nodes: Sequence[NodeExamination]) -> tuple[str, ...]:
         )
     elif spare == 0:
         lines.append(
-            f"{len(living)} of {len(voters)} voters are reachable and all are required: one more failure loses "
+            f"{count} and all are required: one more failure loses "
             "quorum. A voter that stays down is replaced if another node is available."
         )
     else:
@@ -240,6 +242,13 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
                 message=f"only {share:.0%} of the disk that holds {disk.path} is free ({disk.free_bytes // 2**20} MiB)",
                 mend=f"on {report.name}: run `docker system prune`, or enlarge the disk",
             )
+    if report.store_problem:
+        yield Finding(
+            severity=Severity.ERROR,
+            subject=report.name,
+            message=f"cannot store changes, so it does not count as a voter: {report.store_problem}",
+            mend=f"on {report.name}: free disk space or repair the disk; the node then recovers by itself",
+        )
     if report.store_bytes_max and report.store_bytes / report.store_bytes_max > STORE_WARNING:
         yield Finding(
             severity=Severity.WARNING,

@@ -1,5 +1,6 @@
 """Build this node's doctor report and the list of peers to probe."""
 
+import os
 import shutil
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
@@ -17,6 +18,7 @@ from node.core.listen_addresses import join_host_port
 from node.mesh.driver import Mesh, MeshAddress
 from node.monitoring.doctor.driver import Doctor, ProbeTarget
 from node.store.lmdb_environment import Environment
+from node.store.raft_log_file import SPARE_BYTES
 from orca.clock_rng_ids import Clock
 from orca.config import GOSSIP_PORT
 from orca.model.container_engine import ContainerEngine
@@ -78,7 +80,18 @@ class ReportBuilder:
             is_gossip_sealed=self._membership.is_delegated or self._membership.is_sealed,
             names_problem=self._names_problem(),
             trusts_all_local_users=self._trusts_all_local_users,
+            store_problem=facts.store_problem or _space_problem(self._data_path),
         )
+
+
+def _space_problem(path: Path) -> str:
+    """Report a full disk even while changes still fit in the log's padding. Blocks."""
+    try:
+        disk = os.statvfs(path)
+    except OSError as error:
+        return f"cannot read {path}: {error.strerror}"
+    blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
+    return f"the disk holding {path} is full" if disk.f_blocks and blocks * disk.f_frsize < SPARE_BYTES else ""
 
 
 def disks_of(*paths: str) -> Iterator[DiskView]:

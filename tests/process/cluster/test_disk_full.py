@@ -99,6 +99,7 @@ def test_leader_with_full_or_failed_disk_steps_down_and_recovers_without_data_lo
 def check_disk_fault(cluster: Cluster, fault: Callable[[Peer], Callable[[], None]], values: list[str]) -> None:
     """Break the leader's disk until another node leads and an alert fires, then repair it."""
     leader = cluster.wait_leader()
+    recoveries = leader.log.count("disk recovered")
     repair = fault(leader)
     others = [node for node in cluster.nodes if node is not leader]
     for number in range(5):
@@ -110,6 +111,10 @@ def check_disk_fault(cluster: Cluster, fault: Callable[[Peer], Callable[[], None
     until(lambda: has_alert(others[0], leader), "the alert fires", SETTLE_S)
     for node in cluster.nodes:
         assert {node.through_proxy("/hello").text for _ in range(6)} == {"module\n"}, f"{node.name} keeps serving"
+    values.append(f"{fault.__name__}-forwarded")
+    cluster.write("kept", values[-1], through=leader)
+    until(has_values(leader, "kept", list(values)), f"{leader.name} follows without its disk", SETTLE_S)
+    until(lambda: others[0].get("/v1/quorum").json()["voters_alive"] == 2, "it is not counted as a voter", SETTLE_S)
+    assert leader.log.count("disk recovered") == recoveries
     repair()
-    until(has_values(leader, "kept", list(values)), f"{leader.name} has caught up", SETTLE_S)
     until(lambda: not refusal(leader), "the node accepts work again", SETTLE_S)

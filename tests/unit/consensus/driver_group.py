@@ -15,7 +15,7 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode
 from node.core.wakeup import Wakeup
-from orca.errors import OrcaError
+from orca.errors import OrcaError, StoreFullError
 from orca.model.ids import NodeId
 from orca.model.units import Instant, WallMs
 from tests.support.consensus.desired_state import CountingIds
@@ -78,6 +78,8 @@ class Peer:
     def load(self) -> LoadedLog:
         if self.fault is not None:
             raise self.fault
+        if self.store.bytes_max == 0:
+            raise StoreFullError("no space")
         return self.store.load()
 
     def applied(self, commands: list[AppliedCommand]) -> None:

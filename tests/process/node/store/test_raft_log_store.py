@@ -238,6 +238,18 @@ def test_write_that_the_disk_cuts_short_leaves_nothing_and_the_next_one_is_taken
         assert store.load().hard_state.term == 8
 
 
+def test_full_disk_is_not_reloaded_although_small_writes_would_fit(store, path):
+    fill(store)
+    with files_of_at_most(path.stat().st_size):
+        with pytest.raises(StoreFullError):
+            store.write(LogWrite(entries=entries_from(7, 3, payload=b"z" * STEP_BYTES)))
+        for _ in range(2):
+            with pytest.raises(StoreFullError):
+                store.load_again()
+    assert store.load_again() == store.load()
+    assert not list(path.parent.glob("*.new"))
+
+
 def test_after_an_error_of_the_disk_nothing_more_is_written(environment: Environment, path: Path) -> None:
     """Nobody knows what is on the disk then."""
     with FileLogStore.open(environment) as store:

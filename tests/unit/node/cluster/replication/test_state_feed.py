@@ -241,3 +241,65 @@ async def test_stalled_reader_does_not_hold_its_source_forever(autojump_clock: o
             assert trio.current_time() - began == pytest.approx(SILENCE_S, abs=0.5)
         assert peers
         assert decode_feed(encode_feed(follow)) == follow
+
+
+async def fill_disk(feeds, leader, full):
+    """Return a voter that still has space."""
+    if full.driver.raft.is_voter:
+        feeds.made.nursery.start_soon(feeds.feeds[full.node].follow)
+    await leader.admit("before")
+    await trio.sleep(1)
+    full.store.bytes_max = 0
+    with suppress(OrcaError):
+        await leader.admit("unsaved")
+    await trio.sleep(5)
+    return await feeds.made.leader()
+
+
+@pytest.mark.parametrize("log_entries_kept", [2000, 10])
+@pytest.mark.parametrize("role", ["leader", "follower", "non-voter"])
+async def test_node_with_a_full_disk_follows_in_memory_and_stores_it_later(autojump_clock, role, log_entries_kept):
+    async with followed(log_entries_kept=log_entries_kept) as (feeds, leader, outsider):
+        follower = next(one for one in feeds.made.peers.values() if one is not leader)
+        full = {"leader": leader, "follower": follower, "non-voter": outsider}[role]
+        leader = await fill_disk(feeds, leader, full)
+        stored = full.store.load()
+        for number in range(50):
+            await leader.admit(f"x{number}")
+        await full.driver.read_barrier()
+        await full.admit("forwarded")
+        assert full.names == leader.names
+        await trio.sleep(60)
+        assert (full.store.load(), len(full.refusals)) == (stored, 1)
+        assert all(
+            one.match_index <= stored.last_index for one in leader.driver.raft.progress() if one.node == full.node
+        )
+
+        full.store.bytes_max = None
+        await trio.sleep(10)
+        assert not full.driver.outage
+        assert full.store.load().commit_index == leader.driver.applied_index
+        await full.admit("after")
+        assert len(full.applied_names) == len(set(full.applied_names))
+        await trio.sleep(1)
+        full.crash()
+        feeds.made.isolate(full)
+        full.restart()
+        await until(lambda: full.names == leader.names, "its disk has everything")
+
+
+@pytest.mark.parametrize("loses_leader", [True, False])
+async def test_voter_with_a_full_disk_completes_no_quorum_until_it_has_space(autojump_clock, loses_leader):
+    async with followed() as (feeds, leader, _):
+        full, other, _ = (one for one in feeds.made.peers.values() if one is not leader)
+        await fill_disk(feeds, leader, full)
+        dead, survivor = (leader, other) if loses_leader else (other, leader)
+        dead.crash()
+        for peer in (survivor, full) * 10:
+            with pytest.raises(OrcaError):
+                await peer.admit("unsafe")
+            await trio.sleep(0.5)
+        assert not survivor.driver.is_leader
+        assert "unsafe" not in full.names | survivor.names
+        full.store.bytes_max = None
+        await (await feeds.made.leader()).admit("safe")

@@ -222,3 +222,9 @@ def test_nodes_that_trust_every_local_user_share_one_warning_with_the_fix():
     (finding,) = find_problems([NodeExamination(node=one.node, name=one.name, report=one) for one in reports])
     assert (finding.severity, finding.subject) == (Severity.WARNING, "node1, node3")
     assert 'trust_loopback = "admins"' in finding.mend
+
+
+def test_voter_with_a_full_disk_is_not_counted():
+    nodes = cluster(n3={"store_problem": "the disk is full"})
+    assert (only(nodes).severity, only(nodes).subject) == (Severity.ERROR, "node3")
+    assert "2 of 3 voters can store changes and all are required" in fault_tolerance(nodes)[1]
