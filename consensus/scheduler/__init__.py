@@ -13,8 +13,9 @@ cost per allocation nearly independent of cluster size. Caching never changes th
 A rollout follows these rules, so that a failed deploy never takes down working replicas. A new allocation is healthy
 once it has been ready for `min_healthy_time_s`. The count stays within `max_surge` above and `max_unavailable` below
 the desired number. An old allocation that was ever ready stops only when a healthy one replaces it. After a rollout
-fails, nothing changes until a user deploys, rolls back or scales. If old and new cannot run side by side (they publish
-a host port or write data; see `orca.model.storage`), the old one stops first.
+fails, it goes no further until a user deploys, rolls back or scales, but the old revision still fails over
+(`serving_revision`). If old and new cannot run side by side (they publish a host port or write data; see
+`orca.model.storage`), the old one stops first.
 
 A staged revision runs alongside the previous one until it is promoted (`staged_rollout`): either as a canary with a few
 replicas, or as a full set that receives no requests (blue-green). Until then the previous revision, its base, keeps

@@ -1,13 +1,14 @@
 """Keep the results of finished replicas in the cluster state, so that a job does not run again after it has ended.
 
 A status is known only to the nodes that have heard it, and an allocation is deleted with its node. A result outlasts
-both. It ends when the template changes, as in a restart, or when the service stops.
+both. It ends when another template has rolled out, as in a restart, or when the service stops.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
-from consensus.state.records import JobResult, ServiceRecord
+from consensus.scheduler.serving_revision import serving_revision
+from consensus.state.records import JobResult, RevisionRecord, ServiceRecord
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId
 from orca.model.spec import RestartPolicy, ServiceSpec
@@ -39,17 +40,27 @@ def recorded_results(record: ServiceRecord) -> tuple[JobResult, ...]:
     ]
 
 
-def current_results(record: ServiceRecord, placed: Iterable[Allocation], statuses: Statuses) -> tuple[JobResult, ...]:
-    """Return the results to record now. Of two in one slot, a success counts."""
-    if not record.spec.may_complete or record.spec.is_global:
+def current_results(record: ServiceRecord, placed: Sequence[Allocation], statuses: Statuses) -> tuple[JobResult, ...]:
+    """Return the results to record now, including those of a revision whose lost replicas are still replaced."""
+    base = serving_revision(record)
+    earlier = () if base is None else _results_of(record, base, placed, statuses)
+    return (*_results_of(record, record.current, placed, statuses), *earlier)
+
+
+def _results_of(
+    record: ServiceRecord, revision: RevisionRecord, placed: Iterable[Allocation], statuses: Statuses
+) -> tuple[JobResult, ...]:
+    """Return the results of one revision. Of two in one slot, a success counts."""
+    spec, template = revision.spec, revision.template
+    if not spec.may_complete or spec.is_global:
         return ()
-    results = {one.slot: one for one in recorded_results(record)}
+    results = {one.slot: one for one in record.results if one.template == template and is_final(one.phase, spec)}
     for one in placed:
         status, known = statuses.get(one.id), results.get(one.slot)
-        if one.desired is not DesiredStatus.RUNNING or one.template != record.current.template or status is None:
+        if one.desired is not DesiredStatus.RUNNING or one.template != template or status is None:
             continue
         is_news = known is None or (known.phase is Phase.FAILED and status.phase is Phase.COMPLETED)
-        if is_news and is_final(status.phase, record.spec):
+        if is_news and is_final(status.phase, spec):
             results[one.slot] = JobResult(
                 allocation=one.id,
                 slot=one.slot,

@@ -7,6 +7,7 @@ import msgspec
 from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
+from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
 
 
@@ -15,7 +16,8 @@ class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
 
     `departed` holds the time since which each formerly live node has been unreachable, and `host_responses`
     when its host last responded since then. `status_versions` holds a number per service that changes whenever its
-    statuses do, or is None if versions are not tracked.
+    statuses do, or is None if versions are not tracked. `runtime_outages` holds the time since which a live node's
+    runtime has been unavailable, and `stable_since` when a live node last returned, restarted or recovered.
     """
 
     nodes: dict[NodeId, NodeFacts] = {}
@@ -23,3 +25,5 @@ class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
     departed: dict[NodeId, WallMs] = {}
     host_responses: dict[NodeId, WallMs] = {}
     status_versions: Mapping[ServiceId, int] | None = None
+    runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = {}
+    stable_since: dict[NodeId, WallMs] = {}

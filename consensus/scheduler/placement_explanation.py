@@ -125,8 +125,6 @@ def _explain_pending_move(
         return "it is a job and may run to completion"
     if spec.is_global:
         return "a global service already runs on every other node, so it stops"
-    if record.rollout.state is RolloutState.FAILED:
-        return f"the rollout of {display_name(record.id)} has failed; deploy or roll back first"
     bounds = volume_bounds(situation.state, spec, one.slot)
     takers = [
         site.facts.name
@@ -140,6 +138,8 @@ def _explain_pending_move(
     ]
     if successors:
         return f"waiting for its replacement on {node_name(situation, successors[-1].node)} to become healthy"
+    if record.rollout.state is RolloutState.FAILED and takers:
+        return f"the rollout of {display_name(record.id)} has failed; deploy or roll back first"
     if not takers:
         return _explain_no_taker(situation, record, one, placement_blocker(spec, fleet, bounds).reason)
     if effective_order(spec) is UpdateOrder.STOP_FIRST:

@@ -167,6 +167,7 @@ class Planner:
             situation.switching,
             tuple(situation.places.away.items()),
             tuple(beliefs.host_responses.items()),
+            tuple(beliefs.runtime_outages.items()),
             *((replicas.version_of(one), versions.get(one, 0)) for one in (record.id, *others)),
             *(situation.state.services.get(one) for one in others),
         )
@@ -212,7 +213,7 @@ class Planner:
         draft.rollouts += [update] if update is not None else []
         if update is None or update.state is not RolloutState.FAILED:
             draft.placements += [*again, *placed]
-            if placed:
+            if again or placed:
                 draft.volumes.update(one.id for one in local_volumes(record.spec))
             draft.stops += need.stops
             draft.evictions += evictions

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -16,6 +17,7 @@ from consensus.scheduler.relocation_policy import (
     ReachableStatuses,
     unreachable_nodes,
 )
+from consensus.scheduler.serving_revision import Repair, duplicates, expected_slots, is_untouched, serving_revision
 from consensus.scheduler.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.records import RevisionRecord
@@ -62,7 +64,7 @@ class ReconcileResult(msgspec.Struct, frozen=True, kw_only=True):
     the service being waited for, if any. `matures_at_ms` is when the next ready allocation becomes healthy, and
     `changes_at_ms` when one becomes lost or is evicted by a drain. `pinned` slots must go to a given node; `better`
     slots should. `is_moving` means that allocations must leave their nodes. `base_slots` need an allocation of `base`,
-    the revision serving during a staged rollout. `is_awaiting` means that the staged allocations are healthy and await
+    the revision that still serves. `is_awaiting` means that the staged allocations are healthy and await
     promotion.
     """
 
@@ -141,6 +143,7 @@ def build_context(
             fleet=fleet or build_node_table(state, beliefs),
             away=away,
             host_responses=beliefs.host_responses,
+            runtime_outages=beliefs.runtime_outages,
         ),
         may_go=may_go,
         copies=_AllocationsByService(state),
@@ -169,7 +172,7 @@ def is_healthy(status: AllocationStatus | None, spec: ServiceSpec, now_ms: WallM
         return False
     if status.phase is Phase.COMPLETED:
         return spec.may_complete
-    if is_healthy_on_completion(spec) or not status.is_ready or status.ready_since_ms is None:
+    if is_healthy_on_completion(spec) or not is_ready(status) or status.ready_since_ms is None:
         return False
     return now_ms - status.ready_since_ms >= healthy_after_ms(spec)
 
@@ -186,7 +189,7 @@ def is_spent(status: AllocationStatus | None, spec: ServiceSpec) -> bool:
 
 def is_ready(status: AllocationStatus | None) -> bool:
     """Return whether an allocation is known to accept requests."""
-    return status is not None and status.is_ready
+    return status is not None and status.is_ready and not status.is_unknown
 
 
 def was_ever_ready(status: AllocationStatus | None) -> bool:
@@ -223,14 +226,18 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
     if stage is not None:
         return _reconcile_staged(situation, record, replicas, stage, kept, surplus, wait)
     keeps_old = _keeps_old(situation, record)
-    outdated_stops: list[Allocation] = []
-    if not keeps_old:
+    repair = _repair_serving(situation, record, replicas, healthy, is_waiting=wait is not None)
+    outdated_stops = list(repair.stops)
+    if not keeps_old and not outdated_stops:
         outdated_stops = _outdated_stops(situation, record, replicas, healthy, is_waiting=wait is not None)
-    slots, blocked = _missing_slots(situation, record, replicas, {*vacant, *(one.slot for one in kept)}, outdated_stops)
+    filled = {*vacant, *(one.slot for one in kept)}
+    slots, blocked = _missing_slots(situation, record, replicas, filled, outdated_stops, len(repair.slots))
     if slots and wait is not None:
         slots, blocked = (), wait.reason
     return ReconcileResult(
         slots=slots,
+        base=record.base if repair.slots else None,
+        base_slots=repair.slots,
         stops=tuple(one.id for one in (*replicas.spent, *surplus, *outdated_stops)),
         forgets=forgets,
         healthy=healthy,
@@ -238,9 +245,56 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         blocked=blocked,
         awaits=wait.service if wait is not None else None,
         matures_at_ms=next_healthy_at(situation, record, kept),
-        changes_at_ms=_earliest(next_change(situation, record), _old_kept_until(situation, record)),
+        changes_at_ms=_earliest(
+            next_change(situation, record),
+            _old_kept_until(situation, record),
+            next_healthy_at(situation, record, replicas.outdated, (record.base or record.current).spec),
+        ),
         is_moving=replicas.is_moving,
         better={one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None},
+    )
+
+
+def _repair_serving(
+    situation: SchedulingContext,
+    record: ServiceRecord,
+    replicas: _ClassifiedAllocations,
+    healthy: int,
+    *,
+    is_waiting: bool,
+) -> Repair:
+    """Replace the lost and evicted replicas of the serving revision; see `serving_revision`."""
+    base, statuses = serving_revision(record), situation.statuses
+    if base is None:
+        return Repair()
+    is_held = is_waiting or record.rollout.state is RolloutState.FAILED
+    stop_first = UpdateOrder.STOP_FIRST in {effective_order(record.spec), effective_order(base.spec)}
+    if not is_held and (healthy or stop_first):
+        return Repair()  # the new revision takes their place
+    placed = situation.copies[record.id]
+    is_whole = is_waiting and is_untouched(record, base, placed)
+    old = [one for one in replicas.outdated if one.template == base.template]
+    evicted = {one.id for one in old if one.id in replicas.movers and situation.places.is_evicted(record, one)}
+    old.sort(key=lambda one: (one.id in evicted, _usefulness(one, base.spec, situation)))
+    stops = duplicates(old, lambda one: stop_first or is_healthy(statuses.get(one.id), base.spec, situation.now_ms))
+    taken = {one.slot for one in old if one.id not in evicted}
+    room = record.replicas - healthy - len(taken) - (0 if is_held else record.spec.deploy.max_unavailable)
+    if stop_first:
+        stops += [one for one in old if is_whole and one.id in evicted and one not in stops]
+        beside = [*replicas.current, *replicas.outdated, *replicas.spent]
+        beside += [one for one in replicas.stopping if not _is_terminal(statuses.get(one.id))]
+        taken |= {one.slot for one in beside}
+        room = record.replicas - len(beside)
+    if written_volumes(base.spec):
+        taken |= {one.slot for one in placed if one.template != base.template}
+    slots = [slot for slot in expected_slots(record, base, placed, is_whole=is_whole) if slot not in taken]
+    return Repair(slots=tuple(slots[: max(0, room)]), stops=tuple(stops))
+
+
+def _is_frozen(record: ServiceRecord, replicas: _ClassifiedAllocations) -> bool:
+    """Return whether a failed revision would replace another one if the rollout went on."""
+    return record.rollout.state is RolloutState.FAILED and any(
+        one.template != record.current.template for one in replicas.outdated
     )
 
 
@@ -311,7 +365,7 @@ def _earliest(*times: WallMs | None) -> WallMs | None:
 def next_change(situation: SchedulingContext, record: ServiceRecord) -> WallMs | None:
     """Return when an allocation next becomes lost or reaches a drain deadline."""
     places = situation.places
-    if not places.away and not places.fleet.is_draining:
+    if not (places.away or places.runtime_outages or places.fleet.is_draining):
         return None
     return min(places.wake_times(record, iter(situation.copies.get(record.id, ()))), default=None)
 
@@ -346,11 +400,9 @@ def _classify_allocations(situation: SchedulingContext, record: ServiceRecord) -
         is_disturbed = not is_calm or one.moves_to is not None
         status = situation.statuses.get(one.id)
         if is_disturbed and not (status is not None and is_final(status.phase, record.spec)):  # a move would rerun it
-            standing = places.classify(
-                record,
-                one,
-                may_go=lambda one=one: not is_tied or situation.may_go(record, one),  # type: ignore[misc] # bind now
-            )
+            needs_taker = is_tied or places.is_stranded(record, one)
+            may_go = partial(situation.may_go, record, one) if needs_taker else lambda: True
+            standing = places.classify(record, one, may_go=may_go)
             replicas.is_moving |= standing is not PlacementStatus.THERE or bool(places.move_reason(record, one))
         if is_guest and standing is PlacementStatus.THERE and is_left_behind(situation.state, record, one):
             standing = (
@@ -415,7 +467,7 @@ def _usefulness(
     about to adopt.
     """
     status = situation.statuses.get(one.id)
-    ready = status is not None and (status.is_ready or status.phase is Phase.COMPLETED)
+    ready = status is not None and (is_ready(status) or status.phase is Phase.COMPLETED)
     lease = None if spec.singleton is None else situation.state.leases.get(singleton_lease(one.service))
     return (
         lease is not None and lease.holder != one.id,
@@ -437,7 +489,7 @@ def _outdated_stops(
     is_waiting: bool,
 ) -> list[Allocation]:
     """Return the outdated allocations that can stop now, choosing the least useful."""
-    if record.rollout.state is RolloutState.FAILED:
+    if _is_frozen(record, replicas):
         return []
     outdated = replicas.outdated
     if record.rollout.is_paused:  # stop only those that must leave their node
@@ -445,10 +497,15 @@ def _outdated_stops(
     if record.spec.is_job and not is_waiting:
         return outdated
     useless = [one for one in outdated if never_served(situation.statuses.get(one.id))]
+    if (base := serving_revision(record)) is not None:  # its replacements may still be starting
+        began_ms = record.rollout.started_at_ms
+        useless = [one for one in useless if one.template != base.template or one.created_at_ms < began_ms]
     serving = [one for one in outdated if one not in useless]
     unavailable = record.spec.deploy.max_unavailable
     if effective_order(record.spec) is UpdateOrder.STOP_FIRST:
         unavailable = max(1, unavailable)
+    elif record.spec.deploy.max_surge and all(one.moves_to is not None for one in outdated):
+        unavailable = 0  # a move that nobody waits for costs no capacity
     if is_waiting:
         # No replacement can start yet, so stopping an old allocation would only reduce capacity.
         unavailable = 0
@@ -463,21 +520,22 @@ def _missing_slots(
     replicas: _ClassifiedAllocations,
     filled: set[int],
     outdated_stops: list[Allocation],
+    repairs: int,
 ) -> tuple[tuple[int, ...], str]:
-    """Return the slots that need an allocation now, and why any others must wait."""
+    """Return the slots that need an allocation now, and why any others must wait. `repairs` count as old ones."""
     wanted = record.replicas
     lacking = wanted - len(filled)
     if lacking <= 0:
         return (), ""
-    if record.rollout.state is RolloutState.FAILED and replicas.outdated:
+    if _is_frozen(record, replicas) or (repairs and record.rollout.state is RolloutState.FAILED):
         return (), record.rollout.message
     stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
     if record.rollout.is_paused:  # only replace what is lost
-        lacking -= sum(one.id not in replicas.movers for one in replicas.outdated)
-    if replicas.outdated or stop_first:
+        lacking -= repairs + sum(one.id not in replicas.movers for one in replicas.outdated)
+    if replicas.outdated or repairs or stop_first:
         leaving = [*replicas.stopping, *outdated_stops] if stop_first else []
         still_there = sum(not _is_terminal(situation.statuses.get(one.id)) for one in leaving)
-        occupied = len(filled) + len(replicas.outdated) - len(outdated_stops) + still_there
+        occupied = len(filled) + len(replicas.outdated) - len(outdated_stops) + still_there + repairs
         limit = wanted if stop_first else wanted + _surge(record.spec)
         lacking = min(lacking, limit - occupied)
     taken = set(filled)
@@ -509,11 +567,7 @@ def pending_prerequisite(record: ServiceRecord) -> UnmetDependency | None:
 
 def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> UnmetDependency | None:
     """Return the first unmet dependency. As in Compose, they order only the start, not later replacements."""
-    was_running = any(one.desired is DesiredStatus.RUNNING for one in situation.copies.get(record.id, ()))
-    was_running |= any(
-        service == record.id for one in situation.state.volume_moves.values() for service, _ in one.restarts
-    )
-    if was_running and record.rollout.state is RolloutState.COMPLETED and not record.spec.is_job:
+    if not record.spec.is_job and _has_started(situation, record):
         return None
     for dependency in record.spec.depends_on:
         needed = type(record.id)(f"{record.spec.project}/{dependency.service}")
@@ -532,7 +586,7 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
         results = recorded_results(other)
         completed = {one.slot for one in results if one.phase is Phase.COMPLETED}
         completed |= {slot for slot, one in seen if one.phase is Phase.COMPLETED}
-        ready = len(completed) + sum(one.is_ready and slot not in completed for slot, one in seen)
+        ready = len(completed) + sum(is_ready(one) and slot not in completed for slot, one in seen)
         has_started = any(one.phase is Phase.RUNNING or has_finished(one, other.spec) for _, one in seen)
         has_started |= bool(results) and other.spec.restart.may_finish
         met = {
@@ -543,6 +597,18 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
         if not met[dependency.condition]:
             return UnmetDependency(needed, f"waiting for {display_name(needed)} to be {dependency.condition.value}")
     return None
+
+
+def _has_started(situation: SchedulingContext, record: ServiceRecord) -> bool:
+    """Return whether the current template has been rolled out, so that any new replica is a replacement."""
+    rollout = record.rollout
+    is_placed = any(one.desired is DesiredStatus.RUNNING for one in situation.copies.get(record.id, ()))
+    if rollout.state is RolloutState.COMPLETED:
+        moves = situation.state.volume_moves.values()
+        is_moved = any(service == record.id for one in moves for service, _ in one.restarts)
+        may_have_slept = record.spec.scale is not None and record.spec.scale.may_sleep
+        return is_placed or is_moved or (rollout.healthy > 0 and not may_have_slept and not record.results)
+    return is_placed and rollout.base is not None and record.base is None and rollout.base != rollout.revision
 
 
 def _will_not_come(situation: SchedulingContext, record: ServiceRecord) -> bool:

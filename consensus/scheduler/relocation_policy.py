@@ -16,6 +16,10 @@ outdated ones, start-first. If old and new cannot run side by side, the old one 
 the new one. Jobs run to completion. When a drain's deadline passes, all remaining allocations are *ousted*.
 
 An allocation whose GPU has failed leaves even if no other node could take it, because its node may have another GPU.
+
+When a live node loses its engine, its containers may or may not still run, and nothing can stop them. After
+`RESTART_GRACE_MS`, those that can safely exist twice are *stranded*: they leave if another node could take them, and
+their replacement does not wait for them to stop.
 """
 
 import enum
@@ -30,9 +34,10 @@ from consensus.scheduler.feasible import misplacement
 from consensus.scheduler.node_snapshot import NodeSnapshot
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState, ServiceRecord
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus
+from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RuntimeKind
+from orca.model.storage import written_volumes
 from orca.model.units import WallMs
 
 UNHEARD_MS: Final = 30_000
@@ -57,6 +62,7 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
     fleet: NodeTable
     away: Mapping[NodeId, WallMs] = {}
     host_responses: Mapping[NodeId, WallMs] = {}
+    runtime_outages: Mapping[tuple[NodeId, RuntimeKind], WallMs] = {}
 
     @property
     def sites(self) -> Mapping[NodeId, NodeSnapshot]:
@@ -70,7 +76,7 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
         has_gpu_at_risk = record.spec.resources.gpu is not None and any(
             site.facts.failed_gpus for site in self.sites.values()
         )
-        return not (asks or self.away or self.fleet.is_draining or has_gpu_at_risk)
+        return not (asks or self.away or self.runtime_outages or self.fleet.is_draining or has_gpu_at_risk)
 
     def lost_at_ms(self, record: ServiceRecord, one: Allocation) -> WallMs | None:
         """Return when an allocation becomes lost, or None if it currently will not."""
@@ -86,6 +92,28 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether an allocation is lost."""
         at_ms = self.lost_at_ms(record, one)
         return at_ms is not None and self.now_ms >= at_ms
+
+    def stranded_at_ms(self, record: ServiceRecord, one: Allocation) -> WallMs | None:
+        """Return when an allocation is given up because its node's runtime is down, or None if it will not be."""
+        if not self.runtime_outages:
+            return None
+        spec = (record.find(one.revision) or record.current).spec
+        since, after_s = self.runtime_outages.get((one.node, spec.runtime)), record.spec.disconnect.replace_after_s
+        if since is None or after_s is None or spec.is_job or spec.is_global or spec.singleton or written_volumes(spec):
+            return None
+        return WallMs(since + max(RESTART_GRACE_MS, math.ceil(after_s * 1000)))
+
+    def is_stranded(self, record: ServiceRecord, one: Allocation) -> bool:
+        """Return whether an allocation's runtime has been down for too long."""
+        at_ms = self.stranded_at_ms(record, one)
+        return at_ms is not None and self.now_ms >= at_ms
+
+    def is_evicted(self, record: ServiceRecord, one: Allocation) -> bool:
+        """Return whether an allocation must leave its live node for a reason that no revision changes."""
+        site = self.sites.get(one.node)
+        return site is not None and (
+            site.is_draining or self.is_stranded(record, one) or self._has_failed_gpu(record, one)
+        )
 
     def drain_deadline_ms(self, one: Allocation) -> WallMs | None:
         """Return the drain deadline that applies to an allocation, if any."""
@@ -103,6 +131,8 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
             return "the node is draining"
         if self._has_failed_gpu(record, one):
             return "its GPU has failed"
+        if self.is_stranded(record, one):
+            return "the node's runtime is down"
         return misplacement(record.spec, site) or (
             "another node has fewer replicas" if one.moves_to is not None else ""
         )
@@ -117,6 +147,8 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
             return PlacementStatus.LOST if self.is_lost(record, one) else PlacementStatus.SILENT
         if not self.move_reason(record, one):
             return PlacementStatus.THERE
+        if one.desired is DesiredStatus.STOPPED and self.is_stranded(record, one):
+            return PlacementStatus.LOST
         at_ms = self.drain_deadline_ms(one)
         if at_ms is not None and self.now_ms >= at_ms:
             return PlacementStatus.OUSTED
@@ -127,7 +159,7 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
     def wake_times(self, record: ServiceRecord, copies: Iterator[Allocation]) -> Iterator[WallMs]:
         """Yield the future times at which an allocation's classification changes."""
         for one in copies:
-            for at_ms in (self.lost_at_ms(record, one), self.drain_deadline_ms(one)):
+            for at_ms in (self.lost_at_ms(record, one), self.stranded_at_ms(record, one), self.drain_deadline_ms(one)):
                 if at_ms is not None and at_ms > self.now_ms:
                     yield at_ms
 

@@ -23,6 +23,8 @@ With backoff of 0, 1, 2, 4 and 8 s this takes 15 s: enough for a dependency to s
 deadline.
 """
 
+_KILL_S: Final = 30.0
+"""Time for a node to kill and remove a replica after its grace period."""
 _EXTENSION_MS_MIN: Final = 1000
 """Minimum deadline extension, so that a very short deadline cannot cause a stream of updates."""
 
@@ -111,13 +113,15 @@ def _evaluate_progress(
         return _update(record, RolloutState.PROGRESSING, need.healthy, extension, ""), extension
     # Time without a leader (a restart, an election) does not count against the deadline.
     deadline_at_ms = max(rollout.deadline_at_ms, WallMs(situation.leads_since_ms + progress_deadline_ms(record)))
+    deadline_at_ms = max(deadline_at_ms, WallMs(_last_placed_at_ms(situation, record) + progress_deadline_ms(record)))
     if obstacle.patience_ms is not None and not _new_allocations(situation, record):
         # Nothing has been placed, so it has been waiting since the rollout started.
         begun_at_ms = max(rollout.started_at_ms, situation.leads_since_ms)
         deadline_at_ms = min(deadline_at_ms, WallMs(begun_at_ms + obstacle.patience_ms))
     if now_ms < deadline_at_ms:
         return None, deadline_at_ms
-    if _is_busy(situation, record) or _may_still_be_met(situation, record, need):
+    is_next = _awaits_its_turn(situation, record, need, obstacle)
+    if is_next or _is_busy(situation, record) or _may_still_be_met(situation, record, need):
         return _update(record, RolloutState.PROGRESSING, rollout.healthy, extension, ""), extension
     if need.matures_at_ms is not None:
         # It is ready and only has to stay ready.
@@ -193,6 +197,30 @@ def _is_busy(situation: SchedulingContext, record: ServiceRecord) -> bool:
     )
 
 
+def _last_placed_at_ms(situation: SchedulingContext, record: ServiceRecord) -> int:
+    """Return when the newest replica was placed. It gets the whole deadline, however long it had to wait."""
+    times = (one.created_at_ms for one in situation.copies[record.id] if one.template == record.current.template)
+    return max((at_ms for at_ms in times if at_ms <= situation.now_ms), default=0)  # another leader's clock may differ
+
+
+def _awaits_its_turn(
+    situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult, obstacle: Blocker
+) -> bool:
+    """Return whether the next replica waits only for an old one, of this or a removed service, to shut down."""
+    if obstacle.patience_ms is not None or need.blocked or len(_new_allocations(situation, record)) > need.healthy:
+        return False
+    if need.slots and need.forgets and not obstacle.reason:  # it has just stopped
+        return True
+    for one in (one for service in (record.id, *situation.state.removed) for one in situation.copies[service]):
+        status, spec = situation.statuses.get(one.id), situation.state.spec_of(one)
+        if status is not None and status.phase is Phase.STOPPING and spec.project == record.spec.project:
+            # Requests in flight get the grace period, and then the process does.
+            allowed_s = max(spec.drain_timeout_s, spec.stop_timeout_s) + spec.stop_timeout_s + _KILL_S
+            if not status.is_unknown and situation.now_ms < status.since_ms + allowed_s * 1000:
+                return True
+    return False
+
+
 def _may_still_be_met(situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult) -> bool:
     """Return whether the awaited dependency is itself still rolling out, or is expected to finish."""
     other = situation.state.services.get(need.awaits) if need.awaits is not None else None
@@ -209,12 +237,14 @@ def _describe_unhealthy(situation: SchedulingContext, record: ServiceRecord) -> 
     waiting = [
         f"{name} is {'not reported by its node' if status is None else _describe_status(status)}"
         for name, status in _new_allocations(situation, record)
-        if status is None or not (status.is_ready or status.phase is Phase.COMPLETED)
+        if status is None or status.is_unknown or not (status.is_ready or status.phase is Phase.COMPLETED)
     ]
     return "not healthy in time: " + ("; ".join(waiting) or "no replica could be placed")
 
 
 def _describe_status(status: AllocationStatus) -> str:
+    if status.is_unknown:
+        return "on a node whose runtime is not available"
     details = [status.reason] if status.reason else []
     if status.phase is Phase.RUNNING and status.restarts and status.exit_code is not None:
         # A restart clears the reason, so between two crashes nothing else points to them.

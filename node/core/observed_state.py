@@ -11,6 +11,7 @@ from consensus.scheduler.observed_state import ObservedState
 from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
+from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
 
 
@@ -24,6 +25,8 @@ class ObservedTable:
         self._wall = wall
         self._departed: dict[NodeId, WallMs] = {}
         self._host_responses: dict[NodeId, WallMs] = {}
+        self._runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = {}
+        self._stable_since: dict[NodeId, WallMs] = {}
         self._versions: dict[ServiceId, int] = {}
         self._nodes: dict[NodeId, NodeFacts] = {}
         self._statuses: dict[AllocationId, AllocationStatus] = {}
@@ -52,6 +55,8 @@ class ObservedTable:
             departed=self._departed,
             host_responses=self._host_responses,
             status_versions=self._versions,
+            runtime_outages=self._runtime_outages,
+            stable_since=self._stable_since,
         )
 
     def put_status(self, status: AllocationStatus) -> bool:
@@ -72,8 +77,12 @@ class ObservedTable:
 
     def put_node(self, facts: NodeFacts) -> bool:
         """Store the facts that a node reports; return False if they are unchanged."""
-        if self._nodes.get(facts.id) == facts:
+        before = self._nodes.get(facts.id)
+        if before == facts:
             return False
+        if before is None or (before.runtimes, before.accepts_work) != (facts.runtimes, facts.accepts_work):
+            self._stable_since[facts.id] = self._wall()
+            self._track_outages(facts.id, {one.kind for one in facts.runtimes if not one.is_available})
         self._nodes[facts.id] = facts
         self._departed.pop(facts.id, None)
         self._host_responses.pop(facts.id, None)
@@ -84,11 +93,20 @@ class ObservedTable:
         """Mark a node as no longer alive."""
         if self._nodes.pop(node, None) is not None:
             self._departed[node] = self._wall()
+            del self._stable_since[node]
+            self._track_outages(node, set())
             self.bump()
 
     def host_responded(self, node: NodeId) -> None:
         """Record that the host of a departed node is still running."""
         self._host_responses[node] = self._wall()
+
+    def _track_outages(self, node: NodeId, down: set[RuntimeKind]) -> None:
+        for kind in RuntimeKind:
+            if kind in down:
+                self._runtime_outages.setdefault((node, kind), self._wall())
+            else:
+                self._runtime_outages.pop((node, kind), None)
 
     def _count(self, service: ServiceId) -> None:
         self._versions[service] = self._versions.get(service, 0) + 1

@@ -60,8 +60,8 @@ def age(at_ms: int | None, now_ms: int) -> str:
 
 
 def replica_state(copy: "AllocationView") -> Cell:
-    """Return a replica's state: its health if it runs, else its phase; `unknown` if its node is unreachable."""
-    if copy.silent_ms is not None:
+    """Return a replica's state: its health if it runs, else its phase; `unknown` if it cannot be observed."""
+    if copy.silent_ms is not None or copy.is_unknown:
         return Cell("unknown", "yellow")
     if copy.health is not None:
         return Cell(copy.health.value, "red" if copy.health is Health.UNHEALTHY else "yellow")

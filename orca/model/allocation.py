@@ -86,6 +86,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `version` counts changes and resets when the node restarts. `is_ready` controls traffic. `reason` explains the phase
     ("exit code 1 (3 restarts)"). `since_ms` is the last change of phase or readiness, and `ready_since_ms` the last
     time it became ready. `address` is a running container's address in the cluster network, if it has one.
+    `is_unknown` means that its runtime is unavailable: it keeps its traffic, but does not count as healthy.
     """
 
     allocation: AllocationId
@@ -106,3 +107,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     progress: PrepareProgress | None = None
     health: Health | None = None
     address: str = ""
+    is_unknown: bool = False

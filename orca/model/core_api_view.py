@@ -62,6 +62,7 @@ class AllocationView(_View, frozen=True):
     """A replica's desired and observed state.
 
     If its node is unreachable, `silent_ms` is the age of the last report. `fence` is a singleton's fencing token.
+    `is_unknown` means that its node cannot observe it, because the runtime is unavailable.
     """
 
     id: AllocationId
@@ -86,6 +87,7 @@ class AllocationView(_View, frozen=True):
     silent_ms: int | None = None
     fence: LeaseEpoch | None = None
     health: Health | None = None
+    is_unknown: bool = False
 
 
 class RolloutView(_View, frozen=True):

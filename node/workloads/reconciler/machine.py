@@ -208,6 +208,8 @@ class Reconciler:
                     self._observe(replica, seen.get(replica.id))
                 elif replica.is_unsure:
                     self._list(event.kind)
+                if replica.status is not None and replica.status.is_unknown:
+                    self._table.report(replica, is_unknown=False)
                 self._advance(replica)
         self._list_if_pending(event.kind)
 
@@ -281,7 +283,11 @@ class Reconciler:
             return
         self._listings.invalidate(kind, None)
         for replica in self._table.allocations.values():
-            if replica.kind is kind and not replica.is_running and not replica.is_over:
+            if replica.kind is not kind or replica.is_over:
+                continue
+            if replica.is_running:
+                self._table.report(replica, is_unknown=True)
+            else:
                 self._table.report(replica, reason=f"{kind.value} is not available: {event.state.reason}")
 
     def _list(self, kind: RuntimeKind) -> None:

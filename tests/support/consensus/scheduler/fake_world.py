@@ -57,6 +57,8 @@ class World(Cluster):
     plan: Plan | None = None
     departed: dict[NodeId, WallMs] = field(default_factory=dict)
     host_responses: dict[NodeId, WallMs] = field(default_factory=dict)
+    runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = field(default_factory=dict)
+    stable_since: dict[NodeId, WallMs] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         super().__init__()
@@ -81,6 +83,8 @@ class World(Cluster):
             departed=self.departed,
             host_responses=self.host_responses,
             status_versions=self.versions,
+            runtime_outages=self.runtime_outages,
+            stable_since=self.stable_since,
         )
 
     def fleet(self) -> NodeTable:
@@ -118,6 +122,7 @@ class World(Cluster):
         if record.spec.is_global:
             return
         replicas = [one for one in self.copies(service) if any(node.id == one.node for node in self.nodes)]
+        replicas = [one for one in replicas if (one.node, record.spec.runtime) not in self.runtime_outages]
         running = [one for one in replicas if one.desired is DesiredStatus.RUNNING]
         new = [one for one in self.placed() if one.service == service]
         stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
@@ -142,7 +147,7 @@ class World(Cluster):
             unavailable = max(1, deploy.max_unavailable) if stop_first else deploy.max_unavailable
             floor = min(serving_before, wanted - unavailable)
             assert self.serving(service) >= floor, f"{self.serving(service)} of {wanted} serve, {floor} is the least"
-        if is_frozen and new:
+        if is_frozen and any(one.template == record.current.template for one in new):
             assert all(one.template == record.current.template for one in running), "a failed rollout moved"
 
     def _check_stage(self, service: ServiceId, base_before: int, stops: set[AllocationId]) -> None:

@@ -35,6 +35,7 @@ function jobHealth(replicas) {
 
 export function replicaHealth(replica) {
   if (replica.silent_ms !== null) return state("Unreachable", "bad");
+  if (replica.is_unknown) return state("Unknown", "warn");
   if (replica.phase === "failed") return state("Failed", "bad");
   if (replica.phase === "completed" || replica.phase === "stopped") return state(capitalize(replica.phase), "muted");
   if (replica.desired === "stopped") return state("Stopping", "muted");

@@ -1,0 +1,54 @@
+"""Keep the last complete revision serving while a rolling update cannot replace it.
+
+An update that waits for a dependency, has failed, or has no healthy replica yet must not cost the service its failover.
+The old revision is only ever replaced, though, never brought back: not after the user stopped it, not after it has
+finished, and not on data that a newer revision may have converted.
+"""
+
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from consensus.state.records import RevisionRecord, ServiceRecord
+from orca.model.allocation import Allocation, DesiredStatus
+from orca.model.core_api_view import RolloutState
+
+
+class Repair(msgspec.Struct, frozen=True, kw_only=True):
+    """The `slots` that need a replica of the serving revision, and its replicas that others have replaced."""
+
+    slots: tuple[int, ...] = ()
+    stops: tuple[Allocation, ...] = ()
+
+
+def serving_revision(record: ServiceRecord) -> RevisionRecord | None:
+    """Return the revision that an unfinished update is to replace, if it is one that keeps running."""
+    base = None if record.rollout.state is RolloutState.COMPLETED or not record.replicas else record.base
+    if base is None or any(one.is_job or one.is_global for one in (base.spec, record.spec)):
+        return None
+    return base
+
+
+def is_untouched(record: ServiceRecord, base: RevisionRecord, placed: Sequence[Allocation]) -> bool:
+    """Return whether `base` was running when the update began, and no other revision has started since."""
+    if record.rollout.promoted_at_ms is not None or record.rollout.healthy:  # a rollback, or a deploy while stopped
+        return False
+    later = {one.template for one in record.revisions if one.revision > base.revision}
+    return later <= {base.template, record.current.template} and all(one.template == base.template for one in placed)
+
+
+def expected_slots(
+    record: ServiceRecord, base: RevisionRecord, placed: Sequence[Allocation], *, is_whole: bool
+) -> list[int]:
+    """Return the slots in which `base` should run: those that no update has stopped, or all if it `is_whole`."""
+    slots = {one.slot for one in placed if one.template == base.template and one.desired is DesiredStatus.RUNNING}
+    if is_whole:
+        unused = [slot for slot in range(base.spec.replicas) if slot not in slots]
+        slots.update(unused[: max(0, base.spec.replicas - len(slots))])
+    return sorted(slots - {one.slot for one in record.results if one.template == base.template})
+
+
+def duplicates(ranked: Sequence[Allocation], is_enough: Callable[[Allocation], bool]) -> list[Allocation]:
+    """Return the replicas in `ranked`, best first, whose slot has a better one that `is_enough` by itself."""
+    best: dict[int, Allocation] = {}
+    return [one for one in ranked if best.setdefault(one.slot, one) is not one and is_enough(best[one.slot])]

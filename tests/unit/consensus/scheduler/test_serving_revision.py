@@ -1,0 +1,124 @@
+"""The revision that serves keeps its failover while an update is stuck, and is never brought back."""
+
+import pytest
+
+from consensus.state.commands import DrainNode
+from orca.model.allocation import Phase
+from orca.model.core_api_view import RolloutState
+from orca.model.spec import DependencyCondition, DependencySpec, MountSpec, PlacementSpec, PortSpec, RestartSpec
+from tests.support.consensus.desired_state import make_spec
+from tests.unit.consensus.scheduler.rollouts import NEVER
+from tests.unit.consensus.scheduler.three_nodes import ThreeNodes
+
+MIGRATED = (DependencySpec(service="migrate", condition=DependencyCondition.COMPLETED),)
+NFS = {"mounts": (MountSpec(target="/data", source="data", shared=True),)}
+KINDS = {"one": {}, "three": {"replicas": 3}, "stop-first": {"ports": (PortSpec(port=80, host_port=8080),)}}
+FAULTS = {
+    "power": ThreeNodes.power_off,
+    "docker": ThreeNodes.stop_docker,
+    "removal": ThreeNodes.remove_node,
+    "drain": lambda cluster, node: cluster.order(DrainNode, node=node),
+}
+
+
+def release(number, web=None, **fields):
+    migrate = make_spec("migrate", f"migrate:{number}", restart=NEVER)
+    return migrate, make_spec(image=f"web:{web or number}", depends_on=MIGRATED, **fields)
+
+
+def running(**fields):
+    cluster = ThreeNodes.running(*release(1, **fields))
+    cluster.bad_images |= {"migrate:2", "migrate:3", "web:4"}
+    return cluster
+
+
+@pytest.mark.parametrize("web", [1, 2], ids=["unchanged", "updated"])
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("kind", KINDS)
+def test_old_revision_fails_over_after_a_failed_migration(kind, fault, web):
+    cluster = running(**KINDS[kind])
+    before, node = cluster.images(), cluster.hosts()[0]
+    cluster.deploy(*release(2, web, **KINDS[kind]))
+    FAULTS[fault](cluster, node)
+    cluster.settle()
+    assert cluster.images() == before
+    assert node not in cluster.hosts()
+    cluster.deploy(*release(5, **KINDS[kind]))
+    assert cluster.images() == ["web:5"] * len(before)
+
+
+@pytest.mark.parametrize("fields", [*KINDS.values(), NFS])
+def test_returning_host_leaves_no_duplicate_after_two_failed_migrations(fields):
+    cluster = running(**fields)
+    before, node = cluster.images(), cluster.hosts()[0]
+    cluster.deploy(*release(2, **fields))
+    cluster.deploy(*release(3, **fields))
+    for step in (cluster.power_off, cluster.power_on):
+        step(node)
+        cluster.settle()
+        assert cluster.images() == before
+
+
+def test_slow_replacement_of_the_old_revision_starts_beside_an_unready_new_one():
+    cluster = ThreeNodes.running(make_spec())
+    (node,) = cluster.hosts()
+    cluster.put(make_spec(image="web:2"))
+    cluster.think_all()
+    cluster.power_off(node)
+    cluster.at_ms += 5000
+    cluster.think_all()
+    starting = cluster.live()
+    for one in starting:
+        cluster.report(one.id, Phase.STARTING)
+    cluster.think_all()
+    assert cluster.live() == starting
+    assert cluster.images() == ["web:1", "web:2"]
+
+
+def test_old_revision_fails_over_after_a_release_that_crashes():
+    cluster = running()
+    (node,) = cluster.hosts()
+    cluster.deploy(*release(4))
+    assert cluster.record().rollout.state is RolloutState.FAILED
+    cluster.power_off(node)
+    cluster.settle()
+    assert cluster.images() == ["web:1", "web:4"]
+
+
+def test_old_revision_that_cannot_be_placed_does_not_hold_up_the_update():
+    cluster = ThreeNodes.running(make_spec(replicas=2, placement=PlacementSpec(node="a")))
+    cluster.power_off("n-a")
+    cluster.settle()
+    cluster.deploy(make_spec(image="web:2", replicas=2, placement=PlacementSpec(node="b")))
+    assert cluster.images() == ["web:2"] * 2
+
+
+def test_service_that_was_stopped_for_the_migration_stays_down():
+    cluster = running()
+    cluster.stop("default/web")
+    cluster.settle()
+    for number in (2, 3):
+        cluster.deploy(*release(number))
+        assert cluster.images() == []
+
+
+def test_old_revision_does_not_return_to_data_that_a_newer_one_has_opened():
+    cluster = running(**NFS)
+    cluster.deploy(*release(4, **NFS))
+    cluster.power_off(*cluster.hosts())
+    cluster.settle()
+    assert "web:1" not in cluster.images()
+    cluster.deploy(*release(2, **NFS))
+    assert "web:1" not in cluster.images()
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_finished_one_shot_of_the_old_revision_does_not_run_again(fault):
+    one_shot = {"restart": RestartSpec(may_finish=True)}
+    cluster = running(**one_shot)
+    (seed,) = cluster.live()
+    cluster.report(seed.id, Phase.COMPLETED)
+    cluster.deploy(*release(2, **one_shot))
+    FAULTS[fault](cluster, seed.node)
+    cluster.settle()
+    assert cluster.live() in ([], [seed])
