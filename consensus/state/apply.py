@@ -41,6 +41,7 @@ from consensus.state.commands import (
     VolumeCommand,
     WebhookCommand,
 )
+from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.handlers.acme_orders import apply_order
 from consensus.state.handlers.alerts import apply_alert
 from consensus.state.handlers.audit import apply_audit_event, record_audit
@@ -89,6 +90,7 @@ def _handlers() -> dict[type, _Handler]:
     """
     by_noun: tuple[tuple[Any, _Handler], ...] = (
         (ServiceCommand, apply_service),
+        (BeginDeploy, lambda _state, at, _command: HandlerResult(ticket=at)),
         (CommitPlan, apply_plan),
         (Autoscale, apply_autoscale),
         (PinImage, pin_image),
@@ -134,7 +136,9 @@ def apply(state: ClusterState, index: LogIndex, command: Command) -> Outcome:
     except CommandRejected as refusal:
         outcome = Outcome(revision=state.revision, error=refusal.error, message=refusal.message)
     else:
-        outcome = Outcome(revision=state.revision, changes=done.changes, leases=done.leases, secrets=done.secrets)
+        outcome = Outcome(
+            revision=state.revision, changes=done.changes, leases=done.leases, secrets=done.secrets, ticket=done.ticket
+        )
     if asked is not None:
         record_audit(state, index, asked, outcome)
     if request_id is not None and len(request_id) <= NAME_MAX:

@@ -17,6 +17,7 @@ from consensus.state.records import (
     ChannelRecord,
     ClusterSettings,
     DataKeyRecord,
+    DeployMark,
     DrainRecord,
     IssuerRecord,
     JoinTokenRecord,
@@ -112,6 +113,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     secret_versions: dict[str, SecretRecord] = {}
     webhooks: dict[WebhookId, WebhookRecord] = {}
     locks: dict[ProjectName, LockRecord] = {}
+    deploy_marks: dict[str, DeployMark] = {}
     quotas: dict[ProjectName, QuotaRecord] = {}
     shared_domains: dict[str, tuple[ProjectName, ...]] = {}
     silences: dict[SilenceId, SilenceRecord] = {}
@@ -183,6 +185,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_nodes()
         self._check_trust()
         self._check_secret_versions()
+        assert self.schema > 2 or not self.deploy_marks, "deploy marks need schema 3"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"
         assert len(self.refusals) <= REFUSALS_KEPT + TRIM_BATCH, "denied request log exceeds its limit"
         for table in (self.audit, self.refusals):

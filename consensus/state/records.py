@@ -368,6 +368,14 @@ class LockRecord(Record, frozen=True, kw_only=True):
     expires_at_ms: WallMs | None = None
 
 
+class DeployMark(Record, frozen=True, kw_only=True):
+    """The latest `action` on a service, project or secret, and the log index at which it started."""
+
+    ticket: int
+    action: str
+    actor: str = ""
+
+
 class QuotaRecord(Record, frozen=True, kw_only=True):
     """Limits on the total resources of `project`; None means unlimited."""
 
@@ -504,6 +512,7 @@ class Outcome(Record, frozen=True, kw_only=True):
     """The result of a command. `error` is a code from `orca.errors`, or empty on success.
 
     `leases` are those that the proposer now holds, and `secrets` those that were set or removed.
+    `ticket` is the result of `BeginDeploy`.
     """
 
     revision: StateRevision
@@ -512,6 +521,7 @@ class Outcome(Record, frozen=True, kw_only=True):
     message: str = ""
     leases: tuple[LeaseRecord, ...] = ()
     secrets: tuple[SecretId, ...] = ()
+    ticket: int = 0
 
 
 class WebhookRecord(Record, frozen=True, kw_only=True):

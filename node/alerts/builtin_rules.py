@@ -127,6 +127,7 @@ _EVENT_RULES: Final = (
         subject=SubjectKind.CLUSTER,
         raised_by=frozenset({_K.WEBHOOK_FAILED}),
         clears_copy=frozenset({_K.WEBHOOK_DEPLOYED}),
+        needs_error=True,  # a deploy that the same webhook superseded is a warning
         calm_s=24 * 60 * _MINUTE,
     ),
     RuleSpec(

@@ -100,17 +100,21 @@ def check_specs(
     specs: tuple[ServiceSpec, ...],
     has_blob: Callable[[BlobDigest], bool],
     secrets: Collection[SecretId] = (),
+    *,
+    prune: bool = False,
 ) -> None:
     """Raise InvalidSpecError with every problem that prevents deploying `specs`.
 
-    `secrets` are the secrets that will exist in addition to those in `state`.
+    `secrets` are the secrets that will exist in addition to those in `state`. With `prune`, the services that the
+    deploy removes neither conflict with `specs` nor satisfy their dependencies.
     """
     if not specs:
         raise InvalidRequestError("no services in the request: `specs` must contain at least one")
     if len(specs) > SERVICES_MAX:
         raise InvalidRequestError(f"too many services in the request: {len(specs)} (maximum {SERVICES_MAX})")
     arriving = {spec.id for spec in specs}
-    others = [record.spec for name, record in state.services.items() if name not in arriving]
+    replaced = arriving.union(pruned_by(state, arriving, {spec.project for spec in specs}) if prune else ())
+    others = [record.spec for name, record in state.services.items() if name not in replaced]
     problems = (*check_services(specs, others), *_missing_secrets(state, specs, secrets))
     if problems:
         raise InvalidSpecError(
@@ -177,6 +181,7 @@ def put_command(
         prune_projects=projects,
         note=request.note,
         lock=request.lock,
+        ticket=request.ticket,
         is_edit=request.keep_images and state is not None and state.schema >= APPROVALS_SCHEMA,
     )
 

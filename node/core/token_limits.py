@@ -108,7 +108,7 @@ LIMITS: Final = (
         "Services",
         "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
         fields={
-            DeployRequest: "specs prune note lock keep_images has_secret_values builds",
+            DeployRequest: "specs prune note lock keep_images has_secret_values builds ticket",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
             "disconnect deploy depends_on log schedule singleton backup network files",
             RestartSpec: "policy attempts_max may_finish",
@@ -252,7 +252,7 @@ LIMITS: Final = (
         "Only under the project's image names, and [without downloads by the engine]"
         "(images.md#builds-with-a-project-limited-token). The build cache is shared",
         fields={
-            ImageBuild: "tag dockerfile target args logins options project is_confined registries",
+            ImageBuild: "tag dockerfile target args logins options project is_confined registries ticket",
             BuildOptions: "dockerfile_text url named_contexts local_contexts secrets ssh_keys extra_hosts ulimits "
             "no_cache_stages labels tags no_cache pull platform cache_from shm_bytes",
         },
@@ -313,7 +313,7 @@ LIMITS: Final = (
         "A module or shipped file is open to whoever knows its SHA-256, and a request ID to whoever uses it first. "
         "Keep passwords in secrets, and request IDs random",
         fields={DeployRequest: "request_id", WasmModule: "module", FileSpec: "content", MountSpec: "content"},
-        routes="PUT /v1/blobs/{digest}, HEAD /v1/blobs/{digest}",
+        routes="PUT /v1/blobs/{digest}, HEAD /v1/blobs/{digest}, POST /v1/deploy-tickets",
     ),
     Limit(
         Reach.SHARED,

@@ -21,7 +21,9 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.domain_overlaps import overlap_warnings
+from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.secret_pins import PINS_SCHEMA
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.cluster.replication.blob_replication import BlobReplication
@@ -101,13 +103,29 @@ class ServiceOperations:
         self._egress = egress
         self._node_claims = node_claims
 
+    async def begin_deploy(self) -> int:
+        """Return the ticket of a deploy that starts now, or 0 until every node supports tickets."""
+        if await wait_for_schema(self._replica, BeginDeploy.since):
+            return 0
+        return (await self._proposer.commit(BeginDeploy(at_ms=self._proposer.clock.wall()))).ticket
+
+    def _check_order(self, request: DeployRequest) -> None:
+        """Raise ConflictError for a superseded deploy before it has side effects. The state machine checks again."""
+        state = self._replica.state
+        subjects = subjects_of(request.specs, sorted({spec.project for spec in request.specs}))
+        if request.request_id not in state.requests and (reason := order_conflict(state, request.ticket, subjects)):
+            raise ConflictError(reason)
+
     async def plan(
         self, request: DeployRequest, *, deployer: Deployer = CLUSTER, may_compare_secrets: bool = True
     ) -> PlanReply:
         """Return what `deploy` would do, without changing anything. Raises InvalidSpecError."""
         request = request_to_command.without_pins(request)
         self._check_reach(request.specs, deployer.projects)
-        request_to_command.check_specs(self._replica.state, request.specs, lambda _: True, request.secrets)
+        self._check_order(request)
+        request_to_command.check_specs(
+            self._replica.state, request.specs, lambda _: True, request.secrets, prune=request.prune
+        )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
@@ -152,8 +170,11 @@ class ServiceOperations:
         began_at, request = trio.current_time(), request_to_command.without_pins(request)
         request_id = self._proposer.request_id(request.request_id)
         self._check_reach(request.specs, deployer.projects)
+        self._check_order(request)
         await self._fetch_deployed_blobs(request)
-        request_to_command.check_specs(self._replica.state, request.specs, self._blobs.has, request.secrets)
+        request_to_command.check_specs(
+            self._replica.state, request.specs, self._blobs.has, request.secrets, prune=request.prune
+        )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())

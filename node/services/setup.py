@@ -81,7 +81,11 @@ class Services:
             node_claims=claims_of(context.config, self._egress),
         )
         self._pushes = PushReceiver(
-            context.data_path / "git", context.ids, serve_as, pack_bytes_max=context.config.api.push_bytes_max
+            context.data_path / "git",
+            context.ids,
+            serve_as,
+            self.operations.begin_deploy,
+            pack_bytes_max=context.config.api.push_bytes_max,
         )
         self.webhook_listener = WebhookListener(
             replica,

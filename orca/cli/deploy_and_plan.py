@@ -109,7 +109,7 @@ async def deploy_command(
     from orca.commands.compose_adoption import adopt_and_deploy, with_compose_warnings
     from orca.commands.deploy import DeployOptions, deploy_services
     from orca.commands.deploy_with_lock import deploy_locked
-    from orca.errors import InvalidRequestError
+    from orca.errors import InvalidRequestError, OrcaError
 
     takes_lock = values.pop("takes_lock")
     if takes_lock and (lock or is_detached):
@@ -117,8 +117,15 @@ async def deploy_command(
         raise InvalidRequestError(f"--lock and {other} are mutually exclusive")
 
     async def change(client: "NodeClient", report: "Report") -> "ChangeOutcome":
+        try:
+            ticket = await client.begin_deploy()
+        except OrcaError:
+            await _load(client, session, values)  # problems in the files are reported even without a cluster
+            raise
         loaded = await _load(client, session, values)
-        options = DeployOptions(prune=prune, note=note, is_detached=is_detached, timeout_s=timeout_s, lock=lock)
+        options = DeployOptions(
+            prune=prune, note=note, is_detached=is_detached, timeout_s=timeout_s, lock=lock, ticket=ticket
+        )
         deploy = deploy_locked if takes_lock else deploy_services
         if not values["adopt"]:
             return await deploy(

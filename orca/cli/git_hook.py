@@ -1,7 +1,8 @@
 """The `pre-receive` hook on a node: deploy the pushed commit, and reject the push if the deploy fails.
 
 Output reaches the pushing user. The working directory is the repository. The environment provides the API address that
-acts as that user (`ORCA_NODE`), the project (`ORCA_PROJECT`) and a scratch directory (`ORCA_FOLDER`).
+acts as that user (`ORCA_NODE`), the project (`ORCA_PROJECT`), a scratch directory (`ORCA_FOLDER`) and the deploy's
+ticket.
 """
 
 import os
@@ -25,6 +26,7 @@ from orca.commands.compose_adoption import with_compose_warnings
 from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
 from orca.commands.progress import BuildStarted, Progress, Report
 from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
+from orca.model.deploy_ticket import TICKET_VARIABLE
 from orca.model.ids import ProjectName, display_name
 from orca.model.spec import MountKind
 from orca.specs.file_loader import check_inside
@@ -173,7 +175,7 @@ def deploy_push(session: Session, updates: Iterable[str]) -> int:
     """Deploy the pushed commit and return the exit code."""
     environ = session.console.environ
     commit = chosen_commit(updates)
-    options = parse_push_options(environ)
+    options = msgspec.structs.replace(parse_push_options(environ), ticket=int(environ.get(TICKET_VARIABLE, "0")))
     for path in check_tree_size(commit):
         session.console.note(f"warning: {path} is a submodule and is not pushed; its directory is empty")
     subject = _git("log", "-1", "--format=%h %s", commit)[:_NOTE_MAX]

@@ -25,7 +25,7 @@ from orca.client.shared_domains import DomainCalls
 from orca.client.typed_streams import Guarded, build_lines, events, log_records, sse_items
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
-from orca.errors import InvalidRequestError
+from orca.errors import InvalidRequestError, NotFoundError
 from orca.http import Connect, Headers, HttpStream
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
@@ -40,6 +40,7 @@ from orca.model.core_api_view import (
     ScaleRequest,
     ServicesReply,
 )
+from orca.model.deploy_ticket import TICKET_HEADER, TicketReply
 from orca.model.doctor import DoctorReply
 from orca.model.event import NodeEvent
 from orca.model.ids import AllocationId, BlobDigest, ProjectName, RequestId, SecretId, ServiceId, SpecRevision, TokenId
@@ -133,6 +134,14 @@ class NodeClient(NodeReads):
         await self._caller.aclose()
 
     # Changes
+
+    async def begin_deploy(self) -> int:
+        """Return the ticket of a deploy that starts now, or 0 if the cluster has nodes that predate tickets."""
+        try:
+            got = await self._caller.call("POST", "/v1/deploy-tickets")
+        except NotFoundError:
+            return 0
+        return decoded(got.body, TicketReply, "POST /v1/deploy-tickets").ticket
 
     async def deploy(self, request: DeployRequest) -> ChangeReply:
         """Deploy specs. A missing `request_id` is filled in."""
@@ -425,6 +434,8 @@ class NodeClient(NodeReads):
         headers: Headers = (("content-type", BUILD_MEDIA if has_options else "application/x-tar"),)
         if request.project is not None:
             headers = (*headers, (BUILD_PROJECT_HEADER, request.project))
+        if request.ticket:
+            headers = (*headers, (TICKET_HEADER, str(request.ticket)))
         if request.logins:
             headers = (*headers, (BUILD_LOGINS_HEADER, base64.b64encode(msgspec.json.encode(request.logins)).decode()))
 

@@ -183,21 +183,24 @@ class _Takeover:
         self._before: Adoption | None = None
         self._earlier: set[ServiceId] = set()
 
-    async def begin(self) -> None:
-        """Stop the Compose project, once the node has accepted a plan of the deploy."""
-        given, client = self._given, self._client
+    async def begin(self) -> int | None:
+        """Stop the Compose project, once the node has accepted a plan of the deploy.
+
+        Returns a new ticket if it removed services, which supersedes the deploy's first one.
+        """
+        given, client, ticket = self._given, self._client, None
         (project,) = await find_projects(client, [self._project.names], given, is_required=True)  # builds take time
         project.check_same_directories()
         secrets = dict.fromkeys(given.secrets, b"")
         planned = DeployRequest(specs=given.specs, secrets=secrets, logins=given.logins, prune=self._options.prune)
-        plan = await client.plan(planned)
+        plan = await client.plan(replace(planned, ticket=self._options.ticket or 0))
         if plan.refusal:
             raise ConflictError(f"{plan.refusal}; nothing was changed")
         volumes, self._earlier = project.unadopted(), await self._deployed()
         if self._earlier and volumes.keys() & project.found.known.keys():
             self._say("removing the services that run on Orca's own volumes; those volumes are kept")
             await remove_services(client, sorted(self._earlier), lambda _: None)
-            self._earlier = set()
+            self._earlier, ticket = set(), await client.begin_deploy()
         names = {str(spec.name) for spec in project.specs}
         for one in project.found.containers:
             if one.is_running and dns_label(one.service) not in names:
@@ -213,6 +216,7 @@ class _Takeover:
         except (NodeUnreachableError, ProposalLostError):  # the containers may have been stopped
             self._before = before
             raise
+        return ticket
 
     async def revert(self) -> None:
         """Remove the new services and restart the containers. Reports the result instead of raising."""

@@ -43,7 +43,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Deploy options. `timeout_s` limits only the client's wait; each spec has its own deadline.
 
     `lock` is the ID of the held deploy lock. For `keep_images`, see `DeployRequest`. `before_submit` runs after the
-    uploads and builds.
+    uploads and builds, and may return another ticket. Without a `ticket`, the deploy starts with its uploads.
     """
 
     prune: bool = False
@@ -52,7 +52,8 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     timeout_s: float | None = None
     lock: str = ""
     keep_images: bool = False
-    before_submit: Callable[[], Awaitable[None]] | None = None
+    before_submit: Callable[[], Awaitable[int | None]] | None = None
+    ticket: int | None = None
 
 
 def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
@@ -88,15 +89,16 @@ async def deploy_services(
         raise InvalidRequestError("no services to deploy", hint="a service file needs at least one [[service]]")
     for warning in given.warnings:
         report(SpecWarning(text=warning))
+    ticket = await client.begin_deploy() if options.ticket is None else options.ticket
     await upload_blobs(client, given.blobs, report)
     builds = await trio.to_thread.run_sync(in_build_order, given.builds)
     for image, count in Counter(parse_reference(build.image).name for build in builds).items():
         if count > 1:
             report(SpecWarning(text=f"{count} different builds are named {image}; all its services run the last one"))
     for build in builds:
-        await _build(client, build, given.logins, report)
-    if options.before_submit is not None:
-        await options.before_submit()
+        await _build(client, build, given.logins, ticket, report)
+    if options.before_submit is not None and (renewed := await options.before_submit()) is not None:
+        ticket = renewed
     reply = await send_specs(
         client.deploy,
         DeployRequest(
@@ -110,6 +112,7 @@ async def deploy_services(
                 build.image: "" for build in given.builds
             },  # lets the client warn about a node that ignores rebuilds
             keep_images=options.keep_images,
+            ticket=ticket,
         ),
         given.unshipped_specs,
         report,
@@ -119,7 +122,7 @@ async def deploy_services(
     return await finish(
         client,
         reply.changes,
-        goals_of(reply.changes),
+        goals_of(reply.changes, reply.observation.state_revision),
         report,
         is_detached=options.is_detached,
         timeout_s=options.timeout_s,
@@ -135,9 +138,11 @@ async def upload_blobs(client: NodeClient, blobs: dict[BlobDigest, bytes], repor
         report(BlobUploaded(digest=digest, bytes_total=len(content), is_new=is_new))
 
 
-async def _build(client: NodeClient, build: BuildSpec, logins: dict[str, RegistryCredentials], report: Report) -> None:
+async def _build(
+    client: NodeClient, build: BuildSpec, logins: dict[str, RegistryCredentials], ticket: int, report: Report
+) -> None:
     report(BuildStarted(tag=build.image, context=build.context))
-    request = msgspec.structs.replace(await trio.to_thread.run_sync(request_of, build), logins=logins)
+    request = msgspec.structs.replace(await trio.to_thread.run_sync(request_of, build), logins=logins, ticket=ticket)
     try:
         await _send_build(client, build, request, report)
     except UnsupportedMediaTypeError as error:

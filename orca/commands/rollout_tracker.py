@@ -33,11 +33,15 @@ class GoalKind(enum.Enum):
 
 
 class Goal(msgspec.Struct, frozen=True, kw_only=True):
-    """Wait until `service` is in state `kind`. `revision` is the one that the change created."""
+    """Wait until `service` is in state `kind`. `revision` is the one that the change created.
+
+    `committed` is the state revision of a deploy. A view from then on that lacks its effect shows a later change.
+    """
 
     service: ServiceId
     kind: GoalKind
     revision: SpecRevision = SpecRevision(0)
+    committed: int = 0
 
 
 class ReplicaChanged(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,13 +100,14 @@ class RolloutStep(msgspec.Struct, frozen=True, kw_only=True):
     verdict: Verdict | None = None
 
 
-def goals_of(changes: Iterable[ServiceChange]) -> tuple[Goal, ...]:
+def goals_of(changes: Iterable[ServiceChange], committed: int = 0) -> tuple[Goal, ...]:
     """Return the goals for the `changes` of a deploy."""
     return tuple(
         Goal(
             service=change.service,
             kind=GoalKind.GONE if change.action is ChangeAction.REMOVE else GoalKind.HEALTHY,
             revision=change.revision,
+            committed=committed,
         )
         for change in changes
     )
@@ -119,12 +124,14 @@ class Rollout:
         self._recovers_at: dict[ServiceId, float] = {}
         self._latest: tuple[ServiceProgress, ...] = tuple(ServiceProgress(goal=goal, view=None) for goal in goals)
 
-    def observe(self, services: Iterable[ServiceView], now_s: float = 0.0) -> RolloutStep:
+    def observe(self, services: Iterable[ServiceView], now_s: float = 0.0, state_revision: int = 0) -> RolloutStep:
         """Process an update at time `now_s`. Services without a goal are ignored."""
         now = {service.id: service for service in services}
         for view in now.values():
             self._crashes.update({replica.id: replica for replica in view.allocations if _is_restarting(replica)})
-        self._latest = tuple(self._confirm(self._evaluate(goal, now.get(goal.service)), now_s) for goal in self.goals)
+        self._latest = tuple(
+            self._confirm(self._evaluate(goal, now.get(goal.service), state_revision), now_s) for goal in self.goals
+        )
         changes = self._changes(now)
         self._seen.update({goal.service: now[goal.service] for goal in self.goals if goal.service in now})
         return RolloutStep(services=self._latest, changes=changes, verdict=self._verdict())
@@ -176,7 +183,9 @@ class Rollout:
                 unhealthy[replica.id] = self._crashes[replica.id]
         return msgspec.structs.replace(failure, unhealthy=tuple(unhealthy.values()))
 
-    def _evaluate(self, goal: Goal, view: ServiceView | None) -> ServiceProgress:
+    def _evaluate(self, goal: Goal, view: ServiceView | None, state_revision: int) -> ServiceProgress:
+        if 0 < goal.committed < state_revision and (change := _later_change(goal, view)):
+            return _lost(goal, view, f"was {change} in the meantime")
         match goal.kind:
             case GoalKind.GONE:
                 return self._evaluate_gone(goal, view)
@@ -253,6 +262,15 @@ class Rollout:
             blocked = tuple(_failure(progress.goal, progress.view, progress.message) for progress in still_open)
             return Verdict(failures=failures + blocked)
         return None
+
+
+def _later_change(goal: Goal, view: ServiceView | None) -> str:
+    """Return what has undone a deploy, given a view from after its commit. A deploy itself stops skipped jobs."""
+    if goal.kind is GoalKind.GONE:
+        return "" if view is None else "deployed again"
+    if view is None or view.revision < goal.revision:
+        return "removed"
+    return "stopped" if view.is_stopped and not view.is_job else ""
 
 
 def _is_restarting(replica: AllocationView) -> bool:

@@ -128,7 +128,7 @@ class _Watcher:
             async for reply in replies:
                 self._last_answer_at = trio.current_time()
                 self.seen.update({view.id: view for view in reply.services})
-                step = self.machine.observe(reply.services, self._last_answer_at)
+                step = self.machine.observe(reply.services, self._last_answer_at, reply.observation.state_revision)
                 look_again.deadline = self.machine.deadline()
                 self._report(Waiting(step=step))
                 if step.verdict is not None:

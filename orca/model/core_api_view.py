@@ -212,6 +212,8 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     `logins` are the caller's credentials by registry. A deploy stores one for a project only if an image cannot be
     pulled without it. `builds` tells a plan which images would be built first: the hash of their source by name. With
     `keep_images`, a service whose image name is unchanged keeps its pinned image.
+
+    With a `ticket` from `POST /v1/deploy-tickets`, the deploy is rejected if a change that started later has committed.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -224,6 +226,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     builds: dict[str, str] = {}
     keep_images: bool = False
     has_secret_values: bool = False
+    ticket: int = 0
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"
@@ -384,6 +387,7 @@ class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
     `dockerfile` is a path in the tar and `target` a build stage, by default the last. `logins` are credentials for its
     base images, by registry. `project` selects stored logins and cache mounts. The node sets `is_confined` for a caller
     that is limited to projects, and with it the `registries` that the build may pull from besides the default.
+    The deploy with the same `ticket` gets this image, even if another build takes its name.
     """
 
     tag: str
@@ -395,3 +399,4 @@ class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
     project: ProjectName | None = None
     is_confined: bool = False
     registries: tuple[str, ...] = ()
+    ticket: int = 0

@@ -70,6 +70,7 @@ from consensus.state.commands.credentials import (
     WrapDataKey,
 )
 from consensus.state.commands.deploy_locks import AcquireLock, LockCommand, ReleaseLock
+from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.leases import (
     AcquireLease,
@@ -137,6 +138,7 @@ from orca.errors import UNREADABLE, InvalidRequestError, PeerProtocolError
 
 Command: TypeAlias = (
     ServiceCommand
+    | BeginDeploy
     | CommitPlan
     | Autoscale
     | PinImage

@@ -31,6 +31,7 @@ class HandlerResult(msgspec.Struct, frozen=True, kw_only=True):
     changes: tuple[ServiceChange, ...] = ()
     leases: tuple[LeaseRecord, ...] = ()
     secrets: tuple[SecretId, ...] = ()
+    ticket: int = 0
 
 
 NOTHING: Final = HandlerResult()

@@ -34,6 +34,7 @@ from consensus.state.handlers.deploy_jobs import (
     settle_waiting,
 )
 from consensus.state.handlers.deploy_locks import check_unlocked
+from consensus.state.handlers.deploy_order import order_conflict, set_marks, subjects_of
 from consensus.state.handlers.quotas import check_quotas
 from consensus.state.handlers.results_and_validation import (
     TEXT_MAX,
@@ -104,6 +105,7 @@ def apply_service(  # noqa: PLR0911 - one for each command
         case BeginMaintenance() | EndMaintenance():
             return _set_maintenance(state, at, command)
         case RemoveService():
+            set_marks(state, at, subjects_of([_existing(state, command.service).spec]), "removal", command)
             change = _remove(state, command.service, command.at_ms)
             touch_plans(state, at)
             return HandlerResult(changes=(change,))
@@ -126,17 +128,23 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     check_unlocked(state, projects, command.lock, command.at_ms)
     versions = _carried_secrets(state, at, command)
     carried = {one.id: one.version for one in versions}
+    changed = {one.id: one for one in versions if state.secrets.get(one.id) != one}
+    pruned = pruned_by(state, ids, command.prune_projects)
+    affected = [*(entry.spec for entry in command.entries), *(state.services[one].spec for one in pruned)]
+    if not 0 <= command.ticket < at:
+        raise CommandRejected("invalid_request", f"this cluster did not issue ticket {command.ticket}; deploy again")
+    if reason := order_conflict(state, command.ticket, subjects_of(affected, projects, changed)):
+        raise CommandRejected("conflict", reason)
     for entry in command.entries:
         _check_spec(entry.spec)
         _check_secrets(state, entry.spec, carried)
     pins = {entry.spec.id: deploy_pins(state, entry.spec, carried) for entry in command.entries}
-    pruned = pruned_by(state, ids, command.prune_projects)
     _check_routes(state, command.entries, pruned)
     _check_writers(state, [entry.spec for entry in command.entries], pruned)
     templates = [_template_for_jobs(state, entry, pins[entry.spec.id]) for entry in command.entries]
     check_jobs(state, {entry.spec.id: entry.spec for entry in command.entries}, templates)
     check_quotas(state, quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned))
-    changed = {one.id: one for one in versions if state.secrets.get(one.id) != one}
+    set_marks(state, command.ticket or at, subjects_of(affected, command.prune_projects, carried), "deploy", command)
     make_present(state, list(changed.values()))
     before = {service: state.services.get(service) for service in ids}
     changes = [_put(state, at, entry, pins[entry.spec.id], command) for entry in command.entries]
@@ -376,6 +384,8 @@ def _scale_manually(
 def _set_stopped(state: ClusterState, at: StateRevision, command: StopService | StartService) -> HandlerResult:
     record = _existing(state, command.service)
     stop = isinstance(command, StopService)
+    if stop:
+        set_marks(state, at, subjects_of([record.spec]), "stop", command)
     if record.is_stopped == stop:
         return _nothing(record)
     if not stop:
@@ -483,6 +493,7 @@ def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService)
     _check_secrets(state, wanted.spec)
     _check_writers(state, [wanted.spec], [])
     check_quotas(state, {record.id: as_scaled(record, wanted.spec)})
+    set_marks(state, at, subjects_of([record.spec]), "rollback", command)
     # Reuse the revision's template, so that its running allocations are kept.
     return _redeploy(state, at, record, wanted, wanted.template, cause, command)
 

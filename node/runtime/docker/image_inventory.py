@@ -2,6 +2,7 @@
 
 import operator
 import re
+import secrets
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -146,11 +147,18 @@ class ImageInventory:
             await self._tag(image.id, reference.name)
 
     @asynccontextmanager
-    async def building(self) -> AsyncIterator[None]:
-        """Suspend collection, which could remove a build's base image or cache."""
+    async def building(self) -> AsyncIterator[str]:
+        """Suspend collection, which could remove a build's base image or cache.
+
+        Yields a temporary name for the result, since a concurrent build may take its others. It is a keep tag, so that
+        it is collected after a failure.
+        """
+        tag = keep_tag(self._owner, secrets.token_hex(32))
         self._builds += 1
         try:
-            yield
+            yield tag
+            if (built := await self.inspect(tag)) is not None and len(built.tags) > 1:
+                await self._remove(tag)
         finally:
             self._builds -= 1
 

@@ -14,6 +14,7 @@ from node.workloads.images.build_permissions import check_confined_options, proj
 from orca.errors import UNREADABLE, InvalidRequestError, PayloadTooLargeError
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, BuildOptions
 from orca.model.core_api_view import ImageBuild
+from orca.model.deploy_ticket import TICKET_HEADER
 from orca.model.ids import ProjectName
 from orca.model.registry_credentials import BUILD_LOGINS_HEADER, RegistryCredentials
 from orca.model.secrets import SECRET_NAME
@@ -36,6 +37,7 @@ async def read_build_request(call: Call[BuildQuery, NoBody]) -> tuple[ImageBuild
         options=await decode_json(await body.line(), BuildOptions) if media == BUILD_MEDIA else BuildOptions(),
         project=project,
         is_confined=bool(call.caller.projects),
+        ticket=_ticket(call.request.header(TICKET_HEADER) or "0"),
     )
     check_confined_options(build)
     return build, body
@@ -49,6 +51,12 @@ def _project(caller: Caller, named: str | None, tag: str) -> ProjectName | None:
         raise InvalidRequestError(f"invalid header {BUILD_PROJECT_HEADER}: must be a project name")
     caller.check_project(ProjectName(named))
     return ProjectName(named)
+
+
+def _ticket(header: str) -> int:
+    if not re.fullmatch(r"[0-9]{1,18}", header):
+        raise InvalidRequestError(f"invalid header {TICKET_HEADER}: must be a ticket from POST /v1/deploy-tickets")
+    return int(header)
 
 
 def _build_logins(call: Call[Any, Any]) -> dict[str, RegistryCredentials]:

@@ -50,6 +50,7 @@ from orca.errors import (
 )
 from orca.http import Response, StreamResponse
 from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
+from orca.model.deploy_ticket import TicketReply
 from orca.model.ids import BlobDigest, ProjectName, display_name
 from orca.model.plan_view import PlanReply
 
@@ -69,6 +70,18 @@ class DeployEndpoints:
 
     operations: ServiceOperations
     registries: RegistryEndpoints
+
+    @route(
+        "POST",
+        "/v1/deploy-tickets",
+        Permission(DEPLOYER, action="put_services"),
+        summary="Mark the start of a deploy, so that it cannot overwrite one that starts later",
+        tag="deploys",
+        reply=TicketReply,
+        errors=WRITE_ERRORS,
+    )
+    async def begin_deploy(self, call: Call[NoQuery, NoBody]) -> TicketReply:
+        return TicketReply(ticket=await self.operations.begin_deploy())
 
     @route(
         "POST",

@@ -47,6 +47,7 @@ class RemoteBranch:
         self._address = address
         self._branch = branch
         self._credentials = credentials
+        self.ticket = 0
 
     async def fetch(self, guard: Guard | None) -> str:
         """Fetch the branch and return its head commit. Raises ForbiddenError, or NotDeliveredError with git's message.
@@ -57,6 +58,7 @@ class RemoteBranch:
             self._name, {"GIT_ALLOW_PROTOCOL": "http:https", **self._credentials_env()}
         )
         repository = str(await self._receiver.repository(self._name))
+        self.ticket = await self._receiver.begin_deploy()  # first, so that a slow fetch cannot outrank a newer commit
         refs = f"+refs/heads/{self._branch}:{_FETCHED}"
         options = ("--quiet", "--depth=1", "--no-tags", "--no-recurse-submodules")
         command = self._receiver.git.command("--git-dir", repository, "fetch", *options, "--", self._address, refs)
@@ -92,7 +94,7 @@ class RemoteBranch:
         """Deploy the fetched `commit` as if it were pushed. Raises DeployFailedError with the reason."""
         repository = str(await self._receiver.repository(self._name))
         done: subprocess.CompletedProcess[bytes] | None = None
-        async with self._receiver.workspace(project, caller) as (_, more):
+        async with self._receiver.workspace(project, caller, self.ticket) as (_, more):
             options = {"GIT_PUSH_OPTION_COUNT": "1", "GIT_PUSH_OPTION_0": "prune"} if prune else {}
             with trio.move_on_after(PUSH_S):
                 done = await trio.run_process(

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol
@@ -19,10 +19,13 @@ from node.services.git.pkt_line import fatal_error_packet
 from orca import safe_paths
 from orca.clock_rng_ids import IdSource
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
+from orca.model.deploy_ticket import TICKET_VARIABLE
 from orca.model.ids import ProjectName
 from orca.model.units import format_duration
 
 PUSHES_MAX: Final = 4
+PROJECT_PUSHES_MAX: Final = PUSHES_MAX - 1
+"""One project cannot keep all others from pushing."""
 PUSH_S: Final = 3600.0
 """Timeout from the last byte of a push to the end of its deploy."""
 END_S: Final = 5.0
@@ -47,12 +50,21 @@ class ServeAs(Protocol):
 class PushReceiver:
     """Receives pushes into this node's repositories."""
 
-    def __init__(self, path: Path, ids: IdSource, serve_as: ServeAs, *, pack_bytes_max: int) -> None:
+    def __init__(
+        self,
+        path: Path,
+        ids: IdSource,
+        serve_as: ServeAs,
+        begin_deploy: Callable[[], Awaitable[int]],
+        *,
+        pack_bytes_max: int,
+    ) -> None:
+        self.begin_deploy = begin_deploy
         self._path = path
         self._ids = ids
         self._serve_as = serve_as
         self.git = Git(path, pack_bytes_max)
-        self._busy: set[ProjectName] = set()
+        self._busy: list[ProjectName] = []
         self._tidying = trio.Lock()
         self._is_tidy = False
         self.body_bytes_max = 2 * pack_bytes_max + 2**20
@@ -76,14 +88,16 @@ class PushReceiver:
     ) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """Pipe `body` to git and yield its output. Leaving the context aborts the push.
 
-        Raises InvalidRequestError, NotAvailableError, or ConflictError if a push to the project is in progress.
+        Raises InvalidRequestError, NotAvailableError, or ConflictError if the project has too many pushes in progress.
         """
         self._check(project)
         with self._reserve(project):
             repository = await self.repository(project)
-            await trio.to_thread.run_sync(_remove, repository.glob("objects/tmp_objdir-*"))  # left by an aborted push
+            ticket = await self.begin_deploy()
+            if self._busy.count(project) == 1:  # so these were left by an aborted push
+                await trio.to_thread.run_sync(_remove, list(repository.glob("objects/tmp_objdir-*")))
             command = self.git.command("receive-pack", "--stateless-rpc", str(repository))
-            async with self.workspace(project, caller) as (folder, more):
+            async with self.workspace(project, caller, ticket) as (folder, more):
                 environ, said = self.git.environ(f"push-{self._ids.fresh()}", more), folder / "said"
                 async with _running(command, environ, said) as process:
                     await _feed(process, body)
@@ -95,9 +109,10 @@ class PushReceiver:
             raise InvalidRequestError(
                 f"invalid project name {project[:80]!r}: must be up to 63 lower-case letters, digits and inner '-'"
             )
-        if project in self._busy:
+        if self._busy.count(project) >= PROJECT_PUSHES_MAX:
             raise ConflictError(
-                f"a push to {project} is already in progress on this node", hint="wait for it to finish"
+                f"{PROJECT_PUSHES_MAX} pushes to {project} are already in progress on this node",
+                hint="wait for one to finish",
             )
         if len(self._busy) >= PUSHES_MAX:
             raise NotAvailableError(f"too many concurrent pushes (maximum {PUSHES_MAX})", hint="retry in a moment")
@@ -108,19 +123,19 @@ class PushReceiver:
             if not self._is_tidy:
                 await trio.to_thread.run_sync(_tidy, self._path)
                 self._is_tidy = True
-        return await self.git.repository(name)
+            return await self.git.repository(name)
 
     @contextmanager
     def _reserve(self, project: ProjectName) -> Iterator[None]:
-        self._busy.add(project)
+        self._busy.append(project)
         try:
             yield
         finally:
-            self._busy.discard(project)
+            self._busy.remove(project)
 
     @asynccontextmanager
     async def workspace(
-        self, project: ProjectName, caller: Caller
+        self, project: ProjectName, caller: Caller, ticket: int
     ) -> AsyncGenerator[tuple[Path, dict[str, str]], None]:
         """Yield a temporary directory with an API socket for one deploy, and the hook's environment."""
         folder = Path(tempfile.mkdtemp(prefix="push-", dir=self._path))
@@ -128,7 +143,8 @@ class PushReceiver:
             async with trio.open_nursery() as nursery:
                 socket = str(folder / "api.sock")
                 await nursery.start(self._serve_as, caller, socket)
-                yield folder, {"ORCA_NODE": f"unix:{socket}", "ORCA_PROJECT": project, "ORCA_FOLDER": str(folder)}
+                environ = {"ORCA_NODE": f"unix:{socket}", "ORCA_PROJECT": project, "ORCA_FOLDER": str(folder)}
+                yield folder, environ | {TICKET_VARIABLE: str(ticket)}
                 nursery.cancel_scope.cancel()
         finally:
             with trio.CancelScope(shield=True):

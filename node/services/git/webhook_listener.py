@@ -24,6 +24,7 @@ from node.services.git.webhook_management import check_enabled
 from node.services.git.webhook_payloads import WebhookBody, changed_branch
 from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import (
+    DeployFailedError,
     ForbiddenError,
     InvalidRequestError,
     MethodNotAllowedError,
@@ -149,7 +150,7 @@ class WebhookListener:
                 self._record(EventKind.WEBHOOK_DEPLOYED, message, subject=hook.id)
 
     async def _deploy_change(self, hook: WebhookRecord) -> str:
-        """Deploy the branch head and return its commit, or an empty string if it was already deployed."""
+        """Deploy the branch head and return its commit, or an empty string if it is deployed or superseded."""
         credentials = "" if hook.credentials is None else await self._text_of(hook.credentials)
         source = RemoteBranch(self._receiver, f"webhook.{hook.id}", hook.repository, hook.branch, credentials)
         guard = self._egress.for_repository(hook.project, hook.repository) if hook.projects else None
@@ -159,7 +160,16 @@ class WebhookListener:
         check_enabled(self._replica.state.webhooks.get(hook.id, hook))  # the fetch may have taken minutes
         actor = f"webhook:{hook.id}"
         caller = Caller(actor=actor, origin=hook.repository, role=ApiRole.DEPLOYER, projects=hook.projects)
-        await source.deploy(commit, hook.project, caller, prune=hook.prune)
+        try:
+            await source.deploy(commit, hook.project, caller, prune=hook.prune)
+        except DeployFailedError:
+            marks = self._replica.state.deploy_marks.values()
+            if not any(mark.actor == actor and mark.ticket > source.ticket for mark in marks):
+                raise
+            # Only a warning: the later deploy's result decides the alert.
+            message = f"{hook.id}: the deploy of {commit[:12]} was superseded by a later one of {hook.branch}"
+            self._record(EventKind.WEBHOOK_FAILED, message, Severity.WARNING, subject=hook.id)
+            return ""
         settle = SettleWebhook(
             request_id=RequestId(self._ids.fresh()),
             at_ms=self._clock.wall(),

@@ -18,13 +18,13 @@ from node.workloads.images.pin_policy import is_image_id, needs_registry_consent
 from node.workloads.images.registry_logins import RegistryLogins
 from node.workloads.images.registry_manifest_client import fetch_pin
 from node.workloads.images.registry_preflight import check_plain_names, pull_problem
-from orca.errors import ForbiddenError, OrcaError, RuntimeFailedError
+from orca.errors import ConflictError, ForbiddenError, OrcaError, RuntimeFailedError
 from orca.image_build_fingerprint import BuildSource, chained_digest, read_source
 from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
-from orca.model.image_pin import ImagePin
+from orca.model.image_pin import ImagePin, image_of, pin_of, without_alias
 from orca.model.image_reference import parse_reference
-from orca.model.spec import ImageOrigin
+from orca.model.spec import ImageOrigin, ServiceSpec
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime
@@ -34,11 +34,13 @@ BUILDS_KEPT: Final = 1000
 
 @dataclass
 class BuildRecord:
-    """The latest build of a name. A label would not do: it changes the image, and images built on it inherit it."""
+    """A build of a name. A label would not do: it changes the image, and images built on it inherit it."""
 
     origin: ImageOrigin
     project: ProjectName | None = None
     is_deployed: bool = False
+    ticket: int = 0
+    image_id: str = ""
 
     def is_pending(self, fingerprint: str, project: ProjectName | None) -> bool:
         """Return whether this build made that image for a deploy of `project` that has not been submitted yet."""
@@ -55,10 +57,25 @@ class ImageBuilder:
         self._docker = docker
         self._logins = logins
         self._records: dict[str, BuildRecord] = {}
+        self._by_ticket: dict[tuple[int, ProjectName | None, str], BuildRecord] = {}
+        self._naming = trio.Lock()
 
     def latest(self, image: str) -> BuildRecord | None:
         """Return the last build of `image` since this node started."""
         return self._records.get(parse_reference(image).name)
+
+    def built_for(self, ticket: int, project: ProjectName | None, image: str) -> BuildRecord | None:
+        """Return the build of `image` for the deploy with `ticket`."""
+        return self._by_ticket.get((ticket, project, parse_reference(image).name))
+
+    def mark_deployed(self, ticket: int, specs: Collection[ServiceSpec]) -> None:
+        """Note that a deploy of `specs` has committed; its builds no longer override other pins."""
+        projects = {spec.project for spec in specs}
+        for build in self._by_ticket.values():
+            build.is_deployed |= build.ticket == ticket and build.project in projects
+        for spec in specs:
+            if latest := self.latest(without_alias(image_of(spec))):
+                latest.is_deployed |= not latest.ticket or latest.origin.fingerprint == pin_of(spec).fingerprint
 
     @asynccontextmanager
     async def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AsyncIterator[AsyncIterator[str]]:
@@ -79,13 +96,23 @@ class ImageBuilder:
                     notes.append("warning: cache_from is ignored for a token that is limited to projects")
                     options = msgspec.structs.replace(request.options, cache_from=())
                     request = msgspec.structs.replace(request, options=options)
+            self._check_own_bases(request, source)
             before = await self._docker.inventory.ids()
             async with (
-                self._docker.inventory.building(),
-                self._docker.build(spool, request) as lines,
-                aclosing(self._follow(notes, lines, request, source, before)) as followed,
+                self._docker.inventory.building() as result,
+                self._docker.build(spool, _with_tag(request, result)) as lines,
+                aclosing(self._follow(notes, lines, request, source, before, result)) as followed,
             ):
                 yield followed
+
+    def _check_own_bases(self, request: ImageBuild, source: BuildSource) -> None:
+        """Raise ConflictError if a later deploy has replaced a base image that this deploy built."""
+        for name in source.bases:
+            own, latest = self.built_for(request.ticket, request.project, name), self.latest(name)
+            if own and latest and latest.ticket > own.ticket and latest.image_id != own.image_id:
+                raise ConflictError(
+                    f"this deploy was superseded by one that started later and rebuilt {name}; nothing was changed"
+                )
 
     async def _with_stored_logins(self, request: ImageBuild, source: BuildSource) -> ImageBuild:
         """Add the project's or else the cluster's logins. A remote Dockerfile may name any registry."""
@@ -139,20 +166,22 @@ class ImageBuilder:
         request: ImageBuild,
         source: BuildSource,
         before: Collection[str],
+        result: str,
     ) -> AsyncGenerator[str, None]:
         for note in notes:
             yield note
         inputs = BuildInputs()
         async for line in lines:
             inputs.read(line)
-            yield line
-        await self._record(request, source, inputs, before)
+            if result not in line:
+                yield line
+        await self._record(request, source, inputs, before, result)
 
     async def _record(
-        self, request: ImageBuild, source: BuildSource, inputs: BuildInputs, before: Collection[str]
+        self, request: ImageBuild, source: BuildSource, inputs: BuildInputs, before: Collection[str], result: str
     ) -> None:
         inventory, tag = self._docker.inventory, request.tag
-        built = await inventory.inspect(tag)
+        built = await inventory.inspect(result) or await inventory.inspect(tag)
         if built is None:
             raise RuntimeFailedError(f"Docker built image {tag}, but it was removed immediately; build it again")
         for name in (tag, *request.options.tags):
@@ -173,9 +202,25 @@ class ImageBuilder:
                 bases[name] = identity
         origin = ImageOrigin(fingerprint=built.fingerprint, source=chained_digest(source.digest, sources), bases=bases)
         for name in (tag, *request.options.tags):
+            record = BuildRecord(origin, request.project, ticket=request.ticket, image_id=built.id)
+            await self._remember(parse_reference(name).name, record)
+
+    async def _remember(self, name: str, record: BuildRecord) -> None:
+        """Store a build. Of two deploys of a project, the later one keeps the name, whichever build ends last."""
+        inventory = self._docker.inventory
+        if len(self._by_ticket) >= BUILDS_KEPT:
+            del self._by_ticket[next(iter(self._by_ticket))]
+        if record.ticket:
+            self._by_ticket[record.ticket, record.project, name] = record
+        async with self._naming:
+            other = self._records.get(name, record)
+            if other.project == record.project and 0 < record.ticket < other.ticket:
+                record = other if await inventory.inspect(other.image_id) else record
             if len(self._records) >= BUILDS_KEPT:
                 del self._records[next(iter(self._records))]
-            self._records[parse_reference(name).name] = BuildRecord(origin, request.project)
+            self._records[name] = record
+            if (image := await inventory.inspect(record.image_id)) and name not in image.tags:
+                await inventory.name(image, name)
 
     async def _identify(
         self, name: str, digest: str, found: LocalImage | None, request: ImageBuild, platform: str
@@ -200,3 +245,8 @@ class ImageBuilder:
             return (await fetch_pin(reference, request.logins.get(reference.registry), platform, guard)).fingerprint
         except OrcaError:
             return ""
+
+
+def _with_tag(request: ImageBuild, tag: str) -> ImageBuild:
+    options = msgspec.structs.replace(request.options, tags=(*request.options.tags, tag))
+    return msgspec.structs.replace(request, options=options)

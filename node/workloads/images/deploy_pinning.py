@@ -140,7 +140,7 @@ class Resolution:
 
     async def _find(self, spec: ServiceSpec, previous: Previous) -> Candidate | None:
         query = self._query(spec)
-        found = await self._search.find(query, previous)
+        found = await self._search.find(query, previous, self._request.ticket)
         if found is not None:
             return found
         problem = self._search.problems.get(query, "no node has it")

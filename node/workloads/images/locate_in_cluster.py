@@ -43,9 +43,9 @@ class ImageSearch:
         self._results: dict[ImageQuery, Candidate | None] = {}
         self._locks: defaultdict[ImageQuery, trio.Lock] = defaultdict(trio.Lock)
 
-    async def find(self, query: ImageQuery, previous: Previous) -> Candidate | None:
+    async def find(self, query: ImageQuery, previous: Previous, ticket: int = 0) -> Candidate | None:
         """Return the best candidate under the pull policy. Raises RuntimeFailedError if the engine fails."""
-        local = await self._lookup.local(query, previous.pin)
+        local = await self._lookup.local(query, previous.pin, ticket)
         if local is not None and local.evidence is Evidence.BUILD:
             return local
         if query.pull is PullPolicy.ALWAYS:

@@ -23,7 +23,7 @@ from node.workloads.images.tag_resolution import ImageLookup
 from orca.clock_rng_ids import Clock
 from orca.model.core_api_view import ChangeAction, ChangeReply, DeployRequest
 from orca.model.ids import NodeId
-from orca.model.image_pin import image_of, pin_of, without_alias
+from orca.model.image_pin import image_of, pin_of
 from orca.model.job_derivation import is_run
 from orca.model.node import NodeFacts
 from orca.model.spec import RuntimeKind
@@ -101,8 +101,8 @@ class ImageService:
     async def complete(self, request: DeployRequest, reply: ChangeReply, began_at: float) -> list[str]:
         """Finish a committed deploy: wait until its local images are on a second node. Returns warnings."""
         specs = [one for one in request.specs if image_of(one) and not is_run(one) and not request.keep_images]
-        for spec in specs:
-            self._lookup.mark_deployed(without_alias(image_of(spec)))
+        if self.builder is not None:
+            self.builder.mark_deployed(request.ticket, specs)
         changed = {one.service for one in reply.changes if one.action is not ChangeAction.NOTHING}
         return await self._replication.confirm(
             (one for one in specs if one.id in changed), began_at + RESPONSE_BUDGET_S

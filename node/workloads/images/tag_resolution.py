@@ -112,15 +112,18 @@ class ImageLookup:
                 await trio.sleep(POLL_S)
         return "" if self._docker is None or self.engine else self._docker.state().reason
 
-    async def local(self, query: ImageQuery, previous: ImagePin) -> Candidate | None:
-        """Return the image that has the name on this node."""
+    async def local(self, query: ImageQuery, previous: ImagePin, ticket: int = 0) -> Candidate | None:
+        """Return the image that the deploy with `ticket` built, or else the one that has the name on this node."""
+        own = self._builder.built_for(ticket, query.project, query.image) if self._builder else None
         engine = self.engine
-        if engine is None or (found := await engine.inventory.inspect(query.image)) is None:
+        if engine is None or (found := await engine.inventory.inspect(own.image_id if own else query.image)) is None:
             return None
         await engine.inventory.hold(found)
         found = await engine.inventory.with_settings(found)
-        build = self._builder.latest(query.image) if self._builder else None
+        build = own or (self._builder.latest(query.image) if self._builder else None)
         if build is not None and build.origin.fingerprint == found.fingerprint:
+            if build.ticket not in {0, ticket} and not build.is_deployed and previous.digest:
+                return None  # its own deploy was superseded or rejected, or is still to come
             origin = msgspec.structs.replace(build.origin, node=self._node)
             pin = ImagePin(digest=CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
             evidence = Evidence.OWN_TAG if build.is_deployed else Evidence.BUILD
@@ -132,11 +135,6 @@ class ImageLookup:
         is_moved = pinned is not None and engine.inventory.is_own_name(pinned, query.image)
         evidence = Evidence.MOVED_TAG if is_moved else Evidence.USER_TAG
         return Candidate(pin=pin, evidence=evidence, since_ms=max(found.created_at_ms, found.tagged_at_ms))
-
-    def mark_deployed(self, image: str) -> None:
-        """Note that a deploy used the latest build of `image`; it no longer overrides other pins."""
-        if self._builder is not None and (build := self._builder.latest(image)):
-            build.is_deployed = True
 
     async def running(self, query: ImageQuery, allocation: AllocationId) -> ImagePin | None:
         """Return the image of a container on this node. Raises InstanceNotFoundError."""

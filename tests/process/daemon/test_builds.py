@@ -1,11 +1,13 @@
 """Builds with BuildKit and with the classic builder, as a user sees them."""
 
 import contextlib
+import io
 import os
 import secrets
 import signal
 import subprocess
 import sys
+import tarfile
 from base64 import b64encode
 from pathlib import Path
 
@@ -13,7 +15,7 @@ import pytest
 
 from tests.process.daemon.repository import Repository
 from tests.process.daemon.test_push import token
-from tests.support.daemon import running_node
+from tests.support.daemon import fetch, running_node
 from tests.support.image_app import list_images
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.loopback_registry import PASSWORD, USER, needs_registry, running_registries
@@ -271,3 +273,32 @@ def test_without_buildx_the_classic_builder_is_used_and_says_what_to_install(pro
             assert failed.code == 1
             assert "docker-buildx-plugin" in failed.err.partition("error:")[2]
     docker("rmi", "-f", image)
+
+
+def test_later_deploy_runs_its_own_build_whichever_ends_last(node, project):
+    image = f"{project.name}-app"
+    source = {"type": "container", "image": image, "pull": "never", "command": ["sleep", "600"]}
+    specs = [{"name": "app", "project": project.name, "source": source, "stop_timeout_s": 0.1}]
+
+    def build(ticket):
+        archive, dockerfile = io.BytesIO(), f"{FROM}ENV TICKET={ticket}\n".encode()
+        with tarfile.open(fileobj=archive, mode="w") as tar:
+            entry = tarfile.TarInfo("Dockerfile")
+            entry.size = len(dockerfile)
+            tar.addfile(entry, io.BytesIO(dockerfile))
+        headers = {"content-type": "application/x-tar", "orca-project": project.name, "orca-deploy-ticket": str(ticket)}
+        reply = fetch(
+            node.api, "POST", f"/v1/builds?tag={image}", body=archive.getvalue(), headers=headers, timeout_s=90
+        )
+        assert '{"image"' in reply.text, reply.text
+
+    def submit(ticket):
+        return node.post("/v1/deploys", {"specs": specs, "ticket": ticket}, timeout_s=90)
+
+    older, newer, abandoned = (fetch(node.api, "POST", "/v1/deploy-tickets").json()["ticket"] for _ in range(3))
+    for ticket in (newer, abandoned, older):
+        build(ticket)
+    assert (reply := submit(newer)).status == 202, reply.text
+    assert submit(older).status == 409
+    assert submit(0).json()["changes"][0]["action"] == "nothing", "a deploy without a build adopted another's"
+    assert project.shell(node, "echo $TICKET") == [str(newer)]

@@ -107,17 +107,28 @@ def test_unhealthy_replicas_reject_the_push_and_old_ones_keep_serving(node: Node
     assert response(node) == "module"
 
 
-def test_client_disconnect_ends_its_push_and_unblocks_the_next(node: Node, repository: Repository) -> None:
+def test_client_disconnect_ends_its_push(node: Node, repository: Repository) -> None:
     repository.commit({"hello.wat": BROKEN_WAT})
     with repository.begin_push(node) as left:
         assert left.stderr is not None
         assert any(b"not ready" in line for line in left.stderr)
-        assert "a push to shop is already in progress" in repository.push(node).rejected()
         os.killpg(left.pid, signal.SIGINT)
+    until(lambda: not list((node.data / "git").glob("push-*")), "the push has ended")
     repository.commit({"hello.wat": HELLO_WAT})
-    until(lambda: repository.push(node).code == 0, "the next push is accepted")
+    repository.push(node).good()
     assert response(node) == "module"
     assert not list((node.data / "git" / "shop.git" / "objects").glob("tmp*"))
+
+
+def test_later_push_supersedes_one_that_waits_for_its_rollout(node: Node, repository: Repository) -> None:
+    repository.commit({"hello.wat": BROKEN_WAT})
+    with repository.begin_push(node) as older:
+        assert any(b"not ready" in line for line in older.stderr)
+        repository.commit({"hello.wat": HELLO_WAT})
+        repository.push(node).good()
+        assert b"superseded" in older.stderr.read()
+        assert older.wait() != 0
+    assert response(node) == "module"
 
 
 def test_push_works_after_the_repository_cache_is_lost(node: Node, repository: Repository) -> None:

@@ -269,6 +269,9 @@ class FakeControl(FakeBlobs):
         if self.reject:
             raise self.reject.pop(0)
 
+    async def begin_deploy(self) -> int:
+        return 0
+
     async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
         self._note("deploy", by.actor, request)
         for entry in request.specs:

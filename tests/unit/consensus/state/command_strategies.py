@@ -99,6 +99,7 @@ from consensus.state.commands import (
     UnshareDomain,
     WrapDataKey,
 )
+from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
@@ -461,6 +462,7 @@ OF_ORDERS: list[Drawn] = [
     st.builds(DropOrders, domains=few(DOMAINS), at_ms=TIMES),
 ]
 OF_GROUP: list[Drawn] = [
+    st.builds(BeginDeploy, at_ms=TIMES),
     st.builds(
         AcquireLock,
         projects=few(st.sampled_from(["other", "shop", "other", "shop", "default", ""]).map(ProjectName)),

@@ -1,6 +1,7 @@
 """The rollout tracker's verdicts for sequences of polled states."""
 
 import pytest
+from msgspec.structs import replace
 
 from orca.commands.rollout_tracker import RECOVERY_S, Goal, GoalKind, Rollout, ServiceFailure, Verdict, goals_of
 from orca.model.allocation import DesiredStatus, Phase
@@ -187,3 +188,18 @@ def test_service_that_crashed_during_the_wait_succeeds_only_if_it_then_stays_up(
     assert machine.observe([up], 1).verdict is None
     assert machine.deadline() == 1 + RECOVERY_S
     assert bool(failures_of(machine.observe([up if recovers else down], machine.deadline()).verdict)) is not recovers
+
+
+@pytest.mark.parametrize(
+    ("action", "views"),
+    [
+        (ChangeAction.UPDATE, []),
+        (ChangeAction.UPDATE, [service("web", revision=1)]),
+        (ChangeAction.UPDATE, [replace(service("web", revision=2), is_stopped=True)]),
+        (ChangeAction.REMOVE, [service("web", revision=3)]),
+    ],
+)
+def test_deploy_that_was_undone_before_the_first_update_fails(action, views):
+    goals = goals_of([ServiceChange(service=WEB, action=action, revision=2)], committed=7)
+    (failure,) = failures_of(Rollout(goals).observe(views, state_revision=8).verdict)
+    assert "in the meantime" in failure.message

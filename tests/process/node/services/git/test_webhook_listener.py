@@ -54,7 +54,7 @@ async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
         assert subject == HOOK.id
         tell.send_nowait((kind, message))
 
-    receiver = PushReceiver(tmp_path / "file" / "git", world, None, pack_bytes_max=1)
+    receiver = PushReceiver(tmp_path / "file" / "git", world, None, None, pack_bytes_max=1)
     webhooks = WebhookListener(world, world, world, receiver, value=value, record=record, egress=None)
     await nursery.start(webhooks.run)
     for _ in range(2):
