@@ -10,6 +10,7 @@ from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.ingress.certificates import Certificates
 from node.ingress.certificates.acme_api_operations import CertificateService
+from node.ingress.drain_policy import aborts_after_drain
 from node.ingress.endpoints.certificates import CertificateEndpoints
 from node.ingress.endpoints.routes import RouteEndpoints
 from node.ingress.route_publisher import RoutePublisher
@@ -117,15 +118,17 @@ class Ingress:
         """Drain this node's traffic to a replica on any node; return the number of requests that were cut off."""
         if self.routes.is_direct(allocation):
             return 0  # its daemon is stopping, which open connections do not depend on
-        placed = self._cluster.replica.state.allocations.get(allocation)
+        state = self._cluster.replica.state
+        placed = state.allocations.get(allocation)
         # A peer that only restarts its daemon must not wait for database connections that never end.
         is_stopping = (
             placed is None or placed.node == self._context.identity.node or placed.desired is DesiredStatus.STOPPED
         )
+        aborts = placed is None or not is_stopping or aborts_after_drain(state.spec_of(placed))
         async with trio.open_nursery() as nursery:
             if self._network.discovery is not None and is_stopping:
                 nursery.start_soon(self._network.discovery.drain, allocation, timeout_s)
-            cut_off = await self._proxy.drain(allocation, timeout_s)
+            cut_off = await self._proxy.drain(allocation, timeout_s, aborts=aborts)
         return cut_off  # noqa: RET504 - after the nursery has ended
 
     def _port_failed(self, reason: str) -> None:

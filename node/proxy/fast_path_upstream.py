@@ -199,15 +199,16 @@ class FastExchange:
     def expire(self, now: float) -> None:
         """Enforce deadlines; `now` is trio time."""
         waited_s = now - self._since
-        if self._state is _WAITING and waited_s > self._response_timeout_s() - EXPIRE_INTERVAL_S:
-            self._hand_over(waited_s)  # the slow path waits out the rest precisely
-        elif self._state is _RELAYING and waited_s > self._tools.limits.stall_timeout_s:
+        if self._state is _WAITING:
+            if waited_s > (self._route_timeout_s() or self._tools.limits.response_timeout_s) - EXPIRE_INTERVAL_S:
+                self._hand_over(waited_s)  # the slow path waits out the rest precisely
+        elif self._state is _RELAYING and waited_s > max(self._tools.limits.stall_timeout_s, self._route_timeout_s()):
             self._abort_response()
 
-    def _response_timeout_s(self) -> float:
+    def _route_timeout_s(self) -> float:
+        """Return 0 if the route sets none."""
         care = self._route.care
-        own = None if care is None else care.rules.timeout_s
-        return self._tools.limits.response_timeout_s if own is None else own
+        return 0.0 if care is None else care.rules.timeout_s or 0.0
 
     def cancel(self) -> None:
         """Abort the request because the target's drain timed out."""

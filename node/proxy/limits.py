@@ -19,7 +19,8 @@ class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
     `connect_timeout_s`: short, because targets are at most one mesh hop away.
     `response_timeout_s`: from the last request byte to the response head.
     `continue_timeout_s`: wait for the workload's 100 Continue before sending our own.
-    `tunnel_idle_timeout_s`: without traffic in either direction after a 101.
+    `tunnel_idle_timeout_s`: without traffic in either direction after a 101. A route's longer timeout raises this
+    and `stall_timeout_s`.
     `upstream_idle_timeout_s`: for pooled connections; below the 5 s after which some common servers close theirs.
     `upstream_idle_max`: pooled connections per target; fewer than its concurrent clients would exhaust ports.
     `tunnels_idle_max`: the same for a target that is reached over the mesh, where each uses a stream.

@@ -230,12 +230,12 @@ class ProxyServer:
         """The pending ACME challenge responses."""
         return self._traffic.acme_challenges
 
-    async def drain(self, allocation: AllocationId, timeout_s: float) -> int:
+    async def drain(self, allocation: AllocationId, timeout_s: float, *, aborts: bool = True) -> int:
         """Wait up to `timeout_s` for requests to `allocation` to finish, and return how many were aborted.
 
         Remove the allocation with `set_table` first, or new requests will keep it busy until the timeout.
         """
-        return await self._traffic.drain(allocation, timeout_s)
+        return await self._traffic.drain(allocation, timeout_s, aborts=aborts)
 
     async def wait_unrouted(self, allocation: AllocationId) -> None:
         """Wait until the table has no target for `allocation`."""

@@ -411,10 +411,10 @@ class ProxyState:
         while allocation in self._routed:
             await self._table_changed.wait()
 
-    async def drain(self, allocation: AllocationId, timeout_s: float) -> int:
+    async def drain(self, allocation: AllocationId, timeout_s: float, *, aborts: bool = True) -> int:
         """Wait up to `timeout_s` for requests to `allocation` to finish, then abort the rest and return their count.
 
-        The caller must first remove the allocation from the table.
+        The caller must first remove the allocation from the table. Without `aborts`, the rest go on.
         """
         self._in_flight.begin(allocation, self.clock.now(), timeout_s)
         # Read once: a concurrent drain of the same allocation removes the deadline when it ends.
@@ -426,6 +426,8 @@ class ProxyState:
         finally:
             # If a cancelled drain left its deadline behind, the next one would cut off every request at once.
             cut_off = self._in_flight.finish(allocation)
+        if not aborts:
+            return 0
         for exchange in list(self._exchanges.get(allocation, {}).values()):
             exchange.cancel()
         self.counters.cut_off += cut_off

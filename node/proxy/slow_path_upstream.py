@@ -88,6 +88,8 @@ class Exchange:
         self._received = 0
         self._body_bytes_max = math.inf
         self._response_timeout_s = traffic.limits.response_timeout_s
+        self._stall_timeout_s = traffic.limits.stall_timeout_s
+        self._tunnel_idle_timeout_s = traffic.limits.tunnel_idle_timeout_s
 
     @property
     def is_request_read(self) -> bool:
@@ -175,6 +177,8 @@ class Exchange:
             self._body_bytes_max = rules.body_bytes_max
         if rules.timeout_s is not None:
             self._response_timeout_s = rules.timeout_s
+            self._stall_timeout_s = max(self._stall_timeout_s, rules.timeout_s)
+            self._tunnel_idle_timeout_s = max(self._tunnel_idle_timeout_s, rules.timeout_s)
 
     def release(self) -> None:
         """Release the request's concurrency slot."""
@@ -358,7 +362,7 @@ class Exchange:
                 piece = self._take_upload()
                 if piece:
                     await wire.send(piece)
-                elif not self._body.is_over and not await self._client.fill():
+                elif not self._body.is_over and not await self._client.fill(self._stall_timeout_s):
                     self._upload_failure = ClientGoneError("client disconnected during the request body")
                     break
             else:
@@ -438,7 +442,7 @@ class Exchange:
             # The tunnel reads from the client from now on.
             wire.partner = None
             self._watch_scope.cancel()
-            if not await run_tunnel(self._client, wire, self._limits.tunnel_idle_timeout_s):
+            if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s):
                 self._client.reset()
                 raise ClientGoneError("tunnel was interrupted")
             return False
@@ -473,7 +477,7 @@ class Exchange:
                     if pending:
                         await self._client.send(pending)
                         pending = b""
-                    if not await wire.fill():
+                    if not await wire.fill(self._stall_timeout_s):
                         body.on_end_of_stream()
             except BadBodyError as error:
                 raise UpstreamLostError(f"truncated upstream response: {error}") from error

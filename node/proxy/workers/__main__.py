@@ -56,7 +56,9 @@ _log = structlog.get_logger("orca.proxy")
 REPORT_S: Final = 1.0
 QUIET_REPORT_S: Final = 5.0
 """Report interval when idle, which serves as a heartbeat."""
-_SECURE_IDLE_S: Final = 3600.0
+_SECURE_STALL_S: Final = 3600.0
+_SECURE_IDLE_S: Final = 86_400.0
+"""The longest timeout of a route. The node's process applies the actual one."""
 _SHUTDOWN_S: Final = 2.0
 """Time for the node to finish TLS connections tunnelled through this worker; it needs at most a second."""
 
@@ -121,7 +123,7 @@ class WorkerProcess:
             self._channel.send(RoutesApplied(number=order.number))
 
     async def _drain(self, order: Drain) -> None:
-        cut_off = await self._proxy.drain(order.allocation, order.timeout_s)
+        cut_off = await self._proxy.drain(order.allocation, order.timeout_s, aborts=order.aborts)
         self._channel.send(Drained(number=order.number, cut_off=cut_off))
 
     async def _finish_connections(self, patience_s: float) -> None:
@@ -169,8 +171,8 @@ class WorkerProcess:
         ours, theirs = map(bare_socket, await open_connection_pair())
         self._channel.send(PassedOn(peer=peer, received=received, is_secure=True), theirs)
         client, inner = (
-            BufferedSocket(connected, ClientGoneError, _SECURE_IDLE_S),
-            BufferedSocket(ours, TransportError, _SECURE_IDLE_S),
+            BufferedSocket(connected, ClientGoneError, _SECURE_STALL_S),
+            BufferedSocket(ours, TransportError, _SECURE_STALL_S),
         )
         is_clean = False
         self._tunnels += 1

@@ -64,11 +64,12 @@ class AddChallenge(msgspec.Struct, frozen=True, kw_only=True, tag="Show"):
 
 
 class Drain(msgspec.Struct, frozen=True, kw_only=True, tag="Drain"):
-    """Report when no requests to the replica are in flight, aborting them after `timeout_s`."""
+    """Report when no requests to the replica are in flight, or after `timeout_s`. `aborts` cuts off the rest."""
 
     number: int
     allocation: AllocationId
     timeout_s: float
+    aborts: bool = True
 
 
 class Dialed(msgspec.Struct, frozen=True, kw_only=True, tag="Dialed"):

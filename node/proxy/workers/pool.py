@@ -175,13 +175,13 @@ class MultiProcessProxy(ProxyServer):
         for worker in list(self._workers):
             await worker.until(lambda worker=worker: worker.taken >= number)  # type: ignore[misc] # binds `worker` early
 
-    async def drain(self, allocation: AllocationId, timeout_s: float) -> int:
+    async def drain(self, allocation: AllocationId, timeout_s: float, *, aborts: bool = True) -> int:
         """Drain `allocation` in all processes and return how many requests were aborted."""
         cut_off: list[int] = []
 
         async def ask(worker: Worker) -> None:
             number = next(self._drains)
-            worker.channel.send(Drain(number=number, allocation=allocation, timeout_s=timeout_s))
+            worker.channel.send(Drain(number=number, allocation=allocation, timeout_s=timeout_s, aborts=aborts))
             with trio.move_on_after(timeout_s + GRACE_S):
                 await worker.until(lambda: number in worker.drained)
             cut_off.append(worker.drained.pop(number, 0))
@@ -189,7 +189,7 @@ class MultiProcessProxy(ProxyServer):
         async with trio.open_nursery() as nursery:
             for worker in self._workers:
                 nursery.start_soon(ask, worker)
-            cut_off.append(await super().drain(allocation, timeout_s))
+            cut_off.append(await super().drain(allocation, timeout_s, aborts=aborts))
         return sum(cut_off)
 
     async def finish_connections(self, patience_s: float) -> None:

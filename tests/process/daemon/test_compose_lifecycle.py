@@ -1,5 +1,6 @@
 """Health checks, one-shots and restart policies of Compose services, on a real node and engine."""
 
+import socket
 import subprocess
 import sys
 import tempfile
@@ -204,3 +205,21 @@ def test_server_comes_back_after_a_reboot_and_a_one_shot_does_not():
             wait_for(node, "boot/server", is_ready=True, exit_code=0)
             wait_for(node, "boot/seed", phase="completed")
             assert runs(node, "seed") == 1
+
+
+def test_request_in_flight_gets_the_stop_grace_period(node):
+    wait = "touch /out/asked; until test -f /out/stopping; do sleep 0.1; done"
+    handler = f"#!/bin/sh\n{wait}; printf 'Content-Type: text/plain\\r\\n\\r\\nfinished\\n'"
+    Path(node.file("out/cgi-bin/slow", handler)).chmod(0o755)
+    script = (
+        "httpd -p 8080 -h /out; "
+        "trap 'touch /out/stopping' TERM; until test -f /out/received; do sleep 0.1; done"
+    )
+    web = counted(node, "web", script, stop_grace_period="2m", expose=["8080"], labels={"orca.domain": "grace.test"})
+    deploy(node, "grace", web=web).good()
+    with socket.create_connection(("127.0.0.1", node.ingress), timeout=60) as link, link.makefile("rb") as response:
+        link.sendall(b"GET /cgi-bin/slow HTTP/1.0\r\nHost: grace.test\r\n\r\n")
+        until((node.directory / "out/asked").exists, "the request has arrived")
+        node.cli("stop", "grace/web", "--detach").good()
+        assert response.read().endswith(b"finished\n")
+    (node.directory / "out/received").touch()

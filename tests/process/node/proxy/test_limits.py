@@ -13,6 +13,7 @@ from node.proxy.route_table import RoutedService, build_route_table
 from node.proxy.server import ProxyServer
 from orca.errors import AddressInUseError
 from orca.model.ids import ServiceId
+from orca.model.route_rules import RouteRules
 from orca.model.spec import RouteSpec
 from tests.support.node.proxy.proxy_world import OK, Peer, TrioClock, proxy_world, simple, until
 
@@ -59,6 +60,46 @@ async def test_stalled_body_times_out() -> None:
         await client.send(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 50\r\n\r\nhello")
         assert (await client.rest()).startswith(b"HTTP/1.1 408 ")
         assert world.proxy.stats().in_flight == 0
+
+
+async def test_quiet_streams_last_as_long_as_the_timeout_of_their_route() -> None:
+    upgrade = b"Connection: Upgrade\r\nUpgrade: websocket\r\n"
+    responses = {
+        b"sized": b"200 OK\r\nContent-Length: 11\r\n",  # stays on the fast path
+        b"events": b"200 OK\r\n",
+        b"socket": b"101 Switching Protocols\r\n" + upgrade,
+        b"upload": b"200 OK\r\n",
+    }
+    requests = {b"socket": upgrade, b"upload": b"Content-Length: 5\r\n"}
+    resumes = trio.Event()
+
+    async def quiet(peer: Peer) -> None:
+        while (kind := (await peer.head()).split()[1].rpartition(b"/")[2]) not in responses:
+            await peer.send(OK)
+        await peer.send(b"HTTP/1.1 %s\r\nfirst" % responses[kind])
+        await resumes.wait()
+        await peer.send(b"second")
+        await trio.sleep_forever()
+
+    async def open_stream(route: bytes, kind: bytes) -> Peer:
+        await world.ask(CLOSING_GET)  # the fast path needs a pooled connection
+        client, method = await world.client(), b"POST" if kind == b"upload" else b"GET"
+        await client.send(b"%s /%s/%s HTTP/1.1\r\nHost: a\r\n%s\r\n" % (method, route, kind, requests.get(kind, b"")))
+        return client
+
+    async with proxy_world(ProxyLimits(stall_timeout_s=0.2, tunnel_idle_timeout_s=0.2)) as world:
+        routes = (RouteSpec(), RouteSpec(path="/long", rules=RouteRules(timeout_s=600)))
+        world.route((await world.upstream(quiet)).target, routes=routes)
+        kept = [await open_stream(b"long", kind) for kind in responses]
+        for client in kept:
+            await client.until(b"first")
+        for kind in (b"sized", b"events", b"socket"):
+            client = await open_stream(b"default", kind)
+            with pytest.raises(trio.BrokenResourceError):
+                await client.rest()
+        resumes.set()
+        for client in kept:
+            assert b"second" in await client.until(b"second")
 
 
 async def test_idle_connection_is_evicted_at_the_cap() -> None:
@@ -116,6 +157,7 @@ async def test_drain_cuts_off_what_does_not_end_in_time() -> None:
         await client.send(GET)
         await client.until(b"part")
         world.route()
+        assert await world.proxy.drain(upstream.name, 0.01, aborts=False) == 0
         assert await world.proxy.drain(upstream.name, 0.1) == 1
         with pytest.raises(trio.BrokenResourceError):
             await client.rest()
