@@ -84,7 +84,8 @@ class ReplicaDriver(RequestDriver):
     `run`, and a new quorum cannot be forced.
 
     `offload` runs slow calls off the event loop. `beliefs` returns the current observed state. Without a `transport`
-    the replica must be the only voter.
+    the replica must be the only voter. `publish_blocked` shares why services wait while this node leads, and
+    `blocked_of` returns what another node has shared.
     """
 
     def __init__(  # noqa: PLR0913 - its dependencies
@@ -98,6 +99,8 @@ class ReplicaDriver(RequestDriver):
         load: Callable[[], LoadedLog] | None = None,
         transport: Transport | None = None,
         offload: Offload = trio.to_thread.run_sync,
+        publish_blocked: Callable[[dict[ServiceId, str]], None] = lambda _blocked: None,
+        blocked_of: Callable[[NodeId], dict[ServiceId, str] | None] = lambda _node: None,
     ) -> None:
         super().__init__(replica, PendingRequests(self._on_proposal_settled))
         self._clock = clock
@@ -106,6 +109,9 @@ class ReplicaDriver(RequestDriver):
         self._listener = listener
         self._offload = offload
         self._load = load
+        self._publish_blocked = publish_blocked
+        self._published_blocked: dict[ServiceId, str] = {}
+        self._blocked_of = blocked_of
         self._log_replacement: LogReplacement | None = None
         self._commits = PersistedCommitIndex(replica.raft.commit_index, clock.now())
         self._announcements = CommitAnnouncements()
@@ -135,8 +141,10 @@ class ReplicaDriver(RequestDriver):
 
     @property
     def blocked(self) -> dict[ServiceId, str]:
-        """The reason each blocked service is waiting, according to the last plan. Leader only."""
-        return self._replica.blocked
+        """The reason each blocked service is waiting, according to the leader's last plan."""
+        if self.is_leader:
+            return self._replica.blocked
+        return {} if self.leader is None else self._blocked_of(self.leader) or {}
 
     def lease_time_ms(self) -> int | None:
         """Return the lease clock for lease commands, or None unless this node is an established leader."""
@@ -292,6 +300,9 @@ class ReplicaDriver(RequestDriver):
             self._listener.store_refused(error.message)
             self._begin_outage(error)
         self._transport.flush()
+        if self._replica.blocked != self._published_blocked:
+            self._published_blocked = self._replica.blocked
+            self._publish_blocked(self._published_blocked)
 
     def _begin_outage(self, failure: OrcaError) -> None:
         if self._load is None:

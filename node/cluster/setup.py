@@ -135,7 +135,7 @@ class ClusterServices:
         """Return the routes, mesh handlers and tasks."""
         return Feature(
             routes=routes_of(
-                GossipEndpoints(self.membership, self.reader),
+                GossipEndpoints(self.membership, self.reader, lambda: self.replica.state.nodes),
                 QuorumEndpoints(self.quorum, self.reader),
                 TrustEndpoints(self._trust_service, self.reader),
                 NodeAdminEndpoints(self.admin),
@@ -291,6 +291,8 @@ class ClusterServices:
             beliefs=context.observed.view,
             listener=self.changes,
             transport=self._transport,
+            publish_blocked=self.membership.tell_blocked,
+            blocked_of=self.peer_facts.blocked.get,
         )
 
     def _build_quorum(self, log: FileLogStore) -> tuple[VoterController, QuorumRecovery]:

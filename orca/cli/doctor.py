@@ -86,7 +86,8 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
     for one in reply.nodes:
         report = one.report
         name = clean(one.name) + (" *" if one.node == reply.observation.observer else "")
-        votes = "yes" if one.is_voter else "-"
+        can_store = one.report is None or not one.report.store_problem
+        votes = ("yes" if can_store else "unable") if one.is_voter else "-"
         if report is None:
             age = "never seen" if one.heard_age_ms is None else f"seen {format_span(one.heard_age_ms)} ago"
             rows.append([name, Cell(f"none, {age}", "red"), votes, "-", "-", "-", "-"])

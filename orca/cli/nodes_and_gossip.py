@@ -8,7 +8,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.client import NodeClient
-    from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply
+    from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, MemberView, NodesReply
     from orca.model.token_and_ca_view import NodeRemoval
 
 _ACTIONS: Final = ("status", "keys list", "keys show", "keys rotate", "pause", "resume", "send NAME [TEXT]")
@@ -101,7 +101,7 @@ def show_nodes(reply: "NodesReply", console: "Console") -> None:
         [
             clean(member.name) + (" *" if member.is_observer else ""),
             member.address,
-            Cell(member.state.value, STATE_STYLES[member.state.value]),
+            Cell(_state_text(member), STATE_STYLES[member.state.value]),
             format_span(member.state_age_ms),
             "-" if member.heard_age_ms is None else f"{format_span(member.heard_age_ms)} ago",
             "-" if member.rtt_ms is None else f"{member.rtt_ms:.1f} ms",
@@ -118,6 +118,12 @@ def show_nodes(reply: "NodesReply", console: "Console") -> None:
         console.line(
             f"{observer} is degraded (health score {reply.health_score}); its view may be unreliable", "yellow"
         )
+
+
+def _state_text(member: "MemberView") -> str:
+    if member.availability is None or member.availability.value == "active":
+        return member.state.value
+    return f"{member.state.value}, {member.availability.value}"
 
 
 def format_span(milliseconds: int) -> str:

@@ -6,6 +6,7 @@ import msgspec
 
 from orca.model.core_api_view import Observation
 from orca.model.ids import NodeId
+from orca.model.node import NodeAvailability
 
 
 class _View(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,6 +40,7 @@ class MemberView(_View, frozen=True):
 
     `state_age_ms` is the time in its current state. `heard_age_ms` is the time since its last direct response, or null
     if there was none or it is the observer. `rtt_ms` is the smoothed round-trip time of recent probes.
+    `availability` shows a cordon or drain, and is null if the member is not a node of this cluster.
     """
 
     name: str
@@ -52,6 +54,7 @@ class MemberView(_View, frozen=True):
     zone: str = ""
     version: str = ""
     tags: dict[str, str] = {}
+    availability: NodeAvailability | None = None
 
 
 class NodesReply(_View, frozen=True):

@@ -1,8 +1,12 @@
 """Members and gossip: `/v1/nodes` and `/v1/gossip`."""
 
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+from msgspec.structs import replace
+
+from consensus.state.records import NodeRecord
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.routing import BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
@@ -14,6 +18,7 @@ from orca.errors import (
     UnsupportedMediaTypeError,
 )
 from orca.http import Response
+from orca.model.ids import NodeId
 from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply, RotateRequest, UserEventRequest
 
 
@@ -23,6 +28,7 @@ class GossipEndpoints:
 
     membership: Membership
     reader: StateReader
+    nodes: Callable[[], Mapping[NodeId, NodeRecord]]
 
     @route(
         "GET",
@@ -33,10 +39,12 @@ class GossipEndpoints:
         reply=NodesReply,
     )
     async def list_nodes(self, call: Call[NoQuery, NoBody]) -> NodesReply:
-        membership = self.membership
-        return NodesReply(
-            observation=self.reader.observation(), members=membership.members(), health_score=membership.health_score
+        membership, nodes = self.membership, self.nodes()
+        members = tuple(
+            replace(one, availability=nodes[one.id].availability) if one.id and one.id in nodes else one
+            for one in membership.members()
         )
+        return NodesReply(observation=self.reader.observation(), members=members, health_score=membership.health_score)
 
     @route(
         "GET",

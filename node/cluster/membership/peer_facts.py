@@ -1,5 +1,6 @@
 """Apply the facts of other nodes to the observed state. No I/O."""
 
+from collections.abc import Mapping
 from typing import ClassVar, Final
 
 import msgspec
@@ -9,12 +10,15 @@ from node.core.callback_hooks import Hook
 from node.core.observed_state import ObservedTable
 from orca.errors import UNREADABLE
 from orca.model.allocation import TERMINAL_PHASES, AllocationStatus
-from orca.model.ids import AllocationId, NodeId
+from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
 
 NODE_KEY: Final = "node"
 STATUS_PREFIX: Final = "status/"
 RATES_KEY: Final = "rates"
+BLOCKED_KEY: Final = "blocked"
+BLOCKED_BYTES_MAX: Final = 48 * 1024
+_blocked_decoder: Final = msgspec.msgpack.Decoder(dict[str, list[ServiceId]])
 _node_decoder: msgspec.msgpack.Decoder[NodeFacts] = msgspec.msgpack.Decoder(NodeFacts)
 _rates_decoder: msgspec.msgpack.Decoder[dict[int, int]] = msgspec.msgpack.Decoder(dict[int, int])
 _status_decoder: msgspec.msgpack.Decoder[AllocationStatus] = msgspec.msgpack.Decoder(AllocationStatus)
@@ -28,6 +32,8 @@ class PeerFacts:
     def __init__(self, beliefs: ObservedTable) -> None:
         self._observed = beliefs
         self.unreadable = 0
+        self.blocked: dict[NodeId, dict[ServiceId, str]] = {}
+        """The reasons that services wait, from each node that considers itself the leader."""
         self.changed = Hook[[]]()
         """Called when the observed state changed."""
         self.on_rates = Hook[[NodeId, dict[int, int]]]()
@@ -44,6 +50,9 @@ class PeerFacts:
                 self._learn_node(fact)
             elif fact.key.startswith(STATUS_PREFIX):
                 self._learn_status(fact)
+            elif fact.key == BLOCKED_KEY:
+                self._learn_blocked(fact)
+                return
             elif fact.key == RATES_KEY:
                 self.on_rates(NodeId(fact.writer), {} if fact.value is None else _rates_decoder.decode(fact.value))
                 return
@@ -68,6 +77,14 @@ class PeerFacts:
         else:
             self.unreadable += 1
 
+    def _learn_blocked(self, fact: FactLearned) -> None:
+        if fact.value is None:
+            self.blocked.pop(NodeId(fact.writer), None)
+        else:
+            groups = _blocked_decoder.decode(fact.value).items()
+            self.blocked[NodeId(fact.writer)] = {one: reason for reason, services in groups for one in services}
+        self._observed.bump()
+
     def _learn_status(self, fact: FactLearned) -> None:
         allocation = AllocationId(fact.key.removeprefix(STATUS_PREFIX))
         if fact.value is None:
@@ -80,6 +97,18 @@ class PeerFacts:
             self._observed.put_status(status)
         else:
             self.unreadable += 1
+
+
+def encode_blocked(blocked: Mapping[ServiceId, str]) -> bytes:
+    """Encode as many reasons as fit in a fact. Services often share one, so they are grouped by it."""
+    groups: dict[str, list[ServiceId]] = {}
+    size = 0
+    for service, reason in sorted(blocked.items()):
+        size += len(msgspec.msgpack.encode(service if reason in groups else {reason: [service]}))
+        if size > BLOCKED_BYTES_MAX:
+            break
+        groups.setdefault(reason, []).append(service)
+    return msgspec.msgpack.encode(groups)
 
 
 def status_key(allocation: AllocationId) -> str:

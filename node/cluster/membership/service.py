@@ -43,7 +43,16 @@ from node.cluster.membership.gossip_state_store import GossipStore
 from node.cluster.membership.keyring import GossipKeyring, raw_key
 from node.cluster.membership.member_events import MemberEventRecorder
 from node.cluster.membership.nodes_from_gossip import cluster_nodes
-from node.cluster.membership.peer_facts import NODE_KEY, RATES_KEY, PeerFacts, fact_of, status_key, unblocks_rollout
+from node.cluster.membership.peer_facts import (
+    BLOCKED_KEY,
+    NODE_KEY,
+    RATES_KEY,
+    PeerFacts,
+    encode_blocked,
+    fact_of,
+    status_key,
+    unblocks_rollout,
+)
 from node.cluster.membership.sidecar_failure_detector import HEARTBEAT_S, HeartbeatTracker
 from node.cluster.membership.tags import CLUSTER_TAG, is_sidecar, mesh_of, node_of
 from node.cluster.membership.views import key_report, removed_view, silent_view
@@ -56,7 +65,7 @@ from orca.clock_rng_ids import Clock
 from orca.config import GossipBackend, GossipSection
 from orca.errors import InvalidRequestError, NotAvailableError, OrcaError
 from orca.model.allocation import AllocationStatus
-from orca.model.ids import AllocationId, NodeId
+from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.member_view import GossipReply, KeyReport, MemberState, MemberView
 from orca.model.node import NodeFacts
 from orca.model.units import WallMs
@@ -318,6 +327,13 @@ class Membership:
             self._publish(RATES_KEY, msgspec.msgpack.encode(rates))
         else:
             self._withdraw(RATES_KEY)
+
+    def tell_blocked(self, blocked: dict[ServiceId, str]) -> None:
+        """Publish why services wait according to this leader, or withdraw it if empty."""
+        if blocked:
+            self._publish(BLOCKED_KEY, encode_blocked(blocked))
+        else:
+            self._withdraw(BLOCKED_KEY)
 
     def _withdraw(self, key: str) -> None:
         if self._published.pop(key, None) is not None and self._backend.is_running:

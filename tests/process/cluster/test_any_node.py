@@ -38,6 +38,25 @@ def messages(node: Peer) -> list[str]:
     return sorted(one["message"] for one in found)
 
 
+def check_cordons_and_waiting_reason(cluster: Cluster) -> None:
+    """Only the leader plans, but every node says why a service waits."""
+
+    def reasons() -> set[str]:
+        return {node.get("/v1/services/default/hello").json()["service"].get("blocked", "") for node in cluster.nodes}
+
+    first = cluster.nodes[0]
+    for node in cluster.nodes:
+        first.cli("cordon", node.name).good()
+    assert first.cli("nodes").good().out.count(", cordoned") == 3
+    first.cli("scale", "hello=4", "--detach").good()
+    until(lambda: ["cordoned" in one for one in reasons()] == [True], "all nodes give one reason", SETTLE_S)
+    first.cli("scale", "hello=3", "--detach").good()
+    until(lambda: reasons() == {""}, "no node gives a reason", SETTLE_S)
+    first.cli("uncordon", first.name).good()
+    members = first.cli("nodes", "--json").good().json()["members"]
+    assert sorted(one["availability"] for one in members) == ["active", "cordoned", "cordoned"]
+
+
 def test_every_node_reports_all_replicas_and_names_the_dead_node() -> None:
     with running_cluster(3) as cluster:
         cluster.wait_settled()
@@ -48,6 +67,7 @@ def test_every_node_reports_all_replicas_and_names_the_dead_node() -> None:
         until(lambda: len({tuple(messages(node)) for node in cluster.nodes}) == 1, "all nodes list the same events")
         reported = [one for one in messages(cluster.nodes[0]) if one.startswith("hello was deployed by")]
         assert len(reported) == 1, "a replicated change is reported once"
+        check_cordons_and_waiting_reason(cluster)
 
         leader = cluster.wait_leader()
         dead = next(node for node in cluster.nodes if node is not leader)

@@ -89,7 +89,7 @@ class Endpoints:
         self.routes = routes_of(
             FileEndpoints(replicas, None),
             ServiceBlobEndpoints(fake, None),
-            GossipEndpoints(fake.membership, fake),
+            GossipEndpoints(fake.membership, fake, dict),
             QuorumEndpoints(fake, fake),
             TrustEndpoints(fake.trust, fake),
             NodeAdminEndpoints(fake.node_admin),

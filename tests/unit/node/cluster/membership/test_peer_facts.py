@@ -3,7 +3,8 @@
 import msgspec
 
 from gossip.facts import FactLearned
-from node.cluster.membership.peer_facts import RATES_KEY, PeerFacts
+from gossip.facts.config import VALUE_BYTES_MAX
+from node.cluster.membership.peer_facts import BLOCKED_KEY, RATES_KEY, PeerFacts, encode_blocked
 from node.core.observed_state import ObservedTable
 from orca.model.ids import NodeId
 
@@ -26,3 +27,10 @@ def test_peer_request_rates_are_published_until_withdrawn() -> None:
     learn(None)
     known.depart(node)
     assert heard[1:] == [(node, {}), (node, {})]
+
+
+def test_waiting_reasons_of_many_services_fit_in_one_fact():
+    known, blocked = PeerFacts(ObservedTable()), {f"shop/web{number}": "no memory " * 50 for number in range(2000)}
+    known.learn(FactLearned(writer="n-b", key=BLOCKED_KEY, version=1, value=encode_blocked(blocked)), is_ours=True)
+    assert known.blocked == {"n-b": blocked}
+    assert len(encode_blocked({service: service * 50 for service in blocked})) < VALUE_BYTES_MAX
