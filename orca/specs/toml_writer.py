@@ -16,10 +16,12 @@ def array_table(name: str, table: Mapping[str, Value]) -> str:
 
 
 def _lines(path: str, table: Mapping[str, Value]) -> list[str]:
-    lines, sections = [], []
+    lines: list[str] = []
+    sections: list[str] = []
+    keeps_order = all(isinstance(one, dict) for one in table.values())  # that of files and networks is part of a spec
     for key, value in table.items():
         line = f"{_key(key)} = {_inline(value)}"
-        if len(line) > LINE_CHARACTERS_MAX and isinstance(value, dict):
+        if isinstance(value, dict) and (len(line) > LINE_CHARACTERS_MAX or (keeps_order and sections)):
             sections += ["", f"[{path}.{_key(key)}]", *_lines(f"{path}.{_key(key)}", value)]
         elif len(line) > LINE_CHARACTERS_MAX and isinstance(value, list):
             lines += [f"{_key(key)} = [", *(f"  {_inline(one)}," for one in value), "]"]
