@@ -17,6 +17,7 @@ from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.compose_project_name import NameSources, former_name, project_of
 from orca.specs.env_file import EnvTextError, parse_env
 from orca.specs.error_collector import Findings
+from orca.specs.named_pipe import read_pipe
 from orca.specs.parse_tree import Node, as_table, text_at
 from orca.specs.reader_types import Context, FileAccess, FileReading
 from orca.specs.text_decoding import SPEC_BYTES_MAX
@@ -37,13 +38,14 @@ class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of `docker compose`.
 
     `overrides` are merged into the first file. `name` is `-p`. `has_env_files` means that `--env-file` replaces `.env`.
-    For `kept`, see `NameSources`.
+    For `kept`, see `NameSources`. `piped` collects what was read from named pipes, for the next load of a command.
     """
 
     overrides: tuple[Path, ...] = ()
     name: str = ""
     has_env_files: bool = False
     kept: Mapping[ProjectName, ProjectName] = {}
+    piped: dict[Path, bytes] = {}
 
 
 def load_path(
@@ -195,8 +197,12 @@ class _Loader:
         if self.options.has_env_files or (is_disabled and not listed):
             return known
         self._check(directory / ".env")
-        files = map(Path, listed.split(",")) if listed else _present(directory, (".env",))
-        return {**read_env_files(files, known, self.budget), **known}
+        files = list(map(Path, listed.split(","))) if listed else _present(directory, (".env",))
+        if not listed and (pipe := directory / ".env").is_fifo():
+            files = [pipe.resolve()]
+            if not self.is_foreign and files[0] not in self.options.piped:  # a node rejects it instead of waiting
+                self.options.piped[files[0]] = read_pipe(pipe, SPEC_BYTES_MAX)
+        return {**read_env_files(files, known, self.budget, self.options.piped), **known}
 
     def _content(self, file: Path) -> bytes:
         self._check(file)
@@ -270,14 +276,17 @@ def read_bounded(file: Path, limit: int, what: str) -> bytes:
 
 
 def read_env_files(
-    files: Iterable[Path], environment: Mapping[str, str], budget: Budget | None = None
+    files: Iterable[Path],
+    environment: Mapping[str, str],
+    budget: Budget | None = None,
+    piped: Mapping[Path, bytes] | None = None,
 ) -> dict[str, str]:
     """Merge env files in order; references prefer `environment`. Raises InvalidSpecError or InvalidRequestError."""
     found: dict[str, str] = {}
     budget = budget or Budget()
     for file in files:
         try:
-            values = parse_env(read_env_text(file), environment, earlier=found, budget=budget)
+            values = parse_env(read_env_text(file, (piped or {}).get(file)), environment, earlier=found, budget=budget)
         except EnvTextError as error:
             if budget.exceeded:
                 raise Findings(str(file), budget).over_budget(error.line) from error
@@ -287,10 +296,13 @@ def read_env_files(
     return found
 
 
-def read_env_text(file: Path) -> str:
-    """Return the text of an env file. Raises EnvTextError, or InvalidRequestError if it cannot be read."""
+def read_env_text(file: Path, content: bytes | None = None) -> str:
+    """Return the text of an env file, given its `content` if known. Raises EnvTextError or InvalidRequestError."""
     try:
-        content = b"" if file == Path("/dev/null") else read_bounded(file, SPEC_BYTES_MAX, "an environment file")
+        if content is None:
+            content = b"" if file == Path("/dev/null") else read_bounded(file, SPEC_BYTES_MAX, "an environment file")
+        if b"\n" not in content:
+            content = content.replace(b"\r", b"\n")  # the line ends of classic Mac OS
         return content.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         raise EnvTextError(error.object.count(b"\n", 0, error.start) + 1, "the text is not valid UTF-8") from error

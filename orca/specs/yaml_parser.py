@@ -108,6 +108,8 @@ def parse_documents(text: str, findings: Findings, file: str = "") -> list[Node]
         what = getattr(problem, "problem", None) or getattr(problem, "reason", None) or "syntax error"
         position = getattr(problem, "position", 0)
         line = mark.line + 1 if mark is not None else text.count("\n", 0, position) + 1
+        if re.match(r"[ -]*\t", "".join(text.splitlines()[line - 1 : line])):
+            what = f"the line is indented with a tab; use spaces ({what})"
         findings.refuse(line, "", f"invalid YAML: {what}", "YAML 1.2", file=file)
         return None
     except (RecursionError, ValueError) as problem:
