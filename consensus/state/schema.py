@@ -28,6 +28,7 @@ from consensus.state.commands.base import CommandStruct
 from consensus.state.commands.services_and_plans import PutServices
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
+from orca.model.options_for_older_nodes import without_file_owners
 from orca.model.spec import ContainerImage, ServiceSpec, without_lifecycle_options, without_wasm_options
 from orca.model.storage import without_storage_options
 
@@ -37,6 +38,8 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
+    if spec != without_file_owners(spec) or (spec.schedule is not None and spec.schedule.timeout_s is not None):
+        return 3
     source = spec.source
     is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes or source.origin)
     has_options = spec.network is not None or (isinstance(source, ContainerImage) and source.options is not None)

@@ -107,6 +107,7 @@ class Agent:
             describe_node=self._describe,
             serve_as=self._serve_as,
             apply_routes=network.apply_routes,
+            engine_networks=runtimes.network_names,
         )
         proxy.activity.wanted.subscribe(services.scale_from_zero.wanted)
         self._features = [

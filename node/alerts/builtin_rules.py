@@ -9,6 +9,7 @@ import msgspec
 from orca.model.alert import AlertRule
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, Severity
+from orca.model.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
 
 _MINUTE: Final = 60
 
@@ -161,6 +162,24 @@ _EVENT_RULES: Final = (
         clears=_GONE | {_K.SCALE_SETTLED},
         hold_s=30,
         window_s=7 * 86_400,
+    ),
+    RuleSpec(
+        rule=AlertRule.RUN_OVERDUE,
+        severity=Severity.WARNING,
+        subject=_SERVICE,
+        raised_by=frozenset({_K.FIGURE_EXCEEDED}),
+        clears=_FIXED | _REPLICA_GONE,
+        window_s=7 * 86_400,
+        figures=frozenset({RUN_OVERDUE}),
+    ),
+    RuleSpec(
+        rule=AlertRule.RUN_TIMED_OUT,
+        severity=Severity.ERROR,
+        subject=_SERVICE,
+        raised_by=frozenset({_K.FIGURE_EXCEEDED}),
+        clears=frozenset({_K.SERVICE_REMOVED, _K.SERVICE_STARTED}),
+        calm_s=24 * 60 * _MINUTE,
+        figures=frozenset({RUN_TIMED_OUT}),
     ),
     RuleSpec(
         rule=AlertRule.RUNTIME_DOWN,

@@ -210,6 +210,13 @@ def _load_causes(name: str) -> dict[AlertRule, tuple[tuple[str, str, str], ...]]
             ("one of its two nodes is down or was removed", "it is stale", "orca nodes"),
             ("its disk is full, or a refresh exceeds the pause limit", "it is stale", "orca volume ls"),
         ),
+        AlertRule.RUN_OVERDUE: (
+            ("it hangs, or takes longer than the time between runs", "the next run is due", f"orca logs {name}"),
+            ("its node is unreachable", "it has not reported its end", "orca nodes"),
+        ),
+        AlertRule.RUN_TIMED_OUT: (
+            ("it hung, or needs a longer timeout", "it was stopped", f"orca logs --previous {name}"),
+        ),
         AlertRule.RELAY_FULL: (
             ("two nodes have no working tunnel", "the relay rejected connections", "orca doctor"),
             ("its clients hold too many connections", "the relay rejected connections", f"orca logs {name}"),

@@ -16,6 +16,11 @@ _PARTS: Final = {
     AlertRule.STANDBY_STALE: "volume",
     AlertRule.WEBHOOK_FAILED: "webhook",
 }
+_WITHOUT_THRESHOLD: Final = {
+    AlertRule.OWN: "when a metric crosses the threshold of a custom rule (see `orca alerts rules`)",
+    AlertRule.RUN_OVERDUE: "when a run of a scheduled service keeps the next from starting",
+    AlertRule.RUN_TIMED_OUT: "when a run is stopped at the timeout of its schedule",
+}
 
 
 def rule_views() -> tuple[RuleView, ...]:
@@ -34,8 +39,8 @@ def _hidden_by(spec: RuleSpec) -> tuple[AlertRule, ...]:
 
 
 def _fires(spec: RuleSpec) -> str:
-    if spec.rule is AlertRule.OWN:
-        return "when a metric crosses the threshold of a custom rule (see `orca alerts rules`)"
+    if spec.rule in _WITHOUT_THRESHOLD:
+        return _WITHOUT_THRESHOLD[spec.rule]
     if spec.figures:
         return "; ".join(_metric_fires(one) for one in THRESHOLD_RULES if one.figure in spec.figures)
     raised = _listed(spec.raised_by) + (" (out of memory)" if spec.is_out_of_memory else "")

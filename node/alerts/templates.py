@@ -33,6 +33,8 @@ _HEADLINES: Final[Mapping[AlertRule, str]] = {
     AlertRule.GOSSIP_SLOW: "{name} is responding slowly to gossip and may falsely report other nodes as failed.",
     AlertRule.GOSSIP_FALSE_POSITIVES: "{name} is alive but repeatedly suspected of having failed.",
     AlertRule.OWN: "{name} crossed the threshold of custom rule {own_rule}; reported by {where}.",
+    AlertRule.RUN_OVERDUE: "{name} is still running, so the next run cannot start.",
+    AlertRule.RUN_TIMED_OUT: "{name} exceeded its time limit and was stopped.",
     AlertRule.RELAY_FULL: "Connections to {name} are rejected because the relay is full.",
     AlertRule.VOLUME_LOST: "{name} cannot start until its data is restored or an empty volume is accepted.",
     AlertRule.SCALE_LIMIT: "{name} needs more replicas but cannot scale up.",

@@ -39,7 +39,16 @@ from orca.errors import (
     error_classes,
 )
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
-from orca.model.ids import BlobDigest, RequestId, SecretId, ServiceId, SpecRevision, StateRevision, display_name
+from orca.model.ids import (
+    BlobDigest,
+    RequestId,
+    SecretId,
+    ServiceId,
+    SpecRevision,
+    StateRevision,
+    display_name,
+    service_id,
+)
 from orca.model.image_pin import UNBUILT, image_of, pin_of, with_image, without_alias, without_pin
 from orca.model.image_reference import parse_reference
 from orca.model.plan_view import PlacementPreview, ServicePlan
@@ -115,7 +124,11 @@ def check_specs(
     arriving = {spec.id for spec in specs}
     replaced = arriving.union(pruned_by(state, arriving, {spec.project for spec in specs}) if prune else ())
     others = [record.spec for name, record in state.services.items() if name not in replaced]
-    problems = (*check_services(specs, others), *_missing_secrets(state, specs, secrets))
+    problems = (
+        *check_services(specs, others),
+        *_missing_secrets(state, specs, secrets),
+        *_pruned_jobs(specs, replaced - arriving),
+    )
     if problems:
         raise InvalidSpecError(
             f"{len(problems)} problem{'s' if len(problems) > 1 else ''} in the service specs; nothing was changed",
@@ -128,6 +141,14 @@ def check_specs(
         raise InvalidRequestError(
             "blobs missing on this node: " + "; ".join(missing) + "; upload them first with PUT /v1/blobs/<digest>"
         )
+
+
+def _pruned_jobs(specs: tuple[ServiceSpec, ...], pruned: Collection[ServiceId]) -> Iterator[Problem]:
+    for index, spec in enumerate(specs):
+        for when, job in ((BEFORE, spec.deploy.before), (AFTER, spec.deploy.after)):
+            if job is not None and job.service is not None and service_id(spec.project, job.service) in pruned:
+                message = f"{display_name(spec.id)} runs {job.service}, which this deploy would prune"
+                yield Problem(key=f"services[{index}].deploy.{when}", message=message, allowed="a service in the files")
 
 
 def _missing_secrets(

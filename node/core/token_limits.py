@@ -108,7 +108,7 @@ LIMITS: Final = (
         "Services",
         "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
         fields={
-            DeployRequest: "specs prune note lock keep_images has_secret_values builds ticket",
+            DeployRequest: "specs prune note lock keep_images has_secret_values builds ticket host_binds",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
             "disconnect deploy depends_on log schedule singleton backup network files",
             RestartSpec: "policy attempts_max may_finish",
@@ -118,7 +118,7 @@ LIMITS: Final = (
             "order max_surge max_unavailable min_healthy_time_s deadline_s before after before_timeout_s "
             "allows_overlap",
             JobSpec: "command service",
-            ScheduleSpec: "cron time_zone missed overlap",
+            ScheduleSpec: "cron time_zone missed overlap timeout_s",
             SingletonSpec: "lease_s",
             SavingSpec: "before",
         },
@@ -140,7 +140,7 @@ LIMITS: Final = (
             Hook: "command user working_dir environment",
             Ulimit: "soft hard",
             WasmModule: "name world args request_timeout_s has_orca_env",
-            FileSpec: "target is_fence mode",
+            FileSpec: "target is_fence mode uid gid",
             ServiceSpec: "startup readiness liveness healthcheck",
             ProbeSpec: "check interval_s timeout_s initial_delay_s success_threshold failure_threshold",
             HttpCheck: "path port host",

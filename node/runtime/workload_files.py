@@ -6,6 +6,7 @@ neither do the replicas that mount them.
 
 import os
 import shutil
+import stat
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -82,7 +83,7 @@ class WorkloadFiles:
             try:
                 for folder in (directory.parent.parent, directory.parent, directory) if has_secrets else (directory,):
                     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-                _put(directory / str(index), content, file.mode & 0o777)
+                _put(directory / str(index), content, file)
             except OSError as error:
                 raise NotAvailableError(f"cannot write {file.target} for {spec.id}: {error}") from error
         return str(directory)
@@ -114,18 +115,32 @@ class WorkloadFiles:
             shutil.rmtree(root / allocation, ignore_errors=True)
 
 
-def _put(path: Path, content: bytes, mode: int) -> None:
+def _put(path: Path, content: bytes, file: FileSpec) -> None:
     # A running replica's bind mount follows the inode, so leave a correct file alone.
     # Replace a wrong one atomically, so that a partial file is never mounted.
     if _holds(path, content):
-        path.chmod(mode)
+        _set_access(path, file)
         return
     fresh = path.with_name(f"{path.name}.new")
     fresh.unlink(missing_ok=True)
     fresh.touch(mode=0o600)
     fresh.write_bytes(content)
-    fresh.chmod(mode)
+    _set_access(fresh, file)
     fresh.replace(path)
+
+
+def _set_access(path: Path, file: FileSpec) -> None:
+    """Set the owner and mode. Without the right to give files away, it is enough that the owner can read it."""
+    try:
+        if file.uid or file.gid:
+            os.chown(path, file.uid or -1, file.gid or -1)
+    except PermissionError as error:
+        if not file.mode & stat.S_IROTH and file.uid != os.geteuid():
+            raise NotAvailableError(
+                f"cannot give {file.target} to {file.uid}:{file.gid}: {error.strerror}; run the node as root, or use "
+                "mode 0444"
+            ) from error
+    path.chmod(file.mode & 0o777)
 
 
 def _holds(path: Path, content: bytes) -> bool:

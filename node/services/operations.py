@@ -1,6 +1,7 @@
 """Deploy and change services. Each change is one Raft command and returns once that is applied."""
 
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
@@ -24,6 +25,7 @@ from consensus.state.commands import (
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
+from consensus.state.schema import schema_of_spec
 from consensus.state.secret_pins import PINS_SCHEMA
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.cluster.replication.blob_replication import BlobReplication
@@ -37,7 +39,9 @@ from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
+from node.services.deploy_warnings import leftover_warnings, unknown_networks
 from node.services.host_access_policy import check_nothing_added
+from node.services.settings_files import choose_mounts
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
@@ -62,12 +66,14 @@ from orca.model.ids import (
     ServiceId,
     StateRevision,
 )
+from orca.model.options_for_older_nodes import OWNERS_PENDING, without_file_owners
 from orca.model.plan_view import PlanReply
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
 from orca.model.spec import ServiceSpec, blobs_of
 
 REPLICAS_MAX = 10_000
+_OWNERS_SCHEMA = 3
 _Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService
 
 
@@ -89,6 +95,7 @@ class ServiceOperations:
         storage: StorageService,
         egress: Egress,
         node_claims: Callable[[], NodeClaims],
+        engine_networks: Callable[[], Awaitable[set[str]]],
     ) -> None:
         self._replica = replica
         self._proposer = proposer
@@ -102,6 +109,7 @@ class ServiceOperations:
         self._storage = storage
         self._egress = egress
         self._node_claims = node_claims
+        self._engine_networks = engine_networks
 
     async def begin_deploy(self) -> int:
         """Return the ticket of a deploy that starts now, or 0 until every node supports tickets."""
@@ -120,7 +128,7 @@ class ServiceOperations:
         self, request: DeployRequest, *, deployer: Deployer = CLUSTER, may_compare_secrets: bool = True
     ) -> PlanReply:
         """Return what `deploy` would do, without changing anything. Raises InvalidSpecError."""
-        request = request_to_command.without_pins(request)
+        request, adapted = await self._adapt(request, deployer)
         self._check_reach(request.specs, deployer.projects)
         self._check_order(request)
         request_to_command.check_specs(
@@ -132,6 +140,7 @@ class ServiceOperations:
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
         conflict, notes = self._review_data(request, storage, deployer)
+        notes += (*adapted, *await self._review_omissions(request))
         secrets, unknown = self._compare_secrets(request, is_allowed=may_compare_secrets)
         plans = request_to_command.plan_services(
             state, self._replica.fleet(), request, self._observed.statuses, secrets
@@ -142,6 +151,31 @@ class ServiceOperations:
             refusal=conflict or request_to_command.quota_refused(state, request),
             warnings=(*warnings, *notes, *unknown, *(f"the deploy would fail: {one}" for one in storage.missing)),
         )
+
+    async def _adapt(self, request: DeployRequest, deployer: Deployer) -> tuple[DeployRequest, tuple[str, ...]]:
+        """Return the request as this cluster can run it, and warnings about that. The result is yet to be validated."""
+        request = request_to_command.without_pins(request)
+        paths = {one.source for binds in request.host_binds.values() for one in binds if not deployer.projects}
+        files = await trio.to_thread.run_sync(lambda: set(filter(os.path.isfile, paths))) if paths else ()
+        request, warnings = choose_mounts(self._replica.state, request, files, is_confined=bool(deployer.projects))
+        needed = max(map(schema_of_spec, request.specs), default=1)
+        if needed < _OWNERS_SCHEMA or not (lag := await wait_for_schema(self._replica, needed)):
+            return request, warnings
+        if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):
+            raise NotAvailableError(f"schedule.timeout works only once every node is upgraded; {lag}")
+        plain = msgspec.structs.replace(request, specs=tuple(map(without_file_owners, request.specs)))
+        return plain, warnings if plain == request else (*warnings, OWNERS_PENDING)
+
+    async def _review_omissions(self, request: DeployRequest) -> list[str]:
+        """Return warnings about services and networks that the files do not define."""
+        warnings = list(leftover_warnings(self._replica.state, request))
+        if unknown := unknown_networks(self._replica.state, request.specs):
+            warnings += (
+                f"external network {name} was not found on this node, and no deployed service uses it; check the "
+                "name. A node that lacks it creates an empty one"
+                for name in sorted(unknown - await self._engine_networks())
+            )
+        return warnings
 
     def _compare_secrets(
         self, request: DeployRequest, *, is_allowed: bool
@@ -167,7 +201,8 @@ class ServiceOperations:
 
         Its secrets are part of the same command. Until every node supports that, they are set first.
         """
-        began_at, request = trio.current_time(), request_to_command.without_pins(request)
+        began_at = trio.current_time()
+        request, adapted = await self._adapt(request, deployer)
         request_id = self._proposer.request_id(request.request_id)
         self._check_reach(request.specs, deployer.projects)
         self._check_order(request)
@@ -186,6 +221,7 @@ class ServiceOperations:
         conflict, notes = self._review_data(request, storage, deployer)
         if conflict:
             raise ConflictError(conflict, hint="nothing was changed")
+        notes += (*adapted, *await self._review_omissions(request))
         await self._storage.reserve(storage)
         is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, PINS_SCHEMA)
         if request.secrets and not is_atomic:

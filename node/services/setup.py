@@ -52,6 +52,7 @@ class Services:
         describe_node: Callable[[], NodeView],
         serve_as: ServeAs,
         apply_routes: Callable[[], Awaitable[None]],
+        engine_networks: Callable[[], Awaitable[set[str]]],
     ) -> None:
         self._apply_routes = apply_routes
         self._context = context
@@ -78,6 +79,7 @@ class Services:
             images=workloads.images,
             storage=workloads.storage,
             egress=self._egress,
+            engine_networks=engine_networks,
             node_claims=claims_of(context.config, self._egress),
         )
         self._pushes = PushReceiver(
@@ -100,9 +102,11 @@ class Services:
         self._autoscaler = Autoscaler(
             replica, clock, measure_with(monitoring.series), lambda: observed.statuses, cluster.other_nodes
         )
-        self._cron = CronScheduler(clock, replica, lambda: observed.statuses, changed=decided)
+        self._cron = CronScheduler(clock, replica, lambda: observed.statuses, changed=decided, events=context.events)
         new_feed = partial(EventFeed, monitoring.events, retention)
-        self._event_jobs = EventListener(clock, replica, lambda: observed.statuses, new_feed, changed=decided)
+        self._event_jobs = EventListener(
+            clock, replica, lambda: observed.statuses, new_feed, changed=decided, events=context.events
+        )
 
     def feature(self) -> Feature:
         """Return the routes and tasks."""

@@ -12,7 +12,7 @@ from node.runtime.bind_sources import BindSources, writable_paths
 from node.runtime.interface import Runtime
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.volume_backup import WasmVolumeData
-from orca.errors import RuntimeUnavailableError
+from orca.errors import OrcaError, RuntimeUnavailableError
 from orca.model.ids import ProjectName
 from orca.model.spec import RuntimeKind
 
@@ -56,6 +56,16 @@ class Runtimes:
             self.by_kind[RuntimeKind.DOCKER] = self.docker
             self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data
             self.binds = self.docker.volume_data.of_binds(self.bind_sources)
+
+    async def network_names(self) -> set[str]:
+        """Return the names of the engine's networks; none if it cannot tell."""
+        if self.docker is not None:
+            from node.runtime.docker.errors import DockerApiError
+
+            with suppress(OrcaError, DockerApiError):
+                listed = await self.docker.calls.query("list_networks", lambda client: client.networks())
+                return {one["Name"] for one in listed}
+        return set()
 
     async def _writable_paths(self) -> list[str]:
         """Return what the services of any node can write to, since data moves, and what this host's containers can."""

@@ -47,7 +47,7 @@ def _file_options() -> tuple[click.Parameter, ...]:
     )
 
 
-async def _load(client: "NodeClient", session: Session, values: dict[str, Any]) -> "LoadedInput":
+async def _load(client: "NodeClient", session: Session, values: dict[str, Any], *, prune: bool) -> "LoadedInput":
     """Load the files named on the command line."""
     import msgspec
     import trio
@@ -65,6 +65,7 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any]) 
         project=ProjectName(values["project"]) if values["project"] else None,
         profiles=frozenset(values["profiles"]),
         environment=environment,
+        prune=prune,
         compose_files=tuple(values["compose_files"]),
         compose=ComposeOptions(name=values["project_name"], has_env_files=bool(values["env_files"])),
     )
@@ -120,9 +121,11 @@ async def deploy_command(
         try:
             ticket = await client.begin_deploy()
         except OrcaError:
-            await _load(client, session, values)  # problems in the files are reported even without a cluster
+            await _load(
+                client, session, values, prune=prune
+            )  # problems in the files are reported even without a cluster
             raise
-        loaded = await _load(client, session, values)
+        loaded = await _load(client, session, values, prune=prune)
         options = DeployOptions(
             prune=prune, note=note, is_detached=is_detached, timeout_s=timeout_s, lock=lock, ticket=ticket
         )
@@ -147,17 +150,20 @@ async def deploy_command(
 )
 async def plan_command(session: Session, prune: bool, has_exit_code: bool, **values: Any) -> int:
     """Show what a deploy would change."""
+    from msgspec.structs import replace
+
     from orca.cli import plan_diff
     from orca.cli.progress import ProgressView
     from orca.commands.compose_adoption import with_compose_warnings
     from orca.commands.plan import has_changes, plan_services
 
+    view = ProgressView(session.console)
     async with session.client() as client:
-        loaded = await _load(client, session, values)
+        loaded = await _load(client, session, values, prune=prune)
         given = await with_compose_warnings(client, loaded.projects, loaded.given, is_plan=True)
-        reply = await plan_services(client, given, ProgressView(session.console), prune=prune)
+        reply = await plan_services(client, given, view, prune=prune)
     if session.console.as_json:
-        session.console.data(reply)
+        session.console.data(replace(reply, warnings=tuple(view.warnings)))
     else:
         plan_diff.plan(reply, session.console)
     return EXIT_CHANGES if has_exit_code and has_changes(reply) else 0

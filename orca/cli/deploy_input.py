@@ -73,7 +73,8 @@ async def _load(client: NodeClient, paths: Sequence[str], options: FileOptions) 
         return await _in_thread(load_input, paths, options)
     except InvalidSpecError as error:
         problem = error
-    if is_over_budget(problem) or "-" in (*paths, *options.compose_files):  # stdin can be read only once
+    is_piped = "-" in (*paths, *options.compose_files)  # stdin can be read only once
+    if options.prune or is_piped or is_over_budget(problem):
         raise problem
     try:
         services = (await client.services()).services

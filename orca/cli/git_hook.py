@@ -163,7 +163,9 @@ async def deploy_tree(session: Session, project: ProjectName, tree: Path, option
                 news = msgspec.structs.replace(news, context=os.path.relpath(news.context, tree))
             report(news)
 
-        loaded = await load_for_cluster(client, (".",), FileOptions(project=project, is_foreign=True))
+        loaded = await load_for_cluster(
+            client, (".",), FileOptions(project=project, is_foreign=True, prune=options.prune)
+        )
         given = await with_compose_warnings(client, loaded.projects, loaded.given)
         check_services(given, project, tree)
         return await deploy_services(client, given, tell, options)

@@ -62,6 +62,7 @@ class ProgressView:
 
     def __init__(self, console: "Console") -> None:
         self.console = console
+        self.warnings: list[str] = []
         self._frame = 0
         self._last_printed: dict[str, str] = {}
         self._reported_states: set[tuple[str, str]] = set()
@@ -82,6 +83,7 @@ class ProgressView:
             case BuildLine(text=text):
                 self.console.note("  " + clean(text), "dim")
             case SpecWarning(text=text):
+                self.warnings.append(text)
                 self.console.note(f"warning: {clean(text)}", "yellow")
             case Notice(text=text):
                 self.console.note(clean(text), "bold")

@@ -26,13 +26,14 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Loading options: the default `project`, and `profiles` and variables for Compose files.
 
     `is_foreign` marks untrusted files, which may not refer to anything outside their directory. `compose_files` are
-    merged into one project, like those of `docker compose -f`.
+    merged into one project, like those of `docker compose -f`. With `prune`, they cannot rely on deployed services.
     """
 
     project: ProjectName | None = None
     profiles: frozenset[str] = frozenset()
     environment: dict[str, str] = {}
     is_foreign: bool = False
+    prune: bool = False
     compose_files: tuple[str, ...] = ()
     compose: ComposeOptions = msgspec.field(default_factory=ComposeOptions)
 
@@ -92,10 +93,12 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
                 blobs=one.blobs,
                 secrets=one.secrets,
                 builds=one.builds,
-                warnings=tuple(str(problem) for problem in one.ignored),
             )
             for one in loaded.values()
         ]
+    )
+    given = msgspec.structs.replace(
+        given, warnings=_warnings([each for one in loaded.values() for each in one.ignored])
     )
     binds = [bind for one in loaded.values() for bind in one.relative_binds]
     check_sources(given.specs, [path for one in loaded.values() for path in one.sources])
@@ -103,6 +106,12 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
         given=ship_config(given, binds, checkout=Path(paths[0]) if options.is_foreign else None),
         projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),
     )
+
+
+def _warnings(ignored: Sequence[Problem]) -> tuple[str, ...]:
+    """Return the warnings as text. The one about `container_name`, which most services have, is given once."""
+    repeated = set([one for one in ignored if one.key.endswith(".container_name")][1:])
+    return tuple(str(one) for one in ignored if one not in repeated)
 
 
 def _group(paths: Sequence[str], compose_files: Sequence[str]) -> list[tuple[str, ...]]:

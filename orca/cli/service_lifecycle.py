@@ -49,6 +49,8 @@ async def run_change(
     """Run a change, show its progress and result, and return the exit code."""
     import time
 
+    from msgspec.structs import replace
+
     from orca.cli import progress
     from orca.commands.progress import Accepted, Progress
     from orca.model.ids import display_name
@@ -74,7 +76,7 @@ async def run_change(
     console.interrupt_note = ""
     view.finish()
     if console.as_json:
-        console.data(outcome)
+        console.data(replace(outcome, warnings=tuple(view.warnings)))
     else:
         progress.summary(outcome, console, time.monotonic() - started_at)
     error = outcome.wait.error() if outcome.wait is not None else None

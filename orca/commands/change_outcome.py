@@ -14,6 +14,7 @@ class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):
 
     changes: tuple[ServiceChange, ...]
     wait: WaitOutcome | None = None
+    warnings: tuple[str, ...] = ()
 
 
 async def finish(

@@ -57,7 +57,7 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
         shipped[bind.service, bind.mount.target] = replace(
             bind.mount, source=bind.written, content=digests[path], read_only=True, options=_shipped_options(bind.mount)
         )
-        if not bind.mount.read_only:
+        if not bind.mount.read_only and not (checkout is None and bind.may_be_saved()):  # or else the node decides
             warnings.append(
                 f"{bind.where}: {bind.written} is shipped read-only; add `:ro` to confirm, or `:rw` if it is written to"
             )
@@ -65,8 +65,35 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
         replace(spec, mounts=tuple(shipped.get((spec.id, one.target), one) for one in spec.mounts))
         for spec in given.specs
     )
-    unshipped = given.specs if checkout is None else ()
-    return replace(given, specs=specs, blobs=blobs, warnings=tuple(warnings), unshipped_specs=unshipped)
+    if checkout is None:
+        packed = [bind for bind in configs if (bind.service, bind.mount.target) in shipped]
+        given = replace(given, unshipped_specs=given.specs, host_binds=_host_binds(packed))
+        warnings += _snapshot_warnings(packed)
+    return replace(given, specs=specs, blobs=blobs, warnings=tuple(warnings))
+
+
+def _host_binds(binds: Sequence[RelativeBind]) -> dict[ServiceId, tuple[MountSpec, ...]]:
+    """Return the binds of files that an application may save, and the read-only binds that show those files."""
+    saved = {Path(bind.mount.source) for bind in binds if bind.may_be_saved()}
+    showing = saved.union(*(path.parents for path in saved))
+    found: dict[ServiceId, tuple[MountSpec, ...]] = {}
+    for bind in binds:
+        if Path(bind.mount.source) in showing:
+            mount = replace(bind.mount, read_only=not bind.may_be_saved())
+            found[bind.service] = (*found.get(bind.service, ()), mount)
+    return found
+
+
+def _snapshot_warnings(binds: Iterable[RelativeBind]) -> list[str]:
+    """Name, in one warning, what the host often updates in place: directories and certificates."""
+    live = [one for one in binds if Path(one.mount.source).is_dir() or one.written.endswith((".crt", ".pem", ".key"))]
+    if not live:
+        return []
+    text = (
+        f"{live[0].where}: {', '.join(dict.fromkeys(one.written for one in live))}: shipped as a snapshot, so changes "
+        "on the host appear only after the next deploy; give an absolute path to keep a mount live"
+    )
+    return [text]
 
 
 def check_sources(specs: Iterable[ServiceSpec], paths: Iterable[str]) -> None:

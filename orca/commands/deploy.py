@@ -21,7 +21,7 @@ from orca.model.core_api_view import DeployRequest, ImageBuild
 from orca.model.ids import BlobDigest, SecretId, ServiceId
 from orca.model.image_reference import parse_reference
 from orca.model.registry_credentials import RegistryCredentials
-from orca.model.spec import ServiceSpec
+from orca.model.spec import MountSpec, ServiceSpec
 
 BUILD_LINES_KEPT: Final = 15
 
@@ -37,6 +37,7 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     logins: dict[str, RegistryCredentials] = {}
     unshipped_specs: tuple[ServiceSpec, ...] = ()
     """`specs` with host paths in place of config bundles, for a cluster that is still being upgraded."""
+    host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,6 +114,7 @@ async def deploy_services(
             },  # lets the client warn about a node that ignores rebuilds
             keep_images=options.keep_images,
             ticket=ticket,
+            host_binds=given.host_binds,
         ),
         given.unshipped_specs,
         report,

@@ -6,9 +6,14 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from orca.commands.progress import Report, SpecWarning
-from orca.errors import InvalidRequestError, UpgradePendingError
+from orca.errors import InvalidRequestError, OrcaError, UpgradePendingError
 from orca.model.core_api_view import DeployRequest
-from orca.model.options_for_older_nodes import OPTIONS_PENDING, without_newer_options
+from orca.model.options_for_older_nodes import (
+    OPTIONS_PENDING,
+    OWNERS_PENDING,
+    without_file_owners,
+    without_newer_options,
+)
 from orca.model.spec import LIFECYCLE_PENDING, ServiceSpec, without_lifecycle_options
 from orca.model.storage import needs_storage_options, without_storage_options
 
@@ -21,16 +26,40 @@ async def send_specs(
     unshipped: tuple[ServiceSpec, ...],
     report: Report,
 ) -> _Reply:
+    """Send `request`, and again without what the node or the cluster is too old for."""
+    plain = replace(request, specs=tuple(map(without_file_owners, request.specs)), host_binds={})
+    if plain != request:
+        try:
+            return await send(request)
+        except (UpgradePendingError, InvalidRequestError) as error:
+            if not _is_too_old(error):
+                raise
+        if plain.specs != request.specs:
+            report(SpecWarning(text=OWNERS_PENDING))
+        if request.host_binds:
+            report(SpecWarning(text="until every node is upgraded, add `:rw` to settings files that are written to"))
+    return await _send_or_reduce(send, plain, tuple(map(without_file_owners, unshipped)), report)
+
+
+def _is_too_old(error: OrcaError) -> bool:
+    return isinstance(error, UpgradePendingError) or "unknown field" in error.message
+
+
+async def _send_or_reduce(
+    send: Callable[[DeployRequest], Awaitable[_Reply]],
+    request: DeployRequest,
+    unshipped: tuple[ServiceSpec, ...],
+    report: Report,
+) -> _Reply:
     """Send `request`; if the cluster cannot store it yet, send the `unshipped` specs without the newer options."""
     try:
         return await send(request)
     except (UpgradePendingError, InvalidRequestError) as error:
-        is_too_old = isinstance(error, UpgradePendingError) or "unknown field" in error.message
         specs = unshipped or request.specs
         unmounted = tuple(map(without_storage_options, specs))
         unprobed = tuple(map(without_lifecycle_options, unmounted))
         plain = tuple(map(without_newer_options, unprobed))
-        if not is_too_old or plain == request.specs or any(map(needs_storage_options, specs)):
+        if not _is_too_old(error) or plain == request.specs or any(map(needs_storage_options, specs)):
             raise
     if unmounted != request.specs:
         text = "until every node is upgraded, config binds are not shipped and mount options are ignored"

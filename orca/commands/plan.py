@@ -38,7 +38,14 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
         except InvalidRequestError as error:
             builds[build.image] = "unreadable"
             report(SpecWarning(text=f"image {build.image} could not be built: {error.message}"))
-    request = DeployRequest(specs=given.specs, prune=prune, secrets=given.secrets, logins=given.logins, builds=builds)
+    request = DeployRequest(
+        specs=given.specs,
+        prune=prune,
+        secrets=given.secrets,
+        logins=given.logins,
+        builds=builds,
+        host_binds=given.host_binds,
+    )
     reply = await send_specs(partial(_send, client), request, given.unshipped_specs, report)
     for warning in reply.warnings:
         report(SpecWarning(text=warning))

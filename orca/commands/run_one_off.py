@@ -23,7 +23,14 @@ from orca.commands.name_resolution import resolve_service
 from orca.commands.progress import Accepted, Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.commands.rollout_waiter import WaitOutcome, wait_for
-from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError, OrcaError
+from orca.errors import (
+    DeployFailedError,
+    InvalidRequestError,
+    NodeUnreachableError,
+    NotAvailableError,
+    NotFoundError,
+    OrcaError,
+)
 from orca.model.allocation import TERMINAL_PHASES
 from orca.model.core_api_view import DeployRequest, LogRecord, RolloutState, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
@@ -139,6 +146,8 @@ async def run_to_completion(client: NodeClient, spec: ServiceSpec, show: ShowLin
 def _exit_code(wait: WaitOutcome) -> int:
     error = wait.error()
     if error is None:
+        if any(one.is_stopped for one in wait.services):
+            raise DeployFailedError("the run was stopped before it finished", hint="`orca events` shows why")
         return 0
     failed = [replica for failure in wait.failures for replica in failure.unhealthy if replica.phase in TERMINAL_PHASES]
     codes = [replica.exit_code for replica in failed if replica.exit_code]

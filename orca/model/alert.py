@@ -48,6 +48,8 @@ class AlertRule(enum.Enum):
     VOLUME_LOST = "volume-lost"
     STANDBY_STALE = "standby-stale"
     RELAY_FULL = "relay-full"
+    RUN_OVERDUE = "run-overdue"
+    RUN_TIMED_OUT = "run-timed-out"
     OWN = "own"
     """A custom rule."""
 

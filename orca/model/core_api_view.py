@@ -27,7 +27,7 @@ from orca.model.listener import Listener
 from orca.model.lock_and_lease_view import LeaseView, LockView
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.registry_credentials import RegistryCredentials
-from orca.model.spec import RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
+from orca.model.spec import MountSpec, RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
 
 
@@ -214,6 +214,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     `keep_images`, a service whose image name is unchanged keeps its pinned image.
 
     With a `ticket` from `POST /v1/deploy-tickets`, the deploy is rejected if a change that started later has committed.
+    `host_binds` may replace the shipped mounts at their targets, so that an application can save its settings.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -226,6 +227,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     builds: dict[str, str] = {}
     keep_images: bool = False
     has_secret_values: bool = False
+    host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
     ticket: int = 0
 
     def __repr__(self) -> str:

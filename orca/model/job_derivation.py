@@ -29,6 +29,11 @@ SCHEDULED: Final = "scheduled-by"
 ONE_OFF: Final = "one-off"
 DEPLOY_JOB: Final = "deploy-job-of"
 
+RUN_OVERDUE: Final = "run_overdue"
+"""The `figure` of the event about a run that keeps the next from starting."""
+RUN_TIMED_OUT: Final = "run_timed_out"
+"""The `figure` of the event about a run that was stopped at its time limit."""
+
 EVENT_VARIABLE: Final = "ORCA_EVENT"
 """The triggering event as JSON. A Wasm module also receives it on stdin."""
 EVENTS_DROPPED_VARIABLE: Final = "ORCA_EVENTS_DROPPED"

@@ -1,4 +1,4 @@
-"""Reduce a spec's container and network options to what release 0.1.0 made of the same Compose file."""
+"""Reduce a spec's options to what earlier releases made of the same Compose file."""
 
 from typing import Final
 
@@ -13,10 +13,18 @@ OPTIONS_PENDING: Final = (
     "until every node is upgraded, tty, stdin_open, annotations, mem_reservation, cpu_shares, oom_score_adj, logging "
     "drivers and the settings of networks are ignored"
 )
+OWNERS_PENDING: Final = "until every node is upgraded, uid and gid of secrets and configs are ignored"
 _IGNORED: Final = (
     *("tty", "stdin_open", "annotations", "mem_reservation", "cpu_shares", "oom_score_adj"),
     *("log_driver", "log_options"),
 )
+
+
+def without_file_owners(spec: ServiceSpec) -> ServiceSpec:
+    """Remove `uid` and `gid` from the files, which releases before state schema 3 ignored with a warning."""
+    if not any(one.uid or one.gid for one in spec.files):
+        return spec
+    return replace(spec, files=tuple(replace(one, uid=0, gid=0) for one in spec.files))
 
 
 def without_newer_options(spec: ServiceSpec) -> ServiceSpec:
@@ -37,4 +45,5 @@ def for_released_client(spec: ServiceSpec) -> ServiceSpec:
     """Remove the fields that the client of 0.1.0 cannot decode, as far as that leaves the service the same data."""
     if not needs_storage_options(spec):
         spec = replace(spec, mounts=tuple(replace(one, options=None) for one in spec.mounts))
+    spec = replace(without_file_owners(spec), schedule=spec.schedule and replace(spec.schedule, timeout_s=None))
     return without_newer_options(without_lifecycle_options(without_wasm_options(spec)))

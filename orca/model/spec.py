@@ -298,6 +298,8 @@ class FileSpec(_Value, frozen=True):
     secret: str | None = None
     is_fence: bool = False
     mode: int = 0o444
+    uid: int = 0
+    gid: int = 0
 
 
 class DependencySpec(_Value, frozen=True):
@@ -406,7 +408,7 @@ class ScheduleSpec(_Value, frozen=True):
     """Runs the service on a cron schedule, after events, or both.
 
     `cron` has five fields (`orca.specs.cron_schedule`) and uses `time_zone`. `events` are event kinds, with `*` as a
-    wildcard (`orca.specs.event_trigger`).
+    wildcard (`orca.specs.event_trigger`). A run is stopped after `timeout_s`.
     """
 
     cron: str = ""
@@ -414,6 +416,7 @@ class ScheduleSpec(_Value, frozen=True):
     time_zone: str = "UTC"
     missed: MissedRun = MissedRun.SKIP
     overlap: OverlapPolicy = OverlapPolicy.FORBID
+    timeout_s: float | None = None
 
 
 class LogSpec(_Value, frozen=True):

@@ -241,11 +241,11 @@ def is_event_run(service: ServiceId) -> bool:
 
 
 def read_schedule(item: Item) -> ScheduleSpec | None:
-    """Read `"0 3 * * *"` or a table with `cron`, `events`, `time_zone`, `missed` and `overlap`."""
+    """Read `"0 3 * * *"` or a table with `cron`, `events`, `time_zone`, `missed`, `overlap` and `timeout`."""
     if not item.is_table:
         text = item.filled_text()
         return None if text is None else ScheduleSpec(cron=text)
-    table = Section(item, ("cron", "events", "time_zone", "missed", "overlap"))
+    table = Section(item, ("cron", "events", "time_zone", "missed", "overlap", "timeout"))
     if not table.has("cron", "events"):
         item.refuse("the schedule needs cron or events", 'cron = "0 3 * * *", or events = ["member.failed"]')
         return None
@@ -257,6 +257,7 @@ def read_schedule(item: Item) -> ScheduleSpec | None:
         overlap=table.read(
             "overlap", lambda one: one.choice({o.value: o for o in OverlapPolicy}), OverlapPolicy.FORBID
         ),
+        timeout_s=table.read("timeout", Item.duration, None),
     )
 
 
@@ -291,6 +292,8 @@ def find_schedule_faults(spec: ServiceSpec) -> Iterator[Fault]:
             yield Fault("schedule", f"{schedule.cron!r} never matches a date", _EXAMPLE)
     except ValueError as error:
         yield Fault("schedule", str(error), _EXAMPLE)
+    if schedule.timeout_s is not None and not 1 <= schedule.timeout_s <= 366 * 86_400:
+        yield Fault("schedule", f"invalid timeout of {schedule.timeout_s:g} s", "1s to 366 days; omit it for no limit")
     yield from find_event_faults(schedule.events)
     try:
         zone_of(schedule.time_zone)

@@ -16,6 +16,10 @@ _CONFIG_NAME: Final = re.compile(
     r"|.*(conf|settings).*\.(json|xml)|caddyfile|corefile|\.?htpasswd|\.htaccess",
     re.IGNORECASE,
 )
+_SETTINGS_PATH: Final = re.compile(
+    r".*\.(cfg|ini|toml|ya?ml|properties|env|json|xml)|.*(conf|settings)[^/]*\.php|/(app|config|data)/.*\.conf",
+    re.IGNORECASE,
+)
 _DATA_NAME: Final = re.compile(r".*\.(db|sqlite3?|log|json|csv|dat|state|leases)", re.IGNORECASE)
 
 
@@ -33,6 +37,11 @@ class RelativeBind(msgspec.Struct, frozen=True, kw_only=True):
         names = [posixpath.basename(path) for path in (self.mount.source, self.mount.target)]
         is_in_etc = "/etc/" in self.mount.target and not any(map(_DATA_NAME.fullmatch, names))
         return not self.asks_to_write and (is_in_etc or any(map(_CONFIG_NAME.fullmatch, names)))
+
+    def may_be_saved(self) -> bool:
+        """Return whether a config file is of a kind that applications rewrite, and is not mounted read-only."""
+        target = self.mount.target
+        return not self.mount.read_only and "/etc/" not in target and _SETTINGS_PATH.fullmatch(target) is not None
 
 
 def relative_binds(service: ReadService, filename: str) -> Iterator[RelativeBind]:

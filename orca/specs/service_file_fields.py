@@ -263,19 +263,20 @@ def read_files(section: Section, origins: dict[str, Item], context: Context) -> 
 
 def _read_file(target: str, item: Item, context: Context) -> FileSpec | None:
     """Read one entry of `files`, or record a problem and return None."""
-    mode, key, source = 0o444, "path", item if not item.is_table else None
+    file, key, source = FileSpec(target=target), "path", item if not item.is_table else None
     if item.is_table:
-        table = Section(item, ("path", "text", "secret", "fence", "digest", "mode"))
+        table = Section(item, ("path", "text", "secret", "fence", "digest", "mode", "uid", "gid"))
         source = table.exclusive("path", "text", "secret", "fence", "digest")
         key = next(
             (name for name in ("path", "text", "secret") if source is not None and source is table.get(name)), ""
         )
-        mode = table.read("mode", read_mode, 0o444)
+        uid, gid = (table.read(one, Item.integer, 0) for one in ("uid", "gid"))
+        file = replace(file, mode=table.read("mode", read_mode, 0o444), uid=uid, gid=gid)
         if table.read("fence", Item.boolean, False):
-            return FileSpec(target=target, is_fence=True, mode=mode)
+            return replace(file, is_fence=True)
         if (stored := table.get("digest")) is not None:
             digest = read_digest(stored, context)
-            return None if digest is None else FileSpec(target=target, content=digest, mode=mode)
+            return None if digest is None else replace(file, content=digest)
     if source is None:
         item.refuse("the file has no content", '{ path = "./app.conf" }, { text = "…" } or { secret = "NAME" }')
         return None
@@ -283,9 +284,9 @@ def _read_file(target: str, item: Item, context: Context) -> FileSpec | None:
     if text is None:
         return None
     if key == "secret":
-        return FileSpec(target=target, secret=text, mode=mode)
+        return replace(file, secret=text)
     content = text.encode() if key == "text" else context.files.load(source, text, is_inline=False)
-    return None if content is None else FileSpec(target=target, content=context.files.keep(content), mode=mode)
+    return None if content is None else replace(file, content=context.files.keep(content))
 
 
 def read_env(item: Item) -> dict[str, str]:

@@ -266,10 +266,17 @@ def _files_and_mounts(spec: ServiceSpec) -> Iterator[Fault]:
     for index, mount in enumerate(spec.mounts):
         yield from _mount(f"mounts[{index}]", mount)
         yield from find_mount_option_faults(f"mounts[{index}]", mount, spec)
+    yield from _files(spec)
+
+
+def _files(spec: ServiceSpec) -> Iterator[Fault]:
     for index, file in enumerate(spec.files):
         if not 0 <= file.mode <= 0o777:
             yield Fault(f"files[{index}].mode", f"invalid file mode {file.mode:o}", '"0000" to "0777"')
         path = f"files[{index}]"
+        for key, number in (("uid", file.uid), ("gid", file.gid)):
+            if not 0 <= number < 2**31:
+                yield Fault(f"{path}.{key}", f"invalid {key} {number}", f"0 to {2**31 - 1}")
         if (file.content is not None) + (file.secret is not None) + file.is_fence != 1:
             yield Fault(path, "a file needs exactly one source", "exactly one of content, secret and fence")
         if file.is_fence and spec.singleton is None:

@@ -14,6 +14,8 @@ changed are ignored. Removing a service removes its runs.
 
 *Overlap.* While a run is active, the next is skipped (`forbid`), started anyway (`allow`), or started after the active
 one is signalled to stop (`replace`). `orca stop` suspends the schedule and `orca start` resumes it.
+Runs of every kind count (`consensus.scheduler.run_overlap`). One that blocks the next raises an alert, and so does one
+that the leader stops at the schedule's `timeout`.
 
 *Events.* Each event of a listed kind, in the service's project or in none, starts one run named `<service>-<event
 time>-<checksum>` with the event in its environment (`event_trigger_queue.py` decides, `event_triggered_runs.py`

@@ -6,10 +6,11 @@ from typing import Final
 
 import msgspec
 
+from consensus.scheduler.run_overlap import active_runs, is_finished
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.core.event_identity import fingerprint_of
 from node.monitoring.event_merge import SAME_MS
-from node.services.cron.schedule_policy import GRACE_MS, RUNS_KEPT, Decision, Statuses, is_finished, request_of
+from node.services.cron.schedule_policy import GRACE_MS, RUNS_KEPT, Decision, Statuses, blocking_run, request_of
 from orca.model.event import NodeEvent
 from orca.model.ids import ServiceId, split_service_id
 from orca.model.job_derivation import EVENT_VARIABLE, EVENTS_DROPPED_VARIABLE, SCHEDULED, job_of
@@ -21,6 +22,8 @@ from orca.specs.event_trigger import kinds_of
 WAITING_MAX: Final = 100
 CONCURRENT_MAX: Final = 10
 """Concurrent runs of one service, if its overlap policy allows any."""
+PATIENCE_MS: Final = 10 * 60_000
+"""Events normally wait for their turn, so only a run that has lasted this long is reported as blocking them."""
 _SEEN_MAX: Final = 4_000
 """Larger than the event feed's buffer."""
 
@@ -134,10 +137,14 @@ def next_run(
         waiting.skip()
     schedule = record.spec.schedule
     assert schedule is not None, f"{record.id} has no event triggers"
-    busy = tuple(run.service for run in runs if not run.is_over)
-    limit = {OverlapPolicy.FORBID: 1, OverlapPolicy.ALLOW: CONCURRENT_MAX}.get(schedule.overlap)
-    if event is None or (limit is not None and len(busy) >= limit):
+    if event is None:
         return nothing
+    active = active_runs(state, statuses, record)
+    is_full = schedule.overlap is OverlapPolicy.ALLOW and len(active) >= CONCURRENT_MAX
+    if (blocking := active[0] if is_full else blocking_run(state, statuses, record)) is not None:
+        periods = (now_ms - blocking.rollout.started_at_ms) // PATIENCE_MS
+        return msgspec.structs.replace(nothing, blocked_by=blocking.id, cause=str(periods)) if periods > 0 else nothing
+    busy = tuple(run.id for run in active)
     name = event_run_name(record.spec.name, event.at_ms, fingerprint_of(event))
     job = job_of(record.spec, name, {SCHEDULED: record.spec.name})
     dropped = {EVENTS_DROPPED_VARIABLE: str(waiting.dropped)} if waiting.dropped else {}

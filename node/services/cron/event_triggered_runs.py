@@ -13,6 +13,7 @@ from node.monitoring.event_feed import EventFeed
 from node.services.cron.event_trigger_queue import EventQueue, next_run
 from node.services.cron.run_proposals import RunProposer
 from node.services.cron.schedule_policy import Statuses
+from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.ids import ServiceId
@@ -40,10 +41,11 @@ class EventListener:
         open_feed: Callable[[], EventFeed],
         *,
         changed: Wakeup,
+        events: EventLog,
     ) -> None:
         self._clock = clock
         self._replica = replica
-        self._runs = RunProposer(clock, replica)
+        self._runs = RunProposer(clock, replica, events)
         self._statuses = statuses
         self._open_feed = open_feed
         self._changed = changed

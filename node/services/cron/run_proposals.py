@@ -1,18 +1,25 @@
-"""Propose the start and removal of runs, idempotently."""
+"""Propose the start, stop and removal of runs, idempotently, and report those that take too long."""
 
 from consensus.driver import ReplicaDriver
-from consensus.state.commands import PutServices, RemoveService, SpecEntry
+from consensus.state.cluster import ServiceRecord
+from consensus.state.commands import PutServices, RemoveService, SpecEntry, StopService
 from node.core.proposer import CRON_ACTOR
 from node.core.request_to_command import raise_if_rejected, template_hash
 from node.services.cron.schedule_policy import Decision, request_of
+from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
-from orca.model.ids import RequestId, ServiceId
+from orca.model.event import EventKind, Severity
+from orca.model.ids import RequestId, ServiceId, display_name
+from orca.model.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
+from orca.model.units import format_duration
 
 
 class RunProposer:
-    """Starts and removes runs."""
+    """Starts, stops and removes runs."""
 
-    def __init__(self, clock: Clock, replica: ReplicaDriver) -> None:
+    def __init__(self, clock: Clock, replica: ReplicaDriver, events: EventLog) -> None:
+        self._events = events
+        self._reported: dict[ServiceId, str] = {}
         self._clock = clock
         self._replica = replica
 
@@ -25,8 +32,37 @@ class RunProposer:
             command = RemoveService(request_id=identity, at_ms=self._clock.wall(), actor=CRON_ACTOR, service=run)
             raise_if_rejected(await self._replica.propose(command))
 
+    async def time_out(self, run: ServiceRecord) -> None:
+        """Stop a run that has exceeded its time limit."""
+        identity = RequestId(f"cron/stop/{run.id}/{run.updated_at_ms}")
+        command = StopService(request_id=identity, at_ms=self._clock.wall(), actor=CRON_ACTOR, service=run.id)
+        raise_if_rejected(await self._replica.propose(command))
+        self._report(run.id, RUN_TIMED_OUT, Severity.ERROR, "timed out and was stopped: it exceeded schedule.timeout")
+
+    def _report_blocked(self, decision: Decision) -> None:
+        """Report a blocking run once for each cause that it holds up."""
+        services = self._replica.state.services
+        run = None if decision.blocked_by is None else services.get(decision.blocked_by)
+        if run is not None and self._reported.get(run.id) != decision.cause:
+            self._reported = {one: cause for one, cause in self._reported.items() if one in services}
+            self._reported[run.id] = decision.cause
+            age = format_duration(max(0, self._clock.wall() - run.rollout.started_at_ms) // 1000)
+            text = (
+                f"is still running after {age}, so the next run of {display_name(decision.service)} cannot start; "
+                f"end it with `orca rm {display_name(run.id)}`, or set schedule.timeout"
+            )
+            self._report(run.id, RUN_OVERDUE, Severity.WARNING, text)
+
+    def _report(self, run: ServiceId, figure: str, severity: Severity, text: str) -> None:
+        # Older nodes and clients cannot decode a new kind of event, but they accept a new metric.
+        message, now_ms = f"{display_name(run)} {text}", self._clock.wall()
+        self._events.append(
+            EventKind.FIGURE_EXCEEDED, message, at_ms=now_ms, severity=severity, service=run, figure=figure
+        )
+
     async def apply(self, decision: Decision) -> None:
         """Remove old runs and start the one that is due. Raises OrcaError; the next evaluation retries."""
+        self._report_blocked(decision)
         for run in decision.removes:
             await self.remove(run)
         if decision.start is None:

@@ -5,10 +5,9 @@ from typing import Final
 
 import msgspec
 
-from consensus.scheduler.job_results import status_or_result
+from consensus.scheduler.run_overlap import active_runs, is_finished, may_interrupt
 from consensus.state.cluster import ClusterState, ServiceRecord
-from orca.model.allocation import TERMINAL_PHASES, AllocationStatus
-from orca.model.core_api_view import RolloutState
+from orca.model.allocation import AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, RequestId, ServiceId, ServiceName, service_id
 from orca.model.job_derivation import SCHEDULED, job_of
 from orca.model.spec import MissedRun, OverlapPolicy, ServiceSpec
@@ -33,12 +32,14 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True):
     """The actions for one service: remove `removes`, then deploy `start`.
 
     `cause` identifies the scheduled time or event, and is the same on every node that decides this run.
+    `blocked_by` is the run that keeps it from starting.
     """
 
     service: ServiceId
     removes: tuple[ServiceId, ...] = ()
     start: ServiceSpec | None = None
     cause: str = ""
+    blocked_by: ServiceId | None = None
 
 
 def request_of(service: ServiceId, cause: str) -> RequestId:
@@ -47,8 +48,8 @@ def request_of(service: ServiceId, cause: str) -> RequestId:
 
 
 def scheduled(state: ClusterState) -> list[ServiceRecord]:
-    """Return the services that have a cron schedule, sorted by ID."""
-    found = [(name, one) for name, one in state.services.items() if one.spec.schedule and one.spec.schedule.cron]
+    """Return the services that have a schedule, sorted by ID."""
+    found = [(name, one) for name, one in state.services.items() if one.spec.schedule]
     return [record for _, record in sorted(found)]
 
 
@@ -77,12 +78,32 @@ def orphans(state: ClusterState) -> tuple[ServiceId, ...]:
     return tuple(found)
 
 
-def is_finished(state: ClusterState, statuses: Statuses, record: ServiceRecord) -> bool:
-    """Return whether all replicas of a run have exited."""
-    if record.rollout.state is RolloutState.PROGRESSING and not record.is_stopped:
-        return False
-    seen = [status_or_result(record, one, statuses) for one in state.allocation_table.of_service(record.id).values()]
-    return all(status is not None and status.phase in TERMINAL_PHASES for status in seen)
+def blocking_run(state: ClusterState, statuses: Statuses, record: ServiceRecord) -> ServiceRecord | None:
+    """Return the oldest run that keeps the next one from starting under the service's `overlap`."""
+    assert record.spec.schedule is not None, f"{record.id} has no schedule"
+    overlap = record.spec.schedule.overlap
+    busy = () if overlap is OverlapPolicy.ALLOW else active_runs(state, statuses, record)
+    kept = (one for one in busy if overlap is OverlapPolicy.FORBID or not may_interrupt(one.spec, record.spec))
+    return next(kept, None)
+
+
+def timed_out_runs(
+    state: ClusterState, statuses: Statuses, record: ServiceRecord, now_ms: WallMs
+) -> list[ServiceRecord]:
+    """Return the runs that were placed longer ago than the schedule's `timeout`."""
+    timeout_s = None if record.spec.schedule is None else record.spec.schedule.timeout_s
+    if timeout_s is None:
+        return []
+    return [
+        run
+        for run in active_runs(state, statuses, record)
+        if not run.is_stopped
+        and may_interrupt(run.spec, record.spec)
+        and any(
+            one.desired is DesiredStatus.RUNNING and now_ms - one.created_at_ms >= timeout_s * 1000
+            for one in state.allocations_of(run.id)
+        )
+    ]
 
 
 def decide(state: ClusterState, statuses: Statuses, record: ServiceRecord, now_ms: WallMs) -> Decision:
@@ -93,17 +114,20 @@ def decide(state: ClusterState, statuses: Statuses, record: ServiceRecord, now_m
     over = [run.service for run in runs if run.is_over]
     old = tuple(over[: max(0, len(over) - RUNS_KEPT)])
     nothing = Decision(service=record.id, removes=old)
-    if record.is_stopped:
+    if record.is_stopped or not schedule.cron:
         return nothing
     # Times up to the newest run, or up to the current revision, have already been handled.
     after_ms = max([record.current.at_ms, *(run.instant_ms for run in runs)])
     due_ms = latest_until(schedule, after_ms, now_ms)
-    if due_ms is None or (now_ms - due_ms > GRACE_MS and schedule.missed is MissedRun.SKIP):
+    if due_ms is None:
         return nothing
-    busy = tuple(run.service for run in runs if not run.is_over)
-    if busy and schedule.overlap is OverlapPolicy.FORBID:
+    blocking = blocking_run(state, statuses, record)
+    if blocking is not None and blocking.rollout.started_at_ms <= due_ms + GRACE_MS:
+        return msgspec.structs.replace(nothing, blocked_by=blocking.id, cause=str(due_ms))
+    if blocking is not None or (now_ms - due_ms > GRACE_MS and schedule.missed is MissedRun.SKIP):
         return nothing
-    replaced = busy if schedule.overlap is OverlapPolicy.REPLACE else ()
+    is_replacing = schedule.overlap is OverlapPolicy.REPLACE
+    replaced = [run.id for run in active_runs(state, statuses, record)] if is_replacing else []
     spec = job_of(record.spec, run_name(record.spec.name, due_ms), {SCHEDULED: record.spec.name})
     return Decision(service=record.id, removes=(*old, *replaced), start=spec, cause=str(due_ms))
 
@@ -111,4 +135,4 @@ def decide(state: ClusterState, statuses: Statuses, record: ServiceRecord, now_m
 def wakes_at_ms(record: ServiceRecord, now_ms: WallMs) -> WallMs | None:
     """Return the next scheduled time, or None if there is none or the schedule is suspended."""
     schedule = record.spec.schedule
-    return None if schedule is None or record.is_stopped else next_after(schedule, now_ms)
+    return None if schedule is None or not schedule.cron or record.is_stopped else next_after(schedule, now_ms)

@@ -8,9 +8,11 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.scheduler.run_overlap import active_runs
 from node.core.wakeup import Wakeup
 from node.services.cron.run_proposals import RunProposer
-from node.services.cron.schedule_policy import Statuses, decide, orphans, scheduled, wakes_at_ms
+from node.services.cron.schedule_policy import Statuses, decide, orphans, scheduled, timed_out_runs, wakes_at_ms
+from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 
@@ -25,11 +27,17 @@ class CronScheduler:
     """Starts runs while this node is the leader. `changed` signals a change of state or leader."""
 
     def __init__(
-        self, clock: Clock, replica: ReplicaDriver, statuses: Callable[[], Statuses], *, changed: Wakeup
+        self,
+        clock: Clock,
+        replica: ReplicaDriver,
+        statuses: Callable[[], Statuses],
+        *,
+        changed: Wakeup,
+        events: EventLog,
     ) -> None:
         self._clock = clock
         self._replica = replica
-        self._runs = RunProposer(clock, replica)
+        self._runs = RunProposer(clock, replica, events)
         self._statuses = statuses
         self._changed = changed
 
@@ -50,9 +58,13 @@ class CronScheduler:
             await trio.lowlevel.checkpoint()  # evaluating a schedule takes 1-2 ms
             now_ms = self._clock.wall()
             try:
+                for run in timed_out_runs(self._replica.state, self._statuses(), record, now_ms):
+                    await self._runs.time_out(run)
                 await self._runs.apply(decide(self._replica.state, self._statuses(), record, now_ms))
                 next_ms = wakes_at_ms(record, now_ms)
                 due_s = math.inf if next_ms is None else (next_ms - self._clock.wall()) / 1000
+                if active_runs(self._replica.state, self._statuses(), record):
+                    due_s = min(due_s, RETRY_S)  # neither its time limit nor its exit is a change of state
             except ValueError as error:
                 _log.warning("cannot evaluate schedule on this node", service=record.id, reason=str(error))
                 due_s = SLEEP_MAX_S

@@ -21,12 +21,10 @@ def read_files(
     found: list[FileSpec] = []
     for key, definitions, root in (("configs", declared.configs, "/"), ("secrets", declared.secrets, "/run/secrets/")):
         for item in [] if (given := section.get(key)) is None else given.items():
-            mode, name, target = 0o444, None, None
+            mode, name, target, uid, gid = 0o444, None, None, 0, 0
             if item.is_table:
-                why = "the file is always owned by root"
-                table = Section(
-                    item, ("source", "target", "mode"), ignored={"uid": why, "gid": why}, allows_extensions=True
-                )
+                table = Section(item, ("source", "target", "mode", "uid", "gid"), allows_extensions=True)
+                uid, gid = (table.read(one, _read_id, 0) for one in ("uid", "gid"))
                 name = table.read("source", Item.filled_text, None)
                 target = table.read("target", Item.filled_text, None)
                 mode = table.read("mode", read_mode, 0o444)
@@ -44,8 +42,17 @@ def read_files(
             )
             if file is not None:
                 origins[f"files[{len(found)}]"] = item
-                found.append(msgspec.structs.replace(file, mode=mode))
+                found.append(msgspec.structs.replace(file, mode=mode, uid=uid, gid=gid))
     return tuple(found)
+
+
+def _read_id(item: Item) -> int | None:
+    """Read a user or group ID. Compose accepts any text, such as a name or an unset variable."""
+    value = item.node.value
+    if isinstance(value, str) and not value.strip().removeprefix("-").isdecimal():
+        item.ignore(f"{shown(value)} is not a numeric ID, so root's is used")
+        return None
+    return item.integer()
 
 
 def _config_file(path: str, definition: Item, context: Context) -> FileSpec | None:

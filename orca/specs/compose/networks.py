@@ -158,7 +158,7 @@ def _names(aliases: list[str], section: Section, service: ComposeService, origin
     if service.raw_name != service.name:
         names[service.raw_name] = None
     if (item := section.get("container_name")) is not None and (name := read_text(item)) is not None:
-        item.ignore("other services can resolve this name, but the container itself is named by Orca")
+        item.ignore("other services can resolve each such name, but the containers themselves are named by Orca")
         if name != service.name and name not in names:
             origins[f"aliases[{len(names)}]"] = item
             names[name] = None

@@ -1,6 +1,7 @@
 """Compose's container options and networks, as seen from inside real containers."""
 
 import json
+import os
 import uuid
 
 import pytest
@@ -98,6 +99,20 @@ def test_image_keeps_its_own_init_and_cannot_supply_hooks(node):
     assert inside(node, "image/a", "cat /pid /hooked") == "1"
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_secrets_and_configs_belong_to_their_uid_and_gid(node):
+    service = {
+        "user": "1000:2000",
+        "secrets": [{"source": "key", "uid": "1000", "gid": "1001", "mode": "0400"}],
+        "configs": [{"source": "conf", "gid": 2000, "mode": "0440"}],
+    }
+    sources = {"secrets": {"key": {"file": node.file("key", "a")}}, "configs": {"conf": {"content": "b"}}}
+    deploy(node, "owner", {"a": service}, **sources).good()
+    shown = inside(node, "owner/a", "stat -c %u:%g /run/secrets/key /conf; cat /run/secrets/key /conf")
+    assert shown.split() == ["1000:1001", "0:2000", "ab"]
+    node.cli("plan", "--exit-code", node.file("owner.toml", node.cli("export", "owner/a").good().out)).good()
+
+
 def test_every_name_resolves_where_it_should(node):
     store = {
         "command": serve("db"),
@@ -138,6 +153,12 @@ def test_external_network_joins_projects_and_other_containers(node):
         WEB_IMAGE,
         *serve("plain"),
     )
+    for wanted in (name, f"{name}x"):
+        text = (
+            f"services: {{a: {{image: {WEB_IMAGE}, networks: [{wanted}]}}}}\nnetworks: {{{wanted}: {{external: true}}}}"
+        )
+        planned = node.cli("plan", node.file("typo/compose.yaml", text)).good()
+        assert ("external network" in planned.err) == (wanted != name)
     deploy(node, "one", {"api": {"command": serve("api"), "networks": ["n"]}}, networks={"n": {"name": name}}).good()
     client = {"networks": [name], "external_links": [f"{name}:old", "one-api-1:new"]}
     deploy(node, "two", {"client": client}, networks={name: {"external": True}}).good()

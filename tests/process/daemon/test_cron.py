@@ -81,3 +81,24 @@ def test_scheduled_service_is_pinned_by_its_first_run(app, node):
     pinned = until(lambda: node.service(app.id)["image_digest"], "the first run pins the service", 90)
     until(lambda: {one["image_digest"] for one in runs()} == {pinned}, "the run has the same pin")
     node.cli("rm", "-y", app.id, *(one["id"] for one in runs()))
+
+
+def test_hung_run_raises_an_alert_and_a_time_limit_ends_it(node):
+    def firing():
+        return {one["id"] for one in node.get("/v1/alerts").json()["alerts"] if one["state"] == "firing"}
+
+    def deploy(schedule):
+        text = SPEC.replace("echo run of $WHAT", "sleep 600").replace('"* * * * *"', f'{schedule}\nstop_timeout = "1s"')
+        node.cli("deploy", node.file("tick.toml", text)).good()
+
+    deploy('"0 0 29 2 *"')
+    hung = node.cli("run", "--detach", "--json", "tick").good().json()["service"]
+    deploy('"* * * * *"')
+    skip_to_next_minute(node)
+    until(lambda: f"run-overdue:{hung}" in firing(), "the alert fires", timeout_s=75)
+    assert [one["id"] for one in runs(node)] == [hung]
+    deploy('{ cron = "0 0 29 2 *", timeout = "1s" }')
+    until(lambda: f"run-timed-out:{hung}" in firing() and not node.containers(service=hung), "the run is stopped")
+    until(lambda: f"run-overdue:{hung}" not in firing(), "the first alert is resolved")
+    assert 'timeout = "1s"' in node.cli("export", "default/tick").good().out
+    assert node.cli("run", "default/tick").code == 1

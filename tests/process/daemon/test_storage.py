@@ -130,6 +130,18 @@ def test_deleted_data_blocks_until_it_is_restored_or_abandoned(node, tmp_path, s
     assert app.run("ls /data") == ["log"]
 
 
+def test_application_saves_its_settings_to_the_host(node, tmp_path):
+    app = App(node, tmp_path, "settings", "./settings.yaml:/app/settings.yaml")
+    (tmp_path / "settings.yaml").write_text("first")
+    assert "settings.yaml is writable" in app.deploy().err
+    app.run("echo saved > /app/settings.yaml")
+    assert (tmp_path / "settings.yaml").read_text() == "saved\n"
+    (tmp_path / "edited").write_text("edited")
+    (tmp_path / "edited").replace(tmp_path / "settings.yaml")
+    app.deploy(version=2)
+    assert app.run("cat /app/settings.yaml") == ["edited"]
+
+
 def test_config_edit_rolls_out_and_back(node, tmp_path):
     app = App(node, tmp_path, "config", "./app.conf:/app.conf", "./site:/site:ro")
     (tmp_path / "site").mkdir()

@@ -11,6 +11,7 @@ from orca.model.alert import AlertRule, AlertState
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, Severity
 from orca.model.ids import NodeId
+from orca.model.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
 from orca.model.units import WallMs
 from tests.unit.node.alerts.test_rule_engine import N1, N2, NAMES, WEB, History
 
@@ -95,7 +96,7 @@ def test_oom_kill_supersedes_the_memory_pressure_alert() -> None:
 
 def test_every_metric_has_a_rule_and_every_rule_states_its_thresholds() -> None:
     watched = {one for spec in RULES for one in spec.figures}
-    assert watched == {one.figure for one in THRESHOLD_RULES} | {CUSTOM_RULE_PREFIX}
+    assert watched == {one.figure for one in THRESHOLD_RULES} | {CUSTOM_RULE_PREFIX, RUN_OVERDUE, RUN_TIMED_OUT}
     views = {one.rule: one for one in rule_views()}
     assert views[AlertRule.DISK_PRESSURE].fires == (
         "when disk_free_share is at most 0.1 for 1m (error at 0.03); "

@@ -4,10 +4,13 @@ import os
 
 import pytest
 
+from node.services.settings_files import choose_mounts
 from node.workloads.storage.config_bundles import unpack_bundle
 from orca.cli.service_files import FileOptions, load_files
 from orca.errors import InvalidRequestError
 from orca.model.config_bundle import BUNDLE_BYTES_MAX, BundleEntry, EntryKind, decode_bundle, encode_bundle
+from orca.model.core_api_view import DeployRequest
+from tests.support.node.latest_schema import Upgraded
 
 
 def load(directory, *volumes, is_foreign=False):
@@ -45,6 +48,24 @@ def test_config_is_shipped_and_data_is_not(tmp_path, volume, is_shipped):
 @pytest.mark.parametrize("writer", ["./html:/out", "./html/uploads:/out", ".:/out"])
 def test_directory_that_another_service_writes_is_not_shipped(tmp_path, writer):
     assert load(tmp_path, "./html:/html:ro", writer).blobs == {}
+
+
+def test_directory_is_shipped_with_a_warning(tmp_path):
+    (tmp_path / "inbox").mkdir()
+    (warning,) = load(tmp_path, "./html:/html:ro", "./inbox:/inbox:ro", "./nginx.conf:/n:ro").warnings
+    assert "./html, ./inbox: shipped as a snapshot" in warning
+
+
+@pytest.mark.parametrize("case", ["local", "remote", "limited token", "was shipped", "was writable"])
+def test_settings_file_is_writable_where_that_is_possible_and_its_readers_follow(tmp_path, case):
+    given = load(tmp_path, "./acme.json:/app/config.json", "./acme.json:/seen.json:ro")
+    cluster = Upgraded.running()
+    cluster.put(*{"was shipped": given.specs, "was writable": given.unshipped_specs}.get(case, ()))
+    files = () if case in {"remote", "was writable"} else (str(tmp_path / "acme.json"),)
+    request = DeployRequest(specs=given.specs, host_binds=given.host_binds)
+    chosen, warnings = choose_mounts(cluster.state, request, files, is_confined=case == "limited token")
+    assert chosen.specs == (given.unshipped_specs if case in {"local", "was writable"} else given.specs)
+    assert len(given.warnings + warnings) == 1
 
 
 def test_another_checkout_gives_the_same_spec(tmp_path):

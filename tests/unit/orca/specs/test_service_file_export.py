@@ -34,10 +34,13 @@ VALUES = {
 COMPANIONS = {
     "FileSpec.target": {"is_fence": True},
     "FileSpec.mode": {"is_fence": True},
+    "FileSpec.uid": {"is_fence": True},
+    "FileSpec.gid": {"is_fence": True},
     "MountOptions.is_external": {"engine_name": "word"},
     "RouteSpec.new_path": {"strip_path": True},
     "ScaleSpec.idle_s": {"copies_min": 0},
     "ScheduleSpec.time_zone": {"cron": "word"},
+    "ScheduleSpec.timeout_s": {"cron": "word"},
     "ScheduleSpec.missed": {"cron": "word"},
     "ScheduleSpec.overlap": {"cron": "word"},
 }

@@ -1,0 +1,48 @@
+"""Warn about services that a deploy leaves behind, and networks that it expects but does not define. No I/O."""
+
+from collections.abc import Iterator, Sequence
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.handlers.deploy_order import subjects_of
+from consensus.state.handlers.services import pruned_by
+from orca.model.connectivity import definition_of, network_id
+from orca.model.core_api_view import DeployRequest
+from orca.model.ids import DEFAULT_PROJECT, display_name
+from orca.model.job_derivation import is_run
+from orca.model.spec import ServiceSpec
+
+
+def leftover_warnings(state: ClusterState, request: DeployRequest) -> Iterator[str]:
+    """Name the services that the files of a project no longer have.
+
+    Unrelated files share the default project, so there only those that were once deployed together count.
+    """
+    specs = () if request.prune or request.keep_images else [spec for spec in request.specs if not is_run(spec)]
+    named = {spec.id for spec in specs}
+    for project in sorted({spec.project for spec in specs}):
+        left = [state.services[one] for one in sorted(pruned_by(state, named, {project}))]
+        remedy = "`orca rm`, or deploy with --prune (git push -o prune)"
+        if project == DEFAULT_PROJECT:
+            own = {deploy for one in named & state.services.keys() for deploy in _deploys(state, state.services[one])}
+            left, remedy = [one for one in left if not own.isdisjoint(_deploys(state, one))], "`orca rm`"
+        if left:
+            names = ", ".join(display_name(one.id) for one in left)
+            yield f"still deployed, but not part of this deploy: {names}; remove what is obsolete with {remedy}"
+
+
+def _deploys(state: ClusterState, record: ServiceRecord) -> Iterator[object]:
+    """Yield values that identify deploys of a service: the times of those that changed it, and the latest's mark."""
+    yield record.created_at_ms
+    yield from (one.at_ms for one in record.revisions if one.cause == "deploy")
+    yield from (state.deploy_marks[one] for one in subjects_of([record.spec]) if one in state.deploy_marks)
+
+
+def unknown_networks(state: ClusterState, specs: Sequence[ServiceSpec]) -> set[str]:
+    """Return the external networks of `specs` that none of them defines and no deployed service is in."""
+    used = [(network_id(spec, one), definition_of(spec, one).external) for spec in specs for one in spec.networks]
+    unknown = {name for name, is_external in used if is_external} - {
+        name for name, is_external in used if not is_external
+    }
+    for record in state.services.values() if unknown else ():
+        unknown -= {network_id(record.spec, one) for one in record.spec.networks}
+    return unknown

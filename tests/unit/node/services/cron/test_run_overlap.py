@@ -1,0 +1,59 @@
+"""Every kind of run counts toward `overlap`."""
+
+import pytest
+
+from node.services.cron.schedule_policy import decide, timed_out_runs
+from orca.commands.run_one_off import RunOptions, run_of
+from orca.model.allocation import Phase
+from orca.model.job_derivation import SCHEDULED, job_of
+from orca.model.rollout_settings import JobSpec
+from orca.model.spec import OverlapPolicy, ScheduleSpec
+from orca.specs.cron_schedule import event_run_name, run_name
+from tests.support.consensus.desired_state import make_spec
+from tests.support.node.latest_schema import Upgraded
+
+KINDS = ("scheduled", "event", "manual", "hook", "other command")
+
+
+class Jobs(Upgraded):
+    @classmethod
+    def of(cls, overlap):
+        return cls.running(make_spec("job", schedule=ScheduleSpec(cron="* * * * *", overlap=overlap, timeout_s=600)))
+
+    def submit(self, kind):
+        job = self.record("default/job").spec
+        spec = {
+            "scheduled": job_of(job, run_name("job", self.at_ms), {SCHEDULED: "job"}),
+            "event": job_of(job, event_run_name("job", self.at_ms, 1), {SCHEDULED: "job"}),
+            "manual": run_of(job, "default/job", (), RunOptions(), "aaaaaa"),
+            "other command": run_of(job, "jo", ("restore",), RunOptions(), "bbbbbb"),
+            "hook": make_spec("web", deploy={"before": JobSpec(service="job")}),
+        }[kind]
+        return self.put(spec).changes[-1].service
+
+    def advance(self, run, phase):
+        self.think_all()
+        self.report(self.copies(run)[0].id, phase)
+        self.think_all()
+
+    def ask(self, policy, after_s):
+        return policy(self.state, self.statuses, self.record("default/job"), self.at_ms + after_s * 1000)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_any_run_blocks_the_schedule_until_it_ends(kind):
+    jobs = Jobs.of(OverlapPolicy.FORBID)
+    jobs.advance(run := jobs.submit(kind), Phase.RUNNING)
+    assert (jobs.ask(decide, 60).start, jobs.ask(decide, 60).blocked_by) == (None, run)
+    jobs.advance(run, Phase.COMPLETED)
+    assert jobs.ask(decide, 60).start is not None
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_replacement_and_time_limit_spare_hooks_and_other_commands(kind):
+    jobs = Jobs.of(OverlapPolicy.REPLACE)
+    jobs.advance(run := jobs.submit(kind), Phase.RUNNING)
+    ended = () if kind in {"hook", "other command"} else (run,)
+    assert jobs.ask(decide, 60).removes == ended
+    assert not jobs.ask(timed_out_runs, 599)
+    assert tuple(one.id for one in jobs.ask(timed_out_runs, 600)) == ended
