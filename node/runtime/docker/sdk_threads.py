@@ -23,6 +23,7 @@ QUERY_TIMEOUT_S: Final = 15.0
 CHANGE_TIMEOUT_S: Final = 120.0
 """Enough for one create or start on a host that is starting fifty containers."""
 
+IDLE_CLIENTS_MAX: Final = 8
 QUERIES_MAX: Final = 8
 STOPS_MAX: Final = 32
 """Stops mostly wait for the workload, so many can run concurrently."""
@@ -197,21 +198,19 @@ class SdkPool:
             raise RuntimeUnavailableError(f"Docker at {self._url} is not responding: {error}") from error
         finally:
             with self._lock:
-                is_kept = is_sound and generation == self._generation
+                is_kept = is_sound and generation == self._generation and len(self._idle) < IDLE_CLIENTS_MAX
                 if is_kept:
                     self._idle.append(client)
             if not is_kept:
                 client.close()
 
     def _take_client(self) -> "docker.APIClient":
-        import docker
+        from node.runtime.docker.sdk_client import make_client
 
         with self._lock:
             if self._idle:
                 return self._idle.pop()
-        client = docker.APIClient(base_url=self._url, version=self.api_version, timeout=int(QUERY_TIMEOUT_S))
-        client.trust_env = False  # proxy and .netrc lookups cost a fifth of each local call
-        return client
+        return make_client(self._url, self.api_version)
 
 
 @asynccontextmanager
