@@ -15,6 +15,7 @@ from simulations.bench import (
     container_recovery_time,
     dashboard,
     deploy,
+    descriptor_growth,
     gossip,
     idle_resource_usage,
     join,
@@ -36,6 +37,7 @@ BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
     "causes": cause_ranking_accuracy.main,
     "dashboard": dashboard.main,
     "deploy": deploy.main,
+    "descriptors": descriptor_growth.main,
     "failover": leader_failover.main,
     "figures": timeseries.main,
     "heal": container_recovery_time.main,
@@ -56,7 +58,7 @@ BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
     "wasm": wasm.measure,
 }
 
-IN_CHECKOUT: Final = ("network", "smuggling", "swarm", "volumes")
+IN_CHECKOUT: Final = ("network", "rollouts", "smuggling", "swarm", "volumes")
 """Programs in `system/`, which needs the test hosts and is not packaged. Each prints its own table."""
 PARTS: Final = {"join"}
 """Benchmarks that run as part of another one, but can also run alone."""

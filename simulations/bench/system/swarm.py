@@ -1,6 +1,6 @@
 """Compare Orca with Docker Swarm on three hosts.
 
-Usage: `python -m simulations.bench.system.swarm [--only PART]... [--rounds N]`.
+Usage: `python -m simulations.bench.system.swarm [--only PART]...`.
 
 The hosts are namespaces on this machine, each with its own engine. For each part, an Orca cluster is created, measured
 and removed, then a Swarm cluster on the same engines. They run minutes apart, never together. See
@@ -14,7 +14,6 @@ container starts are CPU-heavy, so the control plane matters less in the first f
 - `update`: a start-first update of ten replicas, until only new ones run; one at a time (the default of both) and five
   at a time. Clients send 200 requests per second (`--rate`), each on a new connection. A request fails unless it gets
   status 200 within 2 s.
-- `rollouts`: only 50 replicas and the updates of one at a time, as the median of three rounds (`--rounds`).
 - `host-death`: a host other than the leader loses power. Timed until ten replicas on the others have responded, and
   until the last failed request to the two remaining proxies, or to the tasks that Swarm lists.
 - `leader-death`: the leader loses power. Timed until a survivor accepts a new service, with 2 s per attempt.
@@ -24,12 +23,10 @@ container starts are CPU-heavy, so the control plane matters less in the first f
 
 import argparse
 import ctypes
-import statistics
 import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -43,6 +40,7 @@ from simulations.bench.system.swarm_clusters import (
     SwarmCluster,
     clean,
     start_bare,
+    until_changed,
     versions,
 )
 from tests.support.hosts.cluster import powered_off_cluster
@@ -56,7 +54,6 @@ REPLICAS: Final = 10
 SIZES: Final = (10, 50)
 UPDATES: Final = ((2, 1), (3, 5), (PROBED, 1))
 """The version of each update, and the replicas that it replaces at a time."""
-ROUNDS: Final = 3
 RATE: Final = 200.0
 SETTLE_S: Final = 1.0
 """Clients continue this long after an operation, to catch late failures."""
@@ -95,7 +92,7 @@ def _wait_all_respond(cluster: Cluster, wanted: int) -> None:
         cluster.decode_responses(seen)
         return len(seen) >= wanted
 
-    until(look, f"{wanted} replicas respond", timeout_s=TIMEOUT_S, pause_s=0.05)
+    until(look, f"{wanted} replicas respond", timeout_s=TIMEOUT_S, pause_s=0.01)
 
 
 def _wait_all_running(hosts: Sequence[Host], version: int, replicas: int = REPLICAS) -> None:
@@ -108,8 +105,8 @@ def create(cluster: Cluster, hosts: Sequence[Host], _users: Users, sizes: Sequen
     found = {}
     for replicas in sizes:
         began = time.monotonic()
-        cluster.put(1, replicas)
-        _wait_all_running(hosts, 1, replicas)  # earlier requests would only take CPU from the engines
+        with until_changed(hosts, replicas):  # earlier requests would only take CPU from the engines
+            cluster.put(1, replicas)
         _wait_all_respond(cluster, replicas)
         found[f"create {replicas}"] = time.monotonic() - began
         cluster.remove()
@@ -135,7 +132,8 @@ def services(cluster: Cluster, hosts: Sequence[Host], _users: Users) -> Results:
     return {"100 services": time.monotonic() - began}
 
 
-def _client_load(users: Users, urls: Sequence[str]) -> AbstractContextManager[Load]:
+def client_load(users: Users, urls: Sequence[str]) -> AbstractContextManager[Load]:
+    """Request `urls` in turn during the block."""
     return constant_load(users.host.command(), urls, 1 / users.rate, REQUEST_TIMEOUT_S)
 
 
@@ -145,24 +143,18 @@ def update(
     """Run the updates under load."""
     cluster.put(1, REPLICAS)
     _wait_all_respond(cluster, REPLICAS)
+    time.sleep(2 * SETTLE_S)  # until the first rollout is complete
     found = {}
     for version, at_once in updates:
         what = f"update {REPLICAS}, {at_once} at a time" + (", with a health check" if version == PROBED else "")
-        with cluster.users() as urls, _client_load(users, urls) as load:
+        with cluster.users() as urls, client_load(users, urls) as load:
             began = time.monotonic()
-            cluster.put(version, REPLICAS, at_once)
+            with until_changed(hosts, 2 * REPLICAS):
+                cluster.put(version, REPLICAS, at_once)
             _wait_all_running(hosts, version)
             found[what] = time.monotonic() - began
             time.sleep(SETTLE_S)
         found[f"{what}, failed"] = _failed(cluster, load)
-    return found
-
-
-def rollouts(cluster: Cluster, hosts: Sequence[Host], users: Users) -> Results:
-    """Create 50 replicas, then update ten one at a time, without and with a health check."""
-    found = create(cluster, hosts, users, SIZES[-1:])
-    found |= update(cluster, hosts, users, [one for one in UPDATES if one[1] == 1])
-    cluster.remove()
     return found
 
 
@@ -172,7 +164,7 @@ def host_death(cluster: Cluster, hosts: Sequence[Host], users: Users) -> Results
     _wait_all_respond(cluster, REPLICAS)
     leader = cluster.leader()
     lost = next(one for one in reversed(hosts) if one is not leader)
-    with cluster.users(without=lost) as urls, _client_load(users, urls) as load:
+    with cluster.users(without=lost) as urls, client_load(users, urls) as load:
         time.sleep(SETTLE_S)
         began = time.monotonic()
         lost.cut_power()
@@ -204,7 +196,6 @@ PARTS: Final[dict[str, Callable[[Cluster, Sequence[Host], Users], Results]]] = {
     "scale": scale,
     "services": services,
     "update": update,
-    "rollouts": rollouts,
     "host-death": host_death,
     "leader-death": leader_death,
 }
@@ -218,50 +209,39 @@ def _failed(cluster: Cluster, load: Load) -> float:
     return len(failures)
 
 
-def _enter(host: Namespace) -> None:
+def enter(host: Namespace) -> None:
     """Move this thread, and the threads it starts, into the network namespace of `host`."""
     with Path(f"/run/netns/{host.name}").open("rb") as namespace:
         if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), f"cannot enter the network namespace of {host.name}")
 
 
-def _repeat(name: str, rounds: int, run: Callable[[], Results]) -> Results:
-    """Return the median of each time, and the sum of each count of failures."""
-    every = []
-    for _ in range(rounds):
-        every.append(run())
-        for what, value in every[-1].items():
-            print_progress(f"swarm: {name}: {what}: {value:.2f}")
-    return {what: (sum if _is_count(what) else statistics.median)([one[what] for one in every]) for what in every[0]}
-
-
 def _is_count(what: str) -> bool:
     return what.endswith("failed") and what not in GOALS
 
 
-def _measure(parts: Sequence[str], rate: float, rounds: int) -> dict[str, dict[str, Results]]:
+def _measure(parts: Sequence[str], rate: float) -> dict[str, dict[str, Results]]:
     """Run the parts and return the results by part and cluster."""
     found: dict[str, dict[str, Results]] = {part: {} for part in parts}
     with powered_off_cluster([old_docker()] * HOSTS, is_on_disk=True) as bed:
         hosts, host = bed.hosts, bed.client
         bed.provision(hosts)
-        _enter(host)
+        enter(host)
         for part in parts:
-            repeats = rounds if part == "rollouts" else 1
             for kind in (OrcaCluster, SwarmCluster):
                 clean(hosts)
                 cluster: Cluster = kind(hosts)
-                run = partial(PARTS[part], cluster, hosts, Users(host, rate))
                 try:
-                    found[part][cluster.name] = _repeat(cluster.name, repeats, run)
+                    found[part][cluster.name] = PARTS[part](cluster, hosts, Users(host, rate))
                 except TimeoutError as error:  # continue with the remaining measurements
                     print_progress(f"swarm: {part}, {cluster.name}: {error}")
-            if sizes := {"create": SIZES, "rollouts": SIZES[-1:]}.get(part):
-                found[part][ENGINES] = _repeat("engines alone", repeats, partial(_bare, hosts, sizes))
+            if part == "create":
+                found[part][ENGINES] = bare(hosts, SIZES)
     return found
 
 
-def _bare(hosts: Sequence[Host], sizes: Sequence[int]) -> Results:
+def bare(hosts: Sequence[Host], sizes: Sequence[int]) -> Results:
+    """Start each number of containers on empty engines, without an orchestrator."""
     found = {}
     for replicas in sizes:
         clean(hosts)
@@ -300,14 +280,14 @@ def _lines(ours: Results, theirs: Results, engines: Results) -> list[Measurement
     return lines
 
 
-def main(only: Sequence[str] = (), rate: float = RATE, rounds: int = ROUNDS) -> list[Measurement]:
-    """Run the named parts, or all but `rollouts`, which repeats others."""
+def main(only: Sequence[str] = (), rate: float = RATE) -> list[Measurement]:
+    """Run the named parts, or all."""
     reason = why_no_engine()
     if reason:
         print_progress(f"swarm: skipped: {reason}")
         return []
     lines = []
-    for by in _measure(only or [part for part in PARTS if part != "rollouts"], rate, rounds).values():
+    for by in _measure(only or list(PARTS), rate).values():
         lines += _lines(by.get("orca", {}), by.get("swarm", {}), by.get(ENGINES, {}))
     return lines
 
@@ -316,7 +296,6 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", action="append", choices=tuple(PARTS), default=[])
     parser.add_argument("--rate", type=float, default=RATE)
-    parser.add_argument("--rounds", type=int, default=ROUNDS)
     given = parser.parse_args()
-    show(main(given.only, given.rate, given.rounds))
+    show(main(given.only, given.rate))
     sys.exit(0)

@@ -9,7 +9,9 @@ load balancer would. Clients that poll less often would notice failures later.
 import contextlib
 import http.client
 import json
+import select
 import shutil
+import socket
 import threading
 import time
 import urllib.parse
@@ -116,6 +118,24 @@ def versions(hosts: Sequence[Host]) -> dict[int, int]:
                 version = int(rest.partition("-")[0])
                 found[version] = found.get(version, 0) + 1
     return found
+
+
+@contextlib.contextmanager
+def until_changed(hosts: Sequence[Host], count: int) -> Iterator[None]:
+    """After the block, wait until `count` containers have started or exited. Polling would slow the engines."""
+    filters = urllib.parse.quote(json.dumps({"type": ["container"], "event": ["start", "die"]}))
+    with contextlib.ExitStack() as stack:
+        streams = [stack.enter_context(socket.socket(socket.AF_UNIX)) for _ in hosts]
+        for stream, host in zip(streams, hosts, strict=True):
+            stream.connect(str(host.directory / "docker.sock"))
+            stream.sendall(f"GET /events?since={time.time():.9f}&filters={filters} HTTP/1.0\r\n\r\n".encode())
+        yield
+        received = dict.fromkeys(streams, b"")
+        while sum(one.count(b'"Action":') for one in received.values()) < count:
+            ready = select.select(streams, [], [], _SETTLE_S)[0]
+            if not ready or not (chunk := ready[0].recv(65_536)):
+                raise TimeoutError(f"fewer than {count} containers started or exited")
+            received[ready[0]] += chunk
 
 
 def wait_empty(hosts: Sequence[Host]) -> None:
@@ -390,3 +410,18 @@ class SwarmCluster:
                     continue
             return True
         return False
+
+
+class OverlaySwarmCluster(SwarmCluster):
+    """Swarm with its tasks on an overlay network. Names resolve by round robin, because a virtual IP needs IPVS."""
+
+    name = "swarm with an overlay"
+
+    def __init__(self, hosts: Sequence[Host]) -> None:
+        super().__init__(hosts)
+        engine_of(hosts[0]).call("POST", "/networks/create", {"Name": NAME, "Driver": "overlay"})
+
+    def _body(self, version: int, replicas: int, at_once: int = 1) -> dict[str, Any]:
+        body = super()._body(version, replicas, at_once)
+        body["TaskTemplate"]["Networks"] = [{"Target": NAME}]
+        return body

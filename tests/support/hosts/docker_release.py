@@ -12,9 +12,9 @@ from tests.support.debian import apt_mirror
 from tests.support.paths import CACHE
 
 SUITE = "forky"
-PACKAGES = ("docker.io", "docker-cli", "containerd", "runc", "tini", "ufw")
+PACKAGES = ("docker.io", "docker-cli", "docker-buildx", "containerd", "runc", "tini", "ufw")
 LIBRARIES = ("libc6", "libseccomp2", "libsystemd0", "libcap2", "libgcc-s1")
-PROGRAMS = ("usr/*bin/docker*", "usr/*bin/containerd*", "usr/*bin/runc", "usr/libexec/docker/docker-*")
+PROGRAMS = ("usr/*bin/docker*", "usr/*bin/containerd*", "usr/*bin/runc", "usr/libexec/docker/**/docker-*")
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 
 
