@@ -18,14 +18,17 @@ class Bridges:
 
     def __init__(self) -> None:
         self.unfiltered: frozenset[str] = frozenset()
+        self._filtered: set[str] = set()
         self._has_tried_module = False
 
     async def prepare(self, changed: Set[str], used: Set[str]) -> None:
         """Configure the bridges that have `changed` ports. Raises RuntimeUnavailableError."""
         unfiltered = (self.unfiltered & used) - changed
+        self._filtered &= used
         if changed:
             await _enable_hairpin(changed)
-            unfiltered |= {one for one in changed if not await self._filter(one)}
+            unfiltered |= {one for one in changed - self._filtered if not await self._filter(one)}
+            self._filtered |= changed - unfiltered
         self.unfiltered = frozenset(unfiltered)
 
     async def _filter(self, bridge: str) -> bool:

@@ -23,6 +23,8 @@ _TUPLE_ORIGINAL, _TUPLE_REPLY, _PROTOINFO = 1, 2, 4
 _IP, _SOURCE, _DESTINATION = 1, 1, 2
 _TCP, _STATE = 1, 1
 _SYN_SENT, _LAST_ACK = 1, 6
+_STATUS, _DESTINATION_NAT = 3, 0x20
+_ONLY_TRANSLATED: Final = _ATTRIBUTE.pack(_ATTRIBUTE.size + 4, _STATUS) + _DESTINATION_NAT.to_bytes(4)
 
 
 class Flow(NamedTuple):
@@ -44,10 +46,14 @@ class Flow(NamedTuple):
         return self.tcp_state <= _SYN_SENT
 
 
-def list_flows(ranges: Collection[IPv4Network]) -> list[Flow]:
-    """Return the flows to addresses in `ranges`. Raises OSError."""
+def list_flows(ranges: Collection[IPv4Network], *, needs_untranslated: bool = False) -> list[Flow]:
+    """Return the flows to addresses in `ranges`. Raises OSError.
+
+    Unless they are needed, Linux 5.15 and later leave out the flows whose destination was not translated. The ingress
+    alone has one for every connection of the last two minutes.
+    """
     flows = []
-    for message in _request(_GET, _DUMP):
+    for message in _request(_GET, _DUMP, b"" if needs_untranslated else _ONLY_TRANSLATED):
         key = _attribute(message, _TUPLE_ORIGINAL)
         service = IPv4Address(_attribute(key, _IP, _DESTINATION))
         if any(service in one for one in ranges):

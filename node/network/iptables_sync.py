@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 import structlog
@@ -27,6 +28,10 @@ _log = structlog.get_logger("orca.names")
 ADOPTION_S: Final = 10.0
 """The previous daemon's rules stay until its containers are adopted, but no longer than this."""
 BATCH_S: Final = 0.02
+"""Changes come in bursts: a replica runs, is ready, and replaces another within this time."""
+PAUSE_PER_BACKEND_S: Final = 0.01
+PAUSE_S_MAX: Final = 0.3
+"""Every write replaces all rules, so a larger table is written less often. Drains and `catch_up` do not wait."""
 BUSY_SHARE_MAX: Final = 0.2
 """The share of the time that may go into recomputing the table during a large deploy."""
 VERIFY_S: Final = 10.0
@@ -114,16 +119,18 @@ class Forwarding:
         self._is_adopted.set()
         verify_at = trio.current_time() + VERIFY_S
         while True:
-            seen = self._observed.changes
+            seen, before = self._observed.changes, self._published
             is_due = trio.current_time() >= verify_at
             if not await self._update(verify=is_due):
                 await trio.sleep(RETRY_S)
                 continue
             if is_due:
                 verify_at = trio.current_time() + VERIFY_S
-            await trio.sleep(max(BATCH_S, self._table_s / BUSY_SHARE_MAX))
+            written = 0 if self._published is None or self._published is before else len(self._published.backends)
+            await trio.sleep(max(min(written * PAUSE_PER_BACKEND_S, PAUSE_S_MAX), self._table_s / BUSY_SHARE_MAX))
             with trio.move_on_at(verify_at):
                 await self._observed.wait_change(seen)
+            await trio.sleep(BATCH_S)
 
     async def drain(self, allocation: AllocationId, timeout_s: float) -> None:
         """Send no new connection to a stopping replica, then give its open ones up to `timeout_s`."""
@@ -215,20 +222,22 @@ class Forwarding:
         self._published = table
         if (table.subnets, table.mappings) != (before.subnets, before.mappings):
             self.addresses_changed()
-        if previous is None or before.backends - table.backends or before.mappings != table.mappings:
-            await self._move_flows(table)
+        lacked_rules = previous is None or before.mappings != table.mappings
+        if lacked_rules or before.backends - table.backends:
+            await self._move_flows(table, lacked_rules=lacked_rules)
         self._written = table
 
-    async def _move_flows(self, table: Table) -> None:
+    async def _move_flows(self, table: Table, *, lacked_rules: bool) -> None:
         """Reset stale flows; a UDP socket that keeps sending would otherwise stay with a removed replica."""
         valid = table.backends
         own = {str(self._directory.node_address), table.tunnel_address}
         ranges = [self._directory.range, *([mapped_range(table.tunnel_address)] if table.tunnel_address else [])]
         try:
-            flows = await trio.to_thread.run_sync(list_flows, ranges)
+            flows = await trio.to_thread.run_sync(partial(list_flows, ranges, needs_untranslated=lacked_rules))
             movable = [flow for flow in flows if flow.is_movable and flow.backend not in own]
             stale = [flow for flow in movable if (flow.service, flow.backend) not in valid]
-            await trio.to_thread.run_sync(delete_flows, stale)
+            if stale:
+                await trio.to_thread.run_sync(delete_flows, stale)
         except OSError as error:
             _log.warning("cannot drain or move connections; load the module nf_conntrack_netlink", reason=str(error))
 

@@ -33,6 +33,9 @@ SERVERS_MAX: Final = 3
 CALLER_WAIT_S: Final = 2.0
 """A container may send queries before the engine has reported its address."""
 SAVE_INTERVAL_S: Final = 0.1
+SAVE_INTERVAL_S_MAX: Final = 0.5
+SAVE_PER_REPLICA_S: Final = 0.02
+"""A larger snapshot is saved less often. The daemon itself always answers from the current state."""
 VERIFY_S: Final = 10.0
 """Interval between checks that the standby is ready and that a firewall reload has not removed the redirect."""
 
@@ -107,7 +110,8 @@ class DnsService:
             while True:
                 seen = self._observed.changes
                 await self._prepare_standby(sockets)
-                await trio.sleep(SAVE_INTERVAL_S)
+                replicas = sum(len(one.replicas) for one in (self._saved or Snapshot()).services)
+                await trio.sleep(min(max(SAVE_INTERVAL_S, replicas * SAVE_PER_REPLICA_S), SAVE_INTERVAL_S_MAX))
                 with trio.move_on_after(VERIFY_S):
                     await self._observed.wait_change(seen)
 

@@ -53,7 +53,7 @@ class Host:
 
 @pytest.fixture(autouse=True)
 def _no_flows(monkeypatch):
-    monkeypatch.setattr(iptables_sync, "list_flows", lambda _: [])
+    monkeypatch.setattr(iptables_sync, "list_flows", lambda *_, **__: [])
 
 
 @pytest.mark.parametrize("uses_nftables", [False, True])
