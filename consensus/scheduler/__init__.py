@@ -17,6 +17,9 @@ fails, it goes no further until a user deploys, rolls back or scales, but the ol
 (`serving_revision`). If old and new cannot run side by side (they publish a host port or write data; see
 `orca.model.storage`), the old one stops first.
 
+Two things shorten a rolling update. A replica may replace an old one before it is healthy, where that can be undone
+(`rollout_pacing`), and the next one is created while the current one starts (`upcoming_replicas`).
+
 A staged revision runs alongside the previous one until it is promoted (`staged_rollout`): either as a canary with a few
 replicas, or as a full set that receives no requests (blue-green). Until then the previous revision, its base, keeps
 serving: its allocations stay at full count, are replaced when lost, and never stop for a new one. The proxies split

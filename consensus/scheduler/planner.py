@@ -25,6 +25,7 @@ from consensus.scheduler.reconcile import (
     reconcile,
 )
 from consensus.scheduler.rollout_progress import evaluate_rollout
+from consensus.scheduler.upcoming_replicas import slots_to_announce
 from consensus.scheduler.volumes import volume_bounds
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, RolloutUpdate
@@ -149,6 +150,7 @@ class Planner:
             moves=balanced.moves,
             is_balanced=balanced.is_over,
             results=draft.results,
+            upcoming=_announce(situation, fleet, draft.placements, ids),
         )
         wake_at_ms = min(draft.wakes, default=None)
         return Plan(command=None if is_empty else command, blocked=draft.blocked, wake_at_ms=wake_at_ms)
@@ -243,6 +245,24 @@ def make_plan(
     return Planner().plan(state, beliefs, now_ms, ids, leads_since_ms=leads_since_ms, changes_max=changes_max)
 
 
+def _announce(
+    situation: SchedulingContext, fleet: NodeTable, placements: Sequence[Allocation], ids: IdSource
+) -> tuple[Allocation, ...]:
+    """Return the replicas that follow `placements`. Call it last, so that they take no room from anything."""
+    upcoming: list[Allocation] = []
+    by_service: dict[ServiceId, list[Allocation]] = {}
+    for one in placements:
+        by_service.setdefault(one.service, []).append(one)
+    for service, placed in by_service.items():
+        record = situation.state.services[service]
+        if slots := slots_to_announce(situation, record, placed):
+            for one in record.rollout.upcoming:
+                if all(other.slot != one.slot for other in placed):
+                    fleet.add(one.node, record.spec)
+            upcoming += place_slots(situation, fleet, record, record.current, slots, ids)[0]
+    return tuple(upcoming)
+
+
 def _planning_order(record: ServiceRecord) -> tuple[int, bool, ServiceId]:
     """Return the planning order: by priority, with volume readers after the writers that they follow."""
     spec = record.spec
@@ -294,13 +314,14 @@ def place_slots(
     placed: list[Allocation] = []
     obstacle = Blocker()
     spec = revision.spec
+    announced = {(one.revision, one.slot, one.node): one.id for one in record.rollout.upcoming}
     for chunk, bounds in _group_slots(situation.state, spec, pinned or {}, slots):
         nodes = choose_nodes(spec, fleet, len(chunk), bounds)
         gpus = fleet.newest_gpus(record.id, len(nodes))
         for slot, node, devices in zip(chunk, nodes, gpus, strict=False):
             placed.append(
                 Allocation(
-                    id=AllocationId(ids.fresh()),
+                    id=announced.get((revision.revision, slot, node)) or AllocationId(ids.fresh()),
                     service=record.id,
                     revision=revision.revision,
                     template=revision.template,

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -16,6 +16,13 @@ from consensus.scheduler.relocation_policy import (
     PlacementStatus,
     ReachableStatuses,
     unreachable_nodes,
+)
+from consensus.scheduler.rollout_pacing import (
+    PROBATION_S,
+    early_replacements,
+    is_probed,
+    is_promising,
+    restore_replaced,
 )
 from consensus.scheduler.serving_revision import Repair, duplicates, expected_slots, is_untouched, serving_revision
 from consensus.scheduler.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
@@ -31,13 +38,6 @@ from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import DependencyCondition, ServiceSpec
 from orca.model.storage import local_volumes, needs_exclusive_data, written_volumes
 from orca.model.units import WallMs
-
-UNPROBED_HEALTHY_S: Final = 1.0
-"""Minimum healthy time for an allocation without probes, which is ready as soon as it runs.
-
-A process that exits immediately (wrong command, missing variable) does so well within a second, and its rollout must
-not succeed first.
-"""
 
 
 class SchedulingContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,6 +83,8 @@ class ReconcileResult(msgspec.Struct, frozen=True, kw_only=True):
     pinned: dict[int, NodeId] = {}
     is_moving: bool = False
     better: dict[int, NodeId] = {}
+    is_between_steps: bool = False
+    """Another plan follows within a second, so bookkeeping is not worth a commit of its own."""
 
 
 class _ClassifiedAllocations(msgspec.Struct, kw_only=True):
@@ -158,11 +160,15 @@ def effective_order(spec: ServiceSpec) -> UpdateOrder:
     return UpdateOrder.STOP_FIRST if is_alone else spec.deploy.order
 
 
+def is_interchangeable(spec: ServiceSpec) -> bool:
+    """Return whether a replica can start at any time beside those of other revisions, without touching their data."""
+    is_tied = spec.is_job or spec.is_global or local_volumes(spec) or written_volumes(spec)
+    return not is_tied and effective_order(spec) is UpdateOrder.START_FIRST
+
+
 def healthy_after_ms(spec: ServiceSpec) -> int:
     """Return how long an allocation must be ready before it counts as healthy."""
-    has_test = spec.healthcheck is not None and bool(spec.healthcheck.command)  # the image may have none
-    is_unprobed = spec.startup is None and spec.readiness is None and not has_test
-    seconds = max(spec.deploy.min_healthy_time_s, UNPROBED_HEALTHY_S if is_unprobed else 0.0)
+    seconds = max(spec.deploy.min_healthy_time_s, 0.0 if is_probed(spec) else PROBATION_S)
     return math.ceil(seconds * 1000)
 
 
@@ -174,7 +180,7 @@ def is_healthy(status: AllocationStatus | None, spec: ServiceSpec, now_ms: WallM
         return spec.may_complete
     if is_healthy_on_completion(spec) or not is_ready(status) or status.ready_since_ms is None:
         return False
-    return now_ms - status.ready_since_ms >= healthy_after_ms(spec)
+    return not status.is_on_probation and now_ms - status.ready_since_ms >= healthy_after_ms(spec)
 
 
 def has_finished(status: AllocationStatus | None, spec: ServiceSpec) -> bool:
@@ -227,19 +233,24 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         return _reconcile_staged(situation, record, replicas, stage, kept, surplus, wait)
     keeps_old = _keeps_old(situation, record)
     repair = _repair_serving(situation, record, replicas, healthy, is_waiting=wait is not None)
+    if repair == Repair():
+        repair = _undo_early_stops(situation, record, replicas, kept, healthy)
     outdated_stops = list(repair.stops)
     if not keeps_old and not outdated_stops:
-        outdated_stops = _outdated_stops(situation, record, replicas, healthy, is_waiting=wait is not None)
+        early = early_replacements(record, kept, statuses, healthy, can_restore=_restorable(record) is not None)
+        outdated_stops = _outdated_stops(situation, record, replicas, healthy, early, is_waiting=wait is not None)
     filled = {*vacant, *(one.slot for one in kept)}
     slots, blocked = _missing_slots(situation, record, replicas, filled, outdated_stops, len(repair.slots))
     if slots and wait is not None:
         slots, blocked = (), wait.reason
+    is_between_steps = not (slots or outdated_stops) and any(is_promising(statuses.get(one.id)) for one in kept)
     return ReconcileResult(
         slots=slots,
         base=record.base if repair.slots else None,
         base_slots=repair.slots,
         stops=tuple(one.id for one in (*replicas.spent, *surplus, *outdated_stops)),
-        forgets=forgets,
+        forgets=() if is_between_steps else forgets,
+        is_between_steps=is_between_steps,
         healthy=healthy,
         is_settled=len(kept) + len(vacant) == healthy == wanted and (keeps_old or not replicas.outdated),
         blocked=blocked,
@@ -251,7 +262,8 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
             next_healthy_at(situation, record, replicas.outdated, (record.base or record.current).spec),
         ),
         is_moving=replicas.is_moving,
-        better={one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None},
+        better={one.slot: one.node for one in record.rollout.upcoming}
+        | {one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None},
     )
 
 
@@ -289,6 +301,28 @@ def _repair_serving(
         taken |= {one.slot for one in placed if one.template != base.template}
     slots = [slot for slot in expected_slots(record, base, placed, is_whole=is_whole) if slot not in taken]
     return Repair(slots=tuple(slots[: max(0, room)]), stops=tuple(stops))
+
+
+def _restorable(record: ServiceRecord) -> RevisionRecord | None:
+    """Return the revision that the update replaces, if a replica of it can be brought back once it has stopped."""
+    base = serving_revision(record) if record.rollout.promoted_at_ms is None else None
+    return base if base is not None and is_interchangeable(base.spec) and is_interchangeable(record.spec) else None
+
+
+def _undo_early_stops(
+    situation: SchedulingContext,
+    record: ServiceRecord,
+    replicas: _ClassifiedAllocations,
+    kept: list[Allocation],
+    healthy: int,
+) -> Repair:
+    base, statuses = _restorable(record), situation.statuses
+    if base is None or any(one.template == base.template for one in record.results):
+        return Repair()
+    unhealthy = [one for one in kept if not is_healthy(statuses.get(one.id), record.spec, situation.now_ms)]
+    return restore_replaced(
+        record, base, statuses, unhealthy=unhealthy, old=replicas.outdated, healthy=healthy, surge=_surge(record.spec)
+    )
 
 
 def _is_frozen(record: ServiceRecord, replicas: _ClassifiedAllocations) -> bool:
@@ -485,10 +519,11 @@ def _outdated_stops(
     record: ServiceRecord,
     replicas: _ClassifiedAllocations,
     healthy: int,
+    early: int,
     *,
     is_waiting: bool,
 ) -> list[Allocation]:
-    """Return the outdated allocations that can stop now, choosing the least useful."""
+    """Return the outdated allocations that can stop now, choosing the least useful. See `early_replacements`."""
     if _is_frozen(record, replicas):
         return []
     outdated = replicas.outdated
@@ -510,6 +545,7 @@ def _outdated_stops(
         # No replacement can start yet, so stopping an old allocation would only reduce capacity.
         unavailable = 0
     keep = max(0, record.replicas - unavailable - healthy - (len(replicas.outdated) - len(outdated)))
+    keep = max(keep - early, 0 if healthy else min(keep, 1))
     serving.sort(key=lambda one: _usefulness(one, record.spec, situation))
     return useless + serving[keep:]
 

@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.scheduler.feasible import Blocker
 from consensus.scheduler.reconcile import ReconcileResult, SchedulingContext, has_finished, healthy_after_ms
+from consensus.scheduler.rollout_pacing import is_promising
 from consensus.scheduler.staged_rollout import describe, desired_new_replicas, promotes_at_ms
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import RolloutUpdate
@@ -109,7 +110,7 @@ def _evaluate_progress(
 ) -> tuple[RolloutUpdate | None, WallMs | None]:
     rollout, now_ms = record.rollout, situation.now_ms
     extension = WallMs(now_ms + progress_deadline_ms(record))
-    if need.healthy > rollout.healthy:
+    if need.healthy > rollout.healthy and not (need.is_between_steps and rollout.healthy):
         return _update(record, RolloutState.PROGRESSING, need.healthy, extension, ""), extension
     # Time without a leader (a restart, an election) does not count against the deadline.
     deadline_at_ms = max(rollout.deadline_at_ms, WallMs(situation.leads_since_ms + progress_deadline_ms(record)))
@@ -177,6 +178,8 @@ def _is_crash_looping(status: AllocationStatus, record: ServiceRecord) -> bool:
     """Return whether an allocation has restarted many times and its last run never became healthy."""
     if status.phase is not Phase.BACKOFF or status.restarts < CRASH_LOOP_RESTARTS:
         return False
+    if status.is_on_probation:
+        return True
     if status.ready_since_ms is None or status.since_ms - status.ready_since_ms < healthy_after_ms(record.spec):
         return True
     # `ready_since_ms` may be from an earlier run that was ready for a moment, if the later ones exited too soon.
@@ -188,11 +191,11 @@ def _is_busy(situation: SchedulingContext, record: ServiceRecord) -> bool:
     """Return whether an allocation is doing work that the rollout deadline does not cover.
 
     An image pull has its own deadline and reports progress, a run-to-completion job may take hours, and a health
-    check has its own start period and retries.
+    check has its own start period and retries. A replica on probation only has to keep running.
     """
     busy = {Phase.PREPARING, Phase.RUNNING} if is_healthy_on_completion(record.spec) else {Phase.PREPARING}
     return any(
-        status is not None and (status.phase in busy or status.health is Health.STARTING)
+        status is not None and (status.phase in busy or status.health is Health.STARTING or is_promising(status))
         for _, status in _new_allocations(situation, record)
     )
 

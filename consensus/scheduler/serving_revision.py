@@ -2,7 +2,7 @@
 
 An update that waits for a dependency, has failed, or has no healthy replica yet must not cost the service its failover.
 The old revision is only ever replaced, though, never brought back: not after the user stopped it, not after it has
-finished, and not on data that a newer revision may have converted.
+finished, and not on data that a newer revision may have converted. `rollout_pacing` has the one exception.
 """
 
 from collections.abc import Callable, Sequence

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from orca import compat
-from orca.model.allocation import Phase
+from orca.model.allocation import Allocation, Phase
 from orca.model.core_api_view import RolloutState, ServiceChange
 from orca.model.event import Severity
 from orca.model.ids import (
@@ -74,7 +74,7 @@ class RolloutRecord(Record, frozen=True, kw_only=True):
     `healthy` is the highest number of healthy new replicas so far; each increase extends `deadline_at_ms`. `base` is
     the last complete revision. `promoted_at_ms` is when a staged revision was promoted. `is_way_back` marks an
     automatic rollback. `waits_for` is the service that must complete before a replica starts (`handlers.deploy_jobs`).
-    `step` is the number of completed canary steps.
+    `step` is the number of completed canary steps. For `upcoming` (schema 3), see `scheduler.upcoming_replicas`.
     """
 
     revision: SpecRevision
@@ -90,6 +90,7 @@ class RolloutRecord(Record, frozen=True, kw_only=True):
     is_way_back: bool = False
     waits_for: ServiceId | None = None
     step: int = 0
+    upcoming: tuple[Allocation, ...] = ()
 
 
 class MaintenanceRecord(Record, frozen=True, kw_only=True):

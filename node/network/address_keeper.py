@@ -60,7 +60,7 @@ class AddressKeeper:
 
         address = acquire()
         if address is None:
-            silent = await self._release(self.leases.releasable(self._state().allocations))
+            silent = await self._release(self._releasable())
             if (address := acquire()) is None:
                 raise _no_free_address(subnet, silent)
         try:
@@ -102,9 +102,14 @@ class AddressKeeper:
         earlier: dict[str, Lease] = {}
         while True:
             await trio.sleep(RELEASE_INTERVAL_S)
-            unused = self.leases.releasable(self._state().allocations)
+            unused = self._releasable()
             await self._release({address: one for address, one in unused.items() if earlier.get(address) == one})
             earlier = unused
+
+    def _releasable(self) -> dict[str, Lease]:
+        state = self._state()
+        upcoming = (one.id for record in state.services.values() for one in record.rollout.upcoming)
+        return self.leases.releasable({*state.allocations, *upcoming})
 
     async def _release(self, leases: dict[str, Lease]) -> list[str]:
         """Return the nodes that prevent it."""

@@ -32,7 +32,8 @@ class Lease(msgspec.Struct, frozen=True):
 
 def owner_of(state: ClusterState, allocation: AllocationId) -> str:
     """Return the owner of an allocation's addresses. The runs of one job share theirs, or they would use up all."""
-    placed = state.allocations.get(allocation)
+    upcoming = (one for record in state.services.values() for one in record.rollout.upcoming if one.id == allocation)
+    placed = state.allocations.get(allocation) or next(upcoming, None)
     record = None if placed is None else state.services.get(placed.service)
     if placed is None or record is None:
         return allocation

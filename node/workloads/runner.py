@@ -6,6 +6,7 @@ from typing import assert_never
 
 import msgspec
 
+from consensus.scheduler.rollout_pacing import needs_probation
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.event_identity import EventDraft
@@ -15,8 +16,10 @@ from node.runtime.interface import Runtime, RuntimeEvent, RuntimeStateChanged, W
 from node.store.finished_jobs import FinishedJobs
 from node.workloads.disconnect.driver import DisconnectMonitor
 from node.workloads.disconnect.policy import merge_permits
+from node.workloads.early_creation import EarlyCreation
 from node.workloads.finished_job_disk_writer import JobJournal
 from node.workloads.health.machine import HealthTransition
+from node.workloads.health.probation import Probation
 from node.workloads.health.probe_runner import HealthDriver, exec_through
 from node.workloads.health.probe_selection import ProbeSet, probes_of
 from node.workloads.previous_logs.keeper import PreviousLogs
@@ -94,6 +97,8 @@ class ReplicaRunner:
             self._observed.put_status(status)  # final, so the reconciler never reports them again
         self.journal = JobJournal(jobs, cluster.local_node)
         self.health = HealthDriver(clock, None if docker is None else docker.pause_gate)
+        self.probation = Probation(self._publish_again)
+        self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
         self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler)
         self.singletons = make_singletons(
@@ -110,13 +115,16 @@ class ReplicaRunner:
         """Carry out an effect of the reconciler that concerns other components."""
         match effect:
             case StartProbes():
+                self._begin_probation(effect)
                 self._start_probes(effect)
             case StopProbes():
+                self.probation.interrupt(effect.allocation)
                 self.health.stop(effect.allocation)
             case StatusChanged():
                 self._put_status(effect.status)
                 self.singletons.on_status(effect.status)
             case StatusDropped():
+                self.probation.forget(effect.allocation)
                 self._observed.drop_status(effect.allocation)
                 self._cluster.membership.drop_status(effect.allocation)
                 self.journal.add(effect.allocation)
@@ -128,6 +136,8 @@ class ReplicaRunner:
 
     async def workload(self, assignment: Assignment) -> Workload:
         """Prepare a start. Raises NotAvailableError."""
+        if self.early is not None:
+            await self.early.wait(assignment.allocation.id)
         return await self._builder.build(assignment)
 
     async def drain(self, assignment: Assignment, timeout_s: float) -> None:
@@ -146,6 +156,8 @@ class ReplicaRunner:
 
     async def forget_files(self, allocation: AllocationId) -> None:
         """Clean up after a removal."""
+        if self.early is not None:
+            self.early.forget(allocation)
         await self._builder.clean_up(allocation)
 
     def on_runtime_event(self, event: RuntimeEvent) -> None:
@@ -160,6 +172,8 @@ class ReplicaRunner:
         state = self._cluster.replica.state
         if state.revision > 0:
             self.previous_logs.on_state()
+        if self.early is not None:
+            self.early.on_state()
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
         permits = self.ownership.fence.restrict(state, permits)
         if why := self._cluster.removal.eviction:
@@ -174,7 +188,14 @@ class ReplicaRunner:
         for status in [one for one in self._observed.statuses.values() if one.node == self._node]:
             self._put_status(status)
 
+    def _publish_again(self, allocation: AllocationId) -> None:
+        if (status := self._observed.statuses.get(allocation)) is not None:
+            self._put_status(status)
+
     def _put_status(self, status: AllocationStatus) -> None:
+        has_only_exited = status.ready_since_ms is None and status.exit_code is not None  # too soon to be watched
+        is_on_probation = status.allocation in self.probation or (has_only_exited and self._is_new(status.allocation))
+        status = msgspec.structs.replace(status, is_on_probation=is_on_probation)
         if status.phase in {Phase.RUNNING, Phase.STOPPING}:
             status = msgspec.structs.replace(status, address=self._traffic.address_of(status.allocation))
         before = self._observed.statuses.get(status.allocation)
@@ -186,6 +207,18 @@ class ReplicaRunner:
         if affects_routes(before, status):
             self._traffic.publish_routes()
         self._cluster.replica.observed_state_changed()
+
+    def _is_new(self, allocation: AllocationId) -> bool:
+        state = self._cluster.replica.state
+        placed = state.allocations.get(allocation)
+        record = None if placed is None else state.services.get(placed.service)
+        return placed is not None and record is not None and needs_probation(record, placed)
+
+    def _begin_probation(self, effect: StartProbes) -> None:
+        if self._is_new(effect.allocation):
+            self.probation.begin(effect.allocation, self._runtimes[effect.spec.runtime])
+        else:
+            self.probation.forget(effect.allocation)
 
     def _start_probes(self, effect: StartProbes) -> None:
         spec, endpoints = effect.spec, effect.endpoints

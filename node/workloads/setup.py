@@ -136,6 +136,7 @@ class Workloads:
                 "volume monitor": self._volume_monitor.run,
                 "volume ownership": runner.ownership.confirm,
                 "previous logs": runner.previous_logs.run,
+                **({} if runner.early is None else {"early creation": runner.early.run}),
                 "GPU monitor": self.gpus.run,
                 **self.images.tasks(cluster.changes.decided, self._context.config.store.unused_images_kept_s),
             },
@@ -146,6 +147,7 @@ class Workloads:
         """Start the components whose failure stops the node."""
         await nursery.start(self._runner.journal.run)
         await nursery.start(self._runner.health.run)
+        await nursery.start(self._runner.probation.run)
         await nursery.start(self._runner.reconciler.run)
 
     def runtime_tasks(self) -> Tasks:

@@ -87,6 +87,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     ("exit code 1 (3 restarts)"). `since_ms` is the last change of phase or readiness, and `ready_since_ms` the last
     time it became ready. `address` is a running container's address in the cluster network, if it has one.
     `is_unknown` means that its runtime is unavailable: it keeps its traffic, but does not count as healthy.
+    `is_on_probation` means that its latest run is not known to have lasted a second; it is set only in a rollout.
     """
 
     allocation: AllocationId
@@ -108,3 +109,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     health: Health | None = None
     address: str = ""
     is_unknown: bool = False
+    is_on_probation: bool = False

@@ -126,6 +126,34 @@ def test_containers_of_a_killed_node_keep_serving(cluster, web):
     cluster.orca("rm", "--yes", "patient")
 
 
+def test_update_whose_later_replicas_crash_fails_at_full_strength_across_a_leader_change(cluster, web):
+    leader, service, patient = cluster.leader(), "default/flaky", 'disconnect = { replace_after = "5m" }'
+    observer = cluster.others(leader)[0]
+    observer.deploy(worker("flaky", "exec sleep 1000", replicas=3, more=patient))
+    only_first = "env | grep -qx ORCA_SLOT=1 && exec sleep 1000; sleep 0.2; exit 7"
+    observer.deploy(worker("flaky", only_first, replicas=3, more=patient), "--detach")
+
+    def working():
+        labels = [one.container["Config"]["Labels"] for one in cluster.replicas(service)]
+        count = sum("1" in {one["orca.revision"], one["orca.slot"]} for one in labels)
+        assert count, "the service is down"
+        return count
+
+    def has_failed():
+        state = observer.ask(f"/v1/services/{service}")["service"]["rollout"]["state"]
+        assert state != "completed"
+        return state == "failed"
+
+    wait_for(lambda: working() and any(one["restarts"] for one in observed_replicas(observer, service)), "one crashes")
+    leader.kill()
+    cluster.heal()
+    wait_for(lambda: working() and has_failed(), "the rollout fails")
+    wait_for(lambda: working() >= 3, "the old revision makes up for the crashed replicas")
+    cluster.orca("rm", "--yes", "flaky")
+    listing = ("ps", "-aq", "--filter", f"label=orca.service={service}")
+    wait_for(lambda: not any(host.docker(*listing) for host in cluster.live), "no container is left")
+
+
 def test_leader_power_loss_fails_no_request_after_three_seconds(cluster, web):
     lost = cluster.leader()
     first, second = cluster.others(lost)

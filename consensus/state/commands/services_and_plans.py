@@ -148,10 +148,10 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     """A scheduler plan, computed from the state at revision `base`.
 
     It is rejected if any scheduler input has changed since. `is_balanced` means that no move is worthwhile.
-    `results` replace those of their service.
+    `results` replace those of their service. `upcoming` replicas are announced, but not placed yet.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"results": 3}
+    fields_since: ClassVar[dict[str, int]] = {"results": 3, "upcoming": 3}
 
     base: StateRevision
     placements: tuple[Allocation, ...] = ()
@@ -162,6 +162,7 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     moves: tuple[Move, ...] = ()
     is_balanced: bool = False
     results: dict[ServiceId, tuple[JobResult, ...]] = msgspec.field(default_factory=dict)
+    upcoming: tuple[Allocation, ...] = ()
 
 
 ServiceCommand: TypeAlias = (

@@ -42,6 +42,7 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
     for service, results in plan.results.items():
         if service in state.services:
             state.services[service] = msgspec.structs.replace(state.services[service], results=results)
+    _update_upcoming(state, plan)
     for update in plan.rollouts:
         _update_rollout(state, update, plan.at_ms)
     forget_removed(state)
@@ -84,6 +85,20 @@ def _check(state: ClusterState, plan: CommitPlan) -> None:
             raise CommandRejected("conflict", f"the plan refers to {allocation}, which does not exist")
 
 
+def _update_upcoming(state: ClusterState, plan: CommitPlan) -> None:
+    """Add the plan's upcoming replicas to their rollouts, and drop those whose slot it fills."""
+    for service in dict.fromkeys(one.service for one in plan.placements):
+        record = state.services[service]
+        if not (record.rollout.upcoming or plan.upcoming):
+            continue
+        current = (service, record.current.revision)
+        filled = {one.slot for one in plan.placements if (one.service, one.revision) == current}
+        added = (one for one in plan.upcoming if (one.service, one.revision) == current)
+        upcoming = tuple(one for one in (*record.rollout.upcoming, *added) if one.slot not in filled)
+        rollout = msgspec.structs.replace(record.rollout, upcoming=upcoming)
+        state.services[service] = msgspec.structs.replace(record, rollout=rollout)
+
+
 def _update_rollout(state: ClusterState, update: RolloutUpdate, at_ms: WallMs) -> None:
     record = state.services.get(update.service)
     if record is None or record.current.revision != update.revision:
@@ -100,6 +115,7 @@ def _update_rollout(state: ClusterState, update: RolloutUpdate, at_ms: WallMs) -
         message=update.message or (record.rollout.message if record.rollout.is_way_back else ""),
         ended_at_ms=None if update.state is RolloutState.PROGRESSING else at_ms,
         is_paused=record.rollout.is_paused and not is_complete,
+        upcoming=record.rollout.upcoming if update.state is RolloutState.PROGRESSING else (),
     )
     changed = state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
     settle_waiting(state, changed, at_ms)

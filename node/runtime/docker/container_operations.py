@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 INIT_PROGRAMS: Final = frozenset({"init", "systemd", "s6-svscan"})
 REMOVAL_POLL_S: Final = 0.1
 REMOVAL_POLLS_MAX: Final = 250
+_last_config: dict[str, dict[str, Any]] = {}
+"""By image ID, which fixes the content. The containerd store is slow to inspect, and replicas come in series."""
 
 
 def create(
@@ -68,9 +70,17 @@ def _has_own_init(client: "docker.APIClient", body: dict[str, Any]) -> bool:
     """Return whether the container starts an init system, such as s6-overlay, which runs only as PID 1."""
     image: dict[str, Any] = {}
     if "Entrypoint" not in body:
-        image = client.inspect_image(body["Image"]).get("Config") or {}  # type: ignore[no-untyped-call]
+        image = _image_config(client, body["Image"])
     command = body.get("Entrypoint") or image.get("Entrypoint") or body.get("Cmd") or image.get("Cmd") or [""]
     return posixpath.basename(command[0]) in INIT_PROGRAMS
+
+
+def _image_config(client: "docker.APIClient", image: str) -> dict[str, Any]:
+    config = _last_config.get(image) or client.inspect_image(image).get("Config") or {}  # type: ignore[no-untyped-call]
+    if image.startswith("sha256:"):
+        _last_config.clear()
+        _last_config[image] = config
+    return config
 
 
 def _connect(client: "docker.APIClient", container: str, network: str, endpoint: dict[str, Any]) -> None:

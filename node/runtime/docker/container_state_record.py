@@ -1,5 +1,6 @@
 """Cached state of this node's containers, updated by engine events. No I/O."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -17,7 +18,7 @@ class Record:
     `workload` is kept until the first successful start, to recreate the container if the engine has no init binary.
     `is_ending` means that Orca is stopping it. `addresses` holds its known addresses. `changed` is set on the next
     event. `is_displaced` means that it is stopping because it has lost a shared namespace. `leased` are the networks
-    in which its next start is known to use a leased address.
+    in which its next start is known to use a leased address. Until `fresh_until`, its first start needs no checks.
     """
 
     allocation: AllocationId
@@ -32,7 +33,13 @@ class Record:
     workload: Workload | None = None
     addresses: Mapping[str, Attachment] = field(default_factory=dict)
     leased: frozenset[str] = frozenset()
+    fresh_until: float = -math.inf
     changed: trio.Event = field(default_factory=trio.Event)
+
+    @property
+    def is_fresh(self) -> bool:
+        """Whether it was created moments ago, and no start has been attempted."""
+        return not self.is_removed and trio.current_time() < self.fresh_until
 
     def notify(self) -> None:
         """Wake the tasks waiting for a change."""

@@ -93,6 +93,8 @@ class Images:
         self._borrow_pinned: FetchPinnedFromPeer | None = None
         self._stored_logins: StoredLogins | None = None
         self._pulls: dict[_PullKey, _Pull] = {}
+        self._last_prepared: tuple[ImagePin, str] | None = None
+        """A pin and its ID. If that image is removed, the start fails and is prepared again."""
 
     def use_cluster(self, borrow_pinned: FetchPinnedFromPeer, stored_logins: StoredLogins) -> None:
         """Use the cluster's registry logins, and fetch images from other nodes if they cannot be pulled."""
@@ -114,7 +116,9 @@ class Images:
                 await self._inventory.hold(found)
                 if pin.is_local:  # no registry could supply it again
                     await self._inventory.keep(found)
+                self._last_prepared = pin, found.id
                 return
+            self._last_prepared = None
         elif policy is not PullPolicy.ALWAYS:
             try:
                 await self._calls.query("inspect_image", partial(_inspect, image))
@@ -126,6 +130,8 @@ class Images:
 
     async def pinned_id(self, image: str, pin: ImagePin) -> str:
         """Return the engine's ID of a pinned image. Raises ImageNotFoundError."""
+        if self._last_prepared is not None and self._last_prepared[0] == pin:
+            return self._last_prepared[1]
         found = await self._inventory.find(image, pin)
         if found is None:
             raise _pin_missing(image, pin)

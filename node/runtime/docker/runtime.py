@@ -91,6 +91,8 @@ RECONNECT_MAX_S: Final = 2.0
 INSPECT_TIMEOUT_S: Final = 2.0
 REMOVAL_TIMEOUT_S: Final = 30.0
 FOREIGN_ADDRESS_STOP_S: Final = 2.0
+FRESH_S: Final = 3.0
+"""A container that was created ahead of its turn has its image and networks checked again only after this long."""
 SIGKILL_EXIT_CODE: Final = 137
 _VACANT: Final[Mapping[str, Attachment]] = MappingProxyType({})
 """The addresses of a container that is known to have stopped, until its next inspection."""
@@ -358,7 +360,9 @@ class DockerRuntime:
 
     async def prepare(self, workload: Workload, progress: Progress) -> None:
         """Ensure that the image is on this node. Raises ImageNotFoundError."""
-        await self.fetch_image(workload.spec, progress)
+        known = self._records.get(workload.allocation)
+        if known is None or not known.is_fresh:
+            await self.fetch_image(workload.spec, progress)
 
     async def fetch_image(self, spec: ServiceSpec, progress: Progress) -> None:
         """Like `prepare`, for a replica that is not placed here yet."""
@@ -375,7 +379,7 @@ class DockerRuntime:
         known = self._records.get(workload.allocation)
         if known is not None and not known.is_removed:
             has_lost_owner = shared_namespaces.has_lost_owner(known, self._records.values())
-            if not has_lost_owner and await self._renew_addresses(known, workload):
+            if not has_lost_owner and (known.is_fresh or await self._renew_addresses(known, workload)):
                 return
             await self.remove(workload.allocation)
         volumes = await self._volumes.ensure(workload.spec)
@@ -428,6 +432,7 @@ class DockerRuntime:
             if record is None or record.container != container:
                 record = self._add(workload.allocation, container, names, body["Labels"])
             record.workload, record.leased = workload, frozenset(filter(addresses.get, addresses))
+            record.fresh_until = trio.current_time() + FRESH_S
 
     async def start(self, allocation: AllocationId) -> None:
         """Start the container, or restart it if it has exited."""
@@ -449,7 +454,7 @@ class DockerRuntime:
                 raise RuntimeFailedError(f"the post_start {failure}")
 
     async def _start(self, record: Record) -> None:
-        record.is_ending = False
+        record.is_ending, record.fresh_until = False, -math.inf
         self._oom_log.forget(record.container)
         await self._vacate_addresses(record)
         await self.calls.change("start", record.allocation, lambda client: client.start(record.container))

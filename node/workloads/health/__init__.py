@@ -12,5 +12,5 @@ boots.
 
 `probe_selection` turns a Docker health check, from the spec or the image, into a readiness probe with a start period.
 `probe_runner` runs the HTTP, TCP and exec checks and never raises: every failure becomes a result with a message.
-`HealthDriver` runs one task per watched allocation.
+`HealthDriver` runs one task per watched allocation. `probation` confirms that a new replica survived its first second.
 """

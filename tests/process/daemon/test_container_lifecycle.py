@@ -62,6 +62,7 @@ def test_failed_update_reports_the_crash_and_the_old_revision_keeps_serving(node
     assert not failures(responses)
     assert set(responses) == {"two"}
     assert node.service("default/web")["rollout"]["state"] == "failed"
+    until(lambda: len(node.containers(service="default/web", every=True)) == 3, "the unstarted replica is removed")
 
 
 def test_rollback_makes_the_last_good_revision_the_newest(node: Node) -> None:
