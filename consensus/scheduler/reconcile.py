@@ -24,6 +24,7 @@ from consensus.scheduler.rollout_pacing import (
     is_promising,
     restore_replaced,
 )
+from consensus.scheduler.run_overlap import run_ahead_of
 from consensus.scheduler.serving_revision import Repair, duplicates, expected_slots, is_untouched, serving_revision
 from consensus.scheduler.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
 from consensus.state.cluster import ClusterState, ServiceRecord
@@ -603,6 +604,8 @@ def pending_prerequisite(record: ServiceRecord) -> UnmetDependency | None:
 
 def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> UnmetDependency | None:
     """Return the first unmet dependency. As in Compose, they order only the start, not later replacements."""
+    if (ahead := run_ahead_of(situation.state, situation.statuses, record)) is not None:
+        return UnmetDependency(ahead, f"waiting for {display_name(ahead)} to end, because runs may not overlap")
     if not record.spec.is_job and _has_started(situation, record):
         return None
     for dependency in record.spec.depends_on:

@@ -13,7 +13,7 @@ from consensus.state.commands import RolloutUpdate
 from orca.model.allocation import AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import display_name
-from orca.model.job_derivation import is_healthy_on_completion
+from orca.model.job_derivation import is_healthy_on_completion, is_run
 from orca.model.spec import DependencyCondition, RestartPolicy
 from orca.model.units import WallMs, format_duration
 
@@ -227,6 +227,8 @@ def _awaits_its_turn(
 def _may_still_be_met(situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult) -> bool:
     """Return whether the awaited dependency is itself still rolling out, or is expected to finish."""
     other = situation.state.services.get(need.awaits) if need.awaits is not None else None
+    if other is not None and is_run(record.spec):
+        return True  # it waits for its turn
     if other is None or other.is_stopped or other.rollout.state is RolloutState.FAILED:
         return False
     awaits_exit = other.spec.restart.may_finish and any(

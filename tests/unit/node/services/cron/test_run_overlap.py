@@ -57,3 +57,17 @@ def test_replacement_and_time_limit_spare_hooks_and_other_commands(kind):
     assert jobs.ask(decide, 60).removes == ended
     assert not jobs.ask(timed_out_runs, 599)
     assert tuple(one.id for one in jobs.ask(timed_out_runs, 600)) == ended
+
+
+def test_runs_that_are_submitted_together_take_turns_beyond_their_deadline():
+    jobs = Jobs.of(OverlapPolicy.FORBID)
+    waiting = {jobs.submit(kind) for kind in KINDS[:4]}
+    while waiting:
+        jobs.think_all()
+        (run,) = (one for one in waiting if jobs.copies(one))
+        jobs.advance(run, Phase.RUNNING)
+        jobs.at_ms += 130_000
+        jobs.think_all()
+        waiting.remove(run)
+        assert not any(map(jobs.copies, waiting))
+        jobs.advance(run, Phase.COMPLETED)
