@@ -4,11 +4,17 @@ A command may fail or time out during a fault, and may still take effect later. 
 which `finish` repeats after the faults have stopped until they succeed. Without them, Orca must converge by itself.
 """
 
+import contextlib
 import itertools
+import secrets
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from pathlib import Path
 
+from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
+from tests.system.chaos.workload import SEED_JOB
 
 TIMEOUT = ("--timeout", "20s")
 PATIENT = ("--timeout", "90s")
@@ -20,13 +26,14 @@ class Operator:
     `failed_deploys` are the services whose old revision has to keep serving.
     """
 
-    def __init__(self, cluster, workload, rows, history):
+    def __init__(self, cluster, workload, rows, job_runs, history):
         self.host = cluster.hosts[0]
         self.homes = {}
         self.failed_deploys = []
         self._cluster = cluster
         self._workload = workload
         self._rows = rows
+        self._job_runs = job_runs
         self._history = history
         self._numbers = itertools.count(1)
         self._follow_ups = []
@@ -75,6 +82,57 @@ class Operator:
         if self._deploy([broken], *TIMEOUT):
             self._history.violate(f"false success: a release of {service.name} that cannot start was deployed")
         self.failed_deploys.append(service)
+
+    def failed_migration(self, service, _):
+        """The release is not declared, so any response from it fails the run."""
+        self._unsettled.add(service.project)
+        unmigrated = replace(
+            service, release=service.release._replace(env="unmigrated"), declared=set(), migration="exit 1"
+        )
+        if self._deploy([unmigrated], *TIMEOUT):
+            self._history.violate(f"false success: {service.name} was deployed although its migration failed")
+        self.failed_deploys.append(service)
+
+    def overlapping_deploys(self, service, step):
+        """Hold one deploy in its build until a later one has ended."""
+        gate, host = f"gate-{secrets.token_hex(4)}", self.host_of(step)
+        wait = f"until test -e /{gate}; do sleep 0.2; done"
+        older = replace(service, release=service.release._replace(env="overtaken"), declared=set(), build_step=wait)
+        with ThreadPoolExecutor(1) as pool:
+            slow = pool.submit(self._orca, "deploy", self._workload.write_files(host, [older]), *PATIENT, host=host)
+            root = wait_for(lambda: slow.done() or _root_of_process(wait), "the older deploy is building")
+            assert not slow.done(), "the older deploy ended before its build"
+            try:
+                self.deploy(service, step)
+            finally:
+                (root / gate).touch()
+            if slow.result():
+                self._history.violate(f"false success: a deploy of {service.name} succeeded after a later one")
+
+    def seed_job(self, service, _):
+        """Complete a one-shot on the host of `service`. Cordons put it there, so that it could run elsewhere later."""
+        others, runs = self._cluster.others(self.homes[service.role]), len(self._job_runs.hosts)
+        if runs:
+            assert self._orca("rm", "--yes", SEED_JOB, *PATIENT)
+        assert all(self._orca("cordon", one.name) for one in others)
+        assert self._orca("deploy", self._workload.write_seed_job(self.host, runs + 1), *PATIENT)
+
+        def is_completed(host):
+            found = host.get(f"/v1/allocations?service={SEED_JOB}").get("allocations", ())
+            return len(self._job_runs.hosts) > runs and any(one["phase"] == "completed" for one in found)
+
+        wait_for(lambda: all(map(is_completed, self._cluster.hosts)), "the seed job has completed")
+        assert all(self._orca("uncordon", one.name) for one in others)
+
+    def grow_log(self, *_):
+        """Make changes until a node with a full disk has used up the space that its Raft log had reserved."""
+
+        def is_rejected():
+            self.host.orca("secrets", "set", "ballast", stdin=secrets.token_hex(30_000))
+            nodes = self.host.get("/v1/status").get("nodes", ())
+            return any(not one["facts"]["accepts_work"] for one in nodes)
+
+        wait_for(is_rejected, "a node reports that it cannot store changes")
 
     def rename(self, service, step):
         if step.variant == "without --prune":
@@ -266,3 +324,12 @@ class Operator:
         result = f"exit code {done.code}: {ending[:400]}" if done.code else "ok"
         self._history.note(f"  {host.name}$ {program} {' '.join(words)}: {result}")
         return done.code == 0
+
+
+def _root_of_process(argument):
+    """Return the root directory of a process with that argument, on any host."""
+    for process in sorted(Path("/proc").glob("[0-9]*"), key=lambda one: int(one.name)):
+        with contextlib.suppress(OSError):
+            if argument.encode() in (process / "cmdline").read_bytes().split(b"\0"):
+                return process / "root"
+    return None

@@ -66,6 +66,19 @@ class Rows:
             self._history.violate(f"lost data: {role} lacks {len(lost)} of {len(expected)} rows, written {period}")
 
 
+class JobRuns:
+    """A one-shot that has completed never runs again."""
+
+    def __init__(self, history):
+        self.hosts = {}
+        self._history = history
+
+    def judge(self, outcome):
+        if first := self.hosts.get(outcome.name):
+            self._history.violate(f"repeated job: {outcome.name} ran on {first}, and again on {outcome.host}")
+        self.hosts[outcome.name] = outcome.host
+
+
 def check_one_server_per_volume(tag, history):
     """Count Postgres servers in the process table, which needs no working engine and covers all hosts at once."""
     containers = collections.defaultdict(set)

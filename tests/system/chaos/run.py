@@ -13,12 +13,12 @@ from tests.support.hosts.host import WAIT_S
 from tests.support.hosts.releases import export_commit
 from tests.support.waiting import pause
 from tests.system.chaos.actions import Operator
-from tests.system.chaos.checks import Health, Responses, Rows, check_one_server_per_volume, is_healthy
+from tests.system.chaos.checks import Health, JobRuns, Responses, Rows, check_one_server_per_volume, is_healthy
 from tests.system.chaos.faults import Faults, own_disk
 from tests.system.chaos.history import History
-from tests.system.chaos.schedule import FAULTS, episodes
+from tests.system.chaos.schedule import EXPECTATIONS, FAULTS, episodes
 from tests.system.chaos.traffic import REPORT_PORT, Traffic
-from tests.system.chaos.workload import DATABASES, Workload, protocols_of
+from tests.system.chaos.workload import CLIENT, DATABASES, SEED_JOB, Workload, protocols_of
 
 
 @contextlib.contextmanager
@@ -45,9 +45,10 @@ class Run:
         history = self._history = History(echo)
         self._workload = Workload(cluster.registry, self._tag, (cluster.client.address, REPORT_PORT))
         self._responses, self._rows, self._health = Responses(self._workload, history), Rows(history), Health(history)
+        self._job_runs = JobRuns(history)
         self._traffic = Traffic(cluster, self._judge)
         self._faults = Faults(cluster, history)
-        self._operator = Operator(cluster, self._workload, self._rows, history)
+        self._operator = Operator(cluster, self._workload, self._rows, self._job_runs, history)
         self._unsettled = ""
         self._stopping = threading.Event()
         self._threads = []
@@ -105,8 +106,34 @@ class Run:
                 return
             if step.kind in FAULTS:
                 self._faults.inject(operator.host_of(step), step)
+            elif step.kind in EXPECTATIONS:
+                self._history.note(f"expect: {step}")
+                getattr(self, f"_{step.kind}")(self._workload.services[step.subject])
             else:
                 operator.perform(step)
+
+    def _fails_over(self, service):
+        hosts = [one for one in self._cluster.hosts if one not in self._faults.affected]
+        self._wait(
+            lambda: sum(len(one.container_ids(service.id)) for one in hosts) >= service.replicas,
+            f"the other hosts run every replica of {service.name}",
+        )
+        self._wait_for_responses(service, "that has no fault", hosts=hosts)
+
+    def _keeps_routing(self, service):
+        self._wait(
+            lambda: all(
+                one.release == service.release for one in self._wait_for_responses(service, "during the fault")
+            ),
+            f"every host reaches the new release of {service.name} during the fault",
+        )
+
+    def _spreads_again(self, service):
+        self._faults.heal()
+        self._wait(
+            lambda: all(len(one.container_ids(service.id)) == 1 for one in self._cluster.hosts),
+            f"each host runs one replica of {service.name} again",
+        )
 
     def _converge(self):
         for service in self._operator.failed_deploys:
@@ -137,7 +164,7 @@ class Run:
         """Return the containers of each service, once they are what every node reports and the files ask for."""
         wanted = {one.id: one.replicas for one in self._workload.services.values()}
         for host in self._cluster.hosts:
-            views = [one for one in host.get("/v1/services").get("services", ()) if one["name"] != "client"]
+            views = [one for one in host.get("/v1/services").get("services", ()) if one["id"] not in {CLIENT, SEED_JOB}]
             if {one["id"]: one["replicas"] for one in views} != wanted:
                 return self._is_unsettled(f"{host.name} reports {views}")
             # The crash-loop alert counts past restarts, so it rightly outlasts a few power cuts in a row.
@@ -153,16 +180,16 @@ class Run:
         for replica in self._cluster.replicas():
             found.setdefault(replica.container["Config"]["Labels"]["orca.service"], []).append(replica)
         running = {service: [one.host.name for one in replicas] for service, replicas in found.items()}
-        is_exact = {service: len(hosts) for service, hosts in running.items()} == wanted | {"shop/client": 3}
+        is_exact = {service: len(hosts) for service, hosts in running.items()} == wanted | {CLIENT: 3}
         return found if is_exact else self._is_unsettled(f"the engines run {running}")
 
     def _is_unsettled(self, reason):
         self._unsettled = reason
 
-    def _wait_for_responses(self, service, when, since=None):
+    def _wait_for_responses(self, service, when, since=None, hosts=None):
         """Return a response to a new request from each host over each protocol."""
-        since = since or time.time()
-        keys = [(host.name, service.name, via) for host in self._cluster.hosts for via in protocols_of(service.role)]
+        since, hosts = since or time.time(), hosts or self._cluster.hosts
+        keys = [(host.name, service.name, via) for host in hosts for via in protocols_of(service.role)]
 
         def responses():
             outcomes = [self._traffic.latest.get(key) for key in keys]
@@ -185,7 +212,7 @@ class Run:
             pause(interval_s)
 
     def _judge(self, outcome):
-        for check in (self._responses, self._rows, self._health):
+        for check in (self._job_runs,) if outcome.via == "job" else (self._responses, self._rows, self._health):
             check.judge(outcome)
 
     def _observe(self, host):

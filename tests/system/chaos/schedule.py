@@ -31,6 +31,8 @@ ACTIONS = {
     "restore": (DATABASES, ("",)),
 }
 """The subjects and variants of each action."""
+EXPECTATIONS = ("fails_over", "keeps_routing", "spreads_again")
+"""Steps that wait for Orca to do something by itself."""
 HOLDS_S = (2, 2, 2, 5, 5, 10, 25, 45)
 """How long faults outlast the actions. The longer ones exceed the delay before replicas are replaced."""
 STALE_HOLD_S = 10
@@ -39,7 +41,7 @@ STALE_HOLD_S = 10
 
 @dataclass(frozen=True)
 class Step:
-    """An action or a fault. `host` counts from the host that `subject` ran on when the episode began.
+    """An action, fault or expectation. `host` counts from the host that `subject` ran on when the episode began.
 
     A fault with `delay_s` strikes that long after the next step has begun.
     """
@@ -62,9 +64,13 @@ class Episode:
 
 
 def episodes(seed):
-    """Yield episodes without end."""
+    """Yield episodes without end. Every third from the fifth on is a recovery, so that 20 episodes have each one."""
     for number in itertools.count():
         rng = random.Random(f"{seed}/{number}")
+        if number > 1 and number % 3 == 1:
+            recovery = _RECOVERIES[(seed + number // 3) % len(_RECOVERIES)]
+            yield Episode(tuple(recovery(rng, rng.choice(SERVERS))), HOLDS_S[0])
+            continue
         patterns, weights = zip(*_PATTERNS.items(), strict=True)
         pattern = rng.choices(patterns, weights)[0]
         steps, hold_s = tuple(pattern(rng)), rng.choice(HOLDS_S)
@@ -134,6 +140,45 @@ def _failover(rng):
     ]
 
 
+def _dead_host_after_failed_migration(_, server):
+    return [Step("failed_migration", server), Step("power", server, "off"), Step("fails_over", server)]
+
+
+def _engine_stays_down(_, server):
+    return [Step("dockerd", server, "stopped"), Step("fails_over", server)]
+
+
+def _host_away_after_seed_job(rng, server):
+    return [
+        Step("seed_job", server),
+        Step("power", server, "off"),
+        Step("fails_over", server),
+        _action(rng, ("deploy",), server),
+    ]
+
+
+def _overlapping_deploys(rng, server):
+    return [Step("overlapping_deploys", server, "env", rng.choice((0, 1, 2)))]
+
+
+def _reboot_after_failover(_, server):
+    outage = [Step("power", server, "off"), Step("fails_over", server)]
+    return [Step("scale", server, "3"), *outage, Step("spreads_again", server)]
+
+
+def _update_beside_full_disk(rng, server):
+    full = Step("full_disk", server, "full", rng.choice((1, 2)))
+    return [full, Step("grow_log", server), Step("deploy", server, "env"), Step("keeps_routing", server)]
+
+
+_RECOVERIES = (
+    _dead_host_after_failed_migration,
+    _engine_stays_down,
+    _host_away_after_seed_job,
+    _overlapping_deploys,
+    _reboot_after_failover,
+    _update_beside_full_disk,
+)
 _PATTERNS = {
     _action_during_fault: 4,
     _fault_during_action: 4,

@@ -20,6 +20,7 @@ DOMAINS = {"web": "shop.test", "site": "blog.test"}
 """These are behind the ingress. They belong to two projects that share a network."""
 SERVERS = (*NAMED, *DOMAINS)
 CLIENT = "shop/client"
+SEED_JOB = "jobs/seed"
 PASSWORD = "secret"
 RENAMED = "-new"
 
@@ -40,6 +41,7 @@ class Service:
     """`role` is its first name, and identifies it across renames.
 
     `declared` are all releases that were ever deployed, and `revisions` those that a deploy reported as healthy.
+    `migration` is a shell command that must succeed first. With `build_step`, the deploy builds the image.
     """
 
     role: str
@@ -47,6 +49,8 @@ class Service:
     release: Release
     replicas: int = 1
     is_removed: bool = False
+    migration: str = ""
+    build_step: str = ""
     declared: set = field(default_factory=set)
     revisions: dict = field(default_factory=dict)
 
@@ -104,12 +108,28 @@ class Workload:
                 continue
             self._push(one)
             host.path(f"{one.role}.key").write_text(one.release.secret)
-            document["services"][one.name] = _server(one)
+            document["services"][one.name] = server = _server(one)
+            if one.migration:
+                document["services"]["migrate"] = {"image": "python:3.11-slim", "command": ["sh", "-c", one.migration]}
+                server["depends_on"] = {"migrate": {"condition": "service_completed_successfully"}}
+            if one.build_step:
+                host.path("build").mkdir(exist_ok=True)
+                host.path("build/Dockerfile").write_text(f"FROM {server.pop('image')}\nRUN {one.build_step}\n")
+                server |= {"build": "./build", "pull_policy": "build"}
             document["secrets"][f"{one.role}-key"] = {"file": f"./{one.role}.key"}
             document["networks"] |= {"edge": {"name": "edge"}} if one.role in DOMAINS else {}
         if has_client:
             document["services"]["client"] = self._client()
         host.path("compose.yaml").write_text(yaml.safe_dump(document).replace("$", "$$"))
+        return "compose.yaml"
+
+    def write_seed_job(self, host, number):
+        """Write the Compose file of a one-shot that reports each of its runs. Return its name."""
+        report = json.dumps({"name": f"seed job {number}", "via": "job", "sent_at": 0}).encode()
+        program = f"import socket; socket.socket(type=socket.SOCK_DGRAM).sendto({report}, {self._report_to})"
+        project, name = SEED_JOB.split("/")
+        job = {"image": "python:3.11-slim", "command": ["python3", "-c", program]}
+        host.path("compose.yaml").write_text(yaml.safe_dump({"name": project, "services": {name: job}}))
         return "compose.yaml"
 
     def _push(self, service):

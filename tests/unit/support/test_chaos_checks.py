@@ -7,7 +7,7 @@ import pytest
 
 from tests.system.chaos.checks import UNRESPONSIVE_S, Health, Responses, Rows
 from tests.system.chaos.history import History, ViolationError
-from tests.system.chaos.schedule import ACTIONS, FAULTS, episodes
+from tests.system.chaos.schedule import ACTIONS, EXPECTATIONS, FAULTS, episodes
 from tests.system.chaos.traffic import Outcome
 from tests.system.chaos.workload import Release, Workload
 
@@ -20,7 +20,7 @@ def outcome(at=0, **fields):
 def test_steps_follow_from_the_seed_and_include_every_action_and_fault():
     first, again, other = (list(itertools.islice(episodes(seed), 200)) for seed in (1, 1, 2))
     assert first == again != other
-    assert {step.kind for one in first for step in one.steps} >= {*ACTIONS, *FAULTS}
+    assert {step.kind for one in first for step in one.steps} >= {*ACTIONS, *EXPECTATIONS, *FAULTS}
 
 
 @pytest.mark.parametrize(
