@@ -158,9 +158,8 @@ class RaftMachine(FeedCatchup):
             self._reject_stale_term(sender, message)
             return
         progress = self._progress.get(sender)
-        if progress is not None and not isinstance(
-            message, ForwardProposals | ForwardRead
-        ):  # a passive node sends these
+        # A passive node forwards requests too, so they do not show that a member works.
+        if progress is not None and not isinstance(message, ForwardProposals | ForwardRead):
             progress.contact_at = self._now
         self._dispatch(sender, message)
 
