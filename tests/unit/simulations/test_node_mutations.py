@@ -26,7 +26,8 @@ PLANS = {
         chaos_s=20.0, requests_per_s=2.0,
         deploy=4.0, scale=2.0, quota=4.0, singleton=3.0, crowd=2.0, crash=5.0, partition=8.0,
     ),
-    "small outages": small_plan(chaos_s=15.0, requests_per_s=50.0, service_count=4, deploy=2.0, power=4.0),
+    "small splits": small_plan(chaos_s=20.0, requests_per_s=2.0, deploy=1.0, scale=0.5, crash=5.0, partition=5.0),
+    "small stale": small_plan(chaos_s=15.0, requests_per_s=100.0, service_count=4, deploy=1.0, death=0.3, loss=0.1),
     "small surges": small_plan(chaos_s=300.0, requests_per_s=0.2, node_count=1, service_count=1, surge=100.0),
     "small slow": small_plan(
         chaos_s=8.0, requests_per_s=200.0, node_count=5, service_count=3,
@@ -41,12 +42,12 @@ SERVICE_BUGS = {
     "StopsWithoutGoodbye": ("small rollouts", 1, "routes"),
     "KeepsWhatItHas": ("small rollouts", 1, "settled"),
     "SaysGoodbyeAtOnce": ("small slow", 2, "routes"),
-    "AnswersTooSoon": ("small rights", 1, "acknowledged"),
+    "AnswersTooSoon": ("small splits", 4, "acknowledged"),
     "TakesLeasesAway": ("small rights", 4, "singletons"),
     "ForgetsQuotas": ("small rights", 1, "quotas"),
     "PutsNobodyOut": ("small rights", 1, "precedence"),
     "FollowsEveryFigure": ("small surges", 1, "swings"),
-    "ReusesAddresses": ("small outages", 30, "routes"),
+    "ReusesAddresses": ("small stale", 1, "routes"),
 }
 VOLUME_BUGS = {
     "SkipsFence": ("promotions", 1, "ownership"),
