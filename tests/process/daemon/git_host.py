@@ -11,11 +11,12 @@ from threading import Thread
 
 
 class GitHost(ThreadingHTTPServer):
-    """An empty `password` allows anonymous access. `fetched` counts the fetches."""
+    """An empty `password` allows anonymous access. `fetched` counts the fetches. `before_fetch` is called once."""
 
     root: Path
     password = ""
     fetched = 0
+    before_fetch = None
 
     def address(self, name: str) -> str:
         return f"http://127.0.0.1:{self.server_address[1]}/{name}"
@@ -41,6 +42,9 @@ class _Handler(BaseHTTPRequestHandler):
             self.send_header("content-length", "0")
             self.end_headers()
             return
+        if (call := self.server.before_fetch) is not None:
+            self.server.before_fetch = None
+            call()
         self.server.fetched += self.command == "POST"
         path, _, query = self.path.partition("?")
         environ = {

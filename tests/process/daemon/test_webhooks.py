@@ -110,7 +110,7 @@ def test_unsigned_webhook_does_nothing(hook: Hook, host: GitHost) -> None:
     assert host.fetched == fetched
 
 
-def test_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repository) -> None:
+def test_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repository, host: GitHost) -> None:
     repository.commit({"service.toml": SERVICE + "replica = 2\n"})
     assert hook.call().status == 202
     (failure,) = until(lambda: events(hook.node, "webhook.failed"), "the failure is reported")
@@ -118,6 +118,12 @@ def test_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repo
     assert "replica" in failure
     assert "webhook-failed" in hook.node.cli("alerts").good().out
     assert response(hook.node) == "module"
+
+    repository.commit({"service.toml": SERVICE, "hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
+    host.before_fetch = lambda: hook.node.post("/v1/services/shop/hello/stop")
+    assert hook.call().status == 202
+    until(lambda: "superseded by a stop" in events(hook.node, "webhook.failed")[-1], "the later change wins")
+    assert hook.node.service("shop/hello")["is_stopped"]
 
 
 def test_gitlab_signs_with_its_own_token_and_revoking_the_creator_disables_the_webhook(hook, host):
