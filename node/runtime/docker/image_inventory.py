@@ -46,6 +46,7 @@ class ImageInventory:
         self._fingerprints: dict[str, str] = {}
         self._used_at: dict[str, float] = {}
         self._builds = 0
+        self._had_containerd_store = False
 
     async def inspect(self, name: str) -> LocalImage | None:
         """Return the image with this name or ID."""
@@ -101,7 +102,10 @@ class ImageInventory:
         return longest
 
     async def _is_containerd_store(self) -> bool:
-        return "io.containerd" in str((await self._call("GET", "/info")).get("DriverStatus"))
+        """A yes is remembered: the query is slow, and what that store needs does no harm to the classic one."""
+        if not self._had_containerd_store:
+            self._had_containerd_store = "io.containerd" in str((await self._call("GET", "/info")).get("DriverStatus"))
+        return self._had_containerd_store
 
     @staticmethod
     def is_own_name(image: LocalImage, name: str) -> bool:

@@ -23,11 +23,14 @@ class ImageTransfer:
     def __init__(self, engine: Engine, calls: SdkPool) -> None:
         self._engine = engine
         self._calls = calls
+        self._platform = ""
 
     async def platform(self) -> str:
         """Return the engine's platform, such as `linux/amd64`."""
-        version = await self._calls.query("version", lambda client: client.version())
-        return f"{version['Os']}/{version['Arch']}"
+        if not self._platform:
+            version = await self._calls.query("version", lambda client: client.version())
+            self._platform = f"{version['Os']}/{version['Arch']}"
+        return self._platform
 
     async def find(self, image: str) -> str | None:
         """Return the platform of `image`, or None if it is not on this node."""

@@ -93,6 +93,8 @@ class Images:
         self._borrow_pinned: FetchPinnedFromPeer | None = None
         self._stored_logins: StoredLogins | None = None
         self._pulls: dict[_PullKey, _Pull] = {}
+        self._buildkit_worked = False
+        """Whether the last build succeeded with BuildKit, which saves the next one the probe."""
         self._last_prepared: tuple[ImagePin, str] | None = None
         """A pin and its ID. If that image is removed, the start fails and is prepared again."""
 
@@ -256,10 +258,12 @@ class Images:
         """
         self._calls.require_open()
         logins = await self._calls.query("registry_auth", partial(all_logins, request.logins))
-        problem = await why_no_buildkit(self._engine.address)
+        problem = "" if self._buildkit_worked else await why_no_buildkit(self._engine.address)
+        self._buildkit_worked = False
         if not problem:
             async with buildkit_build(self._engine.address, tar, request, logins) as lines:
                 yield lines
+            self._buildkit_worked = True
             return
         if essential := request.options.essential():
             raise RuntimeFailedError(
