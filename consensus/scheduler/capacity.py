@@ -13,6 +13,7 @@ import msgspec
 from consensus.scheduler.feasible import Usage, free_gpus
 from consensus.scheduler.node_snapshot import NodeSnapshot, snapshot_node
 from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.service_groups import ServiceGroups
 from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
 from orca.model.allocation import TERMINAL_PHASES
@@ -53,6 +54,7 @@ class NodeTable:
         self.is_draining = False
         self.index: dict[NodeId, int] = {}
         self.version = 0
+        self.groups = ServiceGroups()
         self._columns_from = columns_from
         self._facts: list[NodeFacts] = []
         self._records: list[NodeRecord] = []
@@ -67,6 +69,7 @@ class NodeTable:
     def refresh(self, state: ClusterState, beliefs: ObservedState) -> None:
         """Update from the current nodes and allocations, dropping anything added that is not in `state`."""
         self._refresh_nodes(state, beliefs)
+        self.groups.refresh(state)
         for service in [name for name in self._shares if not state.allocation_table.version_of(name)]:
             self._forget(service)
         for service in state.allocation_table.services():
@@ -182,9 +185,12 @@ class NodeTable:
             found = self._usages[node] = Usage(gpus=set(), copies={}, host_ports={})
         return found
 
-    def vacate(self, service: ServiceId) -> None:
-        """Release the reservations of `service` until the next `refresh`."""
-        self._forget(service)
+    def subtract(self, usage: Usage, service: ServiceId, node: NodeId) -> None:
+        """Take the reservations of `service` out of `usage`, a copy of those on `node`."""
+        for share in self._shares.get(service, ()):
+            if share.node == node:
+                usage.remove(share.spec, share.number)
+                usage.gpus.difference_update(share.gpus)
 
     def replica_counts(self, service: ServiceId) -> dict[NodeId, int]:
         """Return the number of allocations of `service` on each node."""

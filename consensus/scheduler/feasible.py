@@ -16,6 +16,8 @@ from orca.model.spec import Protocol, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
 PublishedPort = tuple[int, Protocol]
+FREE_MIN: Final = 0.01
+"""The fraction of a node that ranking always counts as free, so that full nodes still differ by their replicas."""
 
 
 class Outlook(enum.Enum):
@@ -53,6 +55,7 @@ class Usage(msgspec.Struct, kw_only=True):
 
     cpu_milli: int = 0
     memory_bytes: int = 0
+    replicas: int = 0
     gpus: set[str] = set()
     copies: dict[ServiceId, int] = {}
     host_ports: dict[PublishedPort, list[ServiceId]] = {}
@@ -62,6 +65,7 @@ class Usage(msgspec.Struct, kw_only=True):
         service, resources = spec.id, spec.resources
         self.cpu_milli += number * (resources.cpu_milli or 0)
         self.memory_bytes += number * (resources.memory_bytes or 0)
+        self.replicas += number
         self.copies[service] = self.copies.get(service, 0) + number
         for published in published_ports(spec) if spec.ports else ():
             self.host_ports.setdefault(published, []).append(service)
@@ -70,6 +74,7 @@ class Usage(msgspec.Struct, kw_only=True):
         """Undo an `add` with the same arguments."""
         self.cpu_milli -= number * (spec.resources.cpu_milli or 0)
         self.memory_bytes -= number * (spec.resources.memory_bytes or 0)
+        self.replicas -= number
         left = self.copies[spec.id] - number
         if left:
             self.copies[spec.id] = left
@@ -108,8 +113,9 @@ def check_node(
     return (
         check_static_fit(spec, site)
         or _check_allowed_nodes(site, bounds)
+        or _check_node_ports(spec, site.facts)
         or _check_cordon(site, bounds)
-        or _check_availability(spec, site)
+        or check_availability(spec, site)
         or check_current_usage(spec, site, usage)
     )
 
@@ -161,7 +167,8 @@ def _check_cordon(site: NodeSnapshot, bounds: AllowedNodes | None) -> Infeasibil
     return Infeasibility(reason) if reason and not (bounds and bounds.ignores_cordon) else None
 
 
-def _check_availability(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility | None:
+def check_availability(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility | None:
+    """Return why `site` cannot start anything of this runtime at the moment, or None."""
     node = site.facts
     if not node.accepts_work:
         return Infeasibility(node.refusal or "is not accepting new work")
@@ -243,6 +250,19 @@ def _check_ports(spec: ServiceSpec, usage: Usage) -> Infeasibility | None:
             port, protocol = published
             return Infeasibility(f"host port {port}/{protocol.value} is taken by {usage.host_ports[published][0]}")
     return None
+
+
+def _check_node_ports(spec: ServiceSpec, node: NodeFacts) -> Infeasibility | None:
+    for port in spec.ports:
+        for held in node.held_ports if port.protocol is Protocol.TCP else ():
+            if held.port == port.host_port and _overlaps(held.host, port.host_ip.strip("[]")):
+                return Infeasibility(f"host port {held.port}/tcp is taken by Orca's {held.holder}", Outlook.LASTING)
+    return None
+
+
+def _overlaps(host: str, other: str) -> bool:
+    is_same_family = (":" in host) == (":" in other)
+    return host == other or (is_same_family and not {host, other}.isdisjoint({"0.0.0.0", "::"}))  # noqa: S104
 
 
 def _check_affinity(spec: ServiceSpec, usage: Usage) -> Infeasibility | None:

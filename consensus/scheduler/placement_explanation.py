@@ -4,8 +4,8 @@ from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.feasible import check_node
 from consensus.scheduler.planner import placement_blocker
 from consensus.scheduler.reconcile import SchedulingContext, effective_order
-from consensus.scheduler.volumes import volume_bounds
 from consensus.state.cluster import ServiceRecord
+from consensus.state.host_ties import home_of, host_tie
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, display_name, singleton_lease
@@ -15,11 +15,12 @@ from orca.model.storage import pinned_volumes
 
 
 def node_verdicts(situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord) -> tuple[NodeVerdict, ...]:
-    """Return, for each node by name, whether it can take another replica and why not."""
+    """Return, for each node by name, whether it can take the next replica and why not."""
     replicas = fleet.replica_counts(record.id)
+    bounds = situation.colocation.bounds(record.spec, _next_slot(situation, record))
     found = []
     for site in fleet.sites:
-        refused = check_node(record.spec, site, fleet.usage(site.id))
+        refused = check_node(record.spec, site, fleet.usage(site.id), bounds)
         found.append(
             NodeVerdict(
                 node=site.id,
@@ -34,6 +35,19 @@ def node_verdicts(situation: SchedulingContext, fleet: NodeTable, record: Servic
             NodeVerdict(node=node, name=name, copies=replicas.get(node, 0), refusal="is unreachable", is_alive=False)
         )
     return tuple(sorted(found, key=lambda one: (one.name, one.node)))
+
+
+def _next_slot(situation: SchedulingContext, record: ServiceRecord) -> int:
+    """Return the first slot that needs a replica, or else the first one, which an update would replace."""
+    filled = {
+        one.slot
+        for one in situation.copies[record.id]
+        if one.desired is DesiredStatus.RUNNING
+        and one.template == record.current.template
+        and one.node not in situation.places.away
+        and not situation.places.move_reason(record, one)
+    }
+    return next((slot for slot in range(record.replicas) if slot not in filled), 0)
 
 
 def explain_allocations(
@@ -80,6 +94,9 @@ def explain_allocation(situation: SchedulingContext, fleet: NodeTable, one: Allo
         return f"must move because {complaint}: {_explain_pending_move(situation, fleet, record, one)}"
     if one.template != record.current.template:
         return "runs an older revision and " + _explain_outdated(record)
+    home, tie = home_of(situation.state, record.spec), host_tie(record.spec)
+    if home is not None and tie is not None and home != one.node and not pinned_volumes(record.spec):
+        return f"is away from {node_name(situation, home)}, where the service normally {tie.reason}"
     return "is correctly placed" + _explain_lease(situation, record, one)
 
 
@@ -125,7 +142,7 @@ def _explain_pending_move(
         return "it is a job and may run to completion"
     if spec.is_global:
         return "a global service already runs on every other node, so it stops"
-    bounds = volume_bounds(situation.state, spec, one.slot)
+    bounds = situation.colocation.bounds(spec, one.slot)
     takers = [
         site.facts.name
         for site in fleet.sites

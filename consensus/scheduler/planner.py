@@ -14,6 +14,7 @@ from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, c
 from consensus.scheduler.global_services import reconcile_global
 from consensus.scheduler.job_results import RESULTS_SCHEMA, Statuses, current_results
 from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.placement_repair import repair_placement
 from consensus.scheduler.preemption import PREEMPTIONS_PER_PLAN_MAX, find_preemption, plan_evictions
 from consensus.scheduler.rank import choose_nodes
 from consensus.scheduler.rebalance import Balance, balance
@@ -25,15 +26,16 @@ from consensus.scheduler.reconcile import (
     reconcile,
 )
 from consensus.scheduler.rollout_progress import evaluate_rollout
+from consensus.scheduler.serving_revision import serving_revision
 from consensus.scheduler.upcoming_replicas import slots_to_announce
 from consensus.scheduler.volumes import volume_bounds
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.commands import CommitPlan, Eviction, RolloutUpdate
+from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate
 from consensus.state.records import JobResult, RevisionRecord
 from consensus.state.volume_queries import describe_losses
 from orca import compat
 from orca.clock_rng_ids import IdSource
-from orca.model.allocation import Allocation
+from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId, service_id
 from orca.model.plan_view import PlacementPreview
@@ -66,10 +68,12 @@ class _Draft(msgspec.Struct, kw_only=True):
     volumes: set[str] = set()
     """Mounted by the replicas in `placements`."""
     results: dict[ServiceId, tuple[JobResult, ...]] = {}
+    moves: list[Move] = []
+    repair_at_ms: WallMs | None = None
 
     def size(self) -> int:
         """Return the number of allocations that the plan changes."""
-        return len(self.placements) + len(self.stops) + len(self.forgets) + len(self.evictions)
+        return len(self.placements) + len(self.stops) + len(self.forgets) + len(self.evictions) + len(self.moves)
 
 
 _Inputs: TypeAlias = tuple[object, ...]
@@ -103,13 +107,13 @@ class Planner:
         """Return the next plan; see `make_plan`."""
         fleet = self.fleet
         fleet.refresh(state, beliefs)
-        situation = build_context(
+        situation: SchedulingContext = build_context(
             state,
             beliefs,
             now_ms,
             leads_since_ms,
             fleet,
-            may_go=lambda record, one: _can_move(state, fleet, record, one),
+            may_go=lambda record, one: _can_move(situation, record, one),
         )
         draft = _Draft(
             placements=[],
@@ -138,7 +142,7 @@ class Planner:
         is_empty = not (draft.size() or draft.rollouts or draft.results)
         balanced = balance(situation, fleet) if is_empty and not draft.wakes else Balance()
         is_empty = is_empty and not (balanced.moves or balanced.is_over)
-        draft.wakes += [] if balanced.wake_at_ms is None else [balanced.wake_at_ms]
+        draft.wakes += [at_ms for at_ms in (balanced.wake_at_ms, draft.repair_at_ms) if at_ms is not None]
         command = CommitPlan(
             base=state.revision,
             at_ms=now_ms,
@@ -147,7 +151,7 @@ class Planner:
             forgets=tuple(draft.forgets),
             rollouts=tuple(draft.rollouts),
             evictions=tuple(draft.evictions),
-            moves=balanced.moves,
+            moves=(*draft.moves, *balanced.moves),
             is_balanced=balanced.is_over,
             results=draft.results,
             upcoming=_announce(situation, fleet, draft.placements, ids),
@@ -158,13 +162,15 @@ class Planner:
     def _inputs(self, situation: SchedulingContext, beliefs: ObservedState, record: ServiceRecord) -> _Inputs | None:
         """Return the cache key for a service's needs, apart from its record and the time; None if unknown."""
         versions, replicas = beliefs.status_versions, situation.state.allocation_table
-        if versions is None:
+        specs = (one.spec for one in (record.current, serving_revision(record)) if one and not one.spec.is_job)
+        if versions is None or any(map(situation.colocation.applies_to, specs)):
             return None
         project = record.spec.project
         others = [service_id(project, one.service) for one in record.spec.depends_on]
         return (
             self.fleet.version,
             situation.state.schema,
+            situation.state.settings.rebalancing,
             situation.leads_since_ms,
             situation.switching,
             tuple(situation.places.away.items()),
@@ -223,9 +229,21 @@ class Planner:
         draft.wakes += wakes
         changes = need.slots or need.base_slots or need.stops or need.forgets or record.id in draft.results
         acts = changes or obstacle.reason or need.is_moving or update is not None
-        if acts or inputs is None:
+        is_repairing = need.is_settled and not changes and update is None and _plan_repair(situation, record, draft)
+        if acts or is_repairing or inputs is None:
             return None
         return _IdleService(record, inputs, min(wakes, default=None))
+
+
+def _plan_repair(situation: SchedulingContext, record: ServiceRecord, draft: _Draft) -> bool:
+    """Add the next move of a settled service to `draft`; return whether it has one, now or later."""
+    repair = repair_placement(situation, record)
+    if repair.move is not None:
+        draft.moves.append(repair.move)
+        situation.places.fleet.add(repair.move.node, record.spec)  # so that no other move counts on that capacity
+    elif repair.is_pending:
+        draft.repair_at_ms = situation.colocation.next_stable_at_ms()
+    return repair.move is not None or repair.is_pending
 
 
 def make_plan(
@@ -275,9 +293,9 @@ def _is_still_idle(rest: _IdleService | None, record: ServiceRecord, inputs: _In
     return rest.until_ms is None or now_ms < rest.until_ms
 
 
-def _can_move(state: ClusterState, fleet: NodeTable, record: ServiceRecord, one: Allocation) -> bool:
+def _can_move(situation: SchedulingContext, record: ServiceRecord, one: Allocation) -> bool:
     """Return whether another node could take a replacement for `one`."""
-    bounds = volume_bounds(state, record.spec, one.slot)
+    fleet, bounds = situation.places.fleet, situation.colocation.bounds(record.spec, one.slot)
     return any(
         site.id != one.node and check_node(record.spec, site, fleet.usage(site.id), bounds) is None
         for site in fleet.sites
@@ -315,8 +333,14 @@ def place_slots(
     obstacle = Blocker()
     spec = revision.spec
     announced = {(one.revision, one.slot, one.node): one.id for one in record.rollout.upcoming}
-    for chunk, bounds in _group_slots(situation.state, spec, pinned or {}, slots):
-        nodes = choose_nodes(spec, fleet, len(chunk), bounds)
+    outgoing = [
+        one.node
+        for one in (situation.copies[record.id] if slots else ())
+        if (one.template != revision.template or one.desired is DesiredStatus.STOPPED)
+        and ((status := situation.statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES)
+    ]
+    for chunk, bounds in _group_slots(situation, spec, pinned or {}, slots):
+        nodes = choose_nodes(spec, fleet, len(chunk), bounds, outgoing)
         gpus = fleet.newest_gpus(record.id, len(nodes))
         for slot, node, devices in zip(chunk, nodes, gpus, strict=False):
             placed.append(
@@ -348,22 +372,23 @@ def _unplaced(
     """Return the spec and allowed nodes of each slot that was not placed."""
     taken = {one.slot for one in placed}
     left = [slot for slot in slots if slot not in taken]
-    found = _group_slots(situation.state, revision.spec, pinned or {}, left)
+    found = _group_slots(situation, revision.spec, pinned or {}, left)
     return [(revision.spec, bounds) for chunk, bounds in found for _ in chunk]
 
 
 def _group_slots(
-    state: ClusterState, spec: ServiceSpec, pinned: Mapping[int, NodeId], slots: Sequence[int]
+    situation: SchedulingContext, spec: ServiceSpec, pinned: Mapping[int, NodeId], slots: Sequence[int]
 ) -> Iterable[tuple[Sequence[int], AllowedNodes | None]]:
     """Group slots that have the same allowed nodes, which is usually all of them."""
-    if pinned or local_volumes(spec):
-        return [((slot,), _bounds(state, spec, slot, pinned.get(slot))) for slot in slots]
+    if slots and (pinned or local_volumes(spec) or situation.colocation.applies_to(spec)):
+        # Lazily: where one replica of a group goes decides where the next one does.
+        return (((slot,), _bounds(situation, spec, slot, pinned.get(slot))) for slot in slots)
     return [(slots, None)] if slots else []
 
 
-def _bounds(state: ClusterState, spec: ServiceSpec, slot: int, wanted: NodeId | None) -> AllowedNodes | None:
+def _bounds(situation: SchedulingContext, spec: ServiceSpec, slot: int, wanted: NodeId | None) -> AllowedNodes | None:
     """Return the allowed nodes for a slot. Its data overrides `wanted`; a global service has no alternative."""
-    data = volume_bounds(state, spec, slot)
+    data = situation.colocation.bounds(spec, slot)
     if wanted is None:
         return data
     if data is None or wanted in data.nodes:

@@ -6,16 +6,18 @@ rank and its zone's count, so the nodes are sorted once and a heap holds those a
 
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from consensus.scheduler.capacity import NodeTable
-from consensus.scheduler.feasible import AllowedNodes, Usage, check_current_usage, check_node
+from consensus.scheduler.feasible import FREE_MIN, AllowedNodes, Usage, check_current_usage, check_node
 from consensus.scheduler.node_snapshot import NodeSnapshot
 from orca.model.ids import NodeId
 from orca.model.placement_constraint import attribute_of, parse_constraint
 from orca.model.spec import PlacementStrategy, ServiceSpec
 
 Key: TypeAlias = tuple[float, ...]
+_OUTGOING_WEIGHT: Final = 2**-16
+"""A replica that is being replaced only breaks ties, or an update could end with two new ones on one node."""
 
 
 def preference_score(spec: ServiceSpec, site: NodeSnapshot) -> int:
@@ -34,14 +36,30 @@ def load_of(site: NodeSnapshot, usage: Usage) -> float:
     return max(usage.cpu_milli / max(1, facts.cpu_milli), usage.memory_bytes / max(1, facts.memory_bytes))
 
 
-def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: AllowedNodes | None = None) -> list[NodeId]:
+def _crowding(site: NodeSnapshot, usage: Usage) -> float:
+    """Return the replicas per byte of free memory with one more. Reservations count if they exceed what is in use."""
+    used = max(load_of(site, usage), site.facts.memory_used_percent / 100)
+    return (usage.replicas + 1) / (max(FREE_MIN, 1 - used) * max(1, site.facts.memory_bytes))
+
+
+def choose_nodes(
+    spec: ServiceSpec,
+    fleet: NodeTable,
+    number: int,
+    bounds: AllowedNodes | None = None,
+    outgoing: Iterable[NodeId] = (),
+) -> list[NodeId]:
     """Choose nodes for up to `number` allocations of `spec` and reserve them in `fleet`.
 
-    Nodes are ranked by: fewest allocations in the node's spread zone, preferences, fewest allocations on the node
-    (unless bin packing), having the image, and lowest load (highest when bin packing).
+    Nodes are ranked by: fewest allocations in the node's spread zone, preferences, fewest allocations on the node,
+    least crowding, and having the image, which for a job comes before crowding. Bin packing goes by the zone,
+    preferences, the image and the highest load. `outgoing` has the node of each replica that is being replaced.
     """
     # Take a snapshot: a node with only a planned allocation does not have the image yet.
-    replicas, holders = fleet.replica_counts(spec.id), dict(fleet.nodes_with_source(spec))
+    holders = dict(fleet.nodes_with_source(spec))
+    replicas: dict[NodeId, float] = dict(fleet.replica_counts(spec.id))
+    for node in outgoing:
+        replicas[node] -= 1 - _OUTGOING_WEIGHT
     key = _key(spec, fleet, replicas, holders)
 
     def takes(place: int) -> bool:
@@ -66,7 +84,7 @@ def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: Allow
         for place in ordered:
             parts.setdefault(fleet.sites[place].labels[label], []).append(place)
         zones = {zone: _ZoneQueue(iter(places), key, still_takes) for zone, places in parts.items()}
-    counts = dict.fromkeys(zones, 0)
+    counts = dict.fromkeys(zones, 0.0)
     if label is not None:
         for node, count in replicas.items():
             zone = fleet.sites[fleet.index[node]].labels.get(label) if node in fleet.index else None
@@ -90,19 +108,19 @@ def choose_nodes(spec: ServiceSpec, fleet: NodeTable, number: int, bounds: Allow
 
 
 def _key(
-    spec: ServiceSpec, fleet: NodeTable, replicas: Mapping[NodeId, int], holders: Collection[NodeId]
+    spec: ServiceSpec, fleet: NodeTable, replicas: Mapping[NodeId, float], holders: Collection[NodeId]
 ) -> Callable[[int], Key]:
     packs = spec.placement.strategy is PlacementStrategy.BIN_PACK
-    sites, prefers = fleet.sites, bool(spec.placement.prefer)
+    sites, prefers, is_job = fleet.sites, bool(spec.placement.prefer), spec.is_job
 
     def key(place: int) -> Key:
         site = sites[place]
         liked = preference_score(spec, site) if prefers else 0
         fetches = site.id not in holders
-        load = load_of(site, fleet.usage(site.id))
+        usage = fleet.usage(site.id)
         if packs:
-            return (-liked, fetches, -load, place)
-        return (-liked, replicas.get(site.id, 0), fetches, load, place)
+            return (-liked, fetches, -load_of(site, usage), place)
+        return (-liked, replicas.get(site.id, 0), is_job and fetches, _crowding(site, usage), fetches, place)
 
     return key
 

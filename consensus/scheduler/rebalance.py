@@ -108,7 +108,7 @@ def find_transfers(situation: SchedulingContext, fleet: NodeTable, most: int, of
     """
     found: list[Transfer] = []
     sites = [site for site in fleet.sites if site.availability is NodeAvailability.ACTIVE]
-    totals = {site.id: sum(fleet.usage(site.id).copies.values()) for site in sites}
+    totals = {site.id: fleet.usage(site.id).replicas for site in sites}
     movable = {
         name: replicas
         for name, record in sorted(situation.state.services.items())
@@ -138,11 +138,16 @@ def find_transfers(situation: SchedulingContext, fleet: NodeTable, most: int, of
     return found
 
 
-def _movable(situation: SchedulingContext, record: ServiceRecord, totals: Mapping[NodeId, int]) -> list[Allocation]:
-    spec = record.spec
+def is_movable(spec: ServiceSpec) -> bool:
+    """Return whether a replica may move, start-first, only to improve the balance."""
     is_fixed = spec.is_global or spec.is_job or spec.singleton is not None or spec.placement.node is not None
     is_fixed |= effective_order(spec) is UpdateOrder.STOP_FIRST or bool(spec.placement.beside or local_volumes(spec))
-    if is_fixed or spec.placement.strategy is PlacementStrategy.BIN_PACK:
+    return spec.placement.rebalance and not is_fixed and spec.placement.strategy is not PlacementStrategy.BIN_PACK
+
+
+def _movable(situation: SchedulingContext, record: ServiceRecord, totals: Mapping[NodeId, int]) -> list[Allocation]:
+    spec = record.spec
+    if not is_movable(spec) or situation.colocation.applies_to(spec):
         return []
     if record.is_stopped or record.rollout.state is not RolloutState.COMPLETED:
         return []

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from consensus.scheduler.capacity import NodeTable, build_node_table
+from consensus.scheduler.colocation import Colocation
 from consensus.scheduler.job_results import Statuses, is_final, recorded_results
 from consensus.scheduler.linux_namespace_colocation import is_left_behind
 from consensus.scheduler.observed_state import ObservedState
@@ -31,7 +32,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.records import RevisionRecord
 from consensus.state.transfer_queries import switching_volumes
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Health, Phase
-from orca.model.connectivity import holds_host_resource
+from orca.model.connectivity import definition_of, holds_host_resource, network_of, options_of
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name, singleton_lease
 from orca.model.job_derivation import is_healthy_on_completion
@@ -53,6 +54,7 @@ class SchedulingContext(msgspec.Struct, frozen=True, kw_only=True):
     now_ms: WallMs
     leads_since_ms: WallMs
     places: NodeAvailabilityView
+    colocation: Colocation
     may_go: Callable[[ServiceRecord, Allocation], bool] = lambda _record, _copy: True
     copies: Mapping[ServiceId, list[Allocation]]
     switching: frozenset[tuple[NodeId, str]] = frozenset()
@@ -136,6 +138,7 @@ def build_context(
 ) -> SchedulingContext:
     """Build the scheduler's view of the current moment."""
     away = unreachable_nodes(state, beliefs, leads_since_ms)
+    fleet = fleet or build_node_table(state, beliefs)
     return SchedulingContext(
         state=state,
         statuses=ReachableStatuses(beliefs.statuses, away) if away else beliefs.statuses,
@@ -143,11 +146,12 @@ def build_context(
         leads_since_ms=leads_since_ms,
         places=NodeAvailabilityView(
             now_ms=now_ms,
-            fleet=fleet or build_node_table(state, beliefs),
+            fleet=fleet,
             away=away,
             host_responses=beliefs.host_responses,
             runtime_outages=beliefs.runtime_outages,
         ),
+        colocation=Colocation(state, fleet, beliefs.stable_since, now_ms),
         may_go=may_go,
         copies=_AllocationsByService(state),
         switching=switching_volumes(state),
@@ -234,10 +238,11 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         return _reconcile_staged(situation, record, replicas, stage, kept, surplus, wait)
     keeps_old = _keeps_old(situation, record)
     repair = _repair_serving(situation, record, replicas, healthy, is_waiting=wait is not None)
-    if repair == Repair():
-        repair = _undo_early_stops(situation, record, replicas, kept, healthy)
+    if not (repair.slots or repair.stops):
+        undone = _undo_early_stops(situation, record, replicas, kept, healthy)
+        repair = msgspec.structs.replace(repair, slots=undone.slots, stops=undone.stops)
     outdated_stops = list(repair.stops)
-    if not keeps_old and not outdated_stops:
+    if not keeps_old and not outdated_stops and not repair.is_moving:
         early = early_replacements(record, kept, statuses, healthy, can_restore=_restorable(record) is not None)
         outdated_stops = _outdated_stops(situation, record, replicas, healthy, early, is_waiting=wait is not None)
     filled = {*vacant, *(one.slot for one in kept)}
@@ -257,11 +262,7 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         blocked=blocked,
         awaits=wait.service if wait is not None else None,
         matures_at_ms=next_healthy_at(situation, record, kept),
-        changes_at_ms=_earliest(
-            next_change(situation, record),
-            _old_kept_until(situation, record),
-            next_healthy_at(situation, record, replicas.outdated, (record.base or record.current).spec),
-        ),
+        changes_at_ms=_earliest(next_change(situation, record), _old_kept_until(situation, record), repair.wake_at_ms),
         is_moving=replicas.is_moving,
         better={one.slot: one.node for one in record.rollout.upcoming}
         | {one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None},
@@ -288,20 +289,45 @@ def _repair_serving(
     is_whole = is_waiting and is_untouched(record, base, placed)
     old = [one for one in replicas.outdated if one.template == base.template]
     evicted = {one.id for one in old if one.id in replicas.movers and situation.places.is_evicted(record, one)}
+    may_overlap = not stop_first or _may_run_on_two_hosts(base.spec)
+    if is_held and may_overlap:
+        evicted |= {one.id for one in old if situation.colocation.return_target(base.spec, one) is not None}
     old.sort(key=lambda one: (one.id in evicted, _usefulness(one, base.spec, situation)))
-    stops = duplicates(old, lambda one: stop_first or is_healthy(statuses.get(one.id), base.spec, situation.now_ms))
-    taken = {one.slot for one in old if one.id not in evicted}
+    stops = duplicates(
+        old, lambda one: not may_overlap or is_healthy(statuses.get(one.id), base.spec, situation.now_ms)
+    )
+    taken = {one.slot for one in old if one.id not in evicted} | {one.slot for one in stops}
     room = record.replicas - healthy - len(taken) - (0 if is_held else record.spec.deploy.max_unavailable)
     if stop_first:
-        stops += [one for one in old if is_whole and one.id in evicted and one not in stops]
-        beside = [*replicas.current, *replicas.outdated, *replicas.spent]
+        stops += [one for one in old if is_whole and not may_overlap and one.id in evicted and one not in stops]
+        beside = [*replicas.current, *replicas.spent]
+        beside += [one for one in replicas.outdated if not (may_overlap and one.id in evicted)]
         beside += [one for one in replicas.stopping if not _is_terminal(statuses.get(one.id))]
         taken |= {one.slot for one in beside}
         room = record.replicas - len(beside)
     if written_volumes(base.spec):
         taken |= {one.slot for one in placed if one.template != base.template}
     slots = [slot for slot in expected_slots(record, base, placed, is_whole=is_whole) if slot not in taken]
-    return Repair(slots=tuple(slots[: max(0, room)]), stops=tuple(stops))
+    may_return = is_held and situation.colocation.applies_to(base.spec)
+    return Repair(
+        slots=tuple(slots[: max(0, room)]),
+        stops=tuple(stops),
+        is_moving=is_held and bool(evicted),
+        wake_at_ms=_earliest(
+            next_healthy_at(situation, record, old, base.spec),
+            situation.colocation.next_stable_at_ms() if may_return else None,
+        ),
+    )
+
+
+def _may_run_on_two_hosts(spec: ServiceSpec) -> bool:
+    """Return whether two replicas of one slot conflict only if they are on the same host."""
+    is_on_lan = options_of(spec).mac_address or any(
+        one.is_static and definition_of(spec, name).driver not in {"", "bridge"}
+        for name, one in network_of(spec).attachments.items()
+    )
+    is_alone = spec.is_job or spec.singleton or spec.deploy.order is UpdateOrder.STOP_FIRST
+    return not (is_alone or is_on_lan or written_volumes(spec))
 
 
 def _restorable(record: ServiceRecord) -> RevisionRecord | None:
@@ -475,9 +501,14 @@ def _most_useful(
     """Split `current` into up to `wanted` allocations to keep, one per slot, and those that can stop.
 
     A duplicate in a slot keeps running while it covers for a missing or unhealthy allocation in another slot, so that a
-    returning node never costs a working replica while another one is lost.
+    returning node never costs a working replica while another one is lost. In the same way, a replica that is back at
+    its home or with its group takes over from its stand-in once it is healthy.
     """
-    by_use = sorted(current, key=lambda one: _usefulness(one, record.spec, situation))
+    spec = record.spec
+    may_return = len(current) > wanted == 1 and _may_run_on_two_hosts(spec)
+    may_return = may_return and spec.placement.rebalance and not record.results
+    home = situation.colocation.anchor(spec) if may_return else None
+    by_use = sorted(current, key=lambda one: (one.node != home, _usefulness(one, spec, situation)))
     kept: dict[int, Allocation] = {}
     surplus: list[Allocation] = []
     for one in by_use:
@@ -485,7 +516,7 @@ def _most_useful(
             kept[one.slot] = one
         else:
             surplus.append(one)
-    if effective_order(record.spec) is UpdateOrder.STOP_FIRST or record.spec.is_job:
+    if (effective_order(spec) is UpdateOrder.STOP_FIRST and home is None) or spec.is_job:
         return list(kept.values()), surplus  # two in one slot would conflict
     statuses, now_ms = situation.statuses, situation.now_ms
     lacking = wanted - sum(is_healthy(statuses.get(one.id), record.spec, now_ms) for one in kept.values())

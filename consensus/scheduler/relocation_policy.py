@@ -133,9 +133,7 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
             return "its GPU has failed"
         if self.is_stranded(record, one):
             return "the node's runtime is down"
-        return misplacement(record.spec, site) or (
-            "another node has fewer replicas" if one.moves_to is not None else ""
-        )
+        return misplacement(record.spec, site) or ("another node suits it better" if one.moves_to is not None else "")
 
     def _has_failed_gpu(self, record: ServiceRecord, one: Allocation) -> bool:
         failed = self.sites[one.node].facts.failed_gpus

@@ -212,7 +212,7 @@ def _awaits_its_turn(
     """Return whether the next replica waits only for an old one, of this or a removed service, to shut down."""
     if obstacle.patience_ms is not None or need.blocked or len(_new_allocations(situation, record)) > need.healthy:
         return False
-    if need.slots and need.forgets and not obstacle.reason:  # it has just stopped
+    if need.slots and (need.forgets or situation.state.removed) and not obstacle.reason:  # it has just stopped
         return True
     for one in (one for service in (record.id, *situation.state.removed) for one in situation.copies[service]):
         status, spec = situation.statuses.get(one.id), situation.state.spec_of(one)

@@ -12,6 +12,7 @@ import msgspec
 from consensus.state.records import RevisionRecord, ServiceRecord
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
+from orca.model.units import WallMs
 
 
 class Repair(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,6 +20,9 @@ class Repair(msgspec.Struct, frozen=True, kw_only=True):
 
     slots: tuple[int, ...] = ()
     stops: tuple[Allocation, ...] = ()
+    is_moving: bool = False
+    """Some of them are being replaced, so there may be more than the desired number."""
+    wake_at_ms: WallMs | None = None
 
 
 def serving_revision(record: ServiceRecord) -> RevisionRecord | None:

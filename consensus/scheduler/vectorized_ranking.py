@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from consensus.scheduler.feasible import AllowedNodes, Usage
+from consensus.scheduler.feasible import FREE_MIN, AllowedNodes, Usage
 from consensus.scheduler.node_snapshot import NodeSnapshot
 from orca.model.placement_constraint import Constraint, Operator, attribute_of, parse_constraint
 from orca.model.spec import PlacementStrategy, RuntimeKind, ServiceSpec
@@ -29,6 +29,8 @@ class Columns:
         self._memory = np.array([one.facts.memory_bytes for one in sites], dtype=np.int64)
         self._cpu_used = np.zeros(len(sites), dtype=np.int64)
         self._memory_used = np.zeros(len(sites), dtype=np.int64)
+        self._replicas = np.zeros(len(sites), dtype=np.int64)
+        self._observed = np.array([one.facts.memory_used_percent / 100 for one in sites])
         self._stale = dict.fromkeys(range(len(sites)))
         self._takes: dict[RuntimeKind, Mask] = {}
         self._holds: dict[Constraint, Mask] = {}
@@ -42,7 +44,7 @@ class Columns:
         self,
         spec: ServiceSpec,
         bounds: AllowedNodes | None,
-        copies: Mapping[int, int],
+        copies: Mapping[int, float],
         holders: Iterable[int],
     ) -> Numbers:
         """Return feasible nodes, best first, given the service's `copies` per node and the `holders` of its image."""
@@ -58,9 +60,11 @@ class Columns:
         if spec.placement.strategy is PlacementStrategy.BIN_PACK:
             keys.insert(0, -load)
         else:
-            present = np.zeros(len(self._sites), dtype=np.int64)
+            present = np.zeros(len(self._sites))
             present[list(copies.keys())] = list(copies.values())
-            keys[:1] = [load, fetches[able], present[able]]
+            free = np.maximum(FREE_MIN, 1 - np.maximum(load, self._observed[able])) * np.maximum(1, self._memory[able])
+            crowding = (self._replicas[able] + 1) / free
+            keys[:1] = [*((crowding, keys[0]) if spec.is_job else (keys[0], crowding)), present[able]]
         ordered: Numbers = able[np.lexsort(keys)]
         return ordered
 
@@ -68,6 +72,7 @@ class Columns:
         for number in self._stale:
             self._cpu_used[number] = self._usages[number].cpu_milli
             self._memory_used[number] = self._usages[number].memory_bytes
+            self._replicas[number] = self._usages[number].replicas
         self._stale.clear()
 
     def _feasible_mask(self, spec: ServiceSpec, bounds: AllowedNodes | None) -> Mask:

@@ -128,7 +128,7 @@ class JobResult(Record, frozen=True, kw_only=True):
 class ServiceRecord(Record, frozen=True, kw_only=True):
     """One service. `revisions` are those available for rollback, oldest first.
 
-    The last one is the current revision. For `approved` (schema 3), see `consensus.state.approvals`.
+    The last one is the current revision. For `approved` and `home` (schema 3), see `approvals` and `host_ties`.
     """
 
     id: ServiceId
@@ -141,6 +141,7 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
     scaling: ScalingRecord | None = None
     approved: tuple[str, ...] = ()
     results: tuple[JobResult, ...] = ()
+    home: NodeId | None = None
 
     @property
     def current(self) -> RevisionRecord:
@@ -496,7 +497,8 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
 
     `gossip_key_removals` is the number of removed nodes as of the last gossip key rotation for a removal. `is_moving`
     means that a rebalancing round is in progress, and `moved_at_ms` is when one last started, advanced or ended.
-    `backup_recipient` is the age public key that backups are encrypted to, if any.
+    `backup_recipient` is the age public key that backups are encrypted to, if any. `upgraded_at_ms` (schema 3) is when
+    the schema was last raised.
     """
 
     name: str = ""
@@ -507,6 +509,7 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     is_moving: bool = False
     moved_at_ms: WallMs | None = None
     backup_recipient: str = ""
+    upgraded_at_ms: WallMs = WallMs(0)
 
 
 class Outcome(Record, frozen=True, kw_only=True):

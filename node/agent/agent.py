@@ -52,6 +52,7 @@ from orca.client.node_discovery import SOCKET_NAME
 from orca.config import NodeConfig
 from orca.model.core_api_view import NodeView
 from orca.model.event import EventKind
+from orca.model.node import HeldPort
 
 
 class Agent:
@@ -230,6 +231,9 @@ class Agent:
         )
         addresses: ApiAddresses = await nursery.start(self._api.serve, listen)
         self._egress.listening(control=(port for _, port in addresses.tcp))
+        held = [HeldPort(host=one.host, port=one.port, holder="ingress") for one in self._egress.ingress]
+        held += [HeldPort(host=host, port=port, holder="API") for host, port in addresses.tcp]
+        self._cluster.local_node.update(held_ports=tuple(held))
         if addresses.tcp:
             self._api_url = api_url(*addresses.tcp[0], config.gossip.advertise, is_tls=config.has_api_tls)
 

@@ -27,6 +27,7 @@ from node.cluster.membership import Membership
 from node.cluster.membership.fact_transport import FactTransport
 from node.cluster.membership.host_probe import probe_departed_hosts
 from node.cluster.membership.peer_facts import PeerFacts
+from node.cluster.memory_usage import report_memory_usage
 from node.cluster.node_admin_and_placement import NodeAdmin
 from node.cluster.pki.clone_detection import CloneDetector
 from node.cluster.pki.local_node_removal import Removal
@@ -163,6 +164,7 @@ class ClusterServices:
             },
             tasks={
                 "node registration": self._register,
+                "memory usage": partial(report_memory_usage, self.local_node),
                 "blob collection": partial(
                     self._context.blobs.run_garbage_collection,
                     lambda: request_to_command.referenced_blobs(self.replica.state),

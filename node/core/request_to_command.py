@@ -9,9 +9,6 @@ from types import MappingProxyType
 
 import msgspec
 
-from consensus.scheduler.capacity import NodeTable
-from consensus.scheduler.job_results import Statuses
-from consensus.scheduler.planner import preview
 from consensus.state.apply import is_up_to_date
 from consensus.state.approvals import APPROVALS_SCHEMA
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
@@ -51,7 +48,7 @@ from orca.model.ids import (
 )
 from orca.model.image_pin import UNBUILT, image_of, pin_of, with_image, without_alias, without_pin
 from orca.model.image_reference import parse_reference
-from orca.model.plan_view import PlacementPreview, ServicePlan
+from orca.model.plan_view import ServicePlan
 from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secret_id, secrets_of, split_secret_id
 from orca.model.spec import ServiceSpec, blobs_of, template_of
@@ -282,26 +279,18 @@ def outdated_secret_warnings(state: ClusterState, service: ServiceId) -> tuple[s
 
 def plan_services(
     state: ClusterState,
-    fleet: NodeTable,
     request: DeployRequest,
-    statuses: Statuses | None = None,
     secrets: Mapping[SecretId, StateRevision | None] = MappingProxyType({}),
 ) -> tuple[ServicePlan, ...]:
-    """Plan a deploy of `request`. Each service consumes capacity in `fleet` before the next is planned.
+    """Return what a deploy of `request` changes, without the placements.
 
     `secrets` come with the deploy, each with the stored version that has its value, or None for a new value.
     """
     unstored = StateRevision(state.revision + 1)
     carried = {secret: version or unstored for secret, version in secrets.items()}
     arriving = frozenset(spec.id for spec in request.specs)
-
-    def look(spec: ServiceSpec, replicas: int) -> tuple[PlacementPreview, ...]:
-        return preview(state, fleet, spec, replicas, statuses, arriving)
-
     plans = [
-        with_mounts(
-            state, _with_digest(_plan_one(state, fleet, spec, look, deploy_pins(state, spec, carried)), spec), spec
-        )
+        with_mounts(state, _with_digest(_plan_one(state, spec, deploy_pins(state, spec, carried)), spec), spec)
         for spec in request.specs
     ]
     running = (one for one in request.specs if one.id in state.services and not state.services[one.id].is_stopped)
@@ -341,13 +330,7 @@ def _pruned(state: ClusterState, request: DeployRequest) -> list[ServiceId]:
     return pruned_by(state, {spec.id for spec in request.specs}, {spec.project for spec in request.specs})
 
 
-def _plan_one(
-    state: ClusterState,
-    fleet: NodeTable,
-    spec: ServiceSpec,
-    look: Callable[[ServiceSpec, int], tuple[PlacementPreview, ...]],
-    pins: Pins,
-) -> ServicePlan:
+def _plan_one(state: ClusterState, spec: ServiceSpec, pins: Pins) -> ServicePlan:
     record = state.services.get(spec.id)
     spec = as_scaled(record, spec)
     if record is None:
@@ -356,7 +339,6 @@ def _plan_one(
             action=ChangeAction.CREATE,
             fields=field_changes(None, spec),
             replaces_copies=False,
-            placements=look(spec, spec.replicas),
             job_before=_job(spec, BEFORE),
             job_after=_job(spec, AFTER),
         )
@@ -366,15 +348,11 @@ def _plan_one(
     is_other = record.current.template.partition("+")[0] != template_for(record, spec)
     is_other = is_other or not has_same_secrets(state, record.current, spec, pins)
     replaces = (is_other or record.rollout.state is RolloutState.FAILED) and not record.is_stopped
-    running = 0 if replaces else record.replicas
-    if replaces or spec.is_global:
-        fleet.vacate(spec.id)
     return ServicePlan(
         service=spec.id,
         action=ChangeAction.UPDATE,
         fields=(*field_changes(record.spec, spec), *secrets),
         replaces_copies=replaces,
-        placements=look(spec, max(0, spec.replicas - running)),
         job_before=_job(spec, BEFORE) if replaces else None,
         job_after=_job(spec, AFTER) if replaces else None,
     )

@@ -288,7 +288,8 @@ LIMITS: Final = (
             ServiceSpec: "replicas mode priority resources placement scale",
             Resources: "cpu_milli memory_bytes pids_max gpu",
             GpuRequest: "count model memory_bytes",
-            PlacementSpec: "labels node spread constraints prefer strategy beside apart_from copies_per_node_max",
+            PlacementSpec: "labels node spread constraints prefer strategy beside apart_from copies_per_node_max "
+            "rebalance",
             Preference: "match weight",
             ScaleSpec: "copies_max copies_min cpu_percent answers_per_s idle_s",
             ContainerImage: "shm_bytes",

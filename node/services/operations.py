@@ -9,12 +9,15 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.scheduler.forecast import Forecast
+from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     BeginMaintenance,
     Command,
     EndMaintenance,
     PauseService,
     PromoteService,
+    PutServices,
     RemoveService,
     RestartService,
     ResumeService,
@@ -25,6 +28,7 @@ from consensus.state.commands import (
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
+from consensus.state.host_ties import HOMES_SCHEMA, host_tie
 from consensus.state.schema import schema_of_spec
 from consensus.state.secret_pins import PINS_SCHEMA
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
@@ -41,6 +45,7 @@ from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
 from node.services.deploy_warnings import leftover_warnings, unknown_networks
 from node.services.host_access_policy import check_nothing_added
+from node.services.placement_preview import with_placements
 from node.services.settings_files import choose_mounts
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
@@ -67,7 +72,7 @@ from orca.model.ids import (
     StateRevision,
 )
 from orca.model.options_for_older_nodes import OWNERS_PENDING, without_file_owners
-from orca.model.plan_view import PlanReply
+from orca.model.plan_view import PlanReply, ServicePlan
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
 from orca.model.spec import ServiceSpec, blobs_of
@@ -142,9 +147,8 @@ class ServiceOperations:
         conflict, notes = self._review_data(request, storage, deployer)
         notes += (*adapted, *await self._review_omissions(request))
         secrets, unknown = self._compare_secrets(request, is_allowed=may_compare_secrets)
-        plans = request_to_command.plan_services(
-            state, self._replica.fleet(), request, self._observed.statuses, secrets
-        )
+        plans, remarks = await self._forecast(state, request, request_to_command.plan_services(state, request, secrets))
+        notes += remarks
         return PlanReply(
             observation=self._reader.observation(),
             services=plans,
@@ -176,6 +180,26 @@ class ServiceOperations:
                 for name in sorted(unknown - await self._engine_networks())
             )
         return warnings
+
+    async def _forecast(
+        self, state: ClusterState, request: DeployRequest, plans: Sequence[ServicePlan]
+    ) -> tuple[tuple[ServicePlan, ...], tuple[str, ...]]:
+        """Return `plans` with their placements, and warnings about those."""
+        command = self._put_command(request, self._proposer.request_id(), Author(actor=""))
+        forecast = Forecast(state, self._observed.view(), command.at_ms)
+        return await trio.to_thread.run_sync(with_placements, forecast, command, plans)
+
+    async def _host_warnings(self, request: DeployRequest) -> tuple[str, ...]:
+        """Return the placement warnings of a deploy that creates a service with a tie to its host."""
+        state = self._replica.state
+        if len(state.nodes) < 2 or not any(one.id not in state.services and host_tie(one) for one in request.specs):
+            return ()
+        return (await self._forecast(state, request, request_to_command.plan_services(state, request)))[1]
+
+    def _put_command(self, request: DeployRequest, request_id: RequestId, by: Author) -> PutServices:
+        state = self._replica.state
+        command = request_to_command.put_command(request, request_id, by, self._proposer.clock.wall(), state)
+        return msgspec.structs.replace(command, node=self._replica.raft.node if state.schema >= HOMES_SCHEMA else None)
 
     def _compare_secrets(
         self, request: DeployRequest, *, is_allowed: bool
@@ -223,13 +247,12 @@ class ServiceOperations:
             raise ConflictError(conflict, hint="nothing was changed")
         notes += (*adapted, *await self._review_omissions(request))
         await self._storage.reserve(storage)
+        notes += await self._host_warnings(request)
         is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, PINS_SCHEMA)
         if request.secrets and not is_atomic:
             await self._secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
         self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
-        command = request_to_command.put_command(
-            request, request_id, by, self._proposer.clock.wall(), self._replica.state
-        )
+        command = self._put_command(request, request_id, by)
         reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
         late = await self._images.complete(request, reply, began_at)
         return _with_warnings(reply, (*warnings, *notes, *unsecured, *late))

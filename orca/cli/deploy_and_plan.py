@@ -146,7 +146,7 @@ async def deploy_command(
     "plan",
     *_file_options(),
     option("--exit-code", "has_exit_code", is_flag=True, help="Exit with code 10 if there are changes."),
-    more=_FILES + " Exit code 0 means that planning succeeded.",
+    more=_FILES + " The exit code is 1 if a replica cannot be placed.",
 )
 async def plan_command(session: Session, prune: bool, has_exit_code: bool, **values: Any) -> int:
     """Show what a deploy would change."""
@@ -166,4 +166,6 @@ async def plan_command(session: Session, prune: bool, has_exit_code: bool, **val
         session.console.data(replace(reply, warnings=tuple(view.warnings)))
     else:
         plan_diff.plan(reply, session.console)
+    if any(one.node is None for service in reply.services for one in service.placements):
+        return 1
     return EXIT_CHANGES if has_exit_code and has_changes(reply) else 0

@@ -19,6 +19,14 @@ class RuntimeState(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
 
 
+class HeldPort(msgspec.Struct, frozen=True, kw_only=True):
+    """A TCP address on which the node itself listens, so that no replica can publish it."""
+
+    host: str
+    port: int
+    holder: str
+
+
 class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     """A node's self-reported properties, used by the scheduler.
 
@@ -42,6 +50,8 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     gpus: tuple[GpuFacts, ...] = ()
     failed_gpus: dict[str, str] = {}
     store_problem: str = ""
+    memory_used_percent: int = 0
+    held_ports: tuple[HeldPort, ...] = ()
 
 
 class NodeAvailability(enum.Enum):

@@ -342,6 +342,7 @@ class PlacementSpec(_Value, frozen=True):
     `copies_per_node_max` (`replicas_per_node_max` in files) limits the replicas per node.
 
     Replicas are spread evenly over the values of the label `spread`. Ties are broken by `prefer`, then `strategy`.
+    Without `rebalance`, a healthy replica is never moved to improve its placement.
     """
 
     labels: dict[str, str] = {}
@@ -353,6 +354,7 @@ class PlacementSpec(_Value, frozen=True):
     beside: tuple[ServiceName, ...] = ()
     apart_from: tuple[ServiceName, ...] = ()
     copies_per_node_max: int | None = None
+    rebalance: bool = True
 
 
 class DisconnectSpec(_Value, frozen=True):

@@ -25,7 +25,7 @@ STOP_AFTER_S_MIN: Final = 5.0
 _SECONDS_MAX: Final = 7 * 86_400.0
 _KEYS: Final = (
     *("labels", "node", "spread", "constraints", "prefer", "strategy"),
-    *("beside", "apart_from", "replicas_per_node_max"),
+    *("beside", "apart_from", "replicas_per_node_max", "rebalance"),
 )
 
 
@@ -45,6 +45,7 @@ def read_placement(item: Item) -> PlacementSpec:
         beside=tuple(ServiceName(name) for name in table.read("beside", Item.strings_or_one, ())),
         apart_from=tuple(ServiceName(name) for name in table.read("apart_from", Item.strings_or_one, ())),
         copies_per_node_max=table.read("replicas_per_node_max", Item.integer, None),
+        rebalance=table.read("rebalance", Item.boolean, True),
     )
 
 

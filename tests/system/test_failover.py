@@ -17,7 +17,7 @@ from tests.support import tour
 from tests.support.hosts.cluster import member_state, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.screen import screen
-from tests.support.service_files import worker
+from tests.support.service_files import WEB_IMAGE, worker
 from tests.support.waiting import pause, until
 from tests.system import jumping_clock
 from tests.system.web_service import REPLICAS, WebService, is_healthy, observed_replicas
@@ -225,6 +225,52 @@ def test_clock_jumps_change_nothing(cluster, web):
         assert cluster.leader() is leader
     assert load.failures() == []
     assert web.container_ids() == before
+
+
+SHOP = """
+name: shop
+x-box: &box {image: "IMAGE", pull_policy: never, command: sleep 1000, stop_grace_period: 1s}
+services:
+  migrate: {<<: *box, command: "sh -c 'exit RELEASE'"}
+  site:
+    <<: *box
+    command: sh -c 'mkdir -p /www; echo RELEASE > /www/index.html; exec httpd -f -p 8000 -h /www'
+    ports: ["127.0.0.1:3100:8000"]
+    labels: {orca.domain: shop.test}
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  a: {<<: *box, volumes: ["one:/one"]}
+  b: {<<: *box, volumes: ["one:/one"], network_mode: "service:a"}
+  c: {<<: *box, volumes: ["./media:/media"], network_mode: "service:a"}
+volumes: {one: {}}
+""".replace("IMAGE", WEB_IMAGE)
+
+
+def test_site_outlives_a_failed_migration_and_a_stopped_engine(cluster, web):
+    """Its port and its group belong on the host of the deploy, which by ID would be the last choice."""
+    ids = {one["facts"]["name"]: one["facts"]["id"] for one in cluster.live[0].ask("/v1/status")["nodes"]}
+    home = max(cluster.live, key=lambda host: ids[host.name])
+    others, file, names = cluster.others(home), home.path("shop.yaml"), ["shop/site", "shop/c", "shop/b", "shop/a"]
+    file.write_text(SHOP.replace("RELEASE", "0").replace("3100", "80"))
+    refused = home.orca("plan", "--json", "shop.yaml")
+    assert (refused.code, "80/tcp is taken by Orca's ingress" in refused.out) == (1, True), refused
+    file.write_text(SHOP.replace("RELEASE", "0"))
+    plans = [one for one in home.json("plan", "shop.yaml")["services"] if one["service"] in names]
+    assert [one["node_name"] for plan in plans for one in plan["placements"]] == [home.name] * 4
+    home.orca("deploy", "shop.yaml").good()
+    assert all(map(home.container_ids, names))
+    file.write_text(SHOP.replace("RELEASE", "1"))
+    assert home.orca("deploy", "shop.yaml").code == 1
+
+    home.stop_engine()
+    try:
+        wait_for(lambda: engine_error(others[0], home), "the engine is reported as unavailable")
+        wait_for(lambda: any(host.container_ids("shop/site") for host in others), "the site runs on another host")
+        wait_for(lambda: cluster.request(others[0], "shop.test", "/").text == "0\n", "the old release serves")
+        assert [one["is_ready"] for one in observed_replicas(others[0], "shop/a")] == [False]
+        assert not any(host.container_ids("shop/a") for host in others)
+    finally:
+        home.start_engine()
+    cluster.orca("rm", "--yes", *names, "shop/migrate")
 
 
 def take_turns(hosts, steps, alive):

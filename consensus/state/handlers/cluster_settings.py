@@ -17,6 +17,7 @@ from consensus.state.handlers.results_and_validation import (
     touch_plans,
 )
 from consensus.state.handlers.volumes import adopt_volumes
+from consensus.state.host_ties import HOMES_SCHEMA, adopt_homes
 from consensus.state.schema import explain_lag
 from orca.model.ids import StateRevision
 
@@ -102,5 +103,8 @@ def _raise_schema(state: ClusterState, at: StateRevision, command: RaiseSchema) 
     adopt_approvals(state, command.to)
     state.schema = command.to
     adopt_volumes(state)
+    if state.schema >= HOMES_SCHEMA:
+        adopt_homes(state)
+        state.settings = msgspec.structs.replace(state.settings, upgraded_at_ms=command.at_ms)
     touch_plans(state, at)
     return NOTHING

@@ -9,6 +9,7 @@ from consensus.state.handlers.results_and_validation import NOTHING, CommandReje
 from consensus.state.handlers.revisions import auto_rollback
 from consensus.state.handlers.services import promote
 from consensus.state.handlers.volumes import settle_volumes
+from consensus.state.host_ties import HOMES_SCHEMA, settle_home
 from consensus.state.records import RemovedSpec
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_queries import IDENTITY_SCHEMA, has_home_elsewhere
@@ -26,13 +27,15 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
     for placement in plan.placements:
         state.allocations[placement.id] = placement
         settle_volumes(state, placement)
+        settle_home(state, placement)
     for allocation in (*plan.stops, *(one.allocation for one in plan.evictions)):
         one = state.allocations[allocation]
         state.allocations[allocation] = msgspec.structs.replace(one, desired=DesiredStatus.STOPPED)
     for move in plan.moves:
         one = state.allocations[move.allocation]
         state.allocations[one.id] = msgspec.structs.replace(one, moves_to=move.node)
-    if plan.moves or plan.is_balanced:
+    is_repair = state.schema >= HOMES_SCHEMA and state.settings.rebalancing is Rebalancing.NEVER
+    if (plan.moves and not is_repair) or plan.is_balanced:
         settings = msgspec.structs.replace(state.settings, is_moving=not plan.is_balanced, moved_at_ms=plan.at_ms)
         if plan.is_balanced and settings.rebalancing is Rebalancing.ONCE:
             settings = msgspec.structs.replace(settings, rebalancing=Rebalancing.NEVER)

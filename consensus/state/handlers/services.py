@@ -48,6 +48,7 @@ from consensus.state.handlers.revisions import add_revision, base_of, deadline_o
 from consensus.state.handlers.scaling import as_scaled, check_limits, with_replicas
 from consensus.state.handlers.secret_versions import make_present, new_versions, restore_versions
 from consensus.state.handlers.volumes import release_volumes
+from consensus.state.host_ties import choose_home
 from consensus.state.records import (
     MaintenanceRecord,
     RemovedSpec,
@@ -158,6 +159,8 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     changes += [_remove(state, service, command.at_ms) for service in pruned]
     for service, record in before.items():
         changes += begin_jobs(state, record, service, command)
+        if choose_home(state, service, None if record is None else record.spec, command.node):
+            touch_plans(state, at)
     changes += roll_out_secret_users(state, at, {secret: carried[secret] for secret in changed}, command)
     if changed or any(change.action is not ChangeAction.NOTHING for change in changes):
         touch_plans(state, at)

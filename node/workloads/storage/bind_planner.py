@@ -7,8 +7,10 @@ from msgspec.structs import replace
 
 from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.feasible import check_node, check_static_fit
+from consensus.scheduler.service_groups import Group, find_groups
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
+from consensus.state.host_ties import home_of
 from consensus.state.volume_queries import data_nodes, describe_losses
 from node.runtime.bind_source_inspection import PathInfo, PathKind
 from node.workloads.storage.bind_path_inspection import Findings
@@ -53,9 +55,11 @@ def plan_storage(
     """Plan a deploy that node `here` received. Raises ConflictError if it would cut a service off from its data."""
     specs = tuple(_normalize(spec, findings) for spec in specs)
     binds = _BindPlacement(state, fleet, findings, here)
+    after = [*(one.spec for one in state.services.values() if not is_run(one.spec)), *specs]
+    groups = {name: find_groups(one for one in after if one.project == name) for name in {one.project for one in specs}}
     for spec in sorted(specs, key=lambda one: not pinned_volumes(one)):  # writers choose first
         _check_placement(state, fleet, spec)
-        binds.place(spec)
+        binds.place(spec, groups[spec.project].get(spec.id, (spec,)))
     warnings = [*binds.warnings, *(text for spec in specs for text in _warnings(state, spec))]
     return StoragePlan(specs=specs, reservations=binds.changes(), warnings=tuple(dict.fromkeys(warnings)))
 
@@ -155,12 +159,17 @@ class _BindPlacement:
         record = self._state.volumes.get(volume)
         return set() if record is None else {one.node for one in record.locations}
 
-    def place(self, spec: ServiceSpec) -> None:
-        """Choose nodes for the new binds of `spec`, together with its other volumes where possible."""
+    def place(self, spec: ServiceSpec, group: Group) -> None:
+        """Choose nodes for the new binds of `spec`, together with its other volumes and `group` where possible."""
         volumes = local_volumes(spec)
         if not any(one.path for one in volumes):
             return
         allowed = self._feasible(spec)
+        wishes = list(self._group_nodes(group)) if len(group) > 1 else []
+        if not any(self._populated(one) for one in volumes if one.path):  # else the deploy's node has the right files
+            wishes += [[home] for one in group if (home := home_of(self._state, one))]
+            wishes += [list(self._fleet.replica_counts(one.id)) for one in group if one.id != spec.id]
+        allowed.sort(key=lambda node: [node not in nodes for nodes in wishes])
         for volume in sorted(volumes, key=lambda one: (not self._has_homes(one), not self._populated(one))):
             nodes: Sequence[NodeId] = ()
             if self._has_homes(volume):
@@ -173,6 +182,15 @@ class _BindPlacement:
                     self._nodes_by_path.setdefault(volume.path, set()).update(chosen)
                 nodes = self._chosen[volume.id].nodes
             allowed = [node for node in allowed if node in nodes] or allowed
+
+    def _group_nodes(self, group: Group) -> Iterator[Sequence[NodeId]]:
+        """Yield the nodes that the members of a group need, the strongest claim first."""
+        volumes = [(spec, volume) for spec in group for volume in local_volumes(spec)]
+        yield from (sorted(data_nodes(self._state, spec, 0, one)) for spec, one in volumes if self._has_homes(one))
+        yield [site.id for site in self._fleet.sites if not any(check_static_fit(spec, site) for spec in group)]
+        yield from (self._chosen[one.id].nodes for _, one in volumes if one.id in self._chosen)
+        yield from (self._populated(one) for _, one in volumes if one.path)
+        yield from ([node for node in self._findings if self._info(node, one).exists] for _, one in volumes)
 
     def _feasible(self, spec: ServiceSpec) -> list[NodeId]:
         """Return the nodes that may run `spec`, best first: those with capacity, then the deploy's node."""

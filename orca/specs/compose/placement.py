@@ -17,7 +17,9 @@ _CONSTRAINT_ALLOWED: Final = '"node.labels.disk == ssd", "node.hostname != node-
 
 def read_placement(item: Item) -> PlacementSpec:
     """Read node constraints, one spread preference and the per-node replica limit."""
-    table = Section(item, ("constraints", "preferences", "max_replicas_per_node"), allows_extensions=True)
+    table = Section(
+        item, ("constraints", "preferences", "max_replicas_per_node", "x-orca-rebalance"), allows_extensions=True
+    )
     others: list[str] = []
     labels: dict[str, str] = {}
     node: str | None = None
@@ -47,7 +49,14 @@ def read_placement(item: Item) -> PlacementSpec:
             entry.refuse("this preference is not supported", "one preference such as spread: node.labels.zone")
         else:
             spread = label.removeprefix("node.labels.")
-    return PlacementSpec(labels=labels, node=node, spread=spread, constraints=tuple(others), copies_per_node_max=most)
+    return PlacementSpec(
+        labels=labels,
+        node=node,
+        spread=spread,
+        constraints=tuple(others),
+        copies_per_node_max=most,
+        rebalance=table.read("x-orca-rebalance", Item.boolean, True),
+    )
 
 
 def _is_expression(text: str) -> bool:

@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from consensus.scheduler.capacity import NodeTable, build_node_table
+from consensus.scheduler.colocation import Colocation
 from consensus.scheduler.feasible import misplacement
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import Plan, Planner, make_plan
@@ -19,6 +20,7 @@ from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts, RuntimeState
 from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import RuntimeKind
+from orca.model.storage import written_volumes
 from orca.model.units import Bytes, MilliCpu, WallMs
 from tests.support.consensus.desired_state import Cluster, CountingIds
 
@@ -127,6 +129,12 @@ class World(Cluster):
         new = [one for one in self.placed() if one.service == service]
         stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
         surge = deploy.max_surge or (0 if deploy.max_unavailable else 1)
+        is_stateless = not (written_volumes(record.spec) or record.spec.singleton)
+        if new and is_stateless and deploy.order is UpdateOrder.START_FIRST and not record.is_staged:
+            # The serving revision of a stuck update moves start-first, since only one host's ports would conflict.
+            moved = {(one.slot, one.template): one.node for one in new if one.template != record.current.template}
+            replicas = [one for one in replicas if moved.get((one.slot, one.template), one.node) == one.node]
+            running = [one for one in running if one in replicas]
         if new and stop_first:
             existing = [one for one in replicas if self.phase(one) not in TERMINAL_PHASES]
             assert len(existing) <= wanted, f"{len(existing)} copies exist of {wanted}, and old ones stop first"
@@ -140,6 +148,10 @@ class World(Cluster):
         slots = [one.slot for one in staying if one.template == record.current.template]
         well = {one.slot for one in staying if is_healthy(self.statuses.get(one.id), record.spec, WallMs(self.at_ms))}
         is_spare = len(well) < wanted and not stop_first  # the second serves in place of one that does not
+        if Colocation(self.state, self.fleet(), {}, self.at_ms).applies_to(record.spec):
+            ready = [one for one in staying if is_healthy(self.statuses.get(one.id), record.spec, self.at_ms)]
+            is_apart = len({one.node for one in staying}) == len(staying) and not written_volumes(record.spec)
+            is_spare |= is_apart and len(ready) <= wanted  # a stand-in, until the one at home is healthy
         assert len(set(slots)) == len(slots) or is_spare, f"two current copies in one slot: {slots}"
         is_frozen = record.rollout.state is RolloutState.FAILED and not record.is_staged
         is_forced = self._was_job(service) or self._is_forced()

@@ -136,7 +136,7 @@ def test_dependents_that_ask_for_it_are_replaced_after_their_dependency(by_deplo
     before = {one.id for one in world.state.allocations.values()}
     assert {one.action for one in world.put(make_spec(), *others).changes} == {ChangeAction.NOTHING}
     specs = (make_spec(image="web:2"), *others)
-    plans = plan_services(world.state, world.fleet(), DeployRequest(specs=specs))
+    plans = plan_services(world.state, DeployRequest(specs=specs))
     assert [one.replaces_copies for one in plans] == [True, True, True, False]
 
     changes = (world.put(*specs) if by_deploy else world.restart("default/web")).changes

@@ -5,10 +5,40 @@ from msgspec.structs import replace
 from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.commands.base import SCHEMA
 from orca.model.allocation import DesiredStatus
+from orca.model.connectivity import following, with_network
+from orca.model.network_options import NetworkAttachment
 from orca.model.node import RuntimeState
-from orca.model.spec import RuntimeKind
+from orca.model.spec import MountSpec, RuntimeKind
+from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
-from tests.unit.node.workloads.storage.cluster import Cluster
+from tests.unit.node.workloads.storage.cluster import Cluster, bind
+
+
+def volumes(*names):
+    return tuple(MountSpec(target=f"/{name}", source=name) for name in names)
+
+
+GROUPS = {
+    "volumes": (
+        make_spec("a", mounts=volumes("one")),
+        make_spec("b", mounts=volumes("one", "two")),
+        make_spec("c", mounts=volumes("two")),
+    ),
+    "socket": (
+        make_spec("a", mounts=(bind("/run/app", "/s", read_only=True),)),
+        make_spec("b", mounts=(bind("/var/run/app", "/s"),)),
+        make_spec("c", mounts=(bind("/run/app/inner", "/s"),)),
+    ),
+    "namespace": (
+        make_spec("a"),
+        *(following(with_network(make_spec(name, networks=()), mode="service:a")) for name in "bc"),
+    ),
+    "address": (
+        make_spec("a"),
+        with_network(make_spec("b"), attachments={"default": NetworkAttachment(ipv4_address="172.28.0.5")}),
+        make_spec("c"),
+    ),
+}
 
 
 class ThreeNodes(Cluster):

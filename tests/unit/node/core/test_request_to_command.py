@@ -2,21 +2,18 @@
 
 import pytest
 
-from consensus.scheduler.capacity import build_node_table
-from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from node.core import request_to_command
 from orca.errors import ConflictError, InvalidRequestError, InvalidSpecError, NotFoundError, OrcaError
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
 from orca.model.ids import BlobDigest, ProjectName, RequestId, ServiceId, SpecRevision, StateRevision
 from orca.model.roles_and_ca_states import Author
-from orca.model.spec import FileSpec, Resources, RouteSpec, ServiceSpec, WasmModule, blobs_of
-from orca.model.units import MilliCpu, WallMs
+from orca.model.spec import FileSpec, RouteSpec, ServiceSpec, WasmModule, blobs_of
+from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 NOW = WallMs(5)
-OBSERVED = ObservedState(nodes={make_node("a").id: make_node("a")})
 
 
 def put(cluster: Cluster, *specs: ServiceSpec, prune: bool = False) -> Outcome:
@@ -27,9 +24,7 @@ def put(cluster: Cluster, *specs: ServiceSpec, prune: bool = False) -> Outcome:
 
 
 def plan(cluster: Cluster, *specs: ServiceSpec, prune: bool = False) -> list[tuple[str, ChangeAction, bool]]:
-    found = request_to_command.plan_services(
-        cluster.state, build_node_table(cluster.state, OBSERVED), DeployRequest(specs=specs, prune=prune)
-    )
+    found = request_to_command.plan_services(cluster.state, DeployRequest(specs=specs, prune=prune))
     return [(str(one.service), one.action, one.replaces_copies) for one in found]
 
 
@@ -80,10 +75,6 @@ def test_scaling_up_replaces_nothing() -> None:
     cluster = Cluster()
     put(cluster, make_spec())
     assert plan(cluster, make_spec(replicas=3)) == [("default/web", ChangeAction.UPDATE, False)]
-    (found,) = request_to_command.plan_services(
-        cluster.state, build_node_table(cluster.state, OBSERVED), DeployRequest(specs=(make_spec(replicas=3),))
-    )
-    assert [(one.node, one.copies) for one in found.placements] == [("n-a", 2)]
 
 
 def test_restarted_service_is_not_replaced_again_by_a_deploy_of_the_same() -> None:
@@ -100,15 +91,6 @@ def test_plan_after_a_failure_reports_a_retry() -> None:
     world.settle()
     assert world.record().rollout.state is RolloutState.FAILED
     assert plan(world, make_spec()) == [("default/web", ChangeAction.UPDATE, True)]
-
-
-def test_unplaceable_service_is_reported_before_any_change() -> None:
-    spec = make_spec(resources=Resources(cpu_milli=MilliCpu(10**6)))
-    (found,) = request_to_command.plan_services(
-        Cluster().state, build_node_table(Cluster().state, OBSERVED), DeployRequest(specs=(spec,))
-    )
-    assert found.placements[0].node is None
-    assert "needs 1000" in found.placements[0].reason
 
 
 def test_prune_touches_only_the_projects_that_the_deploy_names() -> None:

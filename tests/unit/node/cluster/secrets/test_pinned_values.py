@@ -83,7 +83,7 @@ class Site(Upgraded):
 
     def planned(self, *specs, key):
         versions = {KEY: self.control.stored_versions({KEY: key}).get(KEY)}
-        plans = plan_services(self.state, self.fleet(), DeployRequest(specs=specs), secrets=versions)
+        plans = plan_services(self.state, DeployRequest(specs=specs), secrets=versions)
         return {one.service: [change.key for change in one.fields if change.key.startswith("secrets")] for one in plans}
 
 

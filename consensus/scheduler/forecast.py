@@ -1,0 +1,125 @@
+"""Predict where a deploy places its replicas, by running the planner on a copy of the state.
+
+Time stands still, and every node does at once what a plan says. So the prediction has the scheduler's own rules and
+order, including the capacity that an update needs while old and new replicas overlap.
+"""
+
+import copy
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec.structs import asdict, replace
+
+from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.planner import Planner, placement_blocker
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import CommitPlan, PutServices
+from consensus.state.handlers.plans import apply_plan
+from consensus.state.handlers.revisions import add_revision, next_revision
+from consensus.state.host_ties import choose_home
+from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.plan_view import PlacementPreview
+from orca.model.units import WallMs
+
+_STEPS_MAX: Final = 20
+"""A rollout of more replicas than this is replayed in batches."""
+_PLANS_MAX: Final = 2000
+
+
+class Forecast:
+    """Copies its inputs, so that `deploy` can run in another thread."""
+
+    def __init__(self, state: ClusterState, observed: ObservedState, now_ms: WallMs) -> None:
+        self.state = ClusterState(**asdict(state.freeze()))
+        self.planner = Planner()
+        self._versions: Counter[ServiceId] = Counter()
+        copied = ObservedState(**{name: copy.copy(value) for name, value in asdict(observed).items()})
+        self._observed = replace(copied, status_versions=self._versions)
+        self._now_ms = now_ms
+        self._numbers = itertools.count()
+        self._existing = frozenset(state.allocations)
+        self._blocked: Mapping[ServiceId, str] = {}
+        self._victims: dict[tuple[ServiceId, NodeId], list[str]] = {}
+
+    def fresh(self) -> str:
+        """Return an allocation ID."""
+        return f"planned-{next(self._numbers):08}"
+
+    def deploy(self, command: PutServices, removed: Iterable[ServiceId]) -> None:
+        """Roll out the entries of `command`, with their templates as given, to the end."""
+        state = self.state
+        for service in removed:
+            for one in state.allocations_of(service):
+                del state.allocations[one.id]
+            del state.services[service]
+        for entry in command.entries:
+            spec, before = entry.spec, state.services.get(entry.spec.id)
+            batch = max(spec.deploy.max_unavailable, spec.replicas // 4 if spec.replicas > _STEPS_MAX else 0)
+            settings = replace(spec.deploy, max_unavailable=batch, min_healthy_time_s=0.0, auto_rollback=False)
+            revision = next_revision(state, replace(spec, deploy=settings), entry.template, "", command, secrets={})
+            add_revision(state, revision, is_promoted=True)
+            choose_home(state, spec.id, None if before is None else before.spec, command.node)
+        self._settle()
+        for entry in command.entries:  # a dependency that is not met says nothing about placement
+            record = state.services[entry.spec.id]
+            current = replace(record.current, spec=replace(record.spec, depends_on=()))
+            state.services[record.id] = replace(record, revisions=(*record.revisions[:-1], current))
+        self._settle()
+
+    def replicas(self, service: ServiceId) -> list[Allocation]:
+        """Return the replicas of the latest revision on live nodes."""
+        template = self.state.services[service].current.template
+        wanted = (one for one in self.state.allocations_of(service) if one.desired is DesiredStatus.RUNNING)
+        return [one for one in wanted if one.template == template and one.node in self._observed.nodes]
+
+    def placements(self, service: ServiceId) -> tuple[PlacementPreview, ...]:
+        """Return the nodes of a service's new replicas, and why any cannot be placed."""
+        record, replicas, found = self.state.services[service], self.replicas(service), []
+        for node, count in sorted(Counter(one.node for one in replicas if one.id not in self._existing).items()):
+            victims, name = self._victims.get((service, node)), self._observed.nodes[node].name
+            reason = f"preempting {', '.join(victims)}" if victims else ""
+            found.append(PlacementPreview(node=node, copies=count, reason=reason, node_name=name))
+        reason = self._blocked.get(service, "")
+        if record.spec.is_global and not replicas and not reason:
+            reason = placement_blocker(record.spec, self.planner.fleet).reason
+        if reason:
+            found.append(PlacementPreview(node=None, copies=max(1, record.replicas - len(replicas)), reason=reason))
+        return tuple(found)
+
+    def _settle(self) -> None:
+        for one in self.state.allocations.values():
+            if one.desired is DesiredStatus.STOPPED:
+                self._report(one, Phase.STOPPED)
+        for _ in range(_PLANS_MAX):
+            plan = self.planner.plan(self.state, self._observed, self._now_ms, self)
+            self._blocked = plan.blocked
+            if plan.command is None:
+                return
+            apply_plan(self.state, self.state.revision, plan.command)
+            self._carry_out(plan.command)
+
+    def _carry_out(self, plan: CommitPlan) -> None:
+        allocations = self.state.allocations
+        for eviction in plan.evictions:
+            one = allocations[eviction.allocation]
+            name = f"{display_name(one.service)}.{one.slot + 1}"
+            self._victims.setdefault((eviction.service, one.node), []).append(name)
+        for stopped in (*plan.stops, *(one.allocation for one in plan.evictions)):
+            self._report(allocations[stopped], Phase.STOPPED)
+        for one in plan.placements:
+            self._report(one, Phase.COMPLETED if self.state.spec_of(one).is_job else Phase.RUNNING)
+
+    def _report(self, one: Allocation, phase: Phase) -> None:
+        self._versions[one.service] += 1
+        self._observed.statuses[one.id] = AllocationStatus(
+            allocation=one.id,
+            service=one.service,
+            node=one.node,
+            revision=one.revision,
+            phase=phase,
+            is_ready=phase is Phase.RUNNING,
+            ready_since_ms=WallMs(0),
+        )

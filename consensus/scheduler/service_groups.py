@@ -1,0 +1,114 @@
+"""Find the services of a project that work only if they run on the same host.
+
+One service *offers* something local to its host: files that it writes, a socket, its namespaces, a static address.
+Every service that *needs* it joins its group, and groups are transitive.
+"""
+
+import operator
+from collections.abc import Iterable, Iterator
+from typing import TypeAlias
+
+from consensus.state.cluster import ClusterState
+from consensus.state.host_ties import is_single
+from orca.model.connectivity import definition_of, network_of
+from orca.model.ids import ProjectName, ServiceId
+from orca.model.job_derivation import is_run
+from orca.model.spec import MountKind, MountSpec, ServiceSpec
+from orca.model.storage import is_system_path
+
+Group: TypeAlias = tuple[ServiceSpec, ...]
+_Resource: TypeAlias = tuple[str, str]
+
+
+def find_groups(specs: Iterable[ServiceSpec]) -> dict[ServiceId, Group]:
+    """Return the group of each service in one project that is not alone."""
+    by_id = {one.id: one for one in specs if not one.is_global and not one.placement.apart_from}
+    offers = {name: set(_offers(spec)) for name, spec in by_id.items()}
+    needs = {name: set(_needs(spec)) for name, spec in by_id.items()}
+    linking = {one for each in offers.values() for one in each} & {one for each in needs.values() for one in each}
+    users: dict[_Resource, list[ServiceId]] = {}
+    for name in by_id:
+        for resource in sorted((offers[name] | needs[name]) & linking):
+            users.setdefault(resource, []).append(name)
+    groups: dict[ServiceId, Group] = {}
+    for first in by_id:
+        members: set[ServiceId] = set()
+        waiting = [first]
+        while waiting:
+            if (name := waiting.pop()) not in members:
+                members.add(name)
+                waiting += [other for resource in offers[name] | needs[name] for other in users.pop(resource, ())]
+        if len(members) > 1:
+            groups |= dict.fromkeys(sorted(members), tuple(by_id[name] for name in sorted(members)))
+    return groups
+
+
+def _offers(spec: ServiceSpec) -> Iterator[_Resource]:
+    if is_single(spec):
+        yield "service", spec.name
+    for name, one in network_of(spec).attachments.items():
+        if (one.ipv4_address or one.ipv6_address) and definition_of(spec, name).driver in {"", "bridge"}:
+            yield "network", name
+    for mount in filter(_is_local, spec.mounts):
+        if mount.read_only or not (mount.is_data or is_single(spec)):
+            continue
+        path = _path(mount)
+        if mount.kind is MountKind.VOLUME:
+            yield "volume", mount.source
+        elif not is_system_path(path) or (path.startswith("/run/") and not path.endswith((".sock", ".socket"))):
+            yield "path", path
+            yield from (("below", one) for one in _parents(path))
+
+
+def _needs(spec: ServiceSpec) -> Iterator[_Resource]:
+    yield from (("service", one) for one in spec.placement.beside)
+    yield from (("network", one) for one in spec.networks)
+    for mount in filter(_is_local, spec.mounts):
+        if mount.kind is MountKind.VOLUME:
+            yield "volume", mount.source
+        else:
+            yield "below", _path(mount)
+            yield from (("path", one) for one in (_path(mount), *_parents(_path(mount))))
+
+
+def _is_local(mount: MountSpec) -> bool:
+    return mount.kind is not MountKind.TMPFS and mount.content is None and not mount.shared
+
+
+def _path(mount: MountSpec) -> str:
+    return mount.source.removeprefix("/var") if mount.source.startswith("/var/run/") else mount.source
+
+
+def _parents(path: str) -> list[str]:
+    return [path[:end] for end, character in enumerate(path) if character == "/" and end]
+
+
+class ServiceGroups:
+    """The groups of the deployed services, cached until a spec of their project changes."""
+
+    def __init__(self) -> None:
+        self._specs: dict[ProjectName, list[ServiceSpec]] = {}
+        self._groups: dict[ProjectName, dict[ServiceId, Group]] = {}
+        self._deployed: dict[ServiceId, ServiceSpec] = {}
+
+    def refresh(self, state: ClusterState) -> None:
+        """Update from the deployed services."""
+        deployed = {name: record.spec for name, record in state.services.items()}
+        if len(deployed) == len(self._deployed) and all(map(operator.is_, deployed.values(), self._deployed.values())):
+            return
+        specs: dict[ProjectName, list[ServiceSpec]] = {}
+        for spec in deployed.values():
+            if not is_run(spec):
+                specs.setdefault(spec.project, []).append(spec)
+        self._groups = {
+            name: self._groups[name] if found == self._specs.get(name) else find_groups(found)
+            for name, found in specs.items()
+        }
+        self._specs, self._deployed = specs, deployed
+
+    def of(self, spec: ServiceSpec) -> Group:
+        """Return the group of `spec`, which includes it. A run or an old revision follows a group, but links none."""
+        service = spec.id
+        if self._deployed.get(service) is spec and not is_run(spec):
+            return self._groups[spec.project].get(service, (spec,))
+        return find_groups((*self._specs.get(spec.project, ()), spec)).get(service, (spec,))
