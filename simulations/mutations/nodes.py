@@ -15,7 +15,6 @@ from consensus.raft import Accepted
 from consensus.scheduler import planner as planning
 from consensus.scheduler.autoscaling import Load, Recommendation, Scaler
 from consensus.scheduler.capacity import NodeTable
-from consensus.scheduler.feasible import AllowedNodes
 from consensus.scheduler.preemption import plan_evictions
 from consensus.scheduler.reconcile import ReconcileResult, SchedulingContext, reconcile
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
@@ -66,7 +65,7 @@ class FillsOneNode:
     """Places everything on the first node, regardless of capacity."""
 
     @staticmethod
-    def put(spec: ServiceSpec, fleet: NodeTable, count: int, _bounds: AllowedNodes | None = None) -> list[NodeId]:
+    def put(spec: ServiceSpec, fleet: NodeTable, count: int, *_rest: object) -> list[NodeId]:
         """Choose the first node."""
         chosen = [fleet.sites[0].id] * count if fleet.sites else []
         for node in chosen:
