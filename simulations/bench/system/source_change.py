@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from simulations.bench.docker_sandbox import fetch_body, until
-from simulations.bench.system.swarm import HOSTS, SETTLE_S, TIMEOUT_S, Results, Users, client_load
+from simulations.bench.system.swarm import HOSTS, SETTLE_S, TIMEOUT_S, Results, Users, client_load, count_failures
 from simulations.bench.system.swarm_clusters import PORT
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.host import HOME, Host
@@ -15,7 +15,8 @@ from tests.support.images import WEB_IMAGE
 
 CHANGE: Final = "source change, until served"
 COMMAND: Final = "source change, until the command exits"
-_POLL_S: Final = 0.02
+_POLL_S: Final = 0.05
+_RATE: Final = 50.0
 _DOCKERFILE: Final = f'FROM {WEB_IMAGE}\nCOPY app.sh /app.sh\nCMD ["sh", "/app.sh"]\n'
 _SOURCE: Final = f"mkdir -p /tmp/www\necho {{release}} > /tmp/www/index.html\nexec httpd -f -p {PORT} -h /tmp/www\n"
 _SERVICE: Final = "name: app\nservices:\n  web:\n    build: .\n    init: true\n"
@@ -33,10 +34,12 @@ class Project:
 
     def change(self, users: Users) -> Results:
         """Deploy a changed line under load."""
-        with client_load(users, [f"http://{one.address}:{self._port}/" for one in self._hosts]) as load:
+        with client_load(
+            users._replace(rate=_RATE), [f"http://{one.address}:{self._port}/" for one in self._hosts]
+        ) as load:
             times = self._release()
             time.sleep(SETTLE_S)
-        return times | {f"{CHANGE}, failed": len(load.failures())}
+        return times | {f"{CHANGE}, failed": count_failures(self._command[0], load)}
 
     def _release(self) -> Results:
         """Time the command, and the last moment at which any host responds with anything but the new line."""

@@ -154,7 +154,7 @@ def update(
             _wait_all_running(hosts, version)
             found[what] = time.monotonic() - began
             time.sleep(SETTLE_S)
-        found[f"{what}, failed"] = _failed(cluster, load)
+        found[f"{what}, failed"] = count_failures(cluster.name, load)
     return found
 
 
@@ -175,7 +175,7 @@ def host_death(cluster: Cluster, hosts: Sequence[Host], users: Users) -> Results
     return {
         "host death, 10 replicas respond again": moved_s,
         "host death, last request failed": last - began,
-        "host death, failed": _failed(cluster, load),
+        "host death, failed": count_failures(cluster.name, load),
     }
 
 
@@ -201,11 +201,12 @@ PARTS: Final[dict[str, Callable[[Cluster, Sequence[Host], Users], Results]]] = {
 }
 
 
-def _failed(cluster: Cluster, load: Load) -> float:
+def count_failures(name: str, load: Load) -> float:
+    """Print why requests failed, and return their number."""
     failures = load.failures()
     for wrong in sorted({one.wrong for one in failures})[:3]:
-        print_progress(f"swarm: {cluster.name}: a request failed: {wrong}")
-    print_progress(f"swarm: {cluster.name}: {len(load.asked)} requests, {len(failures)} failed")
+        print_progress(f"{name}: a request failed: {wrong}")
+    print_progress(f"{name}: {len(load.asked)} requests, {len(failures)} failed")
     return len(failures)
 
 

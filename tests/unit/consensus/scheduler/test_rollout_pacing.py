@@ -1,5 +1,7 @@
 """Rolling updates that go on during a replica's first second, and that announce their next replica."""
 
+from collections import Counter
+
 import pytest
 
 from consensus.scheduler.planner import Planner
@@ -154,3 +156,12 @@ def test_announced_replica_is_placed_as_announced_unless_its_node_is_gone():
     update.world.settle()
     assert third.id not in update.world.state.allocations
     assert (len(update.running(2)), update.rollout.upcoming) == (4, ())
+
+
+@pytest.mark.parametrize("surge", [1, 2])
+@pytest.mark.parametrize("replicas", [2, 3, 4, 6, 10])
+def test_announced_replicas_end_up_evenly_spread(replicas, surge):
+    update = Update(replicas, deploy={"max_surge": surge})
+    update.world.settle()
+    counts = Counter(one.node for one in update.running(2))
+    assert max(counts.values()) - min(counts[one.id] for one in update.world.nodes) <= 1
