@@ -56,8 +56,8 @@ from consensus.replica import (
     Tick,
 )
 from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.observed_state import ObservedState
-from consensus.scheduler.reconcile import SchedulingContext, build_context
 from consensus.state.cluster import ClusterState, Outcome
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError, StoreCorruptError, StoreFullError, StoreStalledError

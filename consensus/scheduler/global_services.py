@@ -8,19 +8,13 @@ node loses its own, with no replacement elsewhere. A new revision rolls out node
 A current allocation never stops because its node is unreachable or reports less hardware: it has nowhere to move.
 """
 
+from consensus.scheduler.allocation_health import is_healthy, is_spent, next_healthy_at
+from consensus.scheduler.context import SchedulingContext, next_change
+from consensus.scheduler.dependencies import pending_prerequisite, unmet_dependency
 from consensus.scheduler.feasible import check_static_fit
-from consensus.scheduler.reconcile import (
-    ReconcileResult,
-    SchedulingContext,
-    effective_order,
-    is_healthy,
-    is_spent,
-    next_change,
-    next_healthy_at,
-    pending_prerequisite,
-    unmet_dependency,
-)
+from consensus.scheduler.reconcile import ReconcileResult
 from consensus.scheduler.relocation_policy import PlacementStatus
+from consensus.scheduler.update_order import effective_order
 from consensus.state.cluster import ServiceRecord
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState

@@ -8,11 +8,12 @@ from collections import Counter
 
 import msgspec
 
+from consensus.scheduler.allocation_health import is_ready
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import check_node
 from consensus.scheduler.node_snapshot import NodeSnapshot
 from consensus.scheduler.rank import preference_score
 from consensus.scheduler.rebalance import is_movable
-from consensus.scheduler.reconcile import SchedulingContext, is_ready
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import Move
 from orca.model.allocation import Allocation, DesiredStatus

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import msgspec
 
 from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
 from consensus.scheduler.global_services import reconcile_global
 from consensus.scheduler.job_results import RESULTS_SCHEMA, Statuses, current_results
@@ -18,13 +19,7 @@ from consensus.scheduler.placement_repair import repair_placement
 from consensus.scheduler.preemption import PREEMPTIONS_PER_PLAN_MAX, find_preemption, plan_evictions
 from consensus.scheduler.rank import choose_nodes
 from consensus.scheduler.rebalance import Balance, balance
-from consensus.scheduler.reconcile import (
-    ReconcileResult,
-    SchedulingContext,
-    build_context,
-    leftovers,
-    reconcile,
-)
+from consensus.scheduler.reconcile import ReconcileResult, leftovers, reconcile
 from consensus.scheduler.rollout_progress import evaluate_rollout
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.scheduler.upcoming_replicas import slots_to_announce

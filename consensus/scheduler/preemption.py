@@ -15,10 +15,10 @@ from typing import Final
 import msgspec
 
 from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import AllowedNodes, Usage, check_node
 from consensus.scheduler.job_results import Statuses
 from consensus.scheduler.node_snapshot import NodeSnapshot
-from consensus.scheduler.reconcile import SchedulingContext
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import Eviction
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus

@@ -19,10 +19,12 @@ from typing import Final
 
 import msgspec
 
+from consensus.scheduler.allocation_health import is_healthy
 from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import check_node
 from consensus.scheduler.rank import load_of
-from consensus.scheduler.reconcile import SchedulingContext, effective_order, is_healthy
+from consensus.scheduler.update_order import effective_order
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import Move
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus

@@ -4,8 +4,10 @@ from typing import Final
 
 import msgspec
 
+from consensus.scheduler.allocation_health import has_finished, healthy_after_ms
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import Blocker
-from consensus.scheduler.reconcile import ReconcileResult, SchedulingContext, has_finished, healthy_after_ms
+from consensus.scheduler.reconcile import ReconcileResult
 from consensus.scheduler.rollout_pacing import is_promising
 from consensus.scheduler.staged_rollout import describe, desired_new_replicas, promotes_at_ms
 from consensus.state.cluster import ServiceRecord

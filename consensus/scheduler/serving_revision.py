@@ -33,14 +33,6 @@ def serving_revision(record: ServiceRecord) -> RevisionRecord | None:
     return base
 
 
-def is_untouched(record: ServiceRecord, base: RevisionRecord, placed: Sequence[Allocation]) -> bool:
-    """Return whether `base` was running when the update began, and no other revision has started since."""
-    if record.rollout.promoted_at_ms is not None or record.rollout.healthy:  # a rollback, or a deploy while stopped
-        return False
-    later = {one.template for one in record.revisions if one.revision > base.revision}
-    return later <= {base.template, record.current.template} and all(one.template == base.template for one in placed)
-
-
 def expected_slots(
     record: ServiceRecord, base: RevisionRecord, placed: Sequence[Allocation], *, is_whole: bool
 ) -> list[int]:

@@ -7,7 +7,8 @@ cannot start. When its turn comes it is placed under the announced ID, if its no
 from collections.abc import Sequence
 from typing import Final
 
-from consensus.scheduler.reconcile import SchedulingContext, is_interchangeable
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.update_order import is_interchangeable
 from consensus.state.records import ServiceRecord
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState

@@ -1,6 +1,6 @@
 """Decide which volumes a draining node moves next, and explain those that remain."""
 
-from consensus.scheduler.reconcile import SchedulingContext
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import choose_target, describe_move
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.volume_groups import VolumeGroup, groups_on

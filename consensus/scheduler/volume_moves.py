@@ -5,9 +5,10 @@ from typing import TypeAlias
 
 import msgspec
 
+from consensus.scheduler.allocation_health import has_finished, is_healthy
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import check_node, check_static_fit
 from consensus.scheduler.rank import load_of, preference_score
-from consensus.scheduler.reconcile import SchedulingContext, has_finished, is_healthy
 from consensus.state.cluster import ServiceRecord
 from consensus.state.transfer_queries import standby_conflict, standbys_of
 from consensus.state.transfer_records import MoveRecord

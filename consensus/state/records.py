@@ -75,6 +75,7 @@ class RolloutRecord(Record, frozen=True, kw_only=True):
     the last complete revision. `promoted_at_ms` is when a staged revision was promoted. `is_way_back` marks an
     automatic rollback. `waits_for` is the service that must complete before a replica starts (`handlers.deploy_jobs`).
     `step` is the number of completed canary steps. For `upcoming` (schema 3), see `scheduler.upcoming_replicas`.
+    `is_base_intact` (schema 3) means that `base` was neither stopped nor rolled back, and nothing newer was placed.
     """
 
     revision: SpecRevision
@@ -91,6 +92,7 @@ class RolloutRecord(Record, frozen=True, kw_only=True):
     waits_for: ServiceId | None = None
     step: int = 0
     upcoming: tuple[Allocation, ...] = ()
+    is_base_intact: bool = False
 
 
 class MaintenanceRecord(Record, frozen=True, kw_only=True):

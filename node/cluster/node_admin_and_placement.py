@@ -7,10 +7,10 @@ from typing import Final, Protocol
 
 from consensus.scheduler.autoscaling import explain_scaling
 from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.placement_explanation import explain_allocations, node_verdicts, remaining_on_node
 from consensus.scheduler.planner import placement_blocker
 from consensus.scheduler.rebalance import find_transfers
-from consensus.scheduler.reconcile import SchedulingContext
 from consensus.scheduler.volume_drain import volumes_left
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, CordonNode, DrainNode, LabelNode, UndrainNode

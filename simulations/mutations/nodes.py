@@ -15,8 +15,9 @@ from consensus.raft import Accepted
 from consensus.scheduler import planner as planning
 from consensus.scheduler.autoscaling import Load, Recommendation, Scaler
 from consensus.scheduler.capacity import NodeTable
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.preemption import plan_evictions
-from consensus.scheduler.reconcile import ReconcileResult, SchedulingContext, reconcile
+from consensus.scheduler.reconcile import ReconcileResult, reconcile
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import Eviction
 from consensus.state.handlers import leases

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from consensus.scheduler.reconcile import SchedulingContext
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import Runs, StartProgress
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers import volume_moves as move_handlers

@@ -13,7 +13,7 @@ from consensus.state.host_ties import HOMES_SCHEMA, settle_home
 from consensus.state.records import RemovedSpec
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_queries import IDENTITY_SCHEMA, has_home_elsewhere
-from orca.model.allocation import DesiredStatus
+from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import StateRevision
 from orca.model.rebalance_view import Rebalancing
@@ -28,6 +28,7 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
         state.allocations[placement.id] = placement
         settle_volumes(state, placement)
         settle_home(state, placement)
+        _retire_base(state, placement)
     for allocation in (*plan.stops, *(one.allocation for one in plan.evictions)):
         one = state.allocations[allocation]
         state.allocations[allocation] = msgspec.structs.replace(one, desired=DesiredStatus.STOPPED)
@@ -86,6 +87,13 @@ def _check(state: ClusterState, plan: CommitPlan) -> None:
     ):
         if allocation not in state.allocations:
             raise CommandRejected("conflict", f"the plan refers to {allocation}, which does not exist")
+
+
+def _retire_base(state: ClusterState, placement: Allocation) -> None:
+    record = state.services[placement.service]
+    if record.rollout.is_base_intact and record.base is not None and placement.template != record.base.template:
+        rollout = msgspec.structs.replace(record.rollout, is_base_intact=False)
+        state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
 
 
 def _update_upcoming(state: ClusterState, plan: CommitPlan) -> None:

@@ -19,6 +19,8 @@ from orca.model.units import WallMs
 
 REVISIONS_KEPT: Final = 20
 """The number of revisions kept for rollback, in addition to those in use."""
+INTACT_SCHEMA: Final = 3
+"""The schema from which rollouts have `is_base_intact`."""
 
 
 def next_revision(
@@ -77,11 +79,15 @@ def add_revision(
     used = {base, *(state.allocations[one.id].revision for one in replicas)}
     newest = new.revision - REVISIONS_KEPT
     kept = (one for one in (*record.revisions, new) if one.revision > newest or one.revision in used)
+    rollout = _rollout_after(record, new, base, is_promoted=is_promoted)
+    was_intact = record.rollout.state is RolloutState.COMPLETED or record.rollout.is_base_intact
+    if state.schema >= INTACT_SCHEMA and was_intact and not (is_promoted or record.is_stopped):
+        rollout = msgspec.structs.replace(rollout, is_base_intact=True)
     state.services[service] = msgspec.structs.replace(
         record,
         updated_at_ms=new.at_ms,
         revisions=tuple(kept),
-        rollout=_rollout_after(record, new, base, is_promoted=is_promoted),
+        rollout=rollout,
         is_stopped=is_stopped,
     )
     return ServiceChange(service=service, action=ChangeAction.UPDATE, revision=new.revision)

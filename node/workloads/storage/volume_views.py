@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from consensus.scheduler.reconcile import SchedulingContext
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import move_message
 from consensus.state.cluster import ClusterState
 from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys_of

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Generator
 from typing import Final, TypeAlias, TypeVar
 
-from consensus.scheduler.reconcile import SchedulingContext, build_context
+from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command
 from orca.errors import ConflictError, NotAvailableError, OrcaError

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from consensus.scheduler.reconcile import SchedulingContext
+from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import target_refusal
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, DrainNode, PutServices, RestartService

@@ -4,7 +4,7 @@ import itertools
 from contextlib import AbstractAsyncContextManager
 from types import SimpleNamespace
 
-from consensus.scheduler.reconcile import SchedulingContext, build_context
+from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode, Command
 from node.alerts.notifications.channel_management import ChannelService

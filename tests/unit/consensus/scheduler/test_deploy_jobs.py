@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from consensus.scheduler.context import build_context
 from consensus.scheduler.placement_explanation import explain_allocation
-from consensus.scheduler.reconcile import build_context
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import ChangeAction, RolloutState

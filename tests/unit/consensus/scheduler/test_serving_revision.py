@@ -5,6 +5,7 @@ import pytest
 from consensus.state.commands import DrainNode
 from orca.model.allocation import Phase
 from orca.model.core_api_view import RolloutState
+from orca.model.rollout_settings import JobSpec
 from orca.model.spec import DependencyCondition, DependencySpec, MountSpec, PlacementSpec, PortSpec, RestartSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.rollouts import NEVER
@@ -122,3 +123,22 @@ def test_finished_one_shot_of_the_old_revision_does_not_run_again(fault):
     FAULTS[fault](cluster, seed.node)
     cluster.settle()
     assert cluster.live() in ([], [seed])
+
+
+@pytest.mark.parametrize("before", [None, JobSpec(command=("migrate",))], ids=["dependency", "job"])
+def test_old_revision_stays_off_converted_data_after_the_newer_one_is_gone(before):
+    cluster = running(**NFS)
+    cluster.deploy(*release(4, **NFS))
+    cluster.deploy(*release(2, 4, deploy={"before": before}, **NFS)[: 2 if before else 1])
+    for node in cluster.hosts():
+        cluster.remove_node(node)
+    assert "web:1" not in cluster.images()
+
+
+def test_writer_is_drained_after_two_failed_migrations():
+    cluster = running(**NFS)
+    (node,) = cluster.hosts()
+    for number in (2, 3):
+        cluster.deploy(*release(number, **NFS))
+    cluster.order(DrainNode, node=node)
+    assert (cluster.images(), node in cluster.hosts()) == (["web:1"], False)
