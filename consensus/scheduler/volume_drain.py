@@ -1,7 +1,7 @@
 """Decide which volumes a draining node moves next, and explain those that remain."""
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.volume_moves import choose_target, describe_move
+from consensus.scheduler.volume_moves import choose_target, describe_move, host_conflict
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.volume_groups import VolumeGroup, groups_on
 from consensus.state.volume_links import move_conflict
@@ -44,7 +44,7 @@ def _destination(situation: SchedulingContext, group: VolumeGroup) -> tuple[Node
     record = situation.state.nodes[group.node]
     if group.node in situation.places.away:
         return None, f"{record.name} is unreachable"
-    if conflict := move_conflict(situation.state, group.volume_ids, group.node):
+    if conflict := move_conflict(situation.state, group.volume_ids, group.node) or host_conflict(situation, group):
         return None, conflict
     for move in situation.state.volume_moves.values():
         has_failed = record.drain is not None and move.failed_drain_ms == record.drain.since_ms

@@ -10,6 +10,7 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import check_node, check_static_fit
 from consensus.scheduler.rank import load_of, preference_score
 from consensus.state.cluster import ServiceRecord
+from consensus.state.host_ties import home_of, host_tie
 from consensus.state.transfer_queries import standby_conflict, standbys_of
 from consensus.state.transfer_records import MoveRecord
 from consensus.state.volume_groups import VolumeGroup, allocations_using, groups_on
@@ -18,6 +19,7 @@ from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus, Ph
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, display_name
 from orca.model.job_derivation import is_run
+from orca.model.spec import ServiceSpec
 from orca.model.storage import local_volumes
 from orca.model.units import WallMs
 from orca.model.volume_view import MovePhase, describe_phase
@@ -44,6 +46,38 @@ def _name(record: ServiceRecord, slot: int) -> str:
     return f"{display_name(record.id)}.{slot + 1}"
 
 
+def _companions(situation: SchedulingContext, group: VolumeGroup) -> list[ServiceSpec]:
+    """Return the services that run together with the group's replicas, including their own."""
+    groups = situation.places.fleet.groups
+    return list({one.id: one for record, _ in _members(situation, group) for one in groups.of(record.spec)}.values())
+
+
+def host_conflict(situation: SchedulingContext, group: VolumeGroup) -> str:
+    """Return why the group's services work only on the node that has the data; empty if they do not."""
+    for spec in _companions(situation, group):
+        if (tie := host_tie(spec)) and tie.is_strict and home_of(situation.state, spec) == group.node:
+            return f"{display_name(spec.id)} {tie.reason}; set its placement to let it run on another host"
+    return ""
+
+
+def _following_owners(situation: SchedulingContext, group: VolumeGroup) -> list[ServiceSpec]:
+    """Return the services without data that the group's replicas run beside, if they are sure to follow the data."""
+    companions, places = _companions(situation, group), situation.places
+    has_other_data = any(one.id not in group.volume_ids for spec in companions for one in local_volumes(spec))
+    if has_other_data or host_conflict(situation, group):
+        return []
+
+    def follows(record: ServiceRecord) -> bool:
+        placed = (one for one in situation.copies[record.id] if one.node not in places.away)
+        return record.rollout.state is RolloutState.COMPLETED and all(
+            places.is_evicted(record, one) or situation.colocation.may_move(record.spec, one) for one in placed
+        )
+
+    names = {name for spec in companions for name in spec.placement.beside}
+    owners = (one for one in companions if one.name in names and not local_volumes(one))
+    return [one for one in owners if follows(situation.state.services[one.id])]
+
+
 def target_refusal(situation: SchedulingContext, group: VolumeGroup, target: NodeId) -> str:
     """Return why the group's replicas could not run on `target`; empty if they all could."""
     state, site = situation.state, situation.places.sites.get(target)
@@ -53,6 +87,10 @@ def target_refusal(situation: SchedulingContext, group: VolumeGroup, target: Nod
     if conflict := standby_conflict(state, group.volume_ids, group.node, target):
         return conflict
     usage = deepcopy(situation.places.fleet.usage(target))
+    suits_all = not any(check_static_fit(one, site) for one in _companions(situation, group))
+    for owner in _following_owners(situation, group) if suits_all else ():
+        if owner.id not in usage.copies and check_node(owner, site, usage) is None:
+            usage.add(owner)
     for record, slot in _members(situation, group):
         spec = record.spec
         if spec.is_global:
@@ -79,10 +117,12 @@ def choose_target(situation: SchedulingContext, group: VolumeGroup) -> tuple[Nod
     taken = {home.node for one in group.volumes for home in state.volumes[one.id].homes}
     standbys = {one.target for one in standbys_of(state, group.volume_ids)}
     specs = [record.spec for record, _ in _members(situation, group)]
+    companions = [one.id for one in _companions(situation, group) if local_volumes(one)]
     sites = sorted(
         (site for site in fleet.sites if site.id not in taken and site.id in state.nodes),
         key=lambda site: (
             site.id in standbys,
+            not any(one in fleet.usage(site.id).copies for one in companions),
             -sum(preference_score(spec, site) for spec in specs),
             load_of(site, fleet.usage(site.id)),
             site.id,

@@ -5,7 +5,10 @@ import pytest
 from consensus.scheduler.volume_drain import next_drain_move, volumes_left
 from consensus.state.commands import ConfirmVolume, DrainNode, ReportMissingVolume, UndrainNode
 from consensus.state.commands.volume_transfers import BeginSwitch, FailMove, FinishMove
+from orca.model.connectivity import following, with_network, with_options
 from orca.model.spec import PlacementSpec
+from tests.support.consensus.desired_state import make_spec
+from tests.unit.consensus.scheduler.three_nodes import ThreeNodes
 from tests.unit.consensus.volume_cluster import DATA, WAL, A, B, C, VolumeCluster, database
 
 
@@ -74,3 +77,20 @@ def test_lost_volume_is_not_waited_for():
     cluster.do(ConfirmVolume, volume=DATA, node=A, fingerprint="f")
     cluster.do(ReportMissingVolume, volume=DATA, allocation=cluster.copies()[0].id)
     assert (next_move(cluster), left(cluster)) == (None, [])
+
+
+def test_owner_of_a_namespace_follows_the_data_of_its_guest():
+    cluster = draining(make_spec("vpn"), following(with_network(database(networks=()), mode="service:vpn")))
+    assert (cluster.where("vpn"), next_move(cluster)) == ([A], (DATA, B))
+    cluster.move("done")
+    assert {one.node for one in cluster.state.allocations.values()} == {B}
+    assert len(cluster.state.allocations) == 2
+
+
+def test_data_stays_with_the_device_of_its_service():
+    cluster = ThreeNodes.running()
+    cluster.deploy(with_options(database(), devices=("/dev/ttyUSB0",)), node=A)
+    cluster.order(DrainNode, node=A, with_volumes=True)
+    ((_, reason, is_stuck),) = left(cluster)
+    assert is_stuck
+    assert "/dev/ttyUSB0" in reason
