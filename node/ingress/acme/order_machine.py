@@ -193,7 +193,13 @@ class OrderMachine:
             wanted["contact"] = account.contacts
         if account.key_id:
             wanted["externalAccountBinding"] = account.key.bind(directory.new_account, account.key_id, account.binding)
-        came = yield from self._post(directory.new_account, wanted)
+        try:
+            came = yield from self._post(directory.new_account, wanted)
+        except OrderRejectedError as error:
+            if error.kind != "serverInternal" or error.retry_s:
+                raise
+            # The first orders all create the account at once. A CA may fail the losers, which now find it.
+            came = yield from self._post(directory.new_account, wanted)
         if not came.place:
             raise PeerProtocolError("the CA did not return an account URL")
         self._account_url = came.place

@@ -147,6 +147,12 @@ def test_bad_nonce_is_replaced_by_the_one_in_the_error_response() -> None:
     assert protected(asked[3])["nonce"] == "fresh"
 
 
+def test_account_that_another_order_has_just_created_is_looked_up() -> None:
+    begin = [*BEGIN[:2], refused("serverInternal", "Error saving account", nonce="fresh"), BEGIN[2]]
+    _, asked = play([*begin, came(order("valid", authorizations=[], certificate=f"{CA}/cert")), *END[2:]])
+    assert [one.url for one in asked[2:4]] == [f"{CA}/account"] * 2
+
+
 def test_validated_domain_is_not_validated_again() -> None:
     lines, _ = play([*BEGIN, came(order("ready"), 201, place=f"{CA}/order/1"), came(authorization("valid")), *END])
     assert not [line for line in lines if line.startswith("show")]
