@@ -47,6 +47,16 @@ class Terminal:
             self._read()
         self._read_to = self._shown.index(text, self._read_to) + len(text)
 
+    def wait_for_toolbar(self, text: str) -> None:
+        """Wait until the toolbar has `text`. An update draws only the changed characters, so ask for a redraw."""
+        deadline = time.monotonic() + WAIT_S
+        while text not in self._shown[self._read_to :] and time.monotonic() < deadline:
+            os.write(self._master, b"\x0c")
+            redraw_at = time.monotonic() + 0.5
+            while time.monotonic() < redraw_at:
+                self._read()
+        self.wait_for(text, 0)
+
     def ended(self, wait_s: float = WAIT_S) -> int:
         """Wait for the program to exit, and return its exit code."""
         deadline = time.monotonic() + wait_s

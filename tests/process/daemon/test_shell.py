@@ -201,7 +201,7 @@ def _outlive(cluster: Cluster, tmp_path: Path) -> None:
     victim = cluster.nodes[0]
     environ = {**victim.environ(), "XDG_STATE_HOME": str(tmp_path)}
     with terminal("shell", environ=environ) as shell, screen("top", environ=environ) as top:
-        shell.wait_for("3 of 3 voters")
+        shell.wait_for_toolbar("3 of 3 voters")
         top.wait_for("3 of 3 nodes")
         shell.type("stat")
         os.kill(victim.pid, signal.SIGKILL)
@@ -209,5 +209,5 @@ def _outlive(cluster: Cluster, tmp_path: Path) -> None:
         shell.type("us\r")
         shell.wait_for("is unreachable")
         shell.wait_for("seen by n")
-        shell.wait_for("2 of 3 alive")
+        shell.wait_for_toolbar("2 of 3 alive")
         assert f"{victim.name} is unreachable; switched to" in top.wait_for("2 of 3 nodes")
