@@ -211,10 +211,7 @@ def test_request_in_flight_gets_the_stop_grace_period(node):
     wait = "touch /out/asked; until test -f /out/stopping; do sleep 0.1; done"
     handler = f"#!/bin/sh\n{wait}; printf 'Content-Type: text/plain\\r\\n\\r\\nfinished\\n'"
     Path(node.file("out/cgi-bin/slow", handler)).chmod(0o755)
-    script = (
-        "httpd -p 8080 -h /out; "
-        "trap 'touch /out/stopping' TERM; until test -f /out/received; do sleep 0.1; done"
-    )
+    script = "httpd -p 8080 -h /out; trap 'touch /out/stopping' TERM; until test -f /out/received; do sleep 0.1; done"
     web = counted(node, "web", script, stop_grace_period="2m", expose=["8080"], labels={"orca.domain": "grace.test"})
     deploy(node, "grace", web=web).good()
     with socket.create_connection(("127.0.0.1", node.ingress), timeout=60) as link, link.makefile("rb") as response:
