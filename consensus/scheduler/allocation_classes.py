@@ -7,7 +7,6 @@ import msgspec
 from consensus.scheduler.allocation_health import (
     has_finished,
     is_healthy,
-    is_ready,
     is_spent,
     is_terminal,
     was_ever_ready,
@@ -111,7 +110,7 @@ def most_useful(
         return list(kept.values()), surplus  # two in one slot would conflict
     statuses, now_ms = situation.statuses, situation.now_ms
     lacking = wanted - sum(is_healthy(statuses.get(one.id), record.spec, now_ms) for one in kept.values())
-    spare = [one for one in surplus if is_ready(statuses.get(one.id))][:lacking]
+    spare = [one for one in surplus if (status := statuses.get(one.id)) is not None and status.is_ready][:lacking]
     return list(kept.values()), [one for one in surplus if one not in spare]
 
 
@@ -124,7 +123,7 @@ def usefulness(
     about to adopt.
     """
     status = situation.statuses.get(one.id)
-    ready = status is not None and (is_ready(status) or status.phase is Phase.COMPLETED)
+    ready = status is not None and (status.is_ready or status.phase is Phase.COMPLETED)
     lease = None if spec.singleton is None else situation.state.leases.get(singleton_lease(one.service))
     return (
         lease is not None and lease.holder != one.id,
