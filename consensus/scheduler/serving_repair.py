@@ -43,6 +43,10 @@ def repair_serving(
     stops = duplicates(
         old, lambda one: not may_overlap or is_healthy(statuses.get(one.id), base.spec, situation.now_ms)
     )
+    if not stop_first:  # a duplicate keeps running while it covers for another slot
+        serving = [one for one in old if (status := statuses.get(one.id)) is not None and status.is_ready]
+        spare = [one for one in stops if one in serving][: max(0, len(serving) + healthy - record.replicas)]
+        stops = [one for one in stops if one not in serving or one in spare]
     taken = {one.slot for one in old if one.id not in evicted} | {one.slot for one in stops}
     room = record.replicas - healthy - len(taken) - (0 if is_held else record.spec.deploy.max_unavailable)
     if stop_first:
