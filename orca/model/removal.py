@@ -1,0 +1,17 @@
+"""API body for removing several services, or whole projects, in one change."""
+
+import msgspec
+
+from orca.model.ids import ProjectName, RequestId, ServiceId
+
+
+class RemovalRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Removes `services`, or every service of `project`: all of them or none. Volumes and secrets are kept.
+
+    A locked project is removed only with the ID of its deploy `lock`.
+    """
+
+    services: tuple[ServiceId, ...] = ()
+    project: ProjectName | None = None
+    lock: str = ""
+    request_id: RequestId | None = None
