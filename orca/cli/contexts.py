@@ -1,6 +1,5 @@
 """The `orca context` command."""
 
-import re
 from typing import TYPE_CHECKING, Any, Final
 
 import asyncclick as click
@@ -111,13 +110,10 @@ def _show(session: Session, saved: "Contexts", name: str) -> None:
 
 def _add(session: Session, store: "ContextStore", name: str, node: str, *, is_forced: bool) -> None:
     from orca.client import find_credentials, parse_address
-    from orca.client.contexts import DEFAULT_CONTEXT, SavedContext
-    from orca.errors import ConflictError, InvalidRequestError
+    from orca.client.contexts import SavedContext, check_context_name
+    from orca.errors import ConflictError
 
-    if name == DEFAULT_CONTEXT or not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", name):
-        raise InvalidRequestError(
-            f"invalid context name {name!r}", hint="use letters, digits, '_', '.' and '-'; `default` is reserved"
-        )
+    check_context_name(name)
     address = parse_address(node)
     # Only flags count: a token in the environment may belong to another cluster.
     credentials = find_credentials({}, session.token, session.ca_file)

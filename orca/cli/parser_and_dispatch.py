@@ -222,7 +222,9 @@ def make_group() -> SubcommandGroup:
 
     def show_version(ctx: click.Context, _: click.Parameter, is_wanted: bool) -> None:
         if is_wanted and not ctx.resilient_parsing:
-            click.echo(f"orca {VERSION}")
+            from orca.build_commit import commit, describe
+
+            click.echo(f"orca {describe(VERSION, commit())}")
             raise click.exceptions.Exit(0)
 
     version = click.Option(["--version"], is_flag=True, expose_value=False, is_eager=True, callback=show_version)
@@ -267,6 +269,9 @@ def run_without_loop(coroutine: Coroutine[Any, Any, Any]) -> Any:
 
 
 def _perform(invocation: Invocation) -> int:
+    from orca.client.ssh import MAY_PROMPT
+
+    MAY_PROMPT.set(True)
     if not invocation.needs_trio:
         result = invocation.perform()
         return int((run_without_loop(result) if isinstance(result, Coroutine) else result) or 0)

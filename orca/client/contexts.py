@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
@@ -14,12 +15,31 @@ DEFAULT_CONTEXT: Final = "default"
 """The built-in context, which finds the local node."""
 
 
+class SavedNode(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A node of a context. Its ID and name are empty until it has been contacted."""
+
+    address: str
+    id: str = ""
+    name: str = ""
+
+
 class SavedContext(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A node address, the API token for it, and the path of its cluster's CA certificate."""
+    """A node address, the API token for it, and the path of its cluster's CA certificate.
+
+    `node` is the first address that the user gave, and never changes. `cluster` is the ID that every node must report,
+    and `nodes` are the cluster's nodes in the order in which to try them.
+    """
 
     node: str
     token: str = ""
     ca_file: str = ""
+    cluster: str = ""
+    nodes: tuple[SavedNode, ...] = ()
+
+    @property
+    def candidates(self) -> tuple[SavedNode, ...]:
+        """The nodes to try, also for a context that has not been used yet."""
+        return self.nodes or (SavedNode(address=self.node),)
 
 
 class Contexts(msgspec.Struct, kw_only=True):
@@ -67,6 +87,23 @@ class ContextStore:
         except OSError as error:
             raise InvalidRequestError(f"cannot write {self.path}: {error.strerror or error}") from error
 
+    def remember_node(self, context: str, node: SavedNode) -> None:
+        """Add `node` to `context`, if that is a saved one, in place of any entry with its address or ID."""
+        self._change_nodes(context, lambda one: one.address == node.address or one.id == node.id != "", (node,))
+
+    def forget_node(self, context: str, node_id: str) -> None:
+        """Drop a removed node from `context`, if that is a saved one."""
+        self._change_nodes(context, lambda one: one.id == node_id, ())
+
+    def _change_nodes(self, context: str, drops: Callable[[SavedNode], bool], added: tuple[SavedNode, ...]) -> None:
+        def edit(saved: Contexts) -> None:
+            if (found := saved.contexts.get(context)) is not None:
+                kept = (one for one in found.candidates if not drops(one))
+                saved.contexts[context] = msgspec.structs.replace(found, nodes=(*kept, *added))
+
+        if context:
+            self.change(edit)
+
     def keep_ca(self, ca_file: str) -> str:
         """Copy a CA certificate next to the contexts and return the copy's path. Call it within `change`."""
         import hashlib
@@ -75,6 +112,14 @@ class ContextStore:
         path = self.path.with_name(f"ca-{hashlib.sha256(content).hexdigest()[:16]}.pem")
         _write_private(path, content)
         return str(path)
+
+
+def check_context_name(name: str) -> None:
+    """Raise InvalidRequestError unless a context can be saved as `name`."""
+    if name == DEFAULT_CONTEXT or not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", name):
+        raise InvalidRequestError(
+            f"invalid context name {name!r}", hint="use letters, digits, '_', '.' and '-'; `default` is reserved"
+        )
 
 
 def select_context(environ: Mapping[str, str], name: str | None, node: str | None) -> tuple[str, SavedContext | None]:

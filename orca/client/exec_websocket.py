@@ -10,7 +10,7 @@ import trio_websocket
 
 from orca.client.exec_channel_interface import ExecOutput
 from orca.client.node_discovery import NodeAddress
-from orca.client.responses import decode_error, decoded
+from orca.client.responses import decode_error, decoded, reason_of, unreachable
 from orca.errors import ErrorBody, NodeUnreachableError, OrcaError, PeerProtocolError, from_body
 from orca.http import Connect, Headers
 
@@ -95,10 +95,7 @@ async def open_exec(
     try:
         stream = await connect()
     except OSError as error:
-        raise NodeUnreachableError(
-            f"cannot connect to a node at {address}",
-            hint="start one with `orca up`, or select another with --node or ORCA_NODE",
-        ) from error
+        raise unreachable(address, reason_of(error)) from error
     raised: Exception | None = None
     try:
         async with trio.open_nursery() as nursery:

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from orca.client.ssh import SshDestination, parse_destination
 from orca.errors import InvalidRequestError
 
 if TYPE_CHECKING:
@@ -16,12 +17,14 @@ if TYPE_CHECKING:
 
 API_PORT: Final = 6880
 SOCKET_NAME: Final = "api.sock"
+_ROOT_DATA_DIR: Final = "/var/lib/orca"
+_ROOT_SOCKET: Final = f"{_ROOT_DATA_DIR}/{SOCKET_NAME}"
 
 
 class NodeAddress(msgspec.Struct, frozen=True, kw_only=True):
     """Address of a node's API: `socket_path` if set, else `host` and `port`.
 
-    `label` is the display name for a node that is not reached by address.
+    With `ssh`, the socket is on that host. `label` is the display name for a node that is not reached by address.
     """
 
     host: str = ""
@@ -29,6 +32,7 @@ class NodeAddress(msgspec.Struct, frozen=True, kw_only=True):
     socket_path: str = ""
     is_tls: bool = False
     label: str = ""
+    ssh: SshDestination | None = None
 
     @property
     def authority(self) -> str:
@@ -41,20 +45,31 @@ class NodeAddress(msgspec.Struct, frozen=True, kw_only=True):
         """Return a trio connector for this address."""
         from orca.http.connectors_and_listeners import tcp_connector, unix_connector
 
+        if self.ssh is not None:
+            from orca.client.ssh_connector import ssh_connector
+
+            return ssh_connector(self.ssh, self.socket_path)
         return unix_connector(self.socket_path) if self.socket_path else tcp_connector(self.host, self.port)
 
     def __str__(self) -> str:
         if self.label:
             return self.label
+        if self.ssh is not None:
+            return self.ssh.url + ("" if self.socket_path == _ROOT_SOCKET else self.socket_path)
         scheme = "https" if self.is_tls else "http"
         return f"unix:{self.socket_path}" if self.socket_path else f"{scheme}://{self.authority}"
 
 
 def parse_address(text: str) -> NodeAddress:
-    """Parse `host`, `host:port`, `http://host[:port]`, `https://host[:port]`, `[v6]:port` or `unix:/path`.
+    """Parse `[http[s]://]host[:port]`, `[v6]:port`, `unix:/path` or `ssh://[user@]host[:port][/path]`.
 
     The default port is 6880. Raises `InvalidRequestError`.
     """
+    if text.startswith("ssh://"):
+        destination, _, path = text.removeprefix("ssh://").partition("/")
+        if not path.isprintable():
+            raise _bad(text, "the socket path contains an unprintable character")
+        return NodeAddress(ssh=parse_destination(destination), socket_path=f"/{path}" if path else _ROOT_SOCKET)
     if text.startswith("unix:"):
         path = text.removeprefix("unix:")
         if path.startswith("//"):
@@ -63,7 +78,7 @@ def parse_address(text: str) -> NodeAddress:
             raise _bad(text, "a Unix socket path must be absolute")
         return NodeAddress(socket_path=path)
     if "://" in text and not text.startswith(("http://", "https://")):
-        raise _bad(text, "only http://, https:// and unix: are supported")
+        raise _bad(text, "only ssh://, http://, https:// and unix: are supported")
     try:
         parts = urlsplit(text if "://" in text else f"http://{text}")
         host, port = parts.hostname, parts.port
@@ -79,7 +94,7 @@ def default_data_dir(environ: Mapping[str, str]) -> Path:
     if named := environ.get("ORCA_DATA_DIR"):
         return Path(named).absolute()
     if os.geteuid() == 0:
-        return Path("/var/lib/orca")
+        return Path(_ROOT_DATA_DIR)
     return Path(environ.get("HOME") or Path.home()) / ".local" / "share" / "orca"
 
 
@@ -103,5 +118,5 @@ def discover_node(node: str | None, environ: Mapping[str, str]) -> NodeAddress:
 def _bad(text: str, why: str) -> InvalidRequestError:
     return InvalidRequestError(
         f"invalid node address {text!r}: {why}",
-        hint="use host:port, http://host:port, https://host:port or unix:/path/api.sock",
+        hint="use ssh://user@host, host:port, http://host:port, https://host:port or unix:/path/api.sock",
     )

@@ -75,10 +75,10 @@ def decode_error(status: int, body: bytes, what: str) -> OrcaError:
 
 def unreachable(address: NodeAddress, why: str) -> NodeUnreachableError:
     """Build the error for an unreachable node."""
-    return NodeUnreachableError(
-        f"cannot connect to a node at {address}: {why}",
-        hint="start one with `orca up`, or select another with --node or ORCA_NODE",
-    )
+    hint = "start one with `orca up`, or select another with --node or ORCA_NODE"
+    if address.ssh is not None:
+        hint = f"check that `ssh {address.ssh.url}` logs in as root or with passwordless sudo, and that Orca runs there"
+    return NodeUnreachableError(f"cannot connect to a node at {address}: {why}", hint=hint)
 
 
 def lost(address: NodeAddress, why: str, *, is_write: bool) -> OrcaError:

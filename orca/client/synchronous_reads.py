@@ -37,8 +37,14 @@ class BlockingReader:
     """Blocking transport for reads. Retries once if the node is unreachable or not the leader."""
 
     def __init__(
-        self, address: NodeAddress, timeout_s: float = TIMEOUT_S, credentials: Credentials = NO_CREDENTIALS
+        self,
+        address: NodeAddress,
+        timeout_s: float = TIMEOUT_S,
+        credentials: Credentials = NO_CREDENTIALS,
+        *,
+        tries: int = TRIES,
     ) -> None:
+        self._tries = tries
         self._address = address
         self._credentials = credentials
         self._timeout_s = timeout_s
@@ -48,21 +54,21 @@ class BlockingReader:
         return self._call(method, target)
 
     def _call(self, method: str, target: str) -> _Response:
-        for attempt in range(1, TRIES + 1):
+        for attempt in range(1, self._tries + 1):
             try:
                 return self._try(method, target)
             except (NodeUnreachableError, NotLeaderError):
-                if attempt == TRIES:
+                if attempt == self._tries:
                     raise
             time.sleep(RETRY_PAUSE_S)
         raise AssertionError("the loop returns or raises")
 
     def _try(self, method: str, target: str) -> _Response:
-        deadline = time.monotonic() + self._timeout_s
         try:
             connection = self._connect()
         except OSError as error:
             raise unreachable(self._address, reason_of(error)) from error
+        deadline = time.monotonic() + self._timeout_s
         with connection:
             try:
                 answer = self._exchange(connection, method, target, deadline)
@@ -79,8 +85,13 @@ class BlockingReader:
 
     def _connect(self) -> socket.socket:
         address = self._address
+        if address.ssh is not None:
+            from orca.client import ssh_tunnel
+
+            timeout_s = min(self._timeout_s, ssh_tunnel.CONNECT_TIMEOUT_S)
+            return ssh_tunnel.connect(address.ssh, address.socket_path, timeout_s)
         if not address.socket_path:
-            plain = socket.create_connection((address.host, address.port), CONNECT_TIMEOUT_S)
+            plain = socket.create_connection((address.host, address.port), min(self._timeout_s, CONNECT_TIMEOUT_S))
             if not address.is_tls:
                 return plain
             try:
