@@ -9,6 +9,7 @@ import psutil
 import structlog
 
 from node.store.node_identity import Identity
+from orca.build_commit import commit
 from orca.config import NodeConfig
 from orca.model.core_api_view import NodeView
 from orca.model.node import NodeFacts
@@ -24,6 +25,7 @@ def own_facts(identity: Identity, config: NodeConfig) -> NodeFacts:
         id=identity.node,
         name=identity.name,
         version=VERSION,
+        commit=commit(),
         architecture=platform.machine(),
         cpu_milli=MilliCpu((os.cpu_count() or 1) * 1000),
         memory_bytes=Bytes(psutil.virtual_memory().total),

@@ -55,7 +55,11 @@ def _static_output(given: list[str]) -> str:
         return ""
     if given in _HELP:
         return help_text()
-    return f"orca {VERSION}\n" if given == ["--version"] else ""
+    if given != ["--version"]:
+        return ""
+    from orca.build_commit import commit, describe
+
+    return f"orca {describe(VERSION, commit())}\n"
 
 
 def _print(text: str) -> int:

@@ -428,8 +428,11 @@ def clock_text(at_ms: int) -> str:
 
 def versions(found: "Versions", console: "Console") -> None:
     """Print the client and node versions."""
-    console.line(f"orca {found.client}")
+    from orca.build_commit import describe
+
+    console.line(f"orca {describe(found.client, found.client_commit)}")
     if found.problem:
         console.line(f"node: {clean(found.problem)}", "yellow")
     else:
-        console.line(f"node {found.node} ({clean(found.node_name)}, {found.address})")
+        details = ", ".join(filter(None, (found.node_commit, found.node_name, found.address)))
+        console.line(clean(f"node {found.node} ({details})"))

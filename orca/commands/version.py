@@ -2,6 +2,7 @@
 
 import msgspec
 
+from orca.build_commit import commit
 from orca.client.reads import NodeReads
 from orca.errors import OrcaError
 from orca.version import VERSION
@@ -15,6 +16,8 @@ class Versions(msgspec.Struct, frozen=True, kw_only=True):
     node_name: str = ""
     address: str = ""
     problem: str = ""
+    client_commit: str = msgspec.field(default_factory=commit)
+    node_commit: str = ""
 
 
 async def versions(client: NodeReads) -> Versions:
@@ -23,4 +26,10 @@ async def versions(client: NodeReads) -> Versions:
         node = await client.node()
     except OrcaError as error:
         return Versions(client=VERSION, address=str(client.address), problem=error.message)
-    return Versions(client=VERSION, node=node.facts.version, node_name=node.facts.name, address=str(client.address))
+    return Versions(
+        client=VERSION,
+        node=node.facts.version,
+        node_commit=node.facts.commit,
+        node_name=node.facts.name,
+        address=str(client.address),
+    )

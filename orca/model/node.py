@@ -52,6 +52,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     store_problem: str = ""
     memory_used_percent: int = 0
     held_ports: tuple[HeldPort, ...] = ()
+    commit: str = ""
 
 
 class NodeAvailability(enum.Enum):

@@ -53,8 +53,8 @@ def pieces_of(*kinds: str) -> list[Any]:
 STRICT = {"command", "state", "facts", "status_fact"}
 """Kinds that are read by a rule of their own."""
 MESSAGES = [kind for kind in READERS if kind not in STRICT and not kind.endswith("Reply")]
-MAPS = {"labels", "tags"}
-"""In responses, the keys of these are chosen by users and are not fields."""
+MAPS = {"failed_gpus", "labels", "tags"}
+"""In responses, the keys of these are data and not fields."""
 
 
 @pytest.fixture(params=RELEASES)

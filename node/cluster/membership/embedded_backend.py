@@ -30,6 +30,7 @@ from node.cluster.membership.views import member_view, rotation_report
 from node.mesh.driver import MeshAddress
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
+from orca.build_commit import commit
 from orca.clock_rng_ids import Clock
 from orca.config import GossipSection
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError
@@ -96,7 +97,12 @@ class EmbeddedGossip:
 
     def _make_machine(self, mesh: MeshAddress | None) -> Gossip:
         tags = own_tags(
-            name=self._identity.name, cluster=self._identity.cluster, zone=self._zone, mesh=mesh, at=self._address.host
+            name=self._identity.name,
+            cluster=self._identity.cluster,
+            zone=self._zone,
+            mesh=mesh,
+            at=self._address.host,
+            commit=commit(),
         )
         return Gossip(
             config_of(PROFILES[self._config.profile.value]),

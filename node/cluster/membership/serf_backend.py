@@ -35,6 +35,7 @@ from node.cluster.membership.tags import CLUSTER_TAG, ID_TAG, OWN_TAGS, mesh_of,
 from node.cluster.membership.views import agent_member_view, key_report
 from node.mesh.driver import MeshAddress
 from node.store.node_identity import Identity
+from orca.build_commit import commit
 from orca.clock_rng_ids import Clock, Rng
 from orca.config import GossipSection
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, OrcaError
@@ -154,6 +155,7 @@ class SerfBackend:
         wanted = own_tags(
             name=self._identity.name,
             cluster=self._identity.cluster,
+            commit=commit(),
             zone=self._zone,
             mesh=self._mesh,
             at=own.address.host,

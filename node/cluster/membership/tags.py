@@ -20,7 +20,8 @@ MESH_TAG: Final = "mesh"
 NAME_TAG: Final = "name"
 CLUSTER_TAG: Final = "cluster"
 ZONE_TAG: Final = "zone"
-OWN_TAGS: Final = (VERSION_TAG, ID_TAG, MESH_TAG, NAME_TAG, CLUSTER_TAG, ZONE_TAG)
+COMMIT_TAG: Final = "commit"
+OWN_TAGS: Final = (VERSION_TAG, ID_TAG, MESH_TAG, NAME_TAG, CLUSTER_TAG, ZONE_TAG, COMMIT_TAG)
 """Tags that only the node itself may set."""
 _TEXT_MAX: Final = 64
 
@@ -44,13 +45,17 @@ class Tagged(Protocol):
         ...
 
 
-def own_tags(*, name: str, cluster: str, zone: str, mesh: MeshAddress | None, at: str) -> dict[str, str]:
+def own_tags(
+    *, name: str, cluster: str, zone: str, mesh: MeshAddress | None, at: str, commit: str = ""
+) -> dict[str, str]:
     """Return the tags of this node, whose gossip host is `at`. Together they must fit in 512 bytes."""
     tags = {VERSION_TAG: VERSION, NAME_TAG: name[:_TEXT_MAX], CLUSTER_TAG: cluster}
     if mesh is not None:
         tags[MESH_TAG] = str(mesh.port) if mesh.host == at else str(Address(mesh.host, mesh.port))
     if zone:
         tags[ZONE_TAG] = zone[:_TEXT_MAX]
+    if commit:
+        tags[COMMIT_TAG] = commit
     return tags
 
 

@@ -90,6 +90,8 @@ def test_every_package_that_is_imported_is_declared() -> None:
             continue  # these run in containers, with their own packages
         is_measuring = module.is_test or module.path.startswith(("simulations/subjects/", "simulations/bench/"))
         allowed = run | dev if is_measuring else run
+        if module.path == "orca/setuptools_commands.py":
+            allowed = {canonicalize_name(Requirement(text).name) for text in BUILD}
         for name in imported(module):
             found = {canonicalize_name(owner) for owner in owners.get(name, [NOT_EVERYWHERE.get(name, name)])}
             assert found & allowed, f"{module.path} imports {name}: declare {sorted(found)} in pyproject.toml"

@@ -35,8 +35,9 @@ def all_modules() -> Iterator[list[Module]]:
 
 
 def entry_points() -> list[str]:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    return [target.partition(":")[0] for target in project["scripts"].values()]
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    build_steps = [target.rpartition(".")[0] for target in settings["tool"]["setuptools"]["cmdclass"].values()]
+    return [*build_steps, *(target.partition(":")[0] for target in settings["project"]["scripts"].values())]
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)

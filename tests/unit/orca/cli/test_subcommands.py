@@ -5,6 +5,7 @@ import tomllib
 import asyncclick as click
 import pytest
 
+from orca.build_commit import commit, describe
 from orca.cli.main import run
 from orca.cli.parser_and_dispatch import make_group
 from orca.cli.subcommands import GROUPS, SUBCOMMANDS, help_text
@@ -39,7 +40,7 @@ def test_help_is_printed_without_the_parser(args: list[str], capsys: pytest.Capt
 
 def test_version_is_that_of_the_package(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--version"]) == 0
-    assert capsys.readouterr().out == f"orca {VERSION}\n"
+    assert capsys.readouterr().out == f"orca {describe(VERSION, commit())}\n"
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == VERSION
 
 
