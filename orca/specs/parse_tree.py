@@ -17,6 +17,7 @@ class Node(msgspec.Struct, frozen=True):
     `line` is the line of its key, or where a list element starts. A loose (YAML) node keeps scalars as text, and the
     reader decides whether `8080` is a number or a string. A strict (TOML) node is typed by the file.
     `is_plain` marks an unquoted YAML scalar without variables. `file` is empty in the first file of a project.
+    An untyped node is in an `x-orca` block: text like a loose one, but with the units and syntax of service files.
     """
 
     value: "Scalar | tuple[Node, ...] | dict[str, Node]"
@@ -25,6 +26,8 @@ class Node(msgspec.Struct, frozen=True):
     is_plain: bool = False
     tag: str = ""
     file: str = ""
+    is_untyped: bool = False
+    has_anchor: bool = False
 
 
 def as_table(node: Node) -> dict[str, Node]:

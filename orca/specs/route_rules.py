@@ -120,12 +120,12 @@ def _forward_auth(item: Item) -> AskSpec | None:
 
 def _headers(item: Item) -> dict[str, str]:
     """Read `{ Name = "value" }`. `false` or an empty value removes the header."""
-    found = {name: "" if entry.is_false else entry.text() for name, entry in item.entries()}
+    found = {name: "" if entry.literal_boolean is False else entry.text() for name, entry in item.entries()}
     return {name: value for name, value in found.items() if value is not None}
 
 
 def _sticky(item: Item) -> str | None:
-    return STICKY_COOKIE if item.node.value is True else item.filled_text()
+    return STICKY_COOKIE if item.is_true else item.filled_text()
 
 
 def find_rule_faults(spec: ServiceSpec) -> Iterator[Fault]:

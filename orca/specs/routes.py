@@ -37,7 +37,7 @@ def read_routes(
         found.append(route)
 
     domain = section.exclusive("domain", "domains")
-    domains = [] if domain is None else [(item, text) for item in domain.items_or_one() if (text := item.text())]
+    domains = [] if domain is None else [(item, text) for item in domain.items_or_one() if (text := _domain(item))]
     path = section.get("path")
     triggers = [] if (given := section.get("triggers")) is None else given.items()
     prefixes = [(item, prefix) for item in triggers if (prefix := _trigger(item)) is not None]
@@ -62,6 +62,11 @@ def read_routes(
     return tuple(found)
 
 
+def _domain(item: Item) -> str | None:
+    """An unset variable must not leave a route that matches every domain."""
+    return item.filled_text() if item.node.is_untyped else item.text()
+
+
 def _route(table: Section, rules: RouteRules | None) -> RouteSpec:
     host = table.read("domain", Item.text, None)
     instead = table.exclusive("strip_path", "replace_path")
@@ -81,7 +86,7 @@ def _route(table: Section, rules: RouteRules | None) -> RouteSpec:
 
 def _conditions(item: Item) -> dict[str, str]:
     """Read header conditions: `{ Name = "value" }`, or `true` for any value."""
-    found = {name: "" if entry.node.value is True else entry.filled_text() for name, entry in item.entries()}
+    found = {name: "" if entry.literal_boolean else entry.filled_text() for name, entry in item.entries()}
     return {name: value for name, value in found.items() if value is not None}
 
 

@@ -44,6 +44,10 @@ _MOUNT_KEYS: Final = (
     *("kind", "source", "target", "read_only", "size", "shared", "data", "must_exist", "digest"),
     *("no_copy", "selinux", "propagation", "tmpfs_options", *VOLUME_KEYS),
 )
+_COMPOSE_DEPLOY: Final = dict.fromkeys(
+    ("replicas", "mode", "resources", "update_config", "restart_policy", "placement", "labels"),
+    "use Compose's `deploy`, outside x-orca",
+)
 _PROBE_KEYS: Final = (
     "http",
     "tcp",
@@ -171,7 +175,7 @@ def _check(item: Item, table: Section) -> HealthCheck | None:
         path = kind.filled_text()
         return None if path is None else HttpCheck(path=path, port=number, host=None if host is None else host.text())
     if kind is table.get("tcp"):
-        if kind.node.value is True:
+        if kind.is_true:
             return TcpCheck(port=number)
         if port is not None:
             port.refuse("the port is specified twice", "tcp = 5432, or tcp = true with port")
@@ -250,9 +254,11 @@ def _mount(item: Item, context: Context) -> MountSpec | None:
     return replace(mount, options=options.or_none())
 
 
-def read_files(section: Section, origins: dict[str, Item], context: Context) -> tuple[FileSpec, ...]:
+def read_files(
+    section: Section, origins: dict[str, Item], context: Context, earlier: tuple[FileSpec, ...] = ()
+) -> tuple[FileSpec, ...]:
     """Read `files`, which maps targets to a path or to a table with `path`, `text`, `secret` or `fence`."""
-    found: list[FileSpec] = []
+    found = list(earlier)
     for target, item in [] if (files := section.get("files")) is None else files.entries():
         file = _read_file(target, item, context)
         if file is not None:
@@ -333,6 +339,11 @@ def read_deploy(item: Item | None, replicas: int, *, publishes: bool) -> DeployS
     A service with a host port or GPUs defaults to stop-first, because two replicas cannot share a port or device.
     Stop-first defaults to one unavailable replica and no surge.
     """
+    return make_deploy(read_deploy_fields(item, replicas), publishes=publishes)
+
+
+def read_deploy_fields(item: Item | None, replicas: int) -> dict[str, Any]:
+    """Return the fields of a DeploySpec that `item` sets."""
     keys = (
         *("strategy", "order", "max_surge", "max_unavailable", "min_healthy_time", "deadline"),
         *("canary_replicas", "canary_percent", "auto_promote", "keep_old", "auto_rollback"),
@@ -340,7 +351,7 @@ def read_deploy(item: Item | None, replicas: int, *, publishes: bool) -> DeployS
     )
     plain: dict[str, Any] = {}
     if item is not None:
-        table = Section(item, keys)
+        table = Section(item, keys, elsewhere=_COMPOSE_DEPLOY if item.node.is_untyped else None)
         readers: dict[str, tuple[str, Callable[[Item], Any]]] = {
             "strategy": ("strategy", lambda one: one.choice({way.value: way for way in DeployStrategy})),
             "canary_replicas": ("canary_copies", lambda one: _share(one, replicas, math.ceil)),
@@ -363,7 +374,7 @@ def read_deploy(item: Item | None, replicas: int, *, publishes: bool) -> DeployS
             value = table.read(key, parse, None)
             if value is not None:
                 plain[field] = value
-    return make_deploy(plain, publishes=publishes)
+    return plain
 
 
 def _steps(item: Item) -> tuple[int, ...]:
@@ -394,7 +405,7 @@ def make_deploy(plain: dict[str, Any], *, publishes: bool) -> DeploySpec:
 
 def _share(item: Item, replicas: int, to_whole: Callable[[float], int]) -> int | None:
     value = item.node.value
-    if not isinstance(value, str):
+    if not isinstance(value, str) or (item.node.is_untyped and "%" not in value):
         return item.integer()
     match = _PERCENT.fullmatch(value)
     if match is None or int(match[1]) > 100:

@@ -10,12 +10,14 @@ from typing import Final, TypeVar
 
 from orca.model.units import Bytes, MilliCpu, parse_bytes, parse_cpu, parse_duration_s
 from orca.specs.error_collector import PROBLEMS_MAX, Findings, shown
+from orca.specs.extension_names import is_misspelt_extension, is_own_extension, placement_advice
 from orca.specs.parse_tree import Node, kind_of
 
 T = TypeVar("T")
 D = TypeVar("D")
 
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,18}")
+_DECIMAL: Final = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})?")
 _TRUE: Final = frozenset({"true", "yes", "y", "on"})
 _FALSE: Final = frozenset({"false", "no", "n", "off"})
 _STEP_CHARACTERS: Final = 64
@@ -64,8 +66,24 @@ class Item:
 
     @property
     def is_false(self) -> bool:
-        """Whether the value is TOML `false`, which disables a default."""
-        return self.node.value is False
+        """Whether the value is `false`, which disables a default."""
+        return self.node.value is False or self._untyped_word() in _FALSE
+
+    @property
+    def is_true(self) -> bool:
+        """Whether the value is `true`, in a place that also takes other types."""
+        return self.node.value is True or self._untyped_word() in _TRUE
+
+    @property
+    def literal_boolean(self) -> bool | None:
+        """An unquoted `true` or `false`, in a place where the same word in quotes is text."""
+        if isinstance(self.node.value, bool):
+            return self.node.value
+        return {"true": True, "false": False}.get(self._untyped_word()) if self.node.is_plain else None
+
+    def _untyped_word(self) -> str:
+        value = self.node.value
+        return value[:16].strip().lower() if self.node.is_untyped and isinstance(value, str) else ""
 
     def refuse(self, message: str, allowed: str = "") -> None:
         """Record that this value is invalid."""
@@ -116,7 +134,11 @@ class Item:
     def integer(self) -> int | None:
         """Read an integer of at most 2**53."""
         value = self.node.value
-        if self.node.is_loose and isinstance(value, str) and _INTEGER.fullmatch(value.strip()):
+        if (
+            (self.node.is_loose or self.node.is_untyped)
+            and isinstance(value, str)
+            and _INTEGER.fullmatch(value.strip())
+        ):
             value = int(value)
         if isinstance(value, bool) or not isinstance(value, int):
             self._mistyped("an integer")
@@ -129,7 +151,7 @@ class Item:
     def boolean(self) -> bool | None:
         """Read a boolean. Loose files also accept yes, no, y, n, on and off."""
         value = self.node.value
-        if self.node.is_loose and isinstance(value, str):
+        if (self.node.is_loose or self.node.is_untyped) and isinstance(value, str):
             word = value.strip().lower()
             value = True if word in _TRUE else False if word in _FALSE else value
         if not isinstance(value, bool):
@@ -139,6 +161,8 @@ class Item:
 
     def _amount(self, parse: Callable[[str | float], T], wanted: str) -> T | None:
         value = self.node.value
+        if self.node.is_untyped and isinstance(value, str) and _DECIMAL.fullmatch(value):
+            value = float(value)
         is_number = isinstance(value, (int, float)) and not isinstance(value, bool) and math.isfinite(value)
         if not is_number and not isinstance(value, str):
             self._mistyped(wanted)
@@ -228,8 +252,8 @@ class Item:
 class Section:
     """A table with a fixed set of keys. Unknown keys are reported on construction.
 
-    `refused` maps unsupported keys to an alternative, and `ignored` maps harmless keys to an explanation. A YAML null
-    counts as absent.
+    `refused` maps unsupported keys to an alternative, and `ignored` maps harmless keys to an explanation. `elsewhere`
+    says where misplaced keys belong. A YAML null counts as absent.
     """
 
     def __init__(
@@ -239,6 +263,7 @@ class Section:
         *,
         refused: Mapping[str, str] | None = None,
         ignored: Mapping[str, str] | None = None,
+        elsewhere: Mapping[str, str] | None = None,
         allows_extensions: bool = False,
     ) -> None:
         self.item = item
@@ -252,7 +277,9 @@ class Section:
                 elif entry.node.value is not None:
                     self._entries[name] = entry
             elif allows_extensions and key.startswith("x-"):
-                continue
+                _check_extension(key, entry, is_top_level=not item.key)
+            elif elsewhere is not None and key in elsewhere:
+                entry.refuse(f"{shown(key)} does not belong here; {elsewhere[key]}")
             elif refused is not None and key in refused:
                 hint = refused[key]
                 entry.refuse(f"{shown(key)} is not supported" + (f"; {hint}" if hint else ""), ", ".join(self.known))
@@ -282,6 +309,15 @@ class Section:
         if len(given) > 1:
             given[1].refuse(f"only one of {', '.join(keys)} may be set", f"one of {', '.join(keys)}")
         return given[0] if given else None
+
+
+def _check_extension(key: str, entry: Item, *, is_top_level: bool) -> None:
+    if is_top_level:
+        return  # checked in each file, before they are merged
+    if is_own_extension(key):
+        entry.refuse(f"{shown(key)} has no effect here; {placement_advice(key)}")
+    elif is_misspelt_extension(key):
+        entry.ignore(f"ignored; {placement_advice(key)}")
 
 
 def suggestion(word: str, known: Iterable[str]) -> str:

@@ -175,6 +175,7 @@ class _Composer:
     def _add(self, built: _Built, anchor: str | None) -> None:
         if anchor is not None:
             self._anchors[anchor] = built
+            built = replace(built, node=replace(built.node, has_anchor=True))
         if not self._open:
             self.documents.append(built.node)
             return

@@ -14,6 +14,7 @@ from orca.specs.budget import FILE_STEPS
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.merge import SERVICE, merge, without_tags
 from orca.specs.compose.relative_paths import join_path, rebase, with_build_contexts
+from orca.specs.compose.x_orca import check_top_level
 from orca.specs.error_collector import shown
 from orca.specs.interpolation import Interpolator
 from orca.specs.parse_tree import Node, as_list, as_table, size_of, text_at
@@ -53,6 +54,7 @@ class _Assembler:
             if not isinstance(document.value, dict):
                 self._item(document, "").entries()  # reports it
                 continue
+            check_top_level(self._item(document, ""))
             document = self._with_extends(self._with_includes(document, scope), scope)
             result = document if result is None else merge(result, document)
             self._item(raw, "").spend(steps=10 + size_of(result)[0])

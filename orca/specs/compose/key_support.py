@@ -10,6 +10,7 @@ SERVICE_KEYS: Final = (
     *("networks", "network_mode", "container_name", "links", "external_links"),
     *("stop_grace_period", "logging", "mem_limit", "cpus", "pids_limit", "scale", "pull_policy", "isolation"),
     *COMPOSE_KEYS,
+    "x-orca",
 )
 
 SERVICE_IGNORED: Final = {

@@ -13,6 +13,7 @@ from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.name_value_lists import read_labels
 from orca.specs.compose.traefik import suggest_routes
 from orca.specs.error_collector import shown
+from orca.specs.parse_tree import as_table
 from orca.specs.reader_types import Context
 from orca.specs.routes import clean_prefix
 from orca.specs.typed_cursor import Item, Section
@@ -45,7 +46,8 @@ def read_service_labels(
             item.refuse(f"unknown label {shown(name)}", ", ".join(_LABELS))
         else:
             found[name] = value
-    if not orders.keys() & {"orca.domain", "orca.path"}:
+    block = section.read("x-orca", lambda one: as_table(one.node), {})
+    if not orders.keys() & {"orca.domain", "orca.path"} and not block.keys() & {"domain", "domains", "path", "routes"}:
         for name, text in suggest_routes(found):
             given[name][0].ignore(text)
     origins.setdefault("labels", section.item)
@@ -68,7 +70,7 @@ def read_routes(
     chosen = orders.get("orca.port")
     if item is None:
         if chosen is not None:
-            chosen[0].refuse("orca.port needs a route", "orca.domain or orca.path as well")
+            chosen[0].refuse("orca.port needs a route", "orca.domain or orca.path as well, or `port` in x-orca instead")
         return ()
     port = None
     if chosen is not None:

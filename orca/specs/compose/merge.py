@@ -21,7 +21,16 @@ def _paths(*keys: str) -> frozenset[Path]:
     return frozenset((*SERVICE, *key.split(".")) for key in keys)
 
 
-_REPLACED: Final = _paths("command", "entrypoint", "healthcheck.test")
+_REPLACED: Final = _paths(
+    *("command", "entrypoint", "healthcheck.test", "x-orca.args", "x-orca.module"),
+    *(f"x-orca.deploy.{key}" for key in ("before", "after", "canary_steps")),
+    *(f"x-orca.{probe}.exec" for probe in ("health", "readiness", "liveness", "startup")),
+)
+_SHORT_FOR: Final[dict[Path, str]] = {
+    (*SERVICE, "build"): "context",
+    (*SERVICE, "x-orca", "schedule"): "cron",
+}
+"""A table, or the value of this key."""
 _PAIRS: Final = _paths(
     *("environment", "labels", "annotations", "sysctls", "deploy.labels"),
     *("build.args", "build.labels", "build.additional_contexts"),
@@ -36,7 +45,7 @@ _HOSTS: Final = _paths("extra_hosts", "build.extra_hosts")
 def merge(base: Node, over: Node, path: Path = ()) -> Node:
     """Merge `over` into `base`, which are both at `path`. Tags of `over` are kept; see `without_tags`."""
     is_other_logger = path == (*SERVICE, "logging") and len({text_at(one, "driver") for one in (base, over)} - {""}) > 1
-    is_whole = path in _REPLACED or path[:-1] in _PAIRS or path[2:-1] == ("ulimits",)
+    is_whole = path in _REPLACED or path[:-1] in _PAIRS or path[2:-1] in {("ulimits",), ("x-orca", "files")}
     if over.tag in {RESET, OVERRIDE} or is_whole or is_other_logger:
         return over
     if over.value is None or base.value is None:
@@ -48,7 +57,10 @@ def merge(base: Node, over: Node, path: Path = ()) -> Node:
             merged[key] = merge(merged[key], node, _below(path, key)) if key in merged else node
         return replace(base, value=merged)
     if isinstance(base.value, tuple) and isinstance(over.value, tuple):
-        return replace(base, value=base.value + over.value)
+        # Not by `_IDENTITIES`: the same route twice in one file remains an error.
+        redefined = set(map(_route, over.value)) if path == (*SERVICE, "x-orca", "routes") else None
+        kept = tuple(one for one in base.value if _route(one) not in redefined) if redefined else base.value
+        return replace(base, value=kept + over.value)
     return over
 
 
@@ -72,8 +84,10 @@ def _below(path: Path, key: str) -> Path:
 def _long_form(node: Node, path: Path) -> Node:
     """Convert a value that has several notations to the one that can be merged."""
     value = node.value
-    if isinstance(value, str) and path == (*SERVICE, "build"):
-        return replace(node, value={"context": node})
+    if isinstance(value, str) and path in _SHORT_FOR:
+        return replace(node, value={_SHORT_FOR[path]: node})
+    if isinstance(value, str) and path == (*SERVICE, "x-orca", "health") and value.startswith("/"):
+        return replace(node, value={"http": node})
     if isinstance(value, str) and path in _ONE_OR_MANY:
         return replace(node, value=(node,))
     if isinstance(value, dict) and path in _HOSTS:
@@ -122,10 +136,21 @@ def _port(node: Node) -> Hashable:
     return port and (address.strip("[]") or "0.0.0.0", host, port, protocol.lower() or "tcp")  # noqa: S104
 
 
+def _route(node: Node) -> Hashable:
+    table = as_table(node)
+    methods = frozenset(map(_text, as_list(table["methods"]))) if "methods" in table else None
+    headers = as_table(table["headers"]) if "headers" in table else {}
+    conditions = methods, frozenset((name, _text(one)) for name, one in headers.items())
+    return text_at(node, "domain").lower(), text_at(node, "path").rstrip("/"), conditions
+
+
 _IDENTITIES: Final[dict[str, Callable[[Node], Hashable]]] = {
     **dict.fromkeys(("cap_add", "cap_drop", "dns", "dns_opt", "dns_search", "expose", "links", "profiles"), _text),
     **dict.fromkeys(("extra_hosts", "external_links", "group_add", "security_opt", "volumes_from"), _text),
     **dict.fromkeys(("build.extra_hosts", "build.tags"), _text),
+    **{f"x-orca.{key}": _text for key in ("domain", "domains", "triggers", "allowed_hosts", "schedule.events")},
+    **{f"x-orca.ingress.{key}": _text for key in ("tcp", "udp", "allow", "deny")},
+    **{f"x-orca.placement.{key}": _text for key in ("constraints", "prefer", "beside", "apart_from")},
     "tmpfs": lambda node: _text(node).partition(":")[0],
     "volumes": _target,
     "devices": _target,

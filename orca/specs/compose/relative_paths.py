@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from orca.specs.parse_tree import Node, as_table, text_at
 
 _NOT_RELATIVE: Final = re.compile(r"[/~]|git@|service:|[a-z][a-z0-9+.-]*://")
+_NO_FILE: Final = re.compile(r"\$\{secrets\.|^(?i:false|no?|off)$")
 
 
 def join_path(directory: str, path: str) -> str:
@@ -43,6 +44,9 @@ def rebase(document: Node, directory: str) -> Node:
     def device(node: Node) -> Node:
         return _at(node, ["device"], path) if "bind" in text_at(node, "o").split(",") else node
 
+    def secret_or_path(node: Node) -> Node:
+        return node if isinstance(node.value, str) and _NO_FILE.search(node.value) else path(node)
+
     changes: dict[str, Callable[[Node], Node]] = {
         "services.*.volumes.*": volume,
         "services.*.build.additional_contexts": context,
@@ -50,6 +54,8 @@ def rebase(document: Node, directory: str) -> Node:
         **dict.fromkeys(("services.*.build", "services.*.build.context", "configs.*.file", "secrets.*.file"), path),
         **dict.fromkeys(("services.*.env_file", "services.*.env_file.*", "services.*.env_file.*.path"), path),
         **dict.fromkeys(("services.*.label_file", "services.*.label_file.*"), path),
+        **{f"services.*.x-orca.{key}": path for key in ("module", "files.*", "files.*.path", "ingress.pages.*")},
+        **{f"services.*.x-orca.{key}": secret_or_path for key in ("ingress.tls.*", "ingress.users", "routes.*.users")},
     }
     for keys, change in changes.items():
         document = _at(document, keys.split("."), change)

@@ -18,12 +18,15 @@ from orca.model.spec import (
     RestartSpec,
     ServiceMode,
     ServiceSpec,
+    WasmModule,
     plain_probes,
 )
 from orca.specs.compose.healthcheck import read_check
 from orca.specs.compose.top_level_declarations import ComposeService
+from orca.specs.compose.x_orca import refuse_conflict
 from orca.specs.error_collector import shown
-from orca.specs.service_file_fields import make_deploy
+from orca.specs.service_file import needs_stop_first
+from orca.specs.service_file_fields import make_deploy, read_deploy_fields
 from orca.specs.typed_cursor import Item, Section
 
 UPDATE_KEYS: Final = ("parallelism", "delay", "order", "failure_action")
@@ -69,6 +72,8 @@ def with_lifecycle(
     service: ComposeService,
     directives: Mapping[str, tuple[Item, str]],
     origins: dict[str, Item],
+    *,
+    block: Section | None = None,
 ) -> ServiceSpec:
     """Add probes, restart policy, update settings and dependencies. `directives` are the `orca.*` labels."""
     plain = _MODES["replicated"]
@@ -76,19 +81,24 @@ def with_lifecycle(
     restart = read_restart(
         section, None if deploy is None else deploy.get("restart_policy"), completes=service.completes or is_job
     )
+    is_wasm = isinstance(spec.source, WasmModule)
     if is_job:  # as in Swarm, a job that succeeded is never restarted
         policy = RestartPolicy.ON_FAILURE if restart.policy is RestartPolicy.ALWAYS else restart.policy
         restart = RestartSpec(policy=policy, attempts_max=restart.attempts_max)
+    elif spec.schedule is not None or (is_wasm and not spec.ports and restart.policy is not RestartPolicy.ALWAYS):
+        restart = msgspec.structs.replace(restart, may_finish=False)  # certainly a job
     elif spec.routes and restart.policy is RestartPolicy.ALWAYS:  # certainly not a one-shot
         restart = RestartSpec()
     # The HEALTHCHECK of an image is meant for its server, not for a migration that runs from the same image.
-    healthcheck = None if service.completes or is_job else Healthcheck()
+    healthcheck = None if service.completes or is_job or is_wasm or spec.schedule else Healthcheck()
     if (given := section.get("healthcheck")) is not None:
         healthcheck, origins["healthcheck"] = read_check(given), given
-    rollout = read_deploy(
+    rollout = _read_rollout(
+        spec,
         None if deploy is None else deploy.get("update_config"),
-        spec.replicas,
-        publishes=any(port.host_port is not None for port in spec.ports) or spec.resources.gpu is not None,
+        None if block is None else block.get("deploy"),
+        service,
+        healthcheck,
     )
     return msgspec.structs.replace(
         spec,
@@ -97,13 +107,35 @@ def with_lifecycle(
         restart=restart,
         stop_timeout_s=section.read("stop_grace_period", Item.duration, 10.0),
         mode=mode,
-        deploy=_with_time_to_start(rollout, plain_probes(healthcheck).get("startup")),
+        deploy=rollout,
         depends_on=_read_dependencies(section, service, origins),
     )
 
 
+def _read_rollout(
+    spec: ServiceSpec, update: Item | None, item: Item | None, service: ComposeService, healthcheck: Healthcheck | None
+) -> DeploySpec:
+    """Combine `deploy.update_config` with `item`, the `deploy` of `x-orca`."""
+    publishes = needs_stop_first(spec.ports, spec.resources, is_singleton=spec.singleton is not None)
+    own = read_deploy_fields(item, spec.replicas)
+    stops_first = own["order"] is UpdateOrder.STOP_FIRST if "order" in own else publishes
+    plain = _update_fields(update, spec.replicas, publishes=stops_first)
+    for field, value in own.items():
+        if item and update and field != "deadline_s" and plain.get(field, value) != value:
+            refuse_conflict(dict(item.entries())[field.removesuffix("_s")], update)
+    for when in ("before", "after"):
+        if when in own and own[when].service in service.names:
+            own[when] = msgspec.structs.replace(own[when], service=service.names[own[when].service])
+    rollout = make_deploy(plain | own, publishes=publishes)
+    return rollout if "deadline_s" in own else _with_time_to_start(rollout, plain_probes(healthcheck).get("startup"))
+
+
 def read_deploy(update: Item | None, replicas: int, *, publishes: bool) -> DeploySpec:
     """Read `deploy.update_config`. The default order is that of service files, not Docker's stop-first."""
+    return make_deploy(_update_fields(update, replicas, publishes=publishes), publishes=publishes)
+
+
+def _update_fields(update: Item | None, replicas: int, *, publishes: bool) -> dict[str, Any]:
     plain: dict[str, Any] = {}
     if update is not None:
         table = Section(update, UPDATE_KEYS, ignored=UPDATE_IGNORED, allows_extensions=True)
@@ -122,7 +154,7 @@ def read_deploy(update: Item | None, replicas: int, *, publishes: bool) -> Deplo
             count = max(replicas, 1) if parallelism == 0 else parallelism
             stops_first = make_deploy(dict(plain), publishes=publishes).order is UpdateOrder.STOP_FIRST
             plain["max_unavailable" if stops_first else "max_surge"] = count
-    return make_deploy(plain, publishes=publishes)
+    return plain
 
 
 def read_restart(section: Section, policy: Item | None, *, completes: bool) -> RestartSpec:

@@ -1,5 +1,7 @@
 """Convert one entry of a Compose file's `services:` to a spec."""
 
+from typing import Final
+
 from orca.model.ids import service_id
 from orca.model.spec import (
     LogSpec,
@@ -25,13 +27,25 @@ from orca.specs.compose.restart_dependencies_and_updates import (
 )
 from orca.specs.compose.top_level_declarations import ComposeService
 from orca.specs.compose.volumes import read_mounts
+from orca.specs.compose.x_orca import open_block, read_wasm, with_block, with_block_probes
 from orca.specs.reader_types import Context, ReadService, note_origins
+from orca.specs.shared_settings import SHARED_KEYS
 from orca.specs.typed_cursor import Item, Section
+
+_IN_BLOCK: Final = dict.fromkeys(SHARED_KEYS, "put it in the service's `x-orca:` block")
+_IN_DEPLOY: Final = dict.fromkeys(("before", "after", "strategy"), "put it under `deploy` in the `x-orca:` block")
 
 
 def open_service(item: Item) -> Section:
     """Open the service's table, recording unknown and unsupported keys."""
-    return Section(item, SERVICE_KEYS, refused=SERVICE_UNSUPPORTED, ignored=SERVICE_IGNORED, allows_extensions=True)
+    return Section(
+        item,
+        SERVICE_KEYS,
+        refused=SERVICE_UNSUPPORTED,
+        ignored=SERVICE_IGNORED,
+        elsewhere=_IN_BLOCK,
+        allows_extensions=True,
+    )
 
 
 def read_service(service: ComposeService, context: Context) -> ReadService:
@@ -40,9 +54,15 @@ def read_service(service: ComposeService, context: Context) -> ReadService:
     origins: dict[str, Item] = {}
     _note_fields(section, origins)
     given = section.get("deploy")
-    deploy = None if given is None else Section(given, DEPLOY_KEYS, ignored=DEPLOY_IGNORED, allows_extensions=True)
+    deploy = (
+        None
+        if given is None
+        else Section(given, DEPLOY_KEYS, ignored=DEPLOY_IGNORED, elsewhere=_IN_DEPLOY, allows_extensions=True)
+    )
     replicas = _replicas(section, deploy, origins)
-    source, build = read_container(section, service, context, origins)
+    block = open_block(section)
+    module = None if block is None else read_wasm(block, section, context, origins)
+    source, build = read_container(section, service, context, origins) if module is None else (module, None)
     ports = read_ports(section, origins)
     labels, from_labels = read_service_labels(section, deploy, context, origins)
     placement = None if deploy is None else deploy.get("placement")
@@ -62,9 +82,14 @@ def read_service(service: ComposeService, context: Context) -> ReadService:
         placement=PlacementSpec() if placement is None else read_placement(placement),
         log=section.read("logging", read_log, LogSpec()),
     )
-    spec = with_nested_options(spec, section, resources, origins)
+    if module is None:
+        spec = with_nested_options(spec, section, resources, origins)
+    if block is not None:
+        spec = with_block(spec, block, service, context, origins)
     spec = with_networks(spec, section, service, origins)
-    spec = with_lifecycle(spec, section, deploy, service, from_labels, origins)
+    spec = with_lifecycle(spec, section, deploy, service, from_labels, origins, block=block)
+    if block is not None:
+        spec = with_block_probes(spec, block, origins)
     return ReadService(
         id=service_id(service.project, service.name), item=service.item, spec=spec, origins=origins, build=build
     )
