@@ -21,7 +21,7 @@ START_POSTGRES = """
 as_postgres="setpriv --reuid postgres --regid postgres --clear-groups"
 install -d -o postgres -g postgres -m 700 "$PGDATA"
 if [ ! -f "$PGDATA/PG_VERSION" ]; then
-    echo "$POSTGRES_PASSWORD" > /tmp/password
+    echo "${POSTGRES_PASSWORD:-$(cat "${POSTGRES_PASSWORD_FILE:-/dev/null}")}" > /tmp/password
     $as_postgres initdb --no-sync --auth=trust --pwfile=/tmp/password
     echo "host all all all scram-sha-256" >> "$PGDATA/pg_hba.conf"
 fi
