@@ -55,7 +55,7 @@ class Scaling:
         self._world = world
         self._cluster = cluster
         self._rng = world.random_stream("scaling")
-        self._scalers: dict[NodeId, Scaler] = {}
+        self._scalers: dict[Daemon, Scaler] = {}
         self._is_over = False
 
     def start(self, every_s: float) -> None:
@@ -82,12 +82,12 @@ class Scaling:
     # The leader's autoscaler.
 
     def _evaluate(self) -> None:
-        for host in self._cluster.hosts.values():
-            session = host.session
-            if session is None or not host.replica.is_leader:
-                self._scalers.pop(host.node, None)  # a re-elected leader starts without history
-            elif not session.lifetime.is_paused:
-                self._evaluate_on_leader(session, self._scalers.setdefault(host.node, Scaler()))
+        leaders = [one.session for one in self._cluster.hosts.values() if one.session and one.replica.is_leader]
+        # A re-elected or restarted leader starts without history.
+        self._scalers = {session: self._scalers.get(session) or Scaler() for session in leaders}
+        for session, scaler in self._scalers.items():
+            if not session.lifetime.is_paused:
+                self._evaluate_on_leader(session, scaler)
         self._world.after(INTERVAL_S, self._evaluate)
 
     def _evaluate_on_leader(self, session: Daemon, scaler: Scaler) -> None:
