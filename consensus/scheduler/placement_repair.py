@@ -14,9 +14,11 @@ from consensus.scheduler.feasible import check_node
 from consensus.scheduler.node_snapshot import NodeSnapshot
 from consensus.scheduler.rank import preference_score
 from consensus.scheduler.rebalance import is_movable
+from consensus.scheduler.serving_revision import serving_revision
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import Move
 from orca.model.allocation import Allocation, DesiredStatus
+from orca.model.core_api_view import RolloutState
 from orca.model.rebalance_view import Rebalancing
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes, written_volumes
@@ -30,15 +32,23 @@ class PlacementRepair(msgspec.Struct, frozen=True):
 
 
 def repair_placement(situation: SchedulingContext, record: ServiceRecord) -> PlacementRepair:
-    """Return the next move for a service whose rollout is complete and that needs no other change."""
-    spec, state, sites = record.spec, situation.state, situation.places.sites
-    if spec.is_job or spec.is_global:
+    """Return the next move for a service whose rollout is over and that needs no other change.
+
+    After a failed rollout, the revision that still serves is spread. `serving_repair` returns it to its home.
+    """
+    base = serving_revision(record)
+    spec, state, sites = (base or record.current).spec, situation.state, situation.places.sites
+    if spec.is_job or spec.is_global or (base is None and record.rollout.state is not RolloutState.COMPLETED):
         return PlacementRepair()
     placed = [
         one
         for one in situation.copies[record.id]
         if one.node in sites and (one.desired is DesiredStatus.RUNNING or not situation.places.is_stranded(record, one))
     ]
+    if base is not None:
+        placed = [one for one in placed if one.template == base.template]
+        if situation.colocation.applies_to(spec) or record.is_staged or any(one.moves_to for one in placed):
+            return PlacementRepair()
     if not all(one.desired is DesiredStatus.RUNNING and is_ready(situation.statuses.get(one.id)) for one in placed):
         return PlacementRepair()
     if len(placed) != record.replicas or pinned_volumes(spec):

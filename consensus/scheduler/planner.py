@@ -191,7 +191,8 @@ class Planner:
         again: list[Allocation] = []
         lack = Blocker()
         if need.base is not None:  # the serving revision comes first and is not part of the rollout
-            again, lack = place_slots(situation, self.fleet, record, need.base, need.base_slots[:room], ids)
+            targets = _feasible(self.fleet, need.base.spec, need.base_targets)
+            again, lack = place_slots(situation, self.fleet, record, need.base, need.base_slots[:room], ids, targets)
         placed, obstacle = place(situation, self.fleet, record, need, ids, room - len(again))
         if lack.reason:
             obstacle = Blocker(reason=lack.reason)
@@ -205,7 +206,7 @@ class Planner:
             # An unreachable node may be the one that could take it.
             obstacle = Blocker(reason=obstacle.reason)
         evictions: list[Eviction] = []
-        if obstacle.reason and record.spec.preempts and not need.blocked:
+        if record.spec.preempts and (lack.reason or (obstacle.reason and not need.blocked)):
             wants = [*_unplaced(situation, need.base, need.base_slots, again)] if need.base is not None else []
             wants += _unplaced(situation, record.current, need.slots, placed, need.pinned)
             evictions, waits = plan_evictions(situation, self.fleet, record, wants, len(again) + len(placed))
@@ -224,18 +225,20 @@ class Planner:
         draft.wakes += wakes
         changes = need.slots or need.base_slots or need.stops or need.forgets or record.id in draft.results
         acts = changes or obstacle.reason or need.is_moving or update is not None
-        is_repairing = need.is_settled and not changes and update is None and _plan_repair(situation, record, draft)
+        is_steady = (need.is_settled or record.rollout.state is RolloutState.FAILED) and not changes and update is None
+        is_repairing = is_steady and _plan_repair(situation, record, draft)
         if acts or is_repairing or inputs is None:
             return None
         return _IdleService(record, inputs, min(wakes, default=None))
 
 
 def _plan_repair(situation: SchedulingContext, record: ServiceRecord, draft: _Draft) -> bool:
-    """Add the next move of a settled service to `draft`; return whether it has one, now or later."""
+    """Add the next move of a service to `draft`; return whether it has one, now or later."""
     repair = repair_placement(situation, record)
     if repair.move is not None:
         draft.moves.append(repair.move)
-        situation.places.fleet.add(repair.move.node, record.spec)  # so that no other move counts on that capacity
+        spec = situation.state.spec_of(situation.state.allocations[repair.move.allocation])
+        situation.places.fleet.add(repair.move.node, spec)  # so that no other move counts on that capacity
     elif repair.is_pending:
         draft.repair_at_ms = situation.colocation.next_stable_at_ms()
     return repair.move is not None or repair.is_pending
@@ -306,12 +309,17 @@ def place(
     room: int,
 ) -> tuple[list[Allocation], Blocker]:
     """Place up to `room` of the slots in `need`; return the allocations and what blocks the rest."""
-    pinned = dict(need.pinned)
-    for slot, node in need.better.items():  # unless that node is no longer feasible
-        site = fleet.by_id.get(node)
-        if site is not None and check_node(record.spec, site, fleet.usage(node)) is None:
-            pinned[slot] = node
+    pinned = need.pinned | _feasible(fleet, record.spec, need.better)
     return place_slots(situation, fleet, record, record.current, need.slots[:room], ids, pinned)
+
+
+def _feasible(fleet: NodeTable, spec: ServiceSpec, targets: Mapping[int, NodeId]) -> dict[int, NodeId]:
+    """Return the slots of `targets` whose node can still take a replica."""
+    return {
+        slot: node
+        for slot, node in targets.items()
+        if (site := fleet.by_id.get(node)) is not None and check_node(spec, site, fleet.usage(node)) is None
+    }
 
 
 def place_slots(

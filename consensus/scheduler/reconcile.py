@@ -45,6 +45,8 @@ class ReconcileResult(msgspec.Struct, frozen=True, kw_only=True):
     slots: tuple[int, ...] = ()
     base: RevisionRecord | None = None
     base_slots: tuple[int, ...] = ()
+    base_targets: dict[int, NodeId] = {}
+    """Like `better`, for `base_slots`."""
     is_awaiting: bool = False
     stops: tuple[AllocationId, ...] = ()
     forgets: tuple[AllocationId, ...] = ()
@@ -92,13 +94,15 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         outdated_stops = _outdated_stops(situation, record, replicas, healthy, early, is_waiting=wait is not None)
     filled = {*vacant, *(one.slot for one in kept)}
     slots, blocked = _missing_slots(situation, record, replicas, filled, outdated_stops, len(repair.slots))
-    if slots and wait is not None:
+    if wait is not None and not blocked:
         slots, blocked = (), wait.reason
+    moves = {one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None}
     is_between_steps = not (slots or outdated_stops) and any(is_promising(statuses.get(one.id)) for one in kept)
     return ReconcileResult(
         slots=slots,
         base=record.base if repair.slots else None,
         base_slots=repair.slots,
+        base_targets=moves,
         stops=tuple(one.id for one in (*replicas.spent, *surplus, *outdated_stops)),
         forgets=() if is_between_steps else forgets,
         is_between_steps=is_between_steps,
@@ -109,8 +113,7 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         matures_at_ms=next_healthy_at(situation, record, kept),
         changes_at_ms=earliest(next_change(situation, record), _old_kept_until(situation, record), repair.wake_at_ms),
         is_moving=replicas.is_moving,
-        better={one.slot: one.node for one in record.rollout.upcoming}
-        | {one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None},
+        better={one.slot: one.node for one in record.rollout.upcoming} | moves,
     )
 
 

@@ -38,6 +38,7 @@ def repair_serving(
     evicted = {one.id for one in old if one.id in replicas.movers and situation.places.is_evicted(record, one)}
     may_overlap = not stop_first or may_run_on_two_hosts(base.spec)
     if is_held and may_overlap:
+        evicted |= {one.id for one in old if one.id in replicas.movers and one.moves_to is not None}
         evicted |= {one.id for one in old if situation.colocation.return_target(base.spec, one) is not None}
     old.sort(key=lambda one: (one.id in evicted, usefulness(one, base.spec, situation)))
     stops = duplicates(

@@ -259,7 +259,8 @@ def test_site_outlives_a_failed_migration_and_a_stopped_engine(cluster, web):
     home.orca("deploy", "shop.yaml").good()
     assert all(map(home.container_ids, names))
     file.write_text(SHOP.replace("RELEASE", "1"))
-    assert home.orca("deploy", "shop.yaml").code == 1
+    failed = home.orca("deploy", "shop.yaml")
+    assert (failed.code, "error: shop/site: waiting for shop/migrate" in failed.err) == (1, True), failed
 
     home.stop_engine()
     try:

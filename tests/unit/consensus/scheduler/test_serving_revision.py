@@ -142,3 +142,27 @@ def test_writer_is_drained_after_two_failed_migrations():
         cluster.deploy(*release(number, **NFS))
     cluster.order(DrainNode, node=node)
     assert (cluster.images(), node in cluster.hosts()) == (["web:1"], False)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_update_names_the_failed_migration_that_it_waits_for(kind):
+    cluster = running(**KINDS[kind])
+    cluster.put(*release(2, **KINDS[kind]))
+    cluster.run_for(3)
+    reason = "waiting for migrate to be completed"
+    assert cluster.plan.blocked["default/web"] == reason
+    cluster.settle()
+    assert cluster.state.services["default/web"].rollout.message == reason
+
+
+@pytest.mark.parametrize("failing", [(2, 2), (1, 4)], ids=["migration", "release"])
+def test_spread_is_restored_after_a_failed_deploy_and_a_reboot(failing):
+    cluster = running(replicas=3)
+    cluster.deploy(*release(*failing, replicas=3))
+    cluster.power_off("n-c")
+    cluster.settle()
+    cluster.power_on("n-c")
+    for _ in range(70):
+        cluster.run_for(1)
+        assert cluster.serving("default/web") >= 3
+    assert sorted(one.node for one in cluster.live() if one.revision == 1) == ["n-a", "n-b", "n-c"]
