@@ -6,11 +6,12 @@ from consensus.scheduler.allocation_health import has_finished, is_ready
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.job_results import recorded_results
 from consensus.scheduler.run_overlap import run_ahead_of
-from consensus.state.cluster import ServiceRecord
+from consensus.state.cluster import ClusterState, ServiceRecord
 from orca.model.allocation import DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
-from orca.model.ids import ServiceId, display_name
-from orca.model.spec import DependencyCondition
+from orca.model.ids import ServiceId, ServiceName, display_name, service_id
+from orca.model.job_derivation import DEPLOY_JOB
+from orca.model.spec import DependencyCondition, DependencySpec
 
 
 class UnmetDependency(msgspec.Struct, frozen=True):
@@ -31,13 +32,20 @@ def pending_prerequisite(record: ServiceRecord) -> UnmetDependency | None:
     )
 
 
+def dependencies_of(state: ClusterState, record: ServiceRecord) -> tuple[DependencySpec, ...]:
+    """Return what `record` depends on. A pre-deploy job needs the same as the service that waits for it."""
+    name = record.spec.labels.get(DEPLOY_JOB)
+    parent = None if name is None else state.services.get(service_id(record.spec.project, ServiceName(name)))
+    return (parent if parent is not None and parent.rollout.waits_for == record.id else record).spec.depends_on
+
+
 def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> UnmetDependency | None:
     """Return the first unmet dependency. As in Compose, they order only the start, not later replacements."""
     if (ahead := run_ahead_of(situation.state, situation.statuses, record)) is not None:
         return UnmetDependency(ahead, f"waiting for {display_name(ahead)} to end, because runs may not overlap")
     if not record.spec.is_job and _has_started(situation, record):
         return None
-    for dependency in record.spec.depends_on:
+    for dependency in dependencies_of(situation.state, record):
         needed = type(record.id)(f"{record.spec.project}/{dependency.service}")
         other = situation.state.services.get(needed)
         if not dependency.is_required and (other is None or _will_not_come(situation, other)):

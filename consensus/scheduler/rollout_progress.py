@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.scheduler.allocation_health import has_finished, healthy_after_ms
 from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.dependencies import dependencies_of
 from consensus.scheduler.feasible import Blocker
 from consensus.scheduler.reconcile import ReconcileResult
 from consensus.scheduler.rollout_pacing import is_promising
@@ -72,9 +73,11 @@ def _evaluate_blocked(
     if situation.now_ms < at_ms:
         return None, at_ms
     job = display_name(rollout.waits_for)
-    message = (
-        f"pre-deploy job {job} did not finish within {format_duration(deploy.before_timeout_s)}; it is still running"
-    )
+    limit, awaited = format_duration(deploy.before_timeout_s), situation.state.services.get(rollout.waits_for)
+    if awaited is not None and _new_allocations(situation, awaited):
+        message = f"pre-deploy job {job} did not finish within {limit}; it is still running"
+    else:
+        message = f"pre-deploy job {job} could not start within {limit}"
     return _update(record, RolloutState.FAILED, 0, rollout.deadline_at_ms, message), None
 
 
@@ -229,13 +232,13 @@ def _awaits_its_turn(
 def _may_still_be_met(situation: SchedulingContext, record: ServiceRecord, need: ReconcileResult) -> bool:
     """Return whether the awaited dependency is itself still rolling out, or is expected to finish."""
     other = situation.state.services.get(need.awaits) if need.awaits is not None else None
-    if other is not None and is_run(record.spec):
+    if other is not None and is_run(record.spec) and is_run(other.spec):
         return True  # it waits for its turn
     if other is None or other.is_stopped or other.rollout.state is RolloutState.FAILED:
         return False
     awaits_exit = other.spec.restart.may_finish and any(
         one.service == other.spec.name and one.condition is DependencyCondition.COMPLETED
-        for one in record.spec.depends_on
+        for one in dependencies_of(situation.state, record)
     )
     return awaits_exit or other.rollout.state is RolloutState.PROGRESSING
 
