@@ -23,6 +23,7 @@ from orca.http import Request
 from orca.model.api_token import parse_api_token
 from orca.model.ids import NodeId
 from orca.model.roles_and_ca_states import ApiRole
+from orca.model.session_view import RELAY_HEADER
 from orca.model.units import Instant
 
 RECHECK_S: Final = 1.0
@@ -80,14 +81,14 @@ class Authenticator:
             return self._by_dashboard_secret(peer, secret, request)
         if shown:
             return self._by_token(peer, shown, takes_password=is_for_git(request))
-        if peer.kind is PeerKind.UNIX:
+        if peer.kind is PeerKind.UNIX and peer.local is not RELAYED:
             return self._by_uid(peer)
         if self.may_trust(peer):
             return self._by_loopback(peer)
         raise self._failed(peer, UnauthorizedError("an API token is required", hint=_AUTH_HINT))
 
     def _by_loopback(self, peer: Peer) -> Caller:
-        if self.loopback is LoopbackTrust.EVERYONE:
+        if self.loopback is LoopbackTrust.EVERYONE and peer.local is not RELAYED:
             return Caller(actor="loopback", origin=str(peer), role=ApiRole.ADMIN)
         if denial := (peer.local or UNIDENTIFIED).denial:
             hint = f"{_AUTH_HINT}; or, {self.local_access.hint}"
@@ -201,6 +202,9 @@ class ClientAuth:
 
     async def identify(self, request: Request) -> Caller:
         """Return the caller; see `Authenticator.identify`."""
+        if request.header(RELAY_HEADER) is not None:
+            self.mark_relayed()
+            raise UnauthorizedError("this connection now requires an API token")  # a confirmation, so not throttled
         if self._connection is not None and self._trust.needs_lookup(self.peer, request):
             local = await self._trust.local_access.identify(self._connection)
             self.peer = msgspec.structs.replace(self.peer, local=local)

@@ -55,6 +55,7 @@ from node.store.discarded_raft_log_export import LogArchiver
 from node.store.raft_log_store import FileLogStore
 from orca.model.ids import NodeId
 from orca.model.node import NodeAddresses, NodeFacts
+from orca.model.units import WallMs
 from orca.version import VERSION
 
 
@@ -266,12 +267,19 @@ class ClusterServices:
             zone=context.config.labels.get("zone", ""),
             seeds=trust.started.seeds,
             belongs=trust.belongs,
-            removed_at=trust.removed_at,
+            removed_at=lambda node: self._removed_at(trust, node),
             address_of=trust.address_of,
             send_frame=lambda node, frame: self._carrier.send(node, frame),
             key_ledger=lambda: self.trust.controller.gossip,
             members_changed=self.changes.decided.notify,
         )
+
+    def _removed_at(self, trust: LocalTrust, node: NodeId) -> WallMs | None:
+        """Return when `node` was removed. A node that was away has heard of its own removal, but not of the time."""
+        at_ms = trust.removed_at(node)
+        if at_ms is None and node == self._context.identity.node and self.removal.reason:
+            return self._context.clock.wall()
+        return at_ms
 
     def _build_replica(self, log: FileLogStore) -> ReplicaDriver:
         """Build the Raft replica. The first node of a cluster starts as its only voter."""

@@ -149,7 +149,6 @@ async def _write(
 
     import trio
 
-    from orca.client import discover_node, open_client
     from orca.client.backups import write_atomically
     from orca.errors import ConflictError
     from orca.model.units import format_bytes
@@ -158,9 +157,8 @@ async def _write(
     path = Path(name or f"{subject}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.age")
     if name != "-" and await trio.Path(path).exists():
         raise ConflictError(f"{path} already exists; nothing was written")
-    address = discover_node(session.node, console.environ)
     async with (
-        open_client(address, timeout_s=timeout_s, credentials=session.credentials()) as client,
+        session.client(timeout_s=timeout_s) as client,
         make(client) as pieces,
     ):
         if name == "-":
@@ -182,7 +180,6 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
 
     from orca.backup import packed_files, read_volume
     from orca.cli.recovery_key_input import read_recovery_key
-    from orca.client import discover_node, open_client
     from orca.client.volumes import TRANSFER_TIMEOUT_S
     from orca.errors import NotFoundError
 
@@ -196,11 +193,9 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
             while piece := await trio.to_thread.run_sync(next, found, b""):
                 yield piece
 
-    address = discover_node(session.node, console.environ)
-
     async def restore(create: str | None) -> "VolumeRestored":
         async with (
-            open_client(address, timeout_s=TRANSFER_TIMEOUT_S, credentials=session.credentials()) as client,
+            session.client(timeout_s=TRANSFER_TIMEOUT_S) as client,
             aclosing(read()) as pieces,
         ):
             return await client.about_volumes.restore(

@@ -10,7 +10,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 if TYPE_CHECKING:
     from orca.client.contexts import Contexts, ContextStore
 
-_USAGE: Final = "ls | add NAME ADDRESS | use NAME | show [NAME] | rm NAME..."
+_USAGE: Final = "ls | add NAME ADDRESS... | use NAME | show [NAME] | rm NAME..."
 
 
 def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -26,11 +26,14 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
     option("--force", "-f", "is_forced", is_flag=True, help="add: replace a context. rm: remove the current one."),
     more=(
         "\b\nls     List contexts and mark the one in use\n"
-        "add    Save ADDRESS, with the given --token and --ca\n"
+        "add    Save a cluster's addresses, with the given --token and --ca\n"
         "use    Make a context current; `default` is the local node\n"
         "show   Show a context, without its token\n"
         "rm     Remove contexts\n\n"
-        "Example: orca context add prod https://10.0.0.5:6880 --token @token.txt --ca ca.pem\n\n"
+        "\b\nExamples:\n"
+        "  orca context add prod ssh://root@203.0.113.5\n"
+        "  orca context add ci https://10.0.0.5:6880 --token @token.txt --ca ca.pem\n\n"
+        "A context learns the cluster's other nodes when it is used, and falls back to them.\n\n"
         "--context and $ORCA_CONTEXT select a context for one command. --node and $ORCA_NODE bypass contexts. Tokens "
         "are stored in ~/.config/orca/contexts.json, readable only by you."
     ),
@@ -46,8 +49,8 @@ def context_command(session: Session, words: tuple[str, ...], *, is_forced: bool
             _list(session, store.load())
         case ("show" | "inspect", *names) if len(names) < 2:
             _show(session, store.load(), names[0] if names else _in_use(session))
-        case ("add" | "create", name, *address) if len(address) + bool(session.node) == 1:
-            _add(session, store, name, session.node or address[0], is_forced=is_forced)
+        case ("add" | "create", name, *addresses) if bool(addresses) != bool(session.node):
+            _add(session, store, name, [session.node] if session.node else addresses, is_forced=is_forced)
         case ("use", name):
             _use(session, store, name)
         case ("rm" | "remove", *names) if names:
@@ -70,6 +73,7 @@ def _view(session: Session, saved: "Contexts", name: str, in_use: str) -> dict[s
     return {
         "name": name,
         "node": found.node,
+        "nodes": [{"address": one.address, "name": one.name} for one in found.candidates],
         "has_token": bool(found.token),
         "ca_file": found.ca_file,
         "is_current": name == in_use,
@@ -93,28 +97,39 @@ def _list(session: Session, saved: "Contexts") -> None:
     elif console.is_quiet:
         console.line("\n".join(one["name"] for one in views))
     else:
-        rows = [[one["name"] + " *" * one["is_current"], one["node"], "saved" * one["has_token"]] for one in views]
+        rows = [[one["name"] + " *" * one["is_current"], _nodes_text(one), "saved" * one["has_token"]] for one in views]
         console.table((Column("NAME"), Column("NODE"), Column("TOKEN")), rows)
 
 
+def _nodes_text(view: dict[str, Any]) -> str:
+    first, *others = view["nodes"]
+    return str(first["address"]) + (f" (+{len(others)})" if others else "")
+
+
 def _show(session: Session, saved: "Contexts", name: str) -> None:
+    from orca.cli.text_layout import clean
+
     console, view = session.console, _view(session, saved, name, _in_use(session))
     if console.as_json:
         console.data(view)
         return
     console.line(name)
     if not console.is_quiet:
-        console.line(f"  node:  {view['node']}\n  token: {'saved' if view['has_token'] else 'none'}")
-        console.line(f"  CA:    {view['ca_file'] or 'system trust store'}")
+        for one in view["nodes"]:
+            console.line(clean(f"  node:  {one['address']}  {one['name']}".rstrip()))
+        console.line(f"  token: {'saved' if view['has_token'] else 'none'}")
+        if not view["node"].startswith("ssh://"):
+            console.line(f"  CA:    {view['ca_file'] or 'system trust store'}")
 
 
-def _add(session: Session, store: "ContextStore", name: str, node: str, *, is_forced: bool) -> None:
+def _add(session: Session, store: "ContextStore", name: str, given: list[str], *, is_forced: bool) -> None:
     from orca.client import find_credentials, parse_address
-    from orca.client.contexts import SavedContext, check_context_name
+    from orca.client.contexts import SavedContext, SavedNode, check_context_name
     from orca.errors import ConflictError
 
     check_context_name(name)
-    address = parse_address(node)
+    addresses = list(dict.fromkeys(str(parse_address(one)) for one in given))
+    nodes = tuple(SavedNode(address=one) for one in addresses) if len(addresses) > 1 else ()
     # Only flags count: a token in the environment may belong to another cluster.
     credentials = find_credentials({}, session.token, session.ca_file)
     if credentials.ca_file:
@@ -124,7 +139,7 @@ def _add(session: Session, store: "ContextStore", name: str, node: str, *, is_fo
         if name in saved.contexts and not is_forced:
             raise ConflictError(f"context {name} already exists", hint="use --force to replace it")
         ca_file = credentials.ca_file and store.keep_ca(credentials.ca_file)
-        saved.contexts[name] = SavedContext(node=str(address), token=credentials.token, ca_file=ca_file)
+        saved.contexts[name] = SavedContext(node=addresses[0], token=credentials.token, ca_file=ca_file, nodes=nodes)
 
     store.change(add)
     _report(session, {"added": name}, f"saved context {name}; select it with: orca context use {name}")

@@ -1,6 +1,6 @@
 """`git-remote-orca`: the git remote helper for URLs such as `orca::shop`.
 
-Pushes use the same node and credentials as `orca`. The URL names a project, optionally preceded by a node address:
+Pushes use the same context or node as `orca`. The URL names a project, optionally preceded by a node address:
 `orca::https://10.0.0.5:6880/shop`. Git's HTTP helper does the transfer. It supports neither Unix sockets nor
 certificates that identify a node, so it connects to a local relay in this process, which adds the credentials. A secret
 in the relay's path keeps other local users out.
@@ -17,9 +17,10 @@ from typing import Final
 import trio
 
 from orca.cli.console import Console
+from orca.cli.interrupt import exit_on_interrupt
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
-from orca.client import discover_node
 from orca.client.retrying_caller import Caller
+from orca.client.ssh import MAY_PROMPT
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
 from orca.http import HttpStream, Request, Response, StreamResponse, serve_http
 
@@ -81,7 +82,7 @@ def _error_response(_: Request | None, error: Exception) -> Response:
 
 async def push(session: Session, remote: str, project: str) -> int:
     """Run git's HTTP helper against the relay and return its exit code."""
-    address = discover_node(session.node, session.console.environ)
+    address = session.address()
     credentials = session.credentials()
     node = Caller(address, CHUNK_TIMEOUT_S, connect=credentials.connector(address), headers=credentials.headers)
     relay = Relay(node)
@@ -103,6 +104,7 @@ async def push(session: Session, remote: str, project: str) -> int:
 
 def main() -> None:
     """Run `git-remote-orca REMOTE ADDRESS`."""
+    exit_on_interrupt()
     console = Console()
     try:
         if len(sys.argv) != 3:
@@ -110,7 +112,8 @@ def main() -> None:
                 f"this program is run by git; use `git remote add orca URL`, where URL is {_FORM}"
             )
         node, project = parse_remote(sys.argv[2])
-        code = trio.run(push, Session(console, node), sys.argv[1], project)
+        MAY_PROMPT.set(True)
+        code = trio.run(push, Session(console, node).in_context(), sys.argv[1], project)
     except Exception as error:
         known = first_error(error)
         if not isinstance(known, OrcaError):

@@ -130,7 +130,7 @@ def _reads(ctx: click.Context) -> "NodeReads":
         return ctx.params.get(name) or ctx.find_root().params.get(name)
 
     session = Session(
-        Console(), given("node"), given("api_token"), given("ca_file"), context=given("context_name") or ""
+        Console(is_quiet=True), given("node"), given("api_token"), given("ca_file"), context=given("context_name") or ""
     )
     return session.in_context().reads(timeout_s=RESPONSE_S_MAX)
 

@@ -146,7 +146,7 @@ async def gossip_command(session: Session, words: tuple[str, ...], key_file: str
     from orca.model.member_view import RotateRequest, UserEventRequest
 
     console = session.console
-    async with session.client() as client:
+    async with session.client(is_about_node=words in {("pause",), ("resume",)}) as client:
         match words or ("status",):
             case ("status",):
                 _show(await client.gossip(), console, _status)

@@ -2,8 +2,8 @@
 
 import os
 import sys
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -17,7 +17,8 @@ from orca.cli.subcommands import HOST_COMMANDS, SUBCOMMANDS, find_subcommand, he
 from orca.version import VERSION
 
 if TYPE_CHECKING:
-    from orca.client import Credentials, NodeClient, NodeReads
+    from orca.client import Credentials, NodeAddress, NodeClient, NodeReads
+    from orca.client.context_failover import ContextFailover
 
 EXIT_USAGE: Final = 2
 EXIT_BROKEN_PIPE: Final = 141
@@ -36,34 +37,57 @@ class Session(NamedTuple):
     """Each flag that the user gave in its older spelling, as (standard, older)."""
     context: str = ""
     """The value of `--context`. After `in_context`, the saved context in use, if there is one."""
+    failover: "ContextFailover | None" = None
 
     def in_context(self) -> "Session":
         """Return the session with the address and credentials of the selected context. Flags take precedence."""
-        from orca.client.contexts import select_context
+        from orca.client.contexts import ContextStore, select_context
 
         name, saved = select_context(self.console.environ, self.context, self.node)
         if saved is None:
             return self._replace(context="")
+        from orca.client.context_failover import ContextFailover
+
+        failover = ContextFailover(ContextStore(self.console.environ), name, saved, self.console.note)
         token, ca_file = self.token or saved.token, self.ca_file or saved.ca_file
-        return self._replace(context=name, node=saved.node, token=token, ca_file=ca_file)
+        return self._replace(context=name, node=saved.node, token=token, ca_file=ca_file, failover=failover)
 
     def spelling(self, flag: str) -> str:
         """Return `flag` as the user spelled it."""
         return dict(self.aliases).get(flag, flag)
 
-    def client(self, *, timeout_s: float = 30.0) -> "AbstractAsyncContextManager[NodeClient]":
-        """Return a client for the selected node. It connects on the first call."""
-        from orca.client import discover_node, open_client
+    def address(self, timeout_s: float = 30.0, *, is_about_node: bool = False) -> "NodeAddress":
+        """Return the selected node. For a context, blocks until a working one is found. Raises OrcaError.
 
-        address = discover_node(self.node, self.console.environ)
-        return open_client(address, timeout_s=timeout_s, credentials=self.credentials())
+        A command that changes the connected node itself sets `is_about_node`, so that it never hits a substitute.
+        """
+        from orca.client import discover_node
+
+        if self.failover is None:
+            return discover_node(self.node, self.console.environ)
+        if is_about_node:
+            return self.failover.first_only(self.credentials())
+        return self.failover.choose(self.credentials(), timeout_s)
+
+    @asynccontextmanager
+    async def client(
+        self, *, timeout_s: float = 30.0, is_about_node: bool = False
+    ) -> "AsyncGenerator[NodeClient, None]":
+        """Open a client for the node that `address` selects."""
+        import trio
+
+        from orca.client import open_client
+
+        select = partial(self.address, timeout_s, is_about_node=is_about_node)
+        address = select() if self.failover is None else await trio.to_thread.run_sync(select, abandon_on_cancel=True)
+        async with open_client(address, timeout_s=timeout_s, credentials=self.credentials()) as client:
+            yield client
 
     def reads(self, *, timeout_s: float = 30.0) -> "NodeReads":
         """Return a blocking read-only client, which needs no event loop. `timeout_s` applies to each response."""
-        from orca.client import discover_node, plain_reads
+        from orca.client import plain_reads
 
-        address = discover_node(self.node, self.console.environ)
-        return plain_reads(address, timeout_s=timeout_s, credentials=self.credentials())
+        return plain_reads(self.address(timeout_s), timeout_s=timeout_s, credentials=self.credentials())
 
     def credentials(self) -> "Credentials":
         """Return the API token and the CA used to verify the node."""

@@ -53,7 +53,7 @@ async def _recover(session: Session, *, is_sure: bool, is_forced: bool) -> "Quor
 
     from orca.errors import InvalidRequestError
 
-    async with session.client() as client:
+    async with session.client(is_about_node=True) as client:
         if not is_sure:
             if not sys.stdin.isatty() or session.console.as_json:
                 raise InvalidRequestError("cannot prompt for confirmation; pass --yes to force a new quorum")

@@ -28,8 +28,8 @@ _HOW: Final = (
     "  status --json | json services[].name\n"
     "  export web > web.toml\n"
     "  what's wrong with web?\n\n"
-    "If the connected node fails, the shell switches to another one. A node on another host must run with "
-    "`--api 0.0.0.0:6880` and requires $ORCA_TOKEN and $ORCA_CA.\n\n"
+    "If the connected node fails, the shell switches to another one. Without an SSH context, a node on another "
+    "host must run with `--api 0.0.0.0:6880` and requires $ORCA_TOKEN and $ORCA_CA.\n\n"
     "Without a terminal, the shell runs the commands on standard input and exits with the code of the first one"
     " that fails."
 )
@@ -38,7 +38,6 @@ _HOW: Final = (
 @subcommand("shell", option("--command", "-c", metavar="LINE", help="Run one command line and exit."), more=_HOW)
 def shell_command(session: Session, command: str | None) -> int:
     """Start the shell."""
-    from orca.client import discover_node
     from orca.repl.line_execution import Commands
     from orca.repl.line_execution import Session as Shell
 
@@ -50,12 +49,14 @@ def shell_command(session: Session, command: str | None) -> int:
         from orca.client.contexts import ContextStore
 
         name = ContextStore(os.environ).load().current
+        entered = Session(session.console, None, context=name).in_context()
+        address = _shell_address(entered)
         for variable, value in inherited.items():
             os.environ.pop(variable, None)
             os.environ.update({} if value is None else {variable: value})
-        session = Session(session.console, None, context=name).in_context()
+        session = entered
         export_credentials(session)
-        return str(discover_node(session.node, os.environ))
+        return address
 
     commands = Commands(
         run=_run,
@@ -69,13 +70,23 @@ def shell_command(session: Session, command: str | None) -> int:
     )
     export_credentials(session)
     CONVERSATION.set([])
-    shell = Shell(commands, str(discover_node(session.node, session.console.environ)))
+    shell = Shell(commands, str(session.address()))
     shell.refresh()
     if command is not None:
         return shell.run_text(command, stops_at_failure=True)
     if not sys.stdin.isatty():
         return shell.run_text(sys.stdin.read(), stops_at_failure=True)
     return _interact(session, shell)
+
+
+def _shell_address(session: Session) -> str:
+    from orca.errors import OrcaError
+
+    try:
+        return str(session.address())
+    except OrcaError as error:
+        # The next line must not run against the previous context.
+        raise SystemExit(report_error(error, session.console)) from error
 
 
 def _interact(session: Session, shell: "Shell") -> int:
@@ -101,12 +112,17 @@ def _run(words: Sequence[str]) -> int:
 
 def fetch_cluster_state(session: Session, address: str) -> "ClusterCache":
     """Fetch the cluster state from `address`. Raises OrcaError if there is no response within `ASK_S`."""
+    from msgspec.structs import replace
+
     from orca.client import parse_address, plain_reads
     from orca.repl.cluster_cache import fetch_state
 
     reads = plain_reads(parse_address(address), timeout_s=ASK_S, credentials=session.credentials())
     known: ClusterCache = run_without_loop(fetch_state(reads))
-    return known
+    if session.failover is None or session.failover.saved.cluster != known.cluster:
+        return known
+    saved = {one.name: one.address for one in reversed(session.failover.saved.nodes) if one.name in known.apis}
+    return replace(known, apis=saved if reads.address.ssh else {**known.apis, **saved})
 
 
 def _fetch_alerts(session: Session, address: str) -> "ClusterCache":

@@ -221,7 +221,7 @@ async def leave_command(session: Session, is_forced: bool) -> None:
     """Leave the cluster."""
     from orca.cli.nodes_and_gossip import list_volumes_at_stake
 
-    async with session.client() as client:
+    async with session.client(is_about_node=True) as client:
         await list_volumes_at_stake(client, (await client.node()).facts.id, session.console)
         reply = await client.leave(force=is_forced)
     if session.console.as_json:

@@ -17,14 +17,13 @@ if TYPE_CHECKING:
     more=(
         "The link works once, within two minutes, and signs the browser in with your role and projects. For an "
         "HTTPS node this command verifies the certificate against the cluster CA and forwards a local port to it "
-        "until you press Ctrl-C. Use --direct if the browser trusts that CA."
+        "until you press Ctrl-C. Use --direct if the browser trusts that CA. Over SSH it always forwards."
     ),
 )
 async def web_command(session: Session, no_open: bool, direct: bool, port: int) -> None:
     """Print a login link, open it, and forward a local port if the browser cannot verify the node."""
     import trio
 
-    from orca.client import discover_node
     from orca.commands.dashboard import find_dashboard, listen_locally, relay
     from orca.errors import InvalidRequestError
 
@@ -32,8 +31,9 @@ async def web_command(session: Session, no_open: bool, direct: bool, port: int) 
         raise InvalidRequestError(f"invalid --port {port}: must be between 1 and 65535")
     console = session.console
     async with session.client() as client:
-        address = discover_node(session.node, console.environ)
-        dashboard = await find_dashboard(client, address, session.credentials())
+        dashboard = await find_dashboard(client, client.address, session.credentials())
+        if direct and client.address.ssh is not None:
+            raise InvalidRequestError("--direct does not apply: a browser cannot connect over SSH")
         if direct or dashboard.connect is None:
             if port:
                 raise InvalidRequestError(f"--port does not apply: the browser connects directly to {dashboard.url}")

@@ -7,6 +7,8 @@ A refused or broken connection is retried once, and a call that finds no Raft le
 is safe for writes, because each carries a client-generated `request_id` that the cluster applies only once. Nothing
 else is retried. If the retry of a write also breaks, its outcome is unknown and `ProposalLostError` is raised.
 
+`ssh_tunnel` carries the connections to an `ssh://` address, and `context_failover` chooses among a context's nodes.
+
 `plain_reads` makes read-only calls without an event loop, which halves the start-up time of simple commands. For the
 same reason, names are imported on first use, and trio-websocket only for `exec`.
 """

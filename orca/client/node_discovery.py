@@ -9,16 +9,14 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from orca.client.ssh import SshDestination, parse_destination
+from orca.client.ssh import DEFAULT_PORT, DEFAULT_SOCKET, SshDestination, parse_destination
 from orca.errors import InvalidRequestError
 
 if TYPE_CHECKING:
     from orca.http.connectors_and_listeners import Connect
 
-API_PORT: Final = 6880
+API_PORT: Final = DEFAULT_PORT
 SOCKET_NAME: Final = "api.sock"
-_ROOT_DATA_DIR: Final = "/var/lib/orca"
-_ROOT_SOCKET: Final = f"{_ROOT_DATA_DIR}/{SOCKET_NAME}"
 
 
 class NodeAddress(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,7 +53,7 @@ class NodeAddress(msgspec.Struct, frozen=True, kw_only=True):
         if self.label:
             return self.label
         if self.ssh is not None:
-            return self.ssh.url + ("" if self.socket_path == _ROOT_SOCKET else self.socket_path)
+            return self.ssh.url + ("" if self.socket_path == DEFAULT_SOCKET else self.socket_path)
         scheme = "https" if self.is_tls else "http"
         return f"unix:{self.socket_path}" if self.socket_path else f"{scheme}://{self.authority}"
 
@@ -69,7 +67,7 @@ def parse_address(text: str) -> NodeAddress:
         destination, _, path = text.removeprefix("ssh://").partition("/")
         if not path.isprintable():
             raise _bad(text, "the socket path contains an unprintable character")
-        return NodeAddress(ssh=parse_destination(destination), socket_path=f"/{path}" if path else _ROOT_SOCKET)
+        return NodeAddress(ssh=parse_destination(destination), socket_path=f"/{path}" if path else DEFAULT_SOCKET)
     if text.startswith("unix:"):
         path = text.removeprefix("unix:")
         if path.startswith("//"):
@@ -94,7 +92,7 @@ def default_data_dir(environ: Mapping[str, str]) -> Path:
     if named := environ.get("ORCA_DATA_DIR"):
         return Path(named).absolute()
     if os.geteuid() == 0:
-        return Path(_ROOT_DATA_DIR)
+        return Path(DEFAULT_SOCKET).parent
     return Path(environ.get("HOME") or Path.home()) / ".local" / "share" / "orca"
 
 

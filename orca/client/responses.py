@@ -77,7 +77,7 @@ def unreachable(address: NodeAddress, why: str) -> NodeUnreachableError:
     """Build the error for an unreachable node."""
     hint = "start one with `orca up`, or select another with --node or ORCA_NODE"
     if address.ssh is not None:
-        hint = f"check that `ssh {address.ssh.url}` logs in as root or with passwordless sudo, and that Orca runs there"
+        hint = f"check that `ssh {address.ssh.url}` logs in, and run `sudo orca system status` there"
     return NodeUnreachableError(f"cannot connect to a node at {address}: {why}", hint=hint)
 
 

@@ -44,18 +44,23 @@ class Caller:
     ) -> HttpReply:
         """Send an idempotent request and return the response. Raises the node's error for a status of 400 or more.
 
-        A write must carry a `request_id`. If its connection breaks twice, raises `ProposalLostError`.
+        A write must carry a `request_id`. If it was sent and the retry gets no response, raises `ProposalLostError`.
         """
         give_up_at = trio.current_time() + ELECTION_RETRY_S
         tries = 0
+        unknown_outcome: ProposalLostError | None = None
         while True:
             tries += 1
             try:
                 return await self._try(method, target, headers, body, is_write, timeout_s or self._timeout_s)
             except NodeUnreachableError:
                 if tries >= TRIES:
+                    if unknown_outcome is not None:
+                        raise unknown_outcome from None
                     raise
             except (NotLeaderError, ProposalLostError) as error:
+                if isinstance(error, ProposalLostError):
+                    unknown_outcome = error
                 # An election is in progress. The request ID makes the retry safe.
                 has_broken = isinstance(error.__cause__, trio.BrokenResourceError | trio.TooSlowError)
                 if trio.current_time() >= give_up_at or (has_broken and tries >= TRIES):

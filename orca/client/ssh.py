@@ -9,6 +9,9 @@ import msgspec
 
 from orca.errors import InvalidRequestError
 
+DEFAULT_SOCKET: Final = "/var/lib/orca/api.sock"
+DEFAULT_PORT: Final = 6880
+"""The socket and API port of a host's node, if an address has no path."""
 MAY_PROMPT: Final = ContextVar("may_prompt", default=False)
 """Whether a tunnel's `ssh` may ask the user. Commands set it; tab completion and background threads do not."""
 

@@ -54,16 +54,16 @@ class Multiplexer:
         self._send(_OPEN, self._opened)
         threading.Thread(target=self._serve, args=(self._opened, channel), daemon=True).start()
 
-    def run(self, socket_path: str = "") -> None:
-        """Dispatch frames until the session ends. With `socket_path`, the other end may open connections to it."""
+    def run(self, connect: Callable[[], socket.socket] | None = None) -> None:
+        """Dispatch frames until the session ends. With `connect`, the other end may open connections."""
         with contextlib.suppress(OSError):
             while len(header := self._read(_HEADER.size)) == _HEADER.size:
                 kind, number, size = _HEADER.unpack(header)
                 if size > _CHUNK_BYTES:
                     break
                 chunk, channel = self._read(size), self._channels.get(number)
-                if kind == _OPEN and socket_path:
-                    self._accept(number, Path(socket_path))
+                if kind == _OPEN and connect is not None:
+                    self._accept(number, connect)
                 elif channel is not None and kind == _ACK:
                     channel.window.release()
                 elif channel is not None:
@@ -72,15 +72,11 @@ class Multiplexer:
         for channel in list(self._channels.values()):
             channel.inbox.put(b"")
 
-    def _accept(self, number: int, path: Path) -> None:
-        connection = socket.socket(socket.AF_UNIX)
+    def _accept(self, number: int, connect: Callable[[], socket.socket]) -> None:
         try:
-            os.chdir(path.parent)  # the whole path may not fit a socket address
-            connection.setblocking(False)  # fail if the backlog of a hung node is full
-            connection.connect(path.name)
+            connection = connect()
         except OSError as error:
-            connection.close()
-            self._send(_DATA, number, f"no node is listening on {path} ({error.strerror})\n".encode())
+            self._send(_DATA, number, f"{error}\n".encode())
             self._send(_CLOSE, number)
             return
         connection.setblocking(True)
@@ -115,6 +111,22 @@ class Multiplexer:
             self._write(_HEADER.pack(kind, number, len(chunk)) + chunk)
 
 
+def _connect_to_node(socket_path: str, port: str = "") -> socket.socket:
+    """Connect to the socket or, without permission for it, to the loopback `port`, which admits the admin group."""
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        os.chdir(Path(socket_path).parent)  # the whole path may not fit a socket address
+        connection.setblocking(False)  # fail if the backlog of a hung node is full
+        connection.connect(Path(socket_path).name)
+    except OSError as error:
+        connection.close()
+        if not (port and isinstance(error, PermissionError)):
+            raise OSError(f"cannot open {socket_path} ({error.strerror})") from error
+        connection = socket.create_connection(("127.0.0.1", int(port)), 3)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection
+
+
 def _write_stdout(chunk: bytes) -> None:
     while chunk:
         chunk = chunk[os.write(1, chunk) :]
@@ -122,4 +134,4 @@ def _write_stdout(chunk: bytes) -> None:
 
 if __name__ == "__main__":
     _write_stdout(GREETING)
-    Multiplexer(sys.stdin.buffer.read, _write_stdout).run(sys.argv[1])
+    Multiplexer(sys.stdin.buffer.read, _write_stdout).run(lambda: _connect_to_node(*sys.argv[1:]))

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from orca.client import ssh_multiplexer
-from orca.client.ssh import MAY_PROMPT, SshDestination, ssh_argv
+from orca.client.ssh import DEFAULT_PORT, DEFAULT_SOCKET, MAY_PROMPT, SshDestination, ssh_argv
 
 CONNECT_TIMEOUT_S: Final = 10.0
 LOGIN_S: Final = 15.0
@@ -29,7 +29,7 @@ PROMPT_S: Final = 120.0
 _LINE_BYTES_MAX: Final = 4096
 _IGNORE_INTERRUPT: Final = 'trap "" INT; exec "$@"'
 _WATCHDOG: Final = 'read -r _; kill "$1"; rm -r "$2"'
-_AS_OWNER: Final = 'if [ -w "$0" ] || [ "$(id -u)" = 0 ]; then exec "$@"; else exec sudo -n "$@"; fi'
+_AS_OWNER: Final = 'if [ ! -w "$0" ] && sudo -n true 2>/dev/null; then exec sudo -n "$@"; else exec "$@"; fi'
 
 _tunnels: "dict[tuple[SshDestination, str], _Tunnel]" = {}
 _logins: dict[tuple[SshDestination, str], threading.Lock] = {}
@@ -90,7 +90,8 @@ class _Tunnel:
     ) -> None:
         program = Path(ssh_multiplexer.__file__).read_bytes()
         python = ("python3", "-I", "-c", f"import sys; exec(sys.stdin.buffer.read({len(program)}))", socket_path)
-        command = shlex.join(("sh", "-c", _AS_OWNER, str(Path(socket_path).parent), *python))
+        port = str(DEFAULT_PORT) if socket_path == DEFAULT_SOCKET else ""  # another socket's node has another port
+        command = shlex.join(("sh", "-c", _AS_OWNER, str(Path(socket_path).parent), *python, port))
         options = () if MAY_PROMPT.get() else ("BatchMode=yes",)
         argv = ssh_argv(destination, command, options=options, connect_timeout_s=timeout_s)
         ssh = self._spawn(stack, argv)

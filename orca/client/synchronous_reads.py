@@ -51,9 +51,10 @@ class BlockingReader:
 
     async def call(self, method: str, target: str) -> _Response:
         """Return the response. Raises the node's error for a status of 400 or more."""
-        return self._call(method, target)
+        return self.request(method, target)
 
-    def _call(self, method: str, target: str) -> _Response:
+    def request(self, method: str, target: str) -> _Response:
+        """Do the same as `call`, as a plain function."""
         for attempt in range(1, self._tries + 1):
             try:
                 return self._try(method, target)

@@ -3,16 +3,18 @@
 import contextlib
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 import trio
 
 from orca.client import Credentials, NodeClient
 from orca.client.node_discovery import NodeAddress, parse_address
-from orca.client.tls import tls_connector
+from orca.client.responses import reason_of, unreachable
+from orca.client.tls import HANDSHAKE_S, tls_connector
 from orca.errors import AddressInUseError, NotAvailableError
 from orca.http import Connect
-from orca.model.session_view import RELAY_ALPN
+from orca.model.session_view import RELAY_ALPN, RELAY_HEADER
 
 
 class Dashboard(NamedTuple):
@@ -25,8 +27,11 @@ class Dashboard(NamedTuple):
 async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: Credentials) -> Dashboard:
     """Return how a browser on this host reaches the node at `address`.
 
-    The Unix socket is never relayed: that would give every local user the rights of its owner.
+    A relayed connection must not have the rights of the socket's owner, or every local user would get them.
     """
+    if address.ssh is not None:
+        await _check_relay_support(address)
+        return Dashboard(str(address), partial(_connect_without_rights, address))
     if not address.socket_path:
         has_cluster_certificate = address.is_tls and bool(credentials.ca_file)
         return Dashboard(
@@ -42,6 +47,30 @@ async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: 
     context = ssl.create_default_context(cadata="\n".join(one.certificate for one in authorities))
     context.check_hostname = False  # nodes of older releases have no names in their certificate
     return Dashboard(url, _relay_connector(tcp, context))
+
+
+async def _check_relay_support(address: NodeAddress) -> None:
+    try:
+        await (await _connect_without_rights(address)).aclose()
+    except OSError as error:
+        raise unreachable(address, reason_of(error)) from error
+
+
+async def _connect_without_rights(address: NodeAddress) -> trio.abc.Stream:
+    """Open a connection on which the node has shown that it requires credentials. Raises OSError."""
+    stream = await address.connector()()
+    try:
+        head = b""
+        with trio.move_on_after(HANDSHAKE_S), contextlib.suppress(trio.BrokenResourceError):
+            await stream.send_all(f"HEAD /v1/node HTTP/1.1\r\nhost: localhost\r\n{RELAY_HEADER}: 1\r\n\r\n".encode())
+            while not head.endswith(b"\r\n\r\n") and (chunk := await stream.receive_some()):
+                head += chunk
+        if not head.startswith(b"HTTP/1.1 401 "):
+            raise ConnectionError("its release cannot serve the dashboard over SSH" if head else "no response")
+    except BaseException:
+        await trio.aclose_forcefully(stream)
+        raise
+    return stream
 
 
 def _relay_connector(address: NodeAddress, context: ssl.SSLContext) -> Connect:

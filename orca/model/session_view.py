@@ -9,6 +9,8 @@ from orca.model.roles_and_ca_states import ApiRole
 
 RELAY_ALPN: Final = "orca-relay/1"
 """HTTP/1.1 that `orca web` forwards. The node does not grant such a connection the rights of the forwarding user."""
+RELAY_HEADER: Final = "orca-relay"
+"""Has the same effect without TLS, from the request that carries it to the end of the connection."""
 
 
 class LoginCodeReply(msgspec.Struct, frozen=True, kw_only=True):

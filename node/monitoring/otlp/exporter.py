@@ -63,7 +63,10 @@ class Telemetry:
         try:
             collector = await trio.to_thread.run_sync(self._open)
         except ImportError as error:
-            _log.error("telemetry.otlp is set but the exporter is not installed; install orca[otlp]", reason=str(error))
+            _log.error(
+                "telemetry.otlp is set but opentelemetry-sdk or opentelemetry-exporter-otlp-proto-http is missing",
+                reason=str(error),
+            )
             return
         next_metrics = trio.current_time()
         while True:

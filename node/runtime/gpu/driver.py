@@ -30,7 +30,7 @@ def find_nvml(places: Iterable[Path] = DRIVER) -> Nvml | None:
     try:
         found: Nvml = import_module("pynvml")
     except ImportError:
-        _log.warning("GPUs found but pynvml is missing; install orca[gpu]")
+        _log.warning("GPUs found but pynvml is missing; install nvidia-ml-py in Orca's environment")
         return None
     return found
 

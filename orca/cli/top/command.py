@@ -30,10 +30,10 @@ def top_command(session: Session, view: str | None) -> int:
 
     from orca.cli.shell import export_credentials, fetch_cluster_state
     from orca.cli.top.driver import Dashboard
-    from orca.client import discover_node, open_client, parse_address
+    from orca.client import open_client, parse_address
 
     export_credentials(session)
-    address = str(discover_node(session.node, console.environ))
+    address = str(session.address())
     fetch_cluster_state(session, address)  # report an unreachable node like any other command
     dashboard = Dashboard(
         address,
