@@ -1,14 +1,15 @@
-"""Warn about services that a deploy leaves behind, and networks that it expects but does not define. No I/O."""
+"""Warn about services that a deploy or removal leaves behind, and networks that a deploy does not define. No I/O."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.handlers.deploy_order import subjects_of
 from consensus.state.handlers.services import pruned_by
 from orca.model.connectivity import definition_of, network_id
 from orca.model.core_api_view import DeployRequest
-from orca.model.ids import DEFAULT_PROJECT, display_name
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, display_name
 from orca.model.job_derivation import is_run
+from orca.model.removal import RemovalRequest
 from orca.model.spec import ServiceSpec
 
 
@@ -28,6 +29,21 @@ def leftover_warnings(state: ClusterState, request: DeployRequest) -> Iterator[s
         if left:
             names = ", ".join(display_name(one.id) for one in left)
             yield f"still deployed, but not part of this deploy: {names}; remove what is obsolete with {remedy}"
+
+
+def removal_warnings(state: ClusterState, request: RemovalRequest, visible: Collection[ProjectName]) -> Iterator[str]:
+    """Name the remaining services that depend on a removed one, or share a network with it from another project."""
+    specs, named = [one.spec for one in state.services.values() if not is_run(one.spec)], set(request.services)
+    leaving = {str(one.id): one for one in specs if one.id in named or one.project == request.project}
+    networks = {network_id(one, name): one.project for one in leaving.values() for name in one.networks}
+    for spec in specs:
+        if spec.id in leaving or (visible and spec.project not in visible):
+            continue
+        if needed := [one.service for one in spec.depends_on if f"{spec.project}/{one.service}" in leaving]:
+            yield f"{display_name(spec.id)} is still deployed, and depends on {', '.join(needed)}"
+        for network in (network_id(spec, name) for name in spec.networks):
+            if networks.get(network, spec.project) != spec.project:
+                yield f"{display_name(spec.id)} shares network {network} with the removed services"
 
 
 def _deploys(state: ClusterState, record: ServiceRecord) -> Iterator[object]:

@@ -1,5 +1,6 @@
 """Deploy and change services. Each change is one Raft command and returns once that is applied."""
 
+import contextlib
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -26,6 +27,7 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.deploy_order import BeginDeploy
+from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.host_ties import HOMES_SCHEMA, host_tie
@@ -43,7 +45,7 @@ from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
-from node.services.deploy_warnings import leftover_warnings, unknown_networks
+from node.services.deploy_warnings import leftover_warnings, removal_warnings, unknown_networks
 from node.services.host_access_policy import check_nothing_added
 from node.services.placement_preview import with_placements
 from node.services.settings_files import choose_mounts
@@ -54,7 +56,14 @@ from node.workloads.images.wait_for_schema import wait_for_schema
 from node.workloads.storage.api_operations import StorageService
 from node.workloads.storage.bind_planner import StoragePlan, scale_warnings
 from node.workloads.storage.rename_warnings import rename_warnings
-from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotAvailableError
+from orca.errors import (
+    ConflictError,
+    ForbiddenError,
+    InvalidRequestError,
+    NotAvailableError,
+    NotFoundError,
+    UpgradePendingError,
+)
 from orca.model.core_api_view import (
     ChangeReply,
     ChangeRequest,
@@ -71,8 +80,10 @@ from orca.model.ids import (
     ServiceId,
     StateRevision,
 )
+from orca.model.job_derivation import is_run
 from orca.model.options_for_older_nodes import OWNERS_PENDING, without_file_owners
 from orca.model.plan_view import PlanReply, ServicePlan
+from orca.model.removal import RemovalRequest
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
 from orca.model.spec import ServiceSpec, blobs_of
@@ -377,6 +388,31 @@ class ServiceOperations:
     async def remove(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Remove the service and stop its replicas."""
         return await self._simple(RemoveService, service, request, by)
+
+    async def remove_together(
+        self, request: RemovalRequest, *, by: Author, visible: Collection[ProjectName] = ()
+    ) -> ChangeReply:
+        """Remove several services or a project atomically. Warnings name only `visible` projects, if any are given."""
+        if bool(request.services) == (request.project is not None):
+            raise InvalidRequestError("name either services or a project to remove")
+        lag = await wait_for_schema(self._replica, RemoveServices.since)
+        warnings = tuple(removal_warnings(self._replica.state, request, visible))
+        stamp = self._proposer.stamp(by, request.request_id)
+        if not lag:
+            command = RemoveServices(**stamp, services=request.services, project=request.project, lock=request.lock)
+            return _with_warnings(await self._change(command), warnings)
+        if request.project is None:
+            raise UpgradePendingError(f"several services can be removed at once when every node is upgraded; {lag}")
+        # Every schema can prune a project atomically. That leaves only its runs.
+        reply = await self._change(
+            PutServices(**stamp, entries=(), prune_projects=(request.project,), lock=request.lock)
+        )
+        changes = reply.changes
+        for record in list(self._replica.state.services.values()):
+            if record.spec.project == request.project and is_run(record.spec):
+                with contextlib.suppress(NotFoundError):
+                    changes += (await self.remove(record.id, ChangeRequest(), by=by)).changes
+        return msgspec.structs.replace(reply, changes=changes, warnings=warnings)
 
     async def put_blob(self, digest: BlobDigest, chunks: AsyncIterator[bytes]) -> bool:
         """Store a blob under its digest; return whether it is new on this node."""

@@ -26,7 +26,7 @@ def since_ms_of(seconds: float | None) -> "WallMs | None":
 
 @subcommand(
     "logs",
-    argument("name", metavar="SERVICE|REPLICA", shell_complete=complete_target),
+    argument("name", metavar="PROJECT|SERVICE|REPLICA", shell_complete=complete_target),
     option("--follow", "-f", "is_followed", is_flag=True, help="Follow log output."),
     option("--tail", "-n", type=click.IntRange(min=0), metavar="N", help="Show only the last N lines of each replica."),
     option(
@@ -40,6 +40,7 @@ def since_ms_of(seconds: float | None) -> "WallMs | None":
     option("--timestamps", "-t", "with_time", is_flag=True, help="Show timestamps."),
     option("--summarize", "is_summary", is_flag=True, help="Group similar lines and count them, most relevant first."),
     more=(
+        "If a service has the name of a project, write the project as NAME/. "
         "REPLICA is a name such as web.2 or a prefix of a replica ID. --json prints one JSON object per line. "
         "--summarize groups lines that differ only in numbers, times, IDs and quoted text. --previous labels each line "
         "with the replica's revision and ID; the output of a replica that restarted in place is in its current log."
@@ -66,6 +67,7 @@ async def logs_command(  # noqa: PLR0913 - one parameter per option
 
     console = session.console
     widest = 0
+    services: dict[str, int] = {}
 
     def show(record: "LogRecord") -> None:
         nonlocal widest
@@ -79,7 +81,7 @@ async def logs_command(  # noqa: PLR0913 - one parameter per option
         if record.revision is not None:
             label += f" (revision {record.revision}, {record.allocation})"
         widest = max(widest, len(label))
-        style = PREFIX_STYLES[record.slot % len(PREFIX_STYLES)]
+        style = PREFIX_STYLES[(services.setdefault(record.service, len(services)) + record.slot) % len(PREFIX_STYLES)]
         time_text = f"{_iso_timestamp(record.at_ms)} " if with_time else ""
         prefix = paint(f"{label:<{widest}} |", style, is_coloured=console.is_coloured)
         console.out.write(f"{prefix} {time_text}{record.text}\n")

@@ -1,4 +1,4 @@
-"""Commands that change a service and wait: scale, stop, start, restart, promote, pause, resume, rollback, rm."""
+"""Commands that change a service and wait: scale, stop, start, restart, promote, pause, resume, rollback."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
@@ -215,45 +215,3 @@ async def rollback_command(
             timeout_s=timeout_s,
         ),
     )
-
-
-@subcommand(
-    "rm",
-    names_argument(),
-    option("--yes", "-y", "is_sure", is_flag=True, help="Do not prompt for confirmation."),
-    *wait_options(),
-    more="Named volumes are kept.",
-)
-async def rm_command(
-    session: Session, names: Sequence[str], is_sure: bool, is_detached: bool, timeout_s: float | None
-) -> int:
-    """Remove services."""
-    from orca.commands.remove import remove_services
-
-    if not is_sure:
-        await _confirm_removal(session, names)
-    return await run_change(
-        session,
-        lambda client, report: remove_services(client, names, report, is_detached=is_detached, timeout_s=timeout_s),
-    )
-
-
-async def _confirm_removal(session: Session, names: Sequence[str]) -> None:
-    """Prompt for confirmation. Raises InvalidRequestError unless the user agrees."""
-    import sys
-
-    import trio
-
-    from orca.commands.name_resolution import resolve_services
-    from orca.errors import InvalidRequestError
-    from orca.model.ids import display_name
-
-    async with session.client() as client:
-        services = resolve_services(names, (await client.services()).services)
-    if not sys.stdin.isatty() or session.console.as_json:
-        raise InvalidRequestError("cannot prompt for confirmation; pass --yes to remove")
-    shown = ", ".join(f"{display_name(service.id)} ({service.ready} ready)" for service in services)
-    question = f"Remove {shown}? [y/N] "
-    answer = await trio.to_thread.run_sync(input, question, abandon_on_cancel=True)
-    if answer.strip().lower() not in ("y", "yes"):
-        raise InvalidRequestError("aborted; nothing was removed")

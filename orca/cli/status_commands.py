@@ -38,8 +38,9 @@ async def status_command(session: Session, name: str | None) -> None:
 
 @subcommand(
     "ps",
-    argument("names", nargs=-1, metavar="[SERVICE]...", shell_complete=complete_service),
+    argument("names", nargs=-1, metavar="[PROJECT|SERVICE]...", shell_complete=complete_service),
     option("--all", "-a", "with_ended", is_flag=True, help="Include stopped and completed replicas."),
+    more="If a service has the name of a project, write the project as NAME/.",
     is_plain=True,
 )
 async def ps_command(session: Session, names: tuple[str, ...], with_ended: bool) -> None:

@@ -47,7 +47,8 @@ SUBCOMMANDS = (
     Subcommand("domain", "Change", "orca.cli.shared_domains", "Share a domain between projects."),
     Subcommand("secrets", "Change", "orca.cli.secrets", "Manage secrets."),
     Subcommand("registry", "Change", "orca.cli.registry_login", "Manage image registry credentials for all nodes."),
-    Subcommand("rm", "Change", "orca.cli.service_lifecycle", "Remove services and their replicas."),
+    Subcommand("rm", "Change", "orca.cli.removal", "Remove services and their replicas."),
+    Subcommand("down", "Change", "orca.cli.removal", "Remove all services of a project, and keep its data."),
     Subcommand("nodes", "Nodes", "orca.cli.nodes_and_gossip", "List nodes, or remove one permanently."),
     Subcommand("label", "Nodes", "orca.cli.placement_commands", "List, set or remove node labels."),
     Subcommand("cordon", "Nodes", "orca.cli.placement_commands", "Mark a node as unschedulable."),
@@ -73,7 +74,7 @@ SUBCOMMANDS = (
     Subcommand("export", "Look", "orca.cli.export", "Print running services as a service file."),
     Subcommand("why", "Look", "orca.cli.placement_commands", "Explain where a service's replicas are placed, and why."),
     Subcommand("routes", "Look", "orca.cli.routes_and_maintenance", "List ingress routes and their replicas."),
-    Subcommand("logs", "Look", "orca.cli.logs", "Show the logs of a service or replica."),
+    Subcommand("logs", "Look", "orca.cli.logs", "Show the logs of a project, service or replica."),
     Subcommand("stats", "Look", "orca.cli.status_commands", "Show CPU, memory and network usage."),
     Subcommand("events", "Look", "orca.cli.events", "Show cluster events."),
     Subcommand("ask", "Look", "orca.cli.ask", "Answer a question about the cluster."),
@@ -122,6 +123,14 @@ READ_ONLY_FORMS = frozenset(
 )
 """Read-only forms of commands that can also make changes."""
 
+FIRST_STEPS = (
+    ("init USER@HOST...", "Turn servers into a cluster, over SSH."),
+    ("deploy", "Deploy the Compose file in this directory."),
+    ("ps PROJECT", "See what is running."),
+    ("logs PROJECT", "Read its output."),
+    ("down PROJECT", "Remove it, and keep its data."),
+)
+
 GROUPS = (
     ("Start", "Setup Commands"),
     ("Change", "Service Commands"),
@@ -163,6 +172,9 @@ def help_text() -> str:
         "Usage: orca [OPTIONS] COMMAND",
         "",
         "A peer-to-peer orchestrator for containers and WebAssembly.",
+        "",
+        "Getting Started:",
+        *(f"  orca {words:<18} {text}" for words, text in FIRST_STEPS),
     ]
     for group, title in GROUPS:
         lines += ["", f"{title}:"]

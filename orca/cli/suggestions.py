@@ -17,7 +17,7 @@ _EQUIVALENTS: Final = {
     "describe": ("status NAME", "inspect NAME"),
     "delete": ("rm",),
     "remove": ("rm",),
-    "down": ("rm", "stop"),
+    "destroy": ("down",),
     "kill": ("stop", "restart"),
     "diff": ("plan",),
     "edit": ("export",),

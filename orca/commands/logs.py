@@ -1,11 +1,20 @@
-"""`orca logs`: read the logs of a service or replica."""
+"""`orca logs`: read the logs of a project, service or replica."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 import msgspec
 
 from orca.client import NodeClient
-from orca.commands.name_resolution import OneReplica, is_id_prefix, resolve_service, resolve_target, split_slot
+from orca.commands.name_resolution import (
+    OneReplica,
+    is_id_prefix,
+    named_project,
+    resolve_service,
+    resolve_target,
+    split_slot,
+)
+from orca.commands.project_logs import follow_project, read_merged
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import LogRecord, ServiceView
@@ -36,6 +45,13 @@ async def read_logs(
     NotFoundError or AmbiguousNameError.
     """
     services = (await client.services()).services
+    if (project := named_project(name, services)) is not None:
+        open_logs = partial(client.logs, tail=tail, since_ms=since_ms, is_previous=is_previous)
+        if follow and not is_previous:
+            await follow_project(client, project, open_logs, show)
+        else:
+            await read_merged([one.id for one in services if one.project == project], open_logs, show)
+        return
     try:
         chosen = _select_previous(name, services) if is_previous else _select(name, services)
     except NotFoundError:

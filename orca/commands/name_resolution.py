@@ -10,7 +10,7 @@ from orca import compat
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
 from orca.model.core_api_view import AllocationView, ServiceView
-from orca.model.ids import DEFAULT_PROJECT, display_name
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, display_name
 
 _SLOT = re.compile(r"(?P<service>.+)\.(?P<slot>\d{1,6})")
 _ID_PART = re.compile(r"[a-z2-7]{2,12}")
@@ -73,6 +73,25 @@ def resolve_services(texts: Iterable[str], services: Sequence[ServiceView]) -> t
     """Resolve `texts` to distinct services, in order. Raises like `resolve_service`."""
     found = {service.id: service for service in (resolve_service(text, services) for text in texts)}
     return tuple(found.values())
+
+
+def named_project(text: str, services: Sequence[ServiceView]) -> ProjectName | None:
+    """Return the project that `text` means, if any. A service of that name comes first; `shop/` is always a project."""
+    try:
+        resolve_service(text, services)
+    except (NotFoundError, AmbiguousNameError):
+        name = text.removesuffix("/").replace("_", "-")
+        return next((one.project for one in services if one.project == name), None)
+    return None
+
+
+def expand_projects(texts: Iterable[str], services: Sequence[ServiceView]) -> list[str]:
+    """Replace each text that means a project with the IDs of its services."""
+    found: list[str] = []
+    for text in texts:
+        project = named_project(text, services)
+        found += [text] if project is None else [one.id for one in services if one.project == project]
+    return found
 
 
 def select_services(
@@ -166,6 +185,8 @@ def _similar_names_hint(text: str, services: Sequence[ServiceView]) -> str:
     names = sorted({display_name(service.id) for service in services})
     if not names:
         return "no services are deployed yet; try orca deploy"
+    if own := [name for name in names if name.startswith(text.removesuffix("/") + "/")]:
+        return "that is a project, with the services " + ", ".join(own[:8]) + (" …" if len(own) > 8 else "")
     by_short = {name.rpartition("/")[2]: name for name in names}
     close = difflib.get_close_matches(text.rpartition("/")[2], by_short, n=3, cutoff=0.6)
     if close:

@@ -7,7 +7,7 @@ import msgspec
 
 from orca import compat
 from orca.client.reads import NodeReads
-from orca.commands.name_resolution import resolve_services
+from orca.commands.name_resolution import expand_projects, resolve_services
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
 from orca.model.core_api_view import AllocationView, Observation, ServiceView
 from orca.model.ids import ServiceId
@@ -31,12 +31,12 @@ class ReplicaList(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_ended: bool = False) -> ReplicaList:
-    """List the replicas of the named services, or of all services.
+    """List the replicas of the named services and projects, or of all services.
 
     Deliberately stopped replicas are omitted unless `with_ended`. Raises NotFoundError or AmbiguousNameError.
     """
     reply = await client.services()
-    services = resolve_services(names, reply.services) if names else reply.services
+    services = resolve_services(expand_projects(names, reply.services), reply.services) if names else reply.services
     return replicas_of(services, reply.observation, with_ended=with_ended)
 
 

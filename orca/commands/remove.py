@@ -8,13 +8,14 @@ import trio
 from orca import compat
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome, finish
-from orca.commands.name_resolution import resolve_services
-from orca.commands.progress import Report
+from orca.commands.name_resolution import resolve_services, slot_name
+from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
-from orca.errors import NotFoundError
-from orca.model.allocation import TERMINAL_PHASES
-from orca.model.core_api_view import ServiceChange
-from orca.model.ids import ServiceId
+from orca.errors import NotFoundError, OrcaError, UpgradePendingError
+from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
+from orca.model.core_api_view import AllocationView, ServiceChange
+from orca.model.ids import ServiceId, display_name
+from orca.model.removal import RemovalRequest
 
 REPLICAS_STOP_S_MAX: Final = 60.0
 _POLL_S: Final = 0.2
@@ -30,31 +31,92 @@ async def remove_services(
 ) -> ChangeOutcome:
     """Remove the named services and wait until their replicas have stopped.
 
-    All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
+    Either all are removed or none. Raises NotFoundError, AmbiguousNameError or API errors.
     """
-    services = resolve_services(names, (await client.services()).services)
+    services = tuple(one.id for one in resolve_services(names, (await client.services()).services))
+    if len(services) <= 1:
+        changes = await _remove_in_turn(client, services, report)
+    else:
+        try:
+            changes = await remove_atomically(client, RemovalRequest(services=services), report)
+        except UpgradePendingError:
+            report(SpecWarning(text="until every node is upgraded, services are removed one at a time"))
+            changes = await _remove_in_turn(client, services, report)
+    return await wait_for_removal(client, changes, report, is_detached=is_detached, timeout_s=timeout_s)
+
+
+async def remove_atomically(client: NodeClient, request: RemovalRequest, report: Report) -> tuple[ServiceChange, ...]:
+    """Commit a removal. Raises UpgradePendingError if a node is too old for it."""
+    try:
+        reply = await client.remove_together(request)
+    except NotFoundError as error:
+        if "/v1/removals" not in error.message:
+            raise
+        raise UpgradePendingError(
+            f"{client.address} runs an older version of Orca; nothing was removed",
+            hint="upgrade it, select another node with --node, or name the services with `orca rm`",
+        ) from error
+    for text in reply.warnings:
+        report(SpecWarning(text=text))
+    return reply.changes
+
+
+async def _remove_in_turn(
+    client: NodeClient, services: Sequence[ServiceId], report: Report
+) -> tuple[ServiceChange, ...]:
+    """Remove each service with a change of its own. An error names those that are already gone."""
     changes: list[ServiceChange] = []
     for service in services:
-        changes += (await client.remove(service.id)).changes
+        try:
+            reply = await client.remove(service)
+        except OrcaError as error:
+            if not changes:
+                raise
+            if isinstance(error, NotFoundError):
+                continue  # a deploy job goes with its service
+            removed = ", ".join(display_name(one.service) for one in changes)
+            message = f"removed {removed}, then stopped at {display_name(service)}: {error.message}"
+            raise type(error)(message, hint=error.hint) from error
+        changes += reply.changes
+        for text in reply.warnings:
+            report(SpecWarning(text=text))
+    return tuple(changes)
+
+
+async def wait_for_removal(
+    client: NodeClient,
+    changes: tuple[ServiceChange, ...],
+    report: Report,
+    *,
+    is_detached: bool,
+    timeout_s: float | None,
+) -> ChangeOutcome:
+    """Report the committed `changes` and, unless detached, wait until their replicas have stopped."""
     goals = tuple(Goal(service=change.service, kind=GoalKind.GONE, revision=change.revision) for change in changes)
-    outcome = await finish(client, tuple(changes), goals, report, is_detached=is_detached, timeout_s=timeout_s)
-    if not is_detached:
-        with trio.move_on_after(REPLICAS_STOP_S_MAX if timeout_s is None else timeout_s):
-            for service in services:
-                await _wait_for_replicas_to_stop(client, service.id)
+    outcome = await finish(client, changes, goals, report, is_detached=is_detached, timeout_s=timeout_s)
+    if outcome.wait is not None and not outcome.wait.failures:
+        limit_s = REPLICAS_STOP_S_MAX if timeout_s is None else timeout_s
+        for replica in await _wait_for_replicas(client, {change.service for change in changes}, limit_s):
+            state = "is still stopping"
+            if _is_unobserved(replica):
+                state = "may still be running; it is stopped when that node and its runtime respond again"
+            report(SpecWarning(text=f"{slot_name(replica)} on {replica.node_name or replica.node} {state}"))
     return outcome
 
 
-async def _wait_for_replicas_to_stop(client: NodeClient, service: ServiceId) -> None:
-    """Wait until a removed service has no replicas left. Draining can outlast the removal."""
+async def _wait_for_replicas(client: NodeClient, services: set[ServiceId], limit_s: float) -> list[AllocationView]:
+    """Wait while replicas of removed services drain. Return those that are not known to have stopped."""
+    deadline = trio.current_time() + limit_s
     while True:
-        try:
-            replicas = (await client.allocations(service)).allocations
-        except NotFoundError:
-            return
-        if all(replica.phase in TERMINAL_PHASES for replica in replicas):
-            return
+        replicas = (one for one in (await client.allocations()).allocations if one.service in services)
+        left = [one for one in replicas if one.desired is DesiredStatus.STOPPED and one.phase not in TERMINAL_PHASES]
+        if all(map(_is_unobserved, left)) or trio.current_time() >= deadline:
+            return left
         await trio.sleep(_POLL_S)
+
+
+def _is_unobserved(replica: AllocationView) -> bool:
+    return replica.silent_ms is not None or replica.is_unknown
 
 
 if not TYPE_CHECKING:

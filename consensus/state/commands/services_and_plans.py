@@ -120,6 +120,19 @@ class RemoveService(Change, frozen=True, kw_only=True, tag="remove_service"):
     service: ServiceId
 
 
+class RemoveServices(Change, frozen=True, kw_only=True, tag="remove_services"):
+    """Remove `services`, and every service and run of `project`, atomically.
+
+    Like a deploy that prunes, the removal of a project needs the ID of its deploy `lock`.
+    """
+
+    since: ClassVar[int] = 3
+
+    services: tuple[ServiceId, ...] = ()
+    project: ProjectName | None = None
+    lock: str = ""
+
+
 class RolloutUpdate(CommandPart, frozen=True, kw_only=True):
     """The rollout status of `revision` as seen by the leader. `promotes` triggers an automatic promotion."""
 
@@ -180,4 +193,5 @@ ServiceCommand: TypeAlias = (
     | BeginMaintenance
     | EndMaintenance
     | RemoveService
+    | RemoveServices
 )

@@ -24,6 +24,7 @@ from consensus.state.commands import (
     ResolveAlerts,
     SilenceAlerts,
 )
+from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     TEXT_MAX,
@@ -104,7 +105,7 @@ def _record_audit_event(state: ClusterState, index: LogIndex, audited: RecordAud
     trim(table, REFUSALS_KEPT if is_refusal else AUDIT_KEPT)
 
 
-def subject_of(command: Change | AdmitNode) -> str:
+def subject_of(command: Change | AdmitNode) -> str:  # noqa: PLR0911 - one for each kind
     """Return a short description of the subject of `command`. For a secret, this is only its name."""
     match command:
         case PutServices():
@@ -114,6 +115,8 @@ def subject_of(command: Change | AdmitNode) -> str:
         case PutSecrets() | ReencryptSecrets() | DeleteSecrets():
             named = command.secrets if isinstance(command, DeleteSecrets) else [one.secret for one in command.entries]
             return _listed([public_id(one) for one in named])
+        case RemoveServices() if command.services:
+            return _listed([display_name(one) for one in command.services])
         case MoveSecret():
             return command.entry.secret
         case AcquireLock():

@@ -24,6 +24,7 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.base import Change
+from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.handlers.dependent_restarts import restart_dependents
 from consensus.state.handlers.deploy_jobs import (
     begin_jobs,
@@ -110,6 +111,8 @@ def apply_service(  # noqa: PLR0911 - one for each command
             change = _remove(state, command.service, command.at_ms)
             touch_plans(state, at)
             return HandlerResult(changes=(change,))
+        case RemoveServices():
+            return _remove_together(state, at, command)
         case _:
             assert_never(command)
 
@@ -499,6 +502,28 @@ def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService)
     set_marks(state, at, subjects_of([record.spec]), "rollback", command)
     # Reuse the revision's template, so that its running allocations are kept.
     return _redeploy(state, at, record, wanted, wanted.template, cause, command)
+
+
+def _remove_together(state: ClusterState, at: StateRevision, command: RemoveServices) -> HandlerResult:
+    projects = () if command.project is None else (command.project,)
+    for project in projects:
+        check_text("the project", project)
+    check_unlocked(state, projects, command.lock, command.at_ms)
+    if missing := [display_name(one) for one in command.services if one not in state.services]:
+        raise CommandRejected("not_found", f"there is no service {missing[0]}; nothing was removed")
+    whole = sorted(one.id for one in state.services.values() if one.spec.project in projects)
+    records = [state.services[one] for one in dict.fromkeys((*command.services, *whole))]
+    set_marks(state, at, subjects_of((one.spec for one in records), projects), "removal", command)
+    # Runs go last: removing a pre-deploy job first would fail its service's rollout, and might roll it back.
+    for record in sorted(records, key=lambda one: is_run(one.spec)):
+        if record.id in state.services:  # a deploy job goes with its service
+            _remove(state, record.id, command.at_ms)
+    if records:
+        touch_plans(state, at)
+    changes = (
+        ServiceChange(service=one.id, action=ChangeAction.REMOVE, revision=one.current.revision) for one in records
+    )
+    return HandlerResult(changes=tuple(changes))
 
 
 def _remove(state: ClusterState, service: ServiceId, at_ms: WallMs) -> ServiceChange:

@@ -18,6 +18,7 @@ from orca.errors import (
     InvalidRequestError,
     NotFoundError,
     QuotaExceededError,
+    UpgradePendingError,
 )
 from orca.model.core_api_view import (
     AllocationsReply,
@@ -33,6 +34,7 @@ from orca.model.core_api_view import (
 )
 from orca.model.ids import ProjectName, ServiceId, ServiceName, service_id
 from orca.model.options_for_older_nodes import for_released_client
+from orca.model.removal import RemovalRequest
 from orca.model.route_view import MaintenanceRequest
 
 _NAMED: Final[Mapping[str, str]] = {"project": "Project name", "name": "Service name"}
@@ -219,6 +221,26 @@ class ServiceEndpoints:
     async def remove(self, call: Call[RemoveQuery, NoBody]) -> ChangeReply:
         request = ChangeRequest(request_id=call.query.request_id)
         return await self.operations.remove(_service(call), request, by=call.author)
+
+    @route(
+        "POST",
+        "/v1/removals",
+        Permission(DEPLOYER, Scope.SPECS, action="remove_services"),
+        summary="Remove several services, or all services of a project, atomically",
+        tag="services",
+        reply=ChangeReply,
+        body=BodyKind.JSON,
+        request=RemovalRequest,
+        errors=(UpgradePendingError, *CHANGE_ERRORS),
+    )
+    async def remove_together(self, call: Call[NoQuery, RemovalRequest]) -> ChangeReply:
+        if call.body.project is not None:
+            call.caller.check_project(call.body.project)
+        for service in call.body.services:
+            if service.count("/") != 1:
+                raise InvalidRequestError(f"invalid service {service[:80]!r}: expected PROJECT/NAME")
+            call.caller.check_project(ProjectName(service.partition("/")[0]))
+        return await self.operations.remove_together(call.body, by=call.author, visible=call.caller.projects)
 
 
 def _service(call: Call[Any, Any]) -> ServiceId:

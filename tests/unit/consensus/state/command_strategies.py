@@ -100,6 +100,7 @@ from consensus.state.commands import (
     WrapDataKey,
 )
 from consensus.state.commands.deploy_order import BeginDeploy
+from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
@@ -218,7 +219,13 @@ OF_SERVICES: list[Drawn] = [
     st.builds(BeginMaintenance, service=SERVICES, message=TEXTS, **STAMP)
     | st.builds(EndMaintenance, service=SERVICES, **STAMP),
     st.builds(RollbackService, service=SERVICES, to=REVISIONS, **STAMP),
-    st.builds(RemoveService, service=SERVICES, **STAMP),
+    st.builds(RemoveService, service=SERVICES, **STAMP)
+    | st.builds(
+        RemoveServices,
+        services=st.lists(SERVICES, max_size=2).map(tuple),
+        project=st.none() | SERVICES.map(lambda one: one.partition("/")[0]),
+        **STAMP,
+    ),
     st.builds(
         ClaimSubnet,
         node=NODES,

@@ -70,7 +70,7 @@ def test_expected_routes_are_served() -> None:
         "POST /v1/services/{project}/{name}/accept-empty",
         "GET /v1/routes", "POST /v1/services/{project}/{name}/maintenance/begin",
         "POST /v1/services/{project}/{name}/maintenance/end",
-        "GET /v1/series", "GET /v1/locks", "POST /v1/locks", "DELETE /v1/locks/{project}",
+        "GET /v1/series", "POST /v1/removals", "GET /v1/locks", "POST /v1/locks", "DELETE /v1/locks/{project}",
         "GET /v1/certificates", "PUT /v1/certificates/issuer", "POST /v1/certificates/{domain}/renew",
         "GET /v1/backups", "POST /v1/backups", "PUT /v1/backups/key",
         "GET /v1/git/{project}/info/refs", "POST /v1/git/{project}/git-receive-pack",

@@ -8,7 +8,7 @@ from orca.cli.main import run
 @pytest.mark.parametrize(
     ("word", "meant"),
     [
-        *(("apply", "deploy"), ("get", "ls"), ("describe", "status"), ("delete", "rm"), ("down", "rm")),
+        *(("apply", "deploy"), ("get", "ls"), ("describe", "status"), ("delete", "rm"), ("destroy", "down")),
         *(("stauts", "status"), ("depoly", "deploy"), ("sp", "ps"), ("aply", "deploy"), ("LOGS", "logs")),
     ],
 )
