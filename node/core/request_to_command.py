@@ -108,6 +108,7 @@ def check_specs(
     secrets: Collection[SecretId] = (),
     *,
     prune: bool = False,
+    keep: Collection[ServiceId] = (),
 ) -> None:
     """Raise InvalidSpecError with every problem that prevents deploying `specs`.
 
@@ -119,7 +120,7 @@ def check_specs(
     if len(specs) > SERVICES_MAX:
         raise InvalidRequestError(f"too many services in the request: {len(specs)} (maximum {SERVICES_MAX})")
     arriving = {spec.id for spec in specs}
-    replaced = arriving.union(pruned_by(state, arriving, {spec.project for spec in specs}) if prune else ())
+    replaced = arriving.union(pruned_by(state, {*arriving, *keep}, {spec.project for spec in specs}) if prune else ())
     others = [record.spec for name, record in state.services.items() if name not in replaced]
     problems = (
         *check_services(specs, others),
@@ -197,6 +198,7 @@ def put_command(
         origin=by.origin,
         entries=entries,
         prune_projects=projects,
+        keep=request.keep,
         note=request.note,
         lock=request.lock,
         ticket=request.ticket,
@@ -327,7 +329,8 @@ def _with_digest(plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
 
 
 def _pruned(state: ClusterState, request: DeployRequest) -> list[ServiceId]:
-    return pruned_by(state, {spec.id for spec in request.specs}, {spec.project for spec in request.specs})
+    named = {spec.id for spec in request.specs}.union(request.keep)
+    return pruned_by(state, named, {spec.project for spec in request.specs})
 
 
 def _plan_one(state: ClusterState, spec: ServiceSpec, pins: Pins) -> ServicePlan:

@@ -50,6 +50,7 @@ from orca.model.spec import (
     Ulimit,
     WasmModule,
 )
+from orca.model.standby_setting import StandbySpec
 from orca.model.volume_backup_setting import SavingSpec
 
 _DEFAULT_CAPABILITIES: Final = frozenset(
@@ -108,7 +109,7 @@ LIMITS: Final = (
         "Services",
         "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
         fields={
-            DeployRequest: "specs prune note lock keep_images has_secret_values builds ticket host_binds",
+            DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
             "disconnect deploy depends_on log schedule singleton backup network files",
             RestartSpec: "policy attempts_max may_finish",
@@ -410,6 +411,7 @@ LIMITS: Final = (
         "Administration",
         "Changes to nodes, tokens, keys, CAs, quotas, shared domains, channels and alert rules; cluster backups, "
         "volume moves and standbys, and adopting a Compose project",
+        fields={ServiceSpec: "standby", StandbySpec: "to every_s max_pause_s"},
         routes="POST /v1/nodes/{node}/label, POST /v1/nodes/{node}/cordon, POST /v1/nodes/{node}/drain, "
         "POST /v1/nodes/{node}/undrain, DELETE /v1/nodes/{node}, POST /v1/leave, POST /v1/rebalance, "
         "POST /v1/quorum/recover, POST /v1/gossip/pause, POST /v1/gossip/resume, POST /v1/gossip/events, "

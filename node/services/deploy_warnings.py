@@ -31,6 +31,18 @@ def leftover_warnings(state: ClusterState, request: DeployRequest) -> Iterator[s
             yield f"still deployed, but not part of this deploy: {names}; remove what is obsolete with {remedy}"
 
 
+def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    """Name the services that ask for backups or a standby, which this cluster cannot provide yet."""
+    for spec in (one for one in specs if not is_run(one)):
+        if spec.backup is not None and state.known_backups.every_ms is None:
+            yield (
+                f"{display_name(spec.id)} is not backed up until the cluster has a backup schedule: set "
+                "backup.every_hours in cluster.toml, and create a key with `orca backup key --new`"
+            )
+        if spec.standby is not None and len(state.nodes) < 2:
+            yield f"{display_name(spec.id)} has no standby until the cluster has a second node"
+
+
 def removal_warnings(state: ClusterState, request: RemovalRequest, visible: Collection[ProjectName]) -> Iterator[str]:
     """Name the remaining services that depend on a removed one, or share a network with it from another project."""
     specs, named = [one.spec for one in state.services.values() if not is_run(one.spec)], set(request.services)

@@ -45,7 +45,7 @@ from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
-from node.services.deploy_warnings import leftover_warnings, removal_warnings, unknown_networks
+from node.services.deploy_warnings import leftover_warnings, protection_warnings, removal_warnings, unknown_networks
 from node.services.host_access_policy import check_nothing_added
 from node.services.placement_preview import with_placements
 from node.services.settings_files import choose_mounts
@@ -148,7 +148,7 @@ class ServiceOperations:
         self._check_reach(request.specs, deployer.projects)
         self._check_order(request)
         request_to_command.check_specs(
-            self._replica.state, request.specs, lambda _: True, request.secrets, prune=request.prune
+            self._replica.state, request.specs, lambda _: True, request.secrets, prune=request.prune, keep=request.keep
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
@@ -170,6 +170,8 @@ class ServiceOperations:
     async def _adapt(self, request: DeployRequest, deployer: Deployer) -> tuple[DeployRequest, tuple[str, ...]]:
         """Return the request as this cluster can run it, and warnings about that. The result is yet to be validated."""
         request = request_to_command.without_pins(request)
+        if request.keep and (lag := await wait_for_schema(self._replica, PutServices.fields_since["keep"])):
+            raise UpgradePendingError(f"`keep` works only once every node is upgraded; {lag}")
         paths = {one.source for binds in request.host_binds.values() for one in binds if not deployer.projects}
         files = await trio.to_thread.run_sync(lambda: set(filter(os.path.isfile, paths))) if paths else ()
         request, warnings = choose_mounts(self._replica.state, request, files, is_confined=bool(deployer.projects))
@@ -178,12 +180,17 @@ class ServiceOperations:
             return request, warnings
         if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):
             raise NotAvailableError(f"schedule.timeout works only once every node is upgraded; {lag}")
+        if any(spec.standby for spec in request.specs):
+            raise NotAvailableError(f"`standby` works only once every node is upgraded; {lag}")
         plain = msgspec.structs.replace(request, specs=tuple(map(without_file_owners, request.specs)))
         return plain, warnings if plain == request else (*warnings, OWNERS_PENDING)
 
     async def _review_omissions(self, request: DeployRequest) -> list[str]:
         """Return warnings about services and networks that the files do not define."""
-        warnings = list(leftover_warnings(self._replica.state, request))
+        warnings = [
+            *leftover_warnings(self._replica.state, request),
+            *protection_warnings(self._replica.state, request.specs),
+        ]
         if unknown := unknown_networks(self._replica.state, request.specs):
             warnings += (
                 f"external network {name} was not found on this node, and no deployed service uses it; check the "
@@ -243,7 +250,7 @@ class ServiceOperations:
         self._check_order(request)
         await self._fetch_deployed_blobs(request)
         request_to_command.check_specs(
-            self._replica.state, request.specs, self._blobs.has, request.secrets, prune=request.prune
+            self._replica.state, request.specs, self._blobs.has, request.secrets, prune=request.prune, keep=request.keep
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)

@@ -10,6 +10,7 @@ from node.mesh.stream_purpose import Purpose
 from node.runtime.pause_gate import PauseGate
 from node.workloads.endpoints.volumes import VolumeAdminEndpoints
 from node.workloads.runtime_factory import Runtimes
+from node.workloads.storage.standby_reconciler import StandbyReconciler
 from node.workloads.storage.transfer.cleanup import clean_up
 from node.workloads.storage.transfer.context import TransferContext
 from node.workloads.storage.transfer.driver import TransferDriver
@@ -75,9 +76,15 @@ def volume_feature(
     )
     cluster.changes.on_state.subscribe(driver.on_state)
     inventory = VolumeInventory(context, cluster.other_nodes)
+    operations = VolumeOperations(context, cluster.proposer, cluster.reader, inventory)
+    declared = StandbyReconciler(cluster.replica, operations)
     return Feature(
-        routes=routes_of(VolumeAdminEndpoints(VolumeOperations(context, cluster.proposer, cluster.reader, inventory))),
+        routes=routes_of(VolumeAdminEndpoints(operations)),
         mesh_handlers={Purpose.VOLUME: sender.serve, Purpose.VOLUME_LIST: inventory.serve},
         early_tasks={"paused writers": pause.recover},
-        tasks={"volume transfers": driver.run, "volume events": TransferEvents(context, node.events).run},
+        tasks={
+            "volume transfers": driver.run,
+            "volume events": TransferEvents(context, node.events, lambda: declared.failures).run,
+            "declared standbys": declared.run,
+        },
     )

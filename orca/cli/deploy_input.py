@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 
 import trio
 from msgspec.structs import replace
@@ -9,16 +10,54 @@ from msgspec.structs import replace
 from orca.cli.service_files import FileOptions, LoadedInput, load_input
 from orca.client import NodeClient
 from orca.errors import ConflictError, InvalidSpecError, OrcaError
-from orca.model.ids import ProjectName, split_service_id
+from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
 from orca.model.storage import volumes_of
+from orca.specs.budget import Budget
 from orca.specs.compose_project_name import NAME_VARIABLE
 from orca.specs.error_collector import is_over_budget
+from orca.specs.unread_files import read_service_names
 
 # Reading stdin or a pipe can block forever; Ctrl-C must not wait for it.
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
 
 
 async def load_for_cluster(client: NodeClient, paths: Sequence[str], options: FileOptions) -> LoadedInput:
+    """Load service files, and decide which deployed services `options.prune` must keep."""
+    loaded = await _load_as_deployed(client, paths, options)
+    if not options.prune or not (loaded.unread or loaded.disabled):
+        return loaded
+    given = loaded.given
+    projects, named = {one.project for one in given.specs}, {one.id for one in given.specs}
+    others = [one.id for one in (await client.services()).services if one.project in projects and one.id not in named]
+    fence = Path(paths[0]) if options.is_foreign else None
+    reasons = await _in_thread(_reasons_to_keep, others, loaded, options, fence) if others else {}
+    warnings = (
+        f"{display_name(one)} is not pruned: {reason}; to remove it, run `orca rm {display_name(one)}`"
+        for one, reason in reasons.items()
+    )
+    return replace(loaded, given=replace(given, keep=tuple(reasons), warnings=(*given.warnings, *warnings)))
+
+
+def _reasons_to_keep(
+    services: Sequence[ServiceId], loaded: LoadedInput, options: FileOptions, fence: Path | None
+) -> dict[ServiceId, str]:
+    """Return those of `services` that are missing from the deploy only because their definition was passed over."""
+    reasons = {one: "none of its profiles is active" for one in services if one in loaded.disabled}
+    is_renamed = bool(options.compose.name or options.environment.get(NAME_VARIABLE))
+    is_renamed |= any(one.former != one.project for one in loaded.projects if one.former)
+    budget = Budget()
+    for file in loaded.unread:
+        found = read_service_names(file, fence, budget)
+        reason = f"it is defined in {file}, which is not part of this deploy"
+        if found.names is None:
+            reason = f"it may be defined in {file}, which cannot be read"
+        reasons |= {
+            one: reason for one in services if one not in reasons and found.may_define(one, is_renamed=is_renamed)
+        }
+    return reasons
+
+
+async def _load_as_deployed(client: NodeClient, paths: Sequence[str], options: FileOptions) -> LoadedInput:
     """Load service files. A project that is deployed under its former name keeps that name, and so its volumes.
 
     Raises ConflictError if the new name was given for this command, and may be meant for a second instance.

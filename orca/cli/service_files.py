@@ -11,15 +11,17 @@ import msgspec
 from orca.commands.config_bundles import check_sources, ship_config
 from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
-from orca.model.ids import ProjectName
+from orca.model.ids import ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import is_over_budget
 from orca.specs.file_loader import ComposeOptions, is_override_of, load_path, read_bounded, read_env_files
 from orca.specs.text_loader import LoadedFile, load_text
+from orca.specs.unread_files import find_unread_files
 
 STDIN_BYTES_MAX: Final = 2**20
 FILE_BYTES_MAX: Final = 256 * 2**20
+_UNREAD_SHOWN: Final = 10
 
 
 class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,10 +41,12 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LoadedInput(msgspec.Struct, frozen=True, kw_only=True):
-    """What to deploy, and the Compose projects among it."""
+    """What to deploy, the Compose projects among it, and the files and services that were passed over."""
 
     given: DeployInput
     projects: tuple[ProjectNames, ...]
+    unread: tuple[Path, ...] = ()
+    disabled: frozenset[ServiceId] = frozenset()
 
 
 def read_environment(env_files: Sequence[str], environ: Mapping[str, str]) -> dict[str, str]:
@@ -97,15 +101,34 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
             for one in loaded.values()
         ]
     )
-    given = msgspec.structs.replace(
-        given, warnings=_warnings([each for one in loaded.values() for each in one.ignored])
-    )
+    read = [path for one in loaded.values() for path in (*one.documents, *one.sources)]
+    unread = {files: find_unread_files(Path(files[0]), read) for files in groups if files != ("-",)}
+    warnings = _warnings([each for one in loaded.values() for each in one.ignored])
+    for files, found in unread.items():
+        warnings += _unread_warning(Path(files[0]), loaded[files], found, is_pushed=options.is_foreign)
+    given = msgspec.structs.replace(given, warnings=warnings)
     binds = [bind for one in loaded.values() for bind in one.relative_binds]
     check_sources(given.specs, [path for one in loaded.values() for path in one.sources])
     return LoadedInput(
         given=ship_config(given, binds, checkout=Path(paths[0]) if options.is_foreign else None),
         projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),
+        unread=tuple(dict.fromkeys(file for found in unread.values() for file in found)),
+        disabled=frozenset(service for one in loaded.values() for service in one.disabled),
     )
+
+
+def _unread_warning(path: Path, loaded: LoadedFile, unread: Sequence[Path], *, is_pushed: bool) -> tuple[str, ...]:
+    """Name the files that the choice among those of a directory left out, unless the loader already has."""
+    if not path.is_dir():
+        return ()
+    mentioned = {one.file for one in loaded.ignored}
+    names = [name for one in unread if (name := str(one.relative_to(path))) not in mentioned]
+    if not names:
+        return ()
+    more = f" and {len(names) - _UNREAD_SHOWN} more" if len(names) > _UNREAD_SHOWN else ""
+    used = ", ".join(os.path.relpath(one, path) for one in loaded.documents[:_UNREAD_SHOWN])
+    remedy = "use one Compose file with `include` and `x-orca`" if is_pushed else "name each one on the command line"
+    return (f"{', '.join(names[:_UNREAD_SHOWN])}{more}: not read, only {used}; to deploy more files, {remedy}",)
 
 
 def _warnings(ignored: Sequence[Problem]) -> tuple[str, ...]:

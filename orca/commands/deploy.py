@@ -38,6 +38,8 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     unshipped_specs: tuple[ServiceSpec, ...] = ()
     """`specs` with host paths in place of config bundles, for a cluster that is still being upgraded."""
     host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
+    keep: tuple[ServiceId, ...] = ()
+    """Deployed services that are not pruned."""
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,6 +107,7 @@ async def deploy_services(
         DeployRequest(
             specs=given.specs,
             prune=options.prune,
+            keep=given.keep,
             note=options.note,
             secrets=given.secrets,
             lock=options.lock,

@@ -27,6 +27,14 @@ async def send_specs(
     report: Report,
 ) -> _Reply:
     """Send `request`, and again without what the node or the cluster is too old for."""
+    if request.keep:
+        try:
+            return await send(request)
+        except (UpgradePendingError, InvalidRequestError) as error:
+            if not _is_too_old(error):
+                raise
+        report(SpecWarning(text="nothing is pruned: until every node is upgraded, pruning cannot keep a service"))
+        request = replace(request, prune=False, keep=())
     plain = replace(request, specs=tuple(map(without_file_owners, request.specs)), host_binds={})
     if plain != request:
         try:

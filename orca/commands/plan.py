@@ -41,6 +41,7 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
     request = DeployRequest(
         specs=given.specs,
         prune=prune,
+        keep=given.keep,
         secrets=given.secrets,
         logins=given.logins,
         builds=builds,

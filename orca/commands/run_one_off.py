@@ -102,6 +102,7 @@ def run_of(base: ServiceSpec, target: str, command: tuple[str, ...], options: Ru
         job,
         source=with_command(base.source, command),
         replicas=1,
+        scale=None,
         restart=RestartSpec(policy=RestartPolicy.NEVER),
         env={**base.env, **options.env},
         resources=msgspec.structs.replace(

@@ -215,6 +215,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
     With a `ticket` from `POST /v1/deploy-tickets`, the deploy is rejected if a change that started later has committed.
     `host_binds` may replace the shipped mounts at their targets, so that an application can save its settings.
+    `prune` does not remove the services in `keep`.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -229,6 +230,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     has_secret_values: bool = False
     host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
     ticket: int = 0
+    keep: tuple[ServiceId, ...] = ()
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"

@@ -104,6 +104,7 @@ def job_of(base: ServiceSpec, name: ServiceName, labels: dict[str, str]) -> Serv
         ),
         mode=ServiceMode.REPLICATED,
         schedule=None,
+        standby=None,
         disconnect=DisconnectSpec(replace_after_s=None),
         deploy=DeploySpec(),
         depends_on=(),

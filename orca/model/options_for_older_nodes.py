@@ -45,5 +45,7 @@ def for_released_client(spec: ServiceSpec) -> ServiceSpec:
     """Remove the fields that the client of 0.1.0 cannot decode, as far as that leaves the service the same data."""
     if not needs_storage_options(spec):
         spec = replace(spec, mounts=tuple(replace(one, options=None) for one in spec.mounts))
-    spec = replace(without_file_owners(spec), schedule=spec.schedule and replace(spec.schedule, timeout_s=None))
+    spec = replace(
+        without_file_owners(spec), standby=None, schedule=spec.schedule and replace(spec.schedule, timeout_s=None)
+    )
     return without_newer_options(without_lifecycle_options(without_wasm_options(spec)))

@@ -28,6 +28,7 @@ from orca.model.network_options import NetworkOptions
 from orca.model.rollout_settings import DeploySpec
 from orca.model.route_rules import RedirectSpec, RouteRules
 from orca.model.scaling import ScaleSpec
+from orca.model.standby_setting import StandbySpec
 from orca.model.units import Bytes, MilliCpu
 from orca.model.volume_backup_setting import SavingSpec
 
@@ -466,6 +467,7 @@ class ServiceSpec(_Value, frozen=True):
     backup: SavingSpec | None = None
     network: NetworkOptions | None = None
     healthcheck: Healthcheck | None = None
+    standby: StandbySpec | None = None
 
     @property
     def id(self) -> ServiceId:
@@ -559,7 +561,7 @@ def without_wasm_options(spec: ServiceSpec) -> ServiceSpec:
 
 _NOT_IN_TEMPLATE = (
     *("replicas", "routes", "placement", "deploy", "depends_on", "drain_timeout_s", "restart", "ingress"),
-    *("mode", "priority", "preempts", "disconnect", "schedule", "scale", "backup"),
+    *("mode", "priority", "preempts", "disconnect", "schedule", "scale", "backup", "standby"),
 )
 
 

@@ -177,6 +177,7 @@ class _Loader:
             forced=self.options.name, default=self.project or "", directory=directory.name, kept=self.options.kept
         )
         reading = read_sources(sources, context, names)
+        reading.documents = tuple(map(str, files))
         if reading.names is not None:
             self._warn_of_unread_variables(directory / ".env", sources, reading.findings)
         return reading

@@ -158,6 +158,8 @@ class FileReading(msgspec.Struct, kw_only=True):
     services: list[ReadService] = []
     names: ProjectNames | None = None
     directory: str = ""
+    documents: tuple[str, ...] = ()
+    disabled: tuple[ServiceId, ...] = ()
 
     @property
     def ignored(self) -> tuple[Problem, ...]:

@@ -24,6 +24,7 @@ from orca.specs.service_file_fields import (
     read_files,
 )
 from orca.specs.singleton import read_singleton
+from orca.specs.standby_setting import read_standby
 from orca.specs.stored_content import read_digest
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.volume_backup_setting import read_backup
@@ -32,7 +33,7 @@ WASM_KEYS: Final = ("module", "world", "args", "request_timeout", "allowed_hosts
 SHARED_KEYS: Final = (
     *("runtime", "domain", "domains", "path", "routes", "triggers", "ingress", "internal", "drain_timeout"),
     *("health", "readiness", "liveness", "startup", "files", "deploy", "placement", "priority", "preempt"),
-    *("disconnect", "schedule", "singleton", "scale", "backup", *WASM_KEYS),
+    *("disconnect", "schedule", "singleton", "scale", "backup", "standby", *WASM_KEYS),
 )
 _WASM_PORT: Final = 80
 """Default port of a Wasm service with a route. Only the proxy sees it."""
@@ -42,7 +43,7 @@ def with_shared_settings(
     spec: ServiceSpec, section: Section, origins: dict[str, Item], context: Context
 ) -> ServiceSpec:
     """Add `SHARED_KEYS` to `spec`, except for the module, probes and `deploy`, whose defaults depend on the format."""
-    for key in ("placement", "deploy", "priority", "disconnect", "schedule", "singleton", "scale", "backup"):
+    for key in ("placement", "deploy", "priority", "disconnect", "schedule", "singleton", "scale", "backup", "standby"):
         note_key(origins, section, key, key)
     note_key(origins, section, "preempts", "preempt")
     note_key(origins, section, "drain_timeout_s", "drain_timeout")
@@ -67,6 +68,7 @@ def with_shared_settings(
         singleton=section.read("singleton", read_singleton, None),
         scale=scale,
         backup=section.read("backup", read_backup, None),
+        standby=section.read("standby", read_standby, None),
     )
 
 

@@ -9,14 +9,14 @@ import msgspec
 from orca import compat
 from orca.errors import Problem
 from orca.model.build import BuildSpec
-from orca.model.ids import BlobDigest, ProjectName, SecretId
+from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId, ServiceName, dns_label, service_id
 from orca.model.secrets import secret_id
 from orca.model.spec import ServiceSpec
 from orca.specs.compose.include_and_extends import assemble
 from orca.specs.compose.project import read_compose_file
 from orca.specs.compose_project_name import NAME_VARIABLE, NameSources, ProjectNames, choose_names
 from orca.specs.error_collector import Fault, Findings, in_order, to_error
-from orca.specs.parse_tree import Node
+from orca.specs.parse_tree import Node, as_table
 from orca.specs.project_validation import find_faults
 from orca.specs.reader_types import Context, FileAccess, FileReading, ReadService
 from orca.specs.relative_binds import RelativeBind, relative_binds
@@ -33,7 +33,8 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
 
     `blobs` (Wasm modules and `files`, by digest) and `secrets` (values from a Compose file) must be stored, and
     `builds` built, before the specs are deployed. `ignored` lists harmless settings that have no effect. `kind` is
-    `toml` or `compose`; `names` is set for the latter. `sources` are the other files that were read.
+    `toml` or `compose`; `names` is set for the latter. `documents` are the service files and `sources` the other files
+    that were read. `disabled` are the services of inactive profiles.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -45,6 +46,8 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     relative_binds: tuple[RelativeBind, ...] = ()
     names: ProjectNames | None = None
     sources: tuple[str, ...] = ()
+    documents: tuple[str, ...] = ()
+    disabled: tuple[ServiceId, ...] = ()
 
 
 def load_text(  # noqa: PLR0913 - the inputs are independent
@@ -131,6 +134,9 @@ def read_sources(sources: Sequence[tuple[str, bytes | str]], context: Context, n
         context = msgspec.structs.replace(context, project=chosen.project, environment=environment)
         root = assemble(documents, context)
         reading.services = [] if root is None else read_compose_file(root, context)
+        if root is not None and (services := as_table(root).get("services")) is not None:
+            defined = {service_id(chosen.project, ServiceName(dns_label(name))) for name in as_table(services)}
+            reading.disabled = tuple(sorted(defined - {one.id for one in reading.services}))
     if root is None and not findings.problems:
         findings.refuse(1, "", "the file is empty", "[[service]] tables, or a Compose file")
     return reading
@@ -162,6 +168,8 @@ def validate_readings(readings: list[FileReading], existing: Iterable[ServiceSpe
         relative_binds=tuple(bind for findings, service in placed for bind in relative_binds(service, findings.file)),
         names=readings[0].names if readings else None,
         sources=tuple(posixpath.join(one.directory, path) for one in readings for path in one.files.paths),
+        documents=tuple(path for one in readings for path in one.documents),
+        disabled=tuple(service for one in readings for service in one.disabled),
     )
 
 

@@ -27,14 +27,22 @@ class SpecEntry(CommandPart, frozen=True, kw_only=True):
 class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     """Create or update services atomically.
 
-    Other services in `prune_projects` are removed. `lock` is the ID of the deploy lock that the caller holds.
+    Other services in `prune_projects` are removed, except those in `keep`.
+    `lock` is the ID of the deploy lock that the caller holds.
     The secrets that come with the deploy are new values in `secrets`, or already stored as `secret_versions`.
     `is_edit` means that the specs are the deployed ones with a small change, so the actor approves nothing in them.
     `node` received the deploy.
     `ticket` is the index of the deploy's `BeginDeploy`, or 0 if it starts with this command.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"secrets": 3, "secret_versions": 3, "is_edit": 3, "node": 3, "ticket": 3}
+    fields_since: ClassVar[dict[str, int]] = {
+        "secrets": 3,
+        "secret_versions": 3,
+        "is_edit": 3,
+        "node": 3,
+        "ticket": 3,
+        "keep": 3,
+    }
 
     entries: tuple[SpecEntry, ...]
     prune_projects: tuple[ProjectName, ...] = ()
@@ -45,6 +53,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     is_edit: bool = False
     node: NodeId | None = None
     ticket: int = 0
+    keep: tuple[ServiceId, ...] = ()
 
 
 class ScaleService(Change, frozen=True, kw_only=True, tag="scale_service"):

@@ -30,6 +30,7 @@ from orca.model.rollout_settings import JobSpec
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
+_UNSCALED_JOBS_SCHEMA: Final = 3
 BEFORE: Final = "before"
 AFTER: Final = "after"
 
@@ -140,6 +141,8 @@ def _begin(state: ClusterState, record: ServiceRecord, job: JobSpec, when: str, 
         job,
         ServiceName(name.partition("/")[2]),
     )
+    if state.schema >= _UNSCALED_JOBS_SCHEMA:  # or a migration would run once for each of the service's replicas
+        spec = msgspec.structs.replace(spec, scale=None)
     number = record.current.revision
     template = f"{record.current.template.partition('+')[0]}+{when}{number}"
     new = next_revision(state, spec, template, f"{when} revision {number} of {display_name(record.id)}", command)

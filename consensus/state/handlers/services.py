@@ -133,7 +133,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     versions = _carried_secrets(state, at, command)
     carried = {one.id: one.version for one in versions}
     changed = {one.id: one for one in versions if state.secrets.get(one.id) != one}
-    pruned = pruned_by(state, ids, command.prune_projects)
+    pruned = pruned_by(state, {*ids, *command.keep}, command.prune_projects)
     affected = [*(entry.spec for entry in command.entries), *(state.services[one].spec for one in pruned)]
     if not 0 <= command.ticket < at:
         raise CommandRejected("invalid_request", f"this cluster did not issue ticket {command.ticket}; deploy again")

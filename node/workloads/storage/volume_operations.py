@@ -11,6 +11,9 @@ from consensus.state.commands.volume_transfers import (
     RemoveVolume,
     SetStandby,
 )
+from consensus.state.declared_standbys import declaring_service
+from consensus.state.handlers.results_and_validation import CommandRejected
+from consensus.state.handlers.volume_standbys import require_copyable
 from consensus.state.schema import explain_lag
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
 from consensus.state.transfer_records import StandbyRecord
@@ -25,7 +28,7 @@ from node.workloads.storage.transfer.context import TransferContext
 from node.workloads.storage.volume_inventory import Inventory, InventoryRequest, VolumeInventory
 from node.workloads.storage.volume_views import Sizes, volume_views
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError, UpgradePendingError
-from orca.model.ids import NodeId, RequestId, display_name
+from orca.model.ids import NodeId, RequestId, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import RuntimeKind
 from orca.model.volume_view import (
@@ -99,6 +102,19 @@ class VolumeOperations:
         """Set up or change a standby, and request a refresh."""
         if await self._is_repeat(request.request_id):
             return self._reply(volume)
+        record = declaring_service(self._context.state, self._group(volume, request.source))
+        if record is not None and (declared := record.spec.standby) is not None:
+            is_same = request.interval_s in {None, declared.every_s} and request.pause_max_s in {
+                None,
+                declared.max_pause_s,
+            }
+            if not is_same or (declared.to is not None and request.to not in {None, declared.to}):
+                raise _declared_by(record.id)
+        await self.apply_standby(volume, request, by)
+        return self._reply(volume)
+
+    async def apply_standby(self, volume: str, request: StandbyRequest, by: Author) -> None:
+        """Commit a standby's settings, whether an operator or a service's `standby` gives them."""
         state, group = self._context.state, self._group(volume, request.source)
         for service, _ in group.replicas:
             if state.services[service].spec.runtime is RuntimeKind.WASM:
@@ -114,6 +130,10 @@ class VolumeOperations:
         if target is None:
             raise ConflictError(f"no node can keep a standby of volume {volume}: {reason}")
         self._check_copy(group, target)
+        try:  # a retried proposal that is always rejected would flood the audit log
+            require_copyable(state, volume, group.node, target)
+        except CommandRejected as error:
+            raise ConflictError(error.message) from error
         command = SetStandby(
             **self._proposer.stamp(by, request.request_id),
             volume=volume,
@@ -124,12 +144,14 @@ class VolumeOperations:
             pause_max_ms=_milliseconds(request.pause_max_s, old.pause_max_ms if old else None, STANDBY_PAUSE_MAX_S),
         )
         await self._proposer.commit(command)
-        return self._reply(volume)
 
     async def remove_standby(self, volume: str, request: VolumeRequest, by: Author) -> VolumeChangeReply:
         """Remove a standby and delete its copy."""
         if not await self._is_repeat(request.request_id):
             standby = self._standby(volume, request.source)
+            group = group_of(self._context.state, volume, standby.source)
+            if group is not None and (record := declaring_service(self._context.state, group)) is not None:
+                raise _declared_by(record.id)
             await self._proposer.commit(
                 RemoveStandby(**self._proposer.stamp(by, request.request_id), volume=volume, standby=standby.id)
             )
@@ -272,6 +294,13 @@ class VolumeOperations:
         return VolumeChangeReply(
             observation=self._reader.observation(), volume=self._view(volume, {}), warnings=warnings
         )
+
+
+def _declared_by(service: ServiceId) -> ConflictError:
+    return ConflictError(
+        f"this standby follows the `standby` setting of {display_name(service)}",
+        hint="change or remove that setting, and deploy",
+    )
 
 
 def _sizes(found: Inventory) -> Sizes:

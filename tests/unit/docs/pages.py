@@ -40,7 +40,7 @@ def anchors(text):
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def key_rows(name):
+def key_rows(name, *, with_types=False):
     """Return `{dotted key: (default, meaning)}` from the key tables of a reference page.
 
     A table that follows a line such as "Keys of `a` and `b`:" describes the keys inside each of those tables.
@@ -52,10 +52,10 @@ def key_rows(name):
         elif line == "| Key | Type | Default | Meaning |":
             in_table = True
         elif in_table and line.startswith("| `"):
-            key, _, default, meaning = cells(line)
+            key, kind, default, meaning = cells(line)
             for path in [f"{parent}.{key.strip('`')}" for parent in parents] or [key.strip("`")]:
                 assert path not in rows, f"{name} lists {path} twice"
-                rows[path] = (default, meaning)
+                rows[path] = (kind, default, meaning) if with_types else (default, meaning)
         elif in_table and not line:
             parents, in_table = [], False
     return rows

@@ -60,6 +60,8 @@ def service_with(path, value):
     service = dict(WASM if top in ("module", "world", "args", "request_timeout", "orca_env") else CONTAINER)
     if top in ("ports", "schedule"):
         del service["port"]
+    if top == "standby":
+        service["volumes"] = '["data:/data"]'
     if top == "scale":
         service["domain"] = '"example.com"'
     return service | table

@@ -1,6 +1,7 @@
 """Record the outcome of moves as events, and raise and clear the alert for stale standbys."""
 
 import math
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import trio
@@ -20,7 +21,10 @@ CHECK_S: Final = 5.0
 class TransferEvents:
     """The leader records the events. Every node that has raised an alert clears it."""
 
-    def __init__(self, context: TransferContext, events: EventLog) -> None:
+    def __init__(
+        self, context: TransferContext, events: EventLog, setup_failures: Callable[[], Mapping[str, str]] = dict
+    ) -> None:
+        self._setup_failures = setup_failures
         self._context = context
         self._events = events
         self._stale: set[str] = set()
@@ -42,7 +46,12 @@ class TransferEvents:
             ended = {one.id for one in moves if one.phase.is_over}
             self._report_standbys()
             await trio.sleep(PAUSE_S)
-            with trio.move_on_after(CHECK_S if context.state.standbys else math.inf):
+            is_watching = (
+                context.state.standbys
+                or self._stale
+                or any(one.spec.standby for one in context.state.services.values())
+            )
+            with trio.move_on_after(CHECK_S if is_watching else math.inf):
                 await context.observed.wait_change(seen)
 
     def _report_move(self, move: MoveRecord) -> None:
@@ -56,13 +65,16 @@ class TransferEvents:
 
     def _report_standbys(self) -> None:
         context, now = self._context, self._context.clock.wall()
-        stale = {one.volumes[0].id: one for one in context.state.standbys.values() if now >= stale_at_ms(one)}
+        stale = {volume: f"cannot set up the standby: {why}" for volume, why in self._setup_failures().items()}
+        stale |= {
+            one.volumes[0].id: _describe(one, now) for one in context.state.standbys.values() if now >= stale_at_ms(one)
+        }
         for volume in sorted(self._stale - stale.keys()):
             self._stale.discard(volume)
             context.record(EventKind.STANDBY_CURRENT, f"{volume}: the standby is no longer stale", subject=volume)
         for volume in sorted(stale.keys() - self._stale) if context.replica.is_leader else ():
             self._stale.add(volume)
-            message = f"{volume}: {_describe(stale[volume], now)}"
+            message = f"{volume}: {stale[volume]}"
             context.record(EventKind.STANDBY_STALE, message, Severity.WARNING, subject=volume)
 
 

@@ -21,6 +21,7 @@ from orca.model.mount_options import MountOptions
 from orca.model.network_options import AddressPool, NetworkAttachment, NetworkDefinition, NetworkOptions
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec, Ulimit, WasmModule
+from orca.model.standby_setting import StandbySpec
 from tests.support.consensus.desired_state import Cluster
 from tests.support.node.api.endpoints import ROUTES
 from tests.unit.docs import token_limits as page
@@ -87,6 +88,7 @@ def build(**fields):
 
 
 HOLDERS = {
+    StandbySpec: lambda **given: HOLDERS[ServiceSpec](standby=StandbySpec(**given)),
     ServiceSpec: lambda **fields: replace(PLAIN, **fields),
     ContainerImage: image,
     ContainerOptions: options,
@@ -132,7 +134,13 @@ def example(node):
             return (example(node.item_type),)
         case inspect.StructType():
             return node.cls(**{one.name: example(one.type) for one in node.fields if one.required})
-    return {inspect.BoolType: True, inspect.IntType: 1, inspect.StrType: "x", inspect.DictType: {"a": "b"}}[type(node)]
+    return {
+        inspect.BoolType: True,
+        inspect.IntType: 1,
+        inspect.FloatType: 1.0,
+        inspect.StrType: "x",
+        inspect.DictType: {"a": "b"},
+    }[type(node)]
 
 
 def check(value):
