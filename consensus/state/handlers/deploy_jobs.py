@@ -10,7 +10,8 @@ service. When the awaited rollout succeeds, the waiting one proceeds. When it fa
 old revision untouched, and a post-deploy job is skipped. All of this happens in `apply`.
 
 A running job is interrupted only by a user (`orca stop web-before`, or a rollback), because it may leave partial work
-behind. For the same reason no other revision can be deployed while the pre-deploy job runs.
+behind. For the same reason no other revision can be deployed while the pre-deploy job runs. One that has no replica
+yet is cancelled with its rollout, so that a migration never starts under the old revision after the deploy has failed.
 """
 
 from collections.abc import Iterable, Mapping
@@ -33,6 +34,7 @@ from orca.model.units import WallMs
 _UNSCALED_JOBS_SCHEMA: Final = 3
 BEFORE: Final = "before"
 AFTER: Final = "after"
+CANCEL_SCHEMA: Final = 3
 
 
 def job_id(spec: ServiceSpec, when: str) -> ServiceId:
@@ -72,6 +74,8 @@ def check_jobs(state: ClusterState, arriving: Mapping[ServiceId, ServiceSpec], t
         running = None if record is None else state.services.get(job_id(spec, BEFORE))
         if record is None or running is None or not _is_of(running.spec, spec) or not _is_running(running):
             continue
+        if _is_unplaced(state, running):
+            continue
         if record.current.template.partition("+")[0] != template or record.rollout.state is RolloutState.FAILED:
             job_name = display_name(running.id)
             raise CommandRejected(
@@ -94,6 +98,14 @@ def _workload_source(
 
 def _is_running(job: ServiceRecord) -> bool:
     return job.rollout.state is RolloutState.PROGRESSING and not job.is_stopped and job.rollout.waits_for is None
+
+
+def _is_unplaced(state: ClusterState, job: ServiceRecord) -> bool:
+    """Return whether the latest run of `job` still waits for a dependency or a node."""
+    if state.schema < CANCEL_SCHEMA or job.rollout.state is RolloutState.COMPLETED:
+        return False
+    templates = [one.template for one in state.allocations_of(job.id)] + [one.template for one in job.results]
+    return job.current.template not in templates
 
 
 def begin_jobs(
@@ -158,7 +170,7 @@ def _set_wait(state: ClusterState, service: ServiceId, waits_for: ServiceId | No
 def end_jobs(state: ClusterState, record: ServiceRecord, *, only_waiting: bool = False) -> None:
     """Stop the jobs of an abandoned rollout; with `only_waiting`, only those that have not started."""
     for job in jobs_of(state, record.spec):
-        if job.rollout.waits_for is not None or (_is_running(job) and not only_waiting):
+        if job.rollout.waits_for is not None or _is_unplaced(state, job) or (_is_running(job) and not only_waiting):
             rollout = msgspec.structs.replace(job.rollout, waits_for=None)
             state.services[job.id] = msgspec.structs.replace(job, is_stopped=True, rollout=rollout)
 
@@ -168,6 +180,8 @@ def settle_waiting(state: ClusterState, record: ServiceRecord, at_ms: WallMs, *,
     rollout = record.rollout
     if not is_removed and rollout.state not in {RolloutState.COMPLETED, RolloutState.FAILED}:
         return
+    if rollout.state is RolloutState.FAILED and state.schema >= CANCEL_SCHEMA:
+        end_jobs(state, record, only_waiting=True)
     parent = record.spec.labels.get(DEPLOY_JOB)
     names = [job_id(record.spec, AFTER)]
     names += [] if parent is None else [service_id(record.spec.project, ServiceName(parent))]
