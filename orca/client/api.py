@@ -52,6 +52,7 @@ from orca.model.quorum_view import QuorumReply, RecoverRequest
 from orca.model.quota_view import QuotaRequest, QuotasReply
 from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
 from orca.model.registry_credentials import BUILD_LOGINS_HEADER
+from orca.model.removal import RemovalRequest
 from orca.model.route_view import MaintenanceRequest
 from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SetSecretsRequest
 from orca.model.session_view import LoginCodeReply
@@ -210,6 +211,11 @@ class NodeClient(NodeReads):
         target = target_of(service_path(service), (("request_id", self._new_request_id()),))
         reply = await self._caller.call("DELETE", target, is_write=True)
         return decoded(reply.body, ChangeReply, f"DELETE {target}")
+
+    async def remove_together(self, request: RemovalRequest) -> ChangeReply:
+        """Remove several services, or a project, atomically."""
+        request = msgspec.structs.replace(request, request_id=request.request_id or self._new_request_id())
+        return await self._post("/v1/removals", request, ChangeReply)
 
     async def set_secrets(
         self, values: Mapping[SecretId, bytes], *, request_id: RequestId | None = None
