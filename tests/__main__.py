@@ -86,6 +86,7 @@ CHECKS = (
     Check("imports", (str(Path(sys.executable).parent / "lint-imports"), "--no-logo")),
     Check("simulation", (*PYTHON, "simulations", "--seed", "1")),
 )
+LOWEST = Check("lowest", (*PYTHON, "tests.lowest_versions"), "raise the lower bound in pyproject.toml")
 UNIT = Tier("unit", "tests/unit tests/recorded", 2)
 TIERS = (
     UNIT,
@@ -102,6 +103,8 @@ def select(options):
     only = set(options.only)
     checks = [check for check in CHECKS if not only or check.name in only]
     tiers = [tier for tier in TIERS if not only or only & {"tests", tier.name}]
+    if "lowest" in only or (options.nightly and not (only or options.fast or options.expression or options.extra)):
+        checks.append(LOWEST)
     if options.fast:
         tiers = [tier for tier in tiers if tier is UNIT]
     if "guests" in only:
@@ -196,7 +199,7 @@ def parse_arguments(arguments):
     parser = argparse.ArgumentParser(
         prog="python -m tests", description="Check everything.", epilog="Arguments after -- go to pytest."
     )
-    stages = [*(stage.name for stage in (*CHECKS, *TIERS, GUESTS)), "tests"]
+    stages = [*(stage.name for stage in (*CHECKS, LOWEST, *TIERS, GUESTS)), "tests"]
     parser.add_argument("-k", dest="expression", default="", metavar="EXPR", help="select tests by name")
     parser.add_argument("--fast", action="store_true", help="run only the static checks and the unit tests")
     parser.add_argument("--nightly", action="store_true", help="run for hours, and add the third-party suites")

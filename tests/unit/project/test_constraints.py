@@ -13,6 +13,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from node.api.dashboard.assets import LIBRARIES
+from tests.lowest_versions import lowest
 from tests.support.constraints import AI as AI_PINS
 from tests.support.constraints import AI_BUILD, ALL, NODE, parse_pins, without
 from tests.support.paths import ROOT
@@ -42,6 +43,11 @@ def test_every_requirement_is_pinned_to_a_version_that_it_allows(path: Path, req
         name = canonicalize_name(requirement.name)
         assert name in pins, f"{path} does not pin {name}: run python -m tests --constraints"
         assert requirement.specifier.contains(pins[name][0]), f"{path} pins {name} at {pins[name][0]}, not {text}"
+
+
+@pytest.mark.parametrize("requirement", [*RUN, *EXTRAS])
+def test_runtime_dependency_has_a_lower_bound(requirement):
+    assert lowest(requirement)
 
 
 def test_model_pins_cover_only_packages_that_a_node_lacks() -> None:
