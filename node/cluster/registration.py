@@ -1,5 +1,6 @@
 """Register this node's name, release and addresses in the cluster state."""
 
+import os
 from collections.abc import Callable
 from typing import Final
 
@@ -18,7 +19,11 @@ async def register_node(replica: ReplicaDriver, introduction: Callable[[], Admit
     """Update this node's record, retrying until the change is committed.
 
     A node that is not in the state waits: nodes cannot admit themselves.
+
+    So does one that `orca upgrade` has on trial. Its new record could make the leader raise the state schema, and the
+    previous release could then not be put back.
     """
+    trial_file = os.environ.get("ORCA_TRIAL_FILE")
     while True:
         wanted = introduction()
         known = replica.state.nodes.get(wanted.node)
@@ -26,7 +31,7 @@ async def register_node(replica: ReplicaDriver, introduction: Callable[[], Admit
         if known is not None and (known.name, known.schema, known.release, known.addresses) == told:
             return
         try:
-            if known is not None:
+            if known is not None and not (trial_file and await trio.Path(trial_file).exists()):
                 await replica.propose(wanted)
         except OrcaError as error:
             _log.debug("failed to update the node record; retrying", reason=error.message)

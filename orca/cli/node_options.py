@@ -88,12 +88,16 @@ def node_config(config_file: str | None, values: dict[str, Any]) -> "NodeConfig"
 
     Raises InvalidConfigError for the file and InvalidRequestError for the options.
     """
+    return apply_node_options(read_config(config_file), values)
+
+
+def apply_node_options(config: "NodeConfig", values: dict[str, Any]) -> "NodeConfig":
+    """Return `config` with the command-line overrides. Raises InvalidRequestError."""
     import msgspec
 
     from orca.config import LogFormat
     from orca.errors import InvalidRequestError
 
-    config = read_config(config_file)
     changes: dict[str, Any] = {
         key: values[key]
         for key in ("data_dir", "name", "port_offset", "mesh_port", "https_port", "listen", "advertise")

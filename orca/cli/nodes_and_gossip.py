@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
+from orca.cli.init_and_upgrade import SETUP_OPTIONS
 from orca.cli.name_completion import complete_node
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
@@ -27,7 +28,8 @@ _GOSSIP: Final = (
     "replaces the key on all nodes and Serf agents. `pause` stops state exchange with this node; failure detection "
     "continues."
 )
-_REMOVE: Final = (
+_NODES: Final = (
+    "`add` sets up servers over SSH as `orca init` does, with the settings of a member, and joins them.\n\n"
     "`rm` removes a node permanently: the other nodes reject it within seconds, and its identity cannot rejoin. To "
     "remove a healthy node gracefully, run `orca leave` on it instead."
 )
@@ -35,27 +37,43 @@ _REMOVE: Final = (
 
 @subcommand(
     "nodes",
-    argument("words", nargs=-1, metavar="[rm NODE]", shell_complete=complete_node),
+    argument("words", nargs=-1, metavar="[add USER@HOST... | rm NODE]", shell_complete=complete_node),
     option("--force", "is_forced", is_flag=True, help="rm: remove the node even if replicas are assigned to it."),
-    more=_REMOVE,
-    is_plain=lambda words, **_others: not words,
+    *SETUP_OPTIONS,
+    more=_NODES,
+    is_plain=lambda words, **_others: not words or words[0] == "add",
 )
-async def nodes_command(session: Session, words: tuple[str, ...], is_forced: bool) -> None:
-    """List nodes or remove one."""
+async def nodes_command(
+    session: Session,
+    words: tuple[str, ...],
+    is_forced: bool,
+    config_file: str | None,
+    advertise: tuple[str, ...],
+    is_confirmed: bool,
+) -> None:
+    """List, add or remove nodes."""
     from orca.errors import InvalidRequestError
 
+    if is_forced and words[:1] != ("rm",):
+        raise InvalidRequestError("--force only applies to orca nodes rm NODE")
+    if (config_file or advertise or is_confirmed) and words[:1] != ("add",):
+        raise InvalidRequestError("--config, --advertise and --yes only apply to orca nodes add USER@HOST")
     match words:
         case ():
-            if is_forced:
-                raise InvalidRequestError("--force only applies to orca nodes rm NODE")
             _show(await session.reads().nodes(), session.console, show_nodes)
+        case ("add", *hosts) if hosts:
+            from orca.cli.servers.commands import add_nodes, read_settings
+
+            add_nodes(session, hosts, read_settings(config_file), advertise, is_confirmed=is_confirmed)
         case ("rm", name):
             async with session.client() as client:
                 await list_volumes_at_stake(client, name, session.console)
                 removal = await client.remove_node(name, force=is_forced)
             _show(removal, session.console, _removal)
         case _:
-            raise InvalidRequestError(f"invalid arguments {' '.join(words)!r}; usage: orca nodes [rm NODE]")
+            raise InvalidRequestError(
+                f"invalid arguments {' '.join(words)!r}; usage: orca nodes [rm NODE] or orca nodes add USER@HOST..."
+            )
 
 
 async def list_volumes_at_stake(client: "NodeClient", node: str, console: "Console") -> None:

@@ -14,6 +14,7 @@ Subcommand = namedtuple("Subcommand", ("name", "group", "module", "summary"))
 """Table entry. `module` defines the asyncclick command as `<name>_command`."""
 
 SUBCOMMANDS = (
+    Subcommand("init", "Start", "orca.cli.init_and_upgrade", "Install Orca on servers over SSH and create a cluster."),
     Subcommand("up", "Start", "orca.cli.up_and_join", "Run a node on this host."),
     Subcommand("join", "Start", "orca.cli.up_and_join", "Join an existing cluster and run the node."),
     Subcommand("system", "Start", "orca.cli.system", "Install, inspect or remove the node's systemd unit."),
@@ -49,7 +50,8 @@ SUBCOMMANDS = (
     Subcommand("registry", "Change", "orca.cli.registry_login", "Manage image registry credentials for all nodes."),
     Subcommand("rm", "Change", "orca.cli.removal", "Remove services and their replicas."),
     Subcommand("down", "Change", "orca.cli.removal", "Remove all services of a project, and keep its data."),
-    Subcommand("nodes", "Nodes", "orca.cli.nodes_and_gossip", "List nodes, or remove one permanently."),
+    Subcommand("nodes", "Nodes", "orca.cli.nodes_and_gossip", "List nodes, add servers, or remove a node permanently."),
+    Subcommand("upgrade", "Nodes", "orca.cli.init_and_upgrade", "Upgrade every node to this build, one at a time."),
     Subcommand("label", "Nodes", "orca.cli.placement_commands", "List, set or remove node labels."),
     Subcommand("cordon", "Nodes", "orca.cli.placement_commands", "Mark a node as unschedulable."),
     Subcommand("uncordon", "Nodes", "orca.cli.placement_commands", "Mark a node as schedulable."),
@@ -89,7 +91,7 @@ SUBCOMMANDS = (
     Subcommand("completion", "Look", "orca.cli.completion", "Print the shell completion script for bash, zsh or fish."),
 )
 
-HOST_COMMANDS = frozenset(("up", "join", "system", "demo", "context", "generate", "model", "completion"))
+HOST_COMMANDS = frozenset(("init", "up", "join", "system", "demo", "context", "generate", "model", "completion"))
 """Commands that act on this host, and therefore ignore the current context."""
 READ_ONLY_COMMANDS = frozenset(
     (

@@ -1,0 +1,86 @@
+"""`orca init` and `orca upgrade`: set up and upgrade servers over SSH."""
+
+from typing import Final
+
+import asyncclick as click
+
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+
+_DEFAULT_CONTEXT: Final = "production"
+_BACKUP_HOURS: Final = 24
+_YES: Final = option("--yes", "-y", "is_confirmed", is_flag=True, help="Do not ask for confirmation.")
+SETUP_OPTIONS: Final = (
+    option("--config", "config_file", metavar="FILE", help="cluster.toml with settings for these hosts."),
+    option(
+        "--advertise",
+        multiple=True,
+        metavar="CIDR|HOST=IP",
+        help="Network or address at which other nodes reach a new host (repeatable; default: one that they reach).",
+    ),
+    _YES,
+)
+
+
+@subcommand(
+    "init",
+    argument("hosts", nargs=-1, required=True, metavar="USER@HOST..."),
+    option("--backup-dir", metavar="DIR", help="Schedule backups into this directory on the hosts."),
+    option("--backup-every", type=float, metavar="HOURS", help=f"Backup interval (default: {_BACKUP_HOURS})."),
+    *SETUP_OPTIONS,
+    more=(
+        "Connects with ssh, as root or a user with sudo, and shows what it will install. It then installs this build "
+        "of Orca, tests the ports between the hosts, starts the nodes and saves the cluster as the current context, "
+        f"named by --context (default: {_DEFAULT_CONTEXT}). Running containers are not disturbed. Repeat the command "
+        "after a failure, to change settings, or to get the context on another machine."
+    ),
+)
+def init_command(
+    session: Session,
+    hosts: tuple[str, ...],
+    backup_dir: str | None,
+    backup_every: float | None,
+    config_file: str | None,
+    advertise: tuple[str, ...],
+    is_confirmed: bool,
+) -> None:
+    """Create a cluster."""
+    from orca.cli.servers.commands import init_cluster, read_settings
+    from orca.cli.servers.node_settings import merged
+    from orca.errors import InvalidRequestError
+
+    changes = read_settings(config_file)
+    if backup_dir is not None:
+        if not backup_dir.startswith("/"):
+            raise InvalidRequestError(f"invalid --backup-dir {backup_dir!r}: expected an absolute path on the hosts")
+        changes = merged({"backup": {"every_hours": _BACKUP_HOURS}}, changes, {"backup": {"directory": backup_dir}})
+    if backup_every is not None:
+        changes = merged(changes, {"backup": {"every_hours": backup_every}})
+    name = session.context or session.console.environ.get("ORCA_CONTEXT") or _DEFAULT_CONTEXT
+    init_cluster(session.console, hosts, name, changes, advertise, is_confirmed=is_confirmed)
+    if "backup" in changes:
+        session.console.note("backups need a recovery key; if you have none yet, run `orca backup key --new`")
+
+
+@subcommand(
+    "upgrade",
+    argument("hosts", nargs=-1, metavar="[USER@HOST...]"),
+    option(
+        "--timeout",
+        "timeout_s",
+        type=click.IntRange(10, 3600),
+        default=120,
+        metavar="SECONDS",
+        help="Time for each node to become healthy (default: 120).",
+    ),
+    _YES,
+    more=(
+        "Installs this build of Orca on every host of the current context, or on the named hosts, and restarts one "
+        "node at a time while the cluster is healthy. Containers keep running and the ingress ports stay open. A node "
+        "that fails to start returns to its previous release, and the upgrade stops. Repeat the command to continue."
+    ),
+)
+def upgrade_command(session: Session, hosts: tuple[str, ...], timeout_s: int, is_confirmed: bool) -> None:
+    """Upgrade a cluster."""
+    from orca.cli.servers.commands import upgrade_nodes
+
+    upgrade_nodes(session, hosts, timeout_s, is_confirmed=is_confirmed)

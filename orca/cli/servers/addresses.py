@@ -1,0 +1,89 @@
+"""Choose the address at which the other nodes reach each host, and explain blocked ports. No I/O."""
+
+from collections.abc import Collection, Mapping, Sequence
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_interface, ip_network
+from typing import NamedTuple
+
+from orca.errors import InvalidRequestError, NotAvailableError, Problem
+
+
+class Probe(NamedTuple):
+    """An attempt of the host `source` to reach the host `target`. `port` has the form `6881/tcp`."""
+
+    source: str
+    target: str
+    address: str
+    port: str
+
+
+class Advertised(NamedTuple):
+    """The values of `--advertise`: networks to choose from, and addresses by host name."""
+
+    networks: tuple[IPv4Network | IPv6Network, ...]
+    by_host: dict[str, str]
+
+
+def parse_advertised(texts: Sequence[str], hosts: Collection[str]) -> Advertised:
+    """Parse each `CIDR` or `HOST=IP`. Raises InvalidRequestError."""
+    networks, by_host = [], {}
+    for text in texts:
+        host, _, address = text.rpartition("@")[2].rpartition("=")
+        if host and host not in hosts:
+            raise InvalidRequestError(f"invalid --advertise {text!r}: the hosts are {', '.join(hosts)}")
+        try:
+            if host:
+                by_host[host] = str(ip_address(address))
+            else:
+                networks.append(ip_network(address, strict=False))
+        except ValueError as error:
+            raise InvalidRequestError(
+                f"invalid --advertise {text!r}: expected a network such as 10.0.0.0/24, or HOST=IP"
+            ) from error
+    return Advertised(tuple(networks), by_host)
+
+
+def candidate_addresses(
+    host: str, interfaces: Sequence[str], ssh_address: str, wanted: Advertised, *, is_alone: bool
+) -> list[str]:
+    """Return the addresses to try, the best first. Raises InvalidRequestError.
+
+    Private IPv4 addresses are best, unless no other host can test them; next is the one that SSH reached.
+    """
+    if host in wanted.by_host:
+        return [wanted.by_host[host]]
+    own = [ip_interface(one).ip for one in interfaces]
+    allowed = [one for one in own if not wanted.networks or any(one in network for network in wanted.networks)]
+    if not allowed:
+        raise InvalidRequestError(
+            f"{host} has no address to advertise; it has: {', '.join(interfaces) or 'none'}",
+            hint=f"name one with --advertise {host}=IP",
+        )
+    allowed.sort(key=lambda one: (one.version, one.is_global and not is_alone, str(one) != ssh_address))
+    return list(map(str, allowed))
+
+
+def choose_addresses(candidates: Mapping[str, Sequence[str]], failed: Sequence[Probe]) -> dict[str, str]:
+    """Return each host's best address without a failed probe. Raises NotAvailableError if a host has none."""
+
+    def best(host: str) -> str:
+        return min(candidates[host], key=[one.address for one in failed if one.target == host].count)
+
+    chosen = {host: best(host) for host in candidates}
+    blocked: dict[tuple[str, str], list[str]] = {}
+    for one in failed:
+        if one.address == chosen[one.target]:
+            blocked.setdefault((one.source, one.target), []).append(one.port)
+    if not blocked:
+        return chosen
+    (source, target), ports = next(iter(blocked.items()))
+    number, protocol = ports[0].split("/")
+    raise NotAvailableError(
+        "ports between the hosts are blocked",
+        problems=tuple(
+            Problem(message=f"{one} ({chosen[one]}) cannot reach {other} ({chosen[other]}) on {', '.join(closed)}")
+            for (one, other), closed in blocked.items()
+        ),
+        hint=f"allow them in the firewalls of the hosts and their provider, for example with `ufw allow from "
+        f"{chosen[source]} to any port {number} proto {protocol}` on {target}, or choose other addresses with "
+        "--advertise; then repeat the command",
+    )

@@ -1,0 +1,193 @@
+"""Turn hosts into the nodes of one cluster: the steps that `orca init` and `orca nodes add` share."""
+
+import time
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
+
+from orca.cli.console import Console
+from orca.cli.node_options import apply_node_options, parse_node_arguments
+from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_addresses
+from orca.cli.servers.connection import Connection, HostStepError
+from orca.cli.servers.hosts import ask_node, on_each, read_state, take_over
+from orca.cli.servers.join_plan import node_names
+from orca.cli.servers.node_settings import Settings, config_of, inherited, merged, parse_settings, render_settings
+from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports
+from orca.cli.servers.prerequisites import packages_to_install
+from orca.cli.servers.release_archive import pack_release
+from orca.cli.servers.remote import daemon, enrollment, ports, releases
+from orca.cli.servers.remote.daemon import NodeState
+from orca.config import NodeConfig
+from orca.errors import ConflictError, NotAvailableError
+from orca.model.core_api_view import StatusReply
+from orca.model.member_view import MemberState
+from orca.model.quorum_view import QuorumReply
+from orca.version import VERSION
+
+_ADMIN_GROUP: Final = "orca"
+_TOKEN_S: Final = 600
+_MEMBERS_S: Final = 180.0
+_POLL_S: Final = 0.5
+
+
+class ClusterSetup:
+    """Plans and performs the setup of the `named` hosts. Methods raise OrcaError.
+
+    `hosts` also has other members, to test the ports with. The first of them is a member or creates the cluster.
+    `changes` are settings for the named hosts; a new node takes its others from the first host.
+    """
+
+    def __init__(
+        self,
+        console: Console,
+        hosts: Sequence[Connection],
+        named: Collection[Connection],
+        states: dict[str, NodeState],
+        changes: Settings,
+    ) -> None:
+        self._console, self._hosts, self._states = console, hosts, states
+        self._first, first = hosts[0], states[hosts[0].label]
+        self._named = [host for host in hosts if host in named]
+        self._new = [host for host in self._named if not states[host.label].is_running]
+        if self._new and first.is_running and first.version != VERSION:
+            raise ConflictError(
+                f"{self._first.label} runs Orca {first.version}, but this is {VERSION}",
+                hint="use the cluster's version, or run `orca upgrade` first",
+            )
+        self._release = pack_release()
+        members = ask_node(self._first, "/v1/quorum", QuorumReply).members if first.is_running else ()
+        self._names = node_names(states, {host.label: host.survey for host in hosts}, [one.name for one in members])
+        self._settings = {host: self._wanted_settings(host, changes) for host in hosts}
+        self._configs = {host: self._config(host) for host in hosts}
+        self._packages = {
+            host: packages_to_install(host.label, host.survey, needs_docker=self._configs[host].docker)
+            for host in self._new
+        }
+        for host in self._named:
+            if self._is_reconfigured(host) and not (states[host.label].config_file and states[host.label].unit):
+                raise ConflictError(
+                    f"cannot change the settings on {host.label}: its node has no unit with a configuration file",
+                    hint="run `orca system install --config FILE` there, with its other options",
+                )
+        on_each([host for host in self._new if host.survey.python], self._check_ports_are_free)
+
+    def plan(self) -> list[str]:
+        """Describe every change; empty if there is none."""
+        lines = []
+        for host in self._named:
+            state, steps = self._states[host.label], []
+            if self._packages.get(host):
+                steps.append(f"install the packages {', '.join(self._packages[host])}")
+            if host in self._new:
+                action = "create the cluster" if host is self._first else "join the cluster"
+                steps.append(f"install Orca in {daemon.RELEASES / self._release.name}")
+                steps.append(f"start orca.service and {action} as the node {self._names[host.label]}")
+            if self._is_reconfigured(host):
+                steps.append(f"change {state.config_file} and reload the node")
+            if host.needs_password:
+                group = self._configs[host].api.admin_group
+                steps.append(f"add {host.user} to the group {group}, which controls the cluster without a password")
+            if steps:
+                lines += [f"{host.label} ({host.survey.system}):", *(f"  {step}" for step in steps)]
+        return lines
+
+    def perform(self, advertised: Advertised, remember: Callable[[Connection, NodeState], None]) -> None:
+        """Make the changes. `remember` receives each named host as soon as its node runs."""
+        on_each(self._new, self._install_packages)
+        take_over(self._hosts, self._states)
+        on_each(self._new, self._check_ports_are_free)
+        addresses = self._check_ports(advertised)
+        on_each(self._new, self._install_release)
+        for host in self._named:
+            config = self._configs[host]
+            host.call(
+                enrollment.prepare, config.backup.directory, config.api.admin_group, host.user * host.needs_password
+            )
+            if host in self._new:
+                self._start(host, addresses[host.label])
+            elif self._is_reconfigured(host):
+                self._console.note(f"{host.label}: reloading with the new settings")
+                host.call(enrollment.reconfigure, render_settings(self._settings[host]))
+            self._states[host.label] = host.call(enrollment.finish)
+            remember(host, self._states[host.label])
+        self._console.note("waiting until the nodes are ready")
+        ends_at = time.monotonic() + _MEMBERS_S
+        while problem := next(filter(None, map(self._why_not_ready, self._named)), ""):
+            if time.monotonic() > ends_at:
+                raise NotAvailableError(problem, hint="see `orca doctor`, and `journalctl -u orca` on that host")
+            time.sleep(_POLL_S)
+
+    def _present_settings(self, host: Connection) -> Settings:
+        state = self._states[host.label]
+        return parse_settings(state.config.encode(), f"{host.label}:{state.config_file}")
+
+    def _wanted_settings(self, host: Connection, changes: Settings) -> Settings:
+        if host not in self._named:
+            return self._present_settings(host)
+        base = inherited(self._present_settings(self._first)) if host in self._new else {}
+        access = {"api": {"admin_group": _ADMIN_GROUP}} if host.needs_password else {}
+        return merged(access, base, self._present_settings(host), changes)
+
+    def _config(self, host: Connection) -> NodeConfig:
+        values = parse_node_arguments(self._states[host.label].arguments)
+        values |= dict.fromkeys(("rpc", "rpc_key_file", "agent_key_file"))  # these need files on the host
+        return apply_node_options(config_of(self._settings[host]), values)
+
+    def _is_reconfigured(self, host: Connection) -> bool:
+        return host not in self._new and self._settings[host] != self._present_settings(host)
+
+    def _install_packages(self, host: Connection) -> None:
+        if packages := self._packages[host]:
+            self._console.note(f"{host.label}: installing {', '.join(packages)}")
+            host.install_packages(packages)
+
+    def _check_ports_are_free(self, host: Connection) -> None:
+        if not self._states[host.label].has_data:  # the tunnel of a stopped node stays up
+            host.call(ports.check_free, listening_ports(self._configs[host]))
+
+    def _check_ports(self, advertised: Advertised) -> dict[str, str]:
+        def candidates_of(host: Connection) -> list[str]:
+            if host not in self._new:
+                return [self._states[host.label].address]
+            found, is_alone = host.call(ports.interfaces), len(self._hosts) == 1
+            return candidate_addresses(host.destination.host, found, host.ssh_address, advertised, is_alone=is_alone)
+
+        self._console.note("testing the ports between the hosts")
+        candidates = on_each(self._hosts, candidates_of)
+        wanted = {one.label: cluster_ports(self._configs[one], is_running=one not in self._new) for one in self._hosts}
+        return choose_addresses(candidates, failed_probes(self._hosts, candidates, wanted))
+
+    def _install_release(self, host: Connection) -> None:
+        self._console.note(f"{host.label}: installing Orca {self._release.name}")
+        if self._configs[host].docker and not self._configs[host].docker_url:
+            host.call(enrollment.start_docker)
+        host.call(releases.install, *self._release)
+
+    def _start(self, host: Connection, address: str) -> None:
+        name = self._names[host.label]
+        node = (self._release.name, name, address, render_settings(self._settings[host]))
+        if host is self._first:
+            self._console.note(f"{host.label}: creating the cluster as {name} at {address}")
+            host.call(enrollment.create_cluster, *node, [one.survey.identity for one in self._hosts])
+            return
+        self._console.note(f"{host.label}: joining as {name} at {address}")
+        if self._states[host.label].has_unit:
+            host.call(enrollment.start_node, *node)  # a token needs a quorum, which may need this node
+            return
+        token = self._first.call(daemon.call_api, "/v1/tokens", {"ttl_s": _TOKEN_S, "note": f"for {name}"})
+        host.call(enrollment.join_cluster, *node, read_state(self._first).cluster, token["peer"], token["token"])
+
+    def _why_not_ready(self, host: Connection) -> str:
+        try:
+            quorum, status = ask_node(host, "/v1/quorum", QuorumReply), ask_node(host, "/v1/status", StatusReply)
+        except HostStepError as error:
+            return error.message
+        alive = {one.id for one in quorum.members if one.state is MemberState.ALIVE}
+        facts = {str(one.facts.id): one.facts for one in status.nodes if one.facts.id in alive}
+        for other in self._named:
+            if (seen := facts.get(self._states[other.label].node)) is None:
+                return f"{host.label} does not see {other.label} as a live member"
+            has_docker = any(one.kind.value == "docker" and one.is_available for one in seen.runtimes)
+            if other in self._new and self._configs[other].docker and not has_docker:
+                return f"the node on {other.label} cannot use Docker"
+        lacks_voters = len(self._named) == len(quorum.members) and self._new and quorum.voters_alive < quorum.wanted
+        return f"{host.label} sees no leader, or too few voters" if quorum.leader is None or lacks_voters else ""

@@ -1,0 +1,164 @@
+"""The bodies of `orca init`, `orca nodes add` and `orca upgrade`: from arguments and contexts to hosts, and back."""
+
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from orca.cli.console import Console
+from orca.cli.parser_and_dispatch import Session, run_without_loop
+from orca.cli.servers.addresses import parse_advertised
+from orca.cli.servers.cluster_setup import ClusterSetup
+from orca.cli.servers.connection import Connection
+from orca.cli.servers.hosts import confirm, connect_all, on_each, read_state
+from orca.cli.servers.join_plan import check_can_join, choose_first_host
+from orca.cli.servers.node_settings import Settings, check_shared, parse_settings
+from orca.cli.servers.release_archive import pack_release
+from orca.cli.servers.remote.daemon import DATA_DIR, NodeState
+from orca.cli.servers.rolling_upgrade import upgrade_cluster
+from orca.cli.servers.upgrade_plan import DOWN_HINT
+from orca.client.contexts import Contexts, ContextStore, SavedContext, SavedNode, check_context_name
+from orca.client.node_discovery import SOCKET_NAME
+from orca.client.ssh import SshDestination, parse_destination
+from orca.errors import ConflictError, ForbiddenError, InvalidConfigError, InvalidRequestError, NodeUnreachableError
+
+
+def read_settings(config_file: str | None) -> Settings:
+    """Read the file of `--config`. Raises InvalidConfigError."""
+    if config_file is None:
+        return {}
+    try:
+        settings = parse_settings(Path(config_file).read_bytes(), config_file)
+    except OSError as error:
+        raise InvalidConfigError(f"cannot read {config_file}: {error.strerror}") from error
+    check_shared(settings, config_file)
+    return settings
+
+
+def init_cluster(
+    console: Console,
+    texts: Sequence[str],
+    name: str,
+    changes: Settings,
+    advertise: Sequence[str],
+    *,
+    is_confirmed: bool,
+) -> None:
+    """Create a cluster or finish creating it, and save it as the context `name`."""
+    check_context_name(name)
+    destinations = [parse_destination(text) for text in texts]
+    advertised = parse_advertised(advertise, [one.host for one in destinations])
+    store = ContextStore(console.environ)
+    existing = store.load().contexts.get(name)
+
+    def remember(host: Connection, state: NodeState) -> None:
+        def select(saved: Contexts) -> None:
+            if name not in saved.contexts:
+                saved.contexts[name] = SavedContext(node=node.address, cluster=state.cluster, nodes=(node,))
+            saved.current = name
+
+        node = _saved_node(host, state)
+        store.change(select)
+        store.remember_node(name, node)
+
+    with ExitStack() as stack:
+        hosts = connect_all(stack, console, destinations)
+        states = on_each(hosts, read_state)
+        first = choose_first_host(states, {host.label: host.survey for host in hosts})
+        if existing and not (
+            existing.node.startswith("ssh://") and existing.cluster == (states[first].cluster or None)
+        ):
+            raise ConflictError(
+                f"the context {name} already exists, for {existing.node}",
+                hint="extend that cluster with `orca nodes add`, choose another name with --context NAME, or run "
+                f"`orca context rm {name}`",
+            )
+        setup = ClusterSetup(console, sorted(hosts, key=lambda host: host.label != first), hosts, states, changes)
+        if plan := setup.plan():
+            confirm(console, plan, is_confirmed=is_confirmed)
+        setup.perform(advertised, remember)
+    _report(console, name, hosts, states)
+    console.note(f"the current context is now {name}; next, run `orca deploy` in your project")
+    for variable in ("ORCA_NODE", "ORCA_CONTEXT", "ORCA_DATA_DIR"):
+        if console.environ.get(variable, "") not in {"", name}:
+            console.note(f"warning: ${variable} overrides the current context; unset it", "yellow")
+
+
+def add_nodes(
+    session: Session, texts: Sequence[str], changes: Settings, advertise: Sequence[str], *, is_confirmed: bool
+) -> None:
+    """Add hosts to the selected cluster."""
+    console, store = session.console, ContextStore(session.console.environ)
+    destinations = [parse_destination(text) for text in texts]
+    advertised = parse_advertised(advertise, [one.host for one in destinations])
+    cluster, members = _members(
+        session, "save one by running `orca init USER@HOST...` with the cluster's present hosts"
+    )
+    with ExitStack() as stack:
+        named = connect_all(stack, console, destinations)
+        states = on_each(named, read_state)
+        check_can_join(states, cluster)
+        hosts = list(named)
+        for member in (one for one in members if one not in destinations):
+            try:
+                (host,) = connect_all(stack, console, [member])
+            except (NodeUnreachableError, ForbiddenError) as error:
+                console.note(f"warning: not testing the ports of a member: {error.message}", "yellow")
+                continue
+            state = read_state(host)
+            if state.is_running and state.cluster == cluster and state not in states.values():
+                hosts.append(host)
+                states[host.label] = state
+        hosts.sort(key=lambda host: not states[host.label].is_running)
+        if not states[hosts[0].label].is_running:
+            raise NodeUnreachableError("cannot log in as root on any running member of the cluster")
+        setup = ClusterSetup(console, hosts, named, states, changes)
+        if plan := setup.plan():
+            confirm(console, plan, is_confirmed=is_confirmed)
+        setup.perform(advertised, lambda host, state: store.remember_node(session.context, _saved_node(host, state)))
+    _report(console, session.context, named, states)
+
+
+def upgrade_nodes(session: Session, texts: Sequence[str], timeout_s: float, *, is_confirmed: bool) -> None:
+    """Upgrade the cluster on the named hosts, or else the selected one."""
+    console, cluster, destinations = session.console, "", [parse_destination(text) for text in texts]
+    if not destinations:
+        cluster, destinations = _members(session, "name the host of every node: orca upgrade USER@HOST...")
+    release = pack_release()
+    with ExitStack() as stack:
+        try:
+            hosts = connect_all(stack, console, destinations)
+        except NodeUnreachableError as error:
+            error.hint = f"nothing changed; {DOWN_HINT}"
+            raise
+        if cluster:
+            check_can_join({label: one for label, one in on_each(hosts, read_state).items() if one.cluster}, cluster)
+        upgraded = upgrade_cluster(console, hosts, release, timeout_s, is_confirmed=is_confirmed)
+    if console.as_json:
+        console.data({"release": release.name, "upgraded": upgraded})
+    else:
+        console.line(f"every node {'now' if upgraded else 'already'} runs Orca {release.name}", "green")
+
+
+def _members(session: Session, hint: str) -> tuple[str, list[SshDestination]]:
+    """Return the ID of the selected cluster and the SSH destinations of its nodes."""
+    if not (session.context and (session.node or "").startswith("ssh://")):
+        raise InvalidRequestError("this command needs a context with SSH addresses", hint=hint)
+    cluster = run_without_loop(session.reads().status()).cluster  # this also refreshes the context's nodes
+    saved = ContextStore(session.console.environ).load().contexts[session.context]
+    addresses = [one.address for one in saved.nodes] or [saved.node]
+    return cluster, [parse_destination(urlsplit(one).netloc) for one in addresses if one.startswith("ssh://")]
+
+
+def _saved_node(host: Connection, state: NodeState) -> SavedNode:
+    path = "" if state.data_dir == str(DATA_DIR) else f"{state.data_dir}/{SOCKET_NAME}"
+    return SavedNode(address=host.destination.url + path, id=state.node, name=state.name)
+
+
+def _report(console: Console, context: str, hosts: Sequence[Connection], states: dict[str, NodeState]) -> None:
+    nodes = [_saved_node(host, states[host.label]) for host in hosts]
+    if console.as_json:
+        console.data({"cluster": states[hosts[0].label].cluster, "context": context, "nodes": nodes})
+        return
+    for node in nodes:
+        console.line(f"{node.name} is ready at {node.address}", "green")

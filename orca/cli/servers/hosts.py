@@ -1,0 +1,74 @@
+"""Connect to several hosts, confirm a plan, and run a step on all of them."""
+
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from typing import Final, TypeVar
+
+import msgspec
+
+from orca.cli.console import Console
+from orca.cli.servers.connection import Connection
+from orca.cli.servers.remote import daemon, session
+from orca.cli.servers.remote.daemon import NodeState
+from orca.cli.text_layout import clean
+from orca.client.ssh import SshDestination
+from orca.errors import ConflictError, InvalidRequestError
+
+T = TypeVar("T")
+_PARALLEL_MAX: Final = 16
+
+
+def connect_all(stack: ExitStack, console: Console, destinations: Iterable[SshDestination]) -> list[Connection]:
+    """Return one connection for each distinct host. They are opened in turn, because ssh and sudo may prompt."""
+    hosts: dict[str, Connection] = {}
+    for destination in dict.fromkeys(destinations):
+        console.note(f"{destination}: checking")
+        host = Connection(destination)
+        stack.callback(host.close)
+        host.log_in()
+        first = hosts.setdefault(host.survey.instance, host)
+        if first is not host:
+            console.note(f"{host.label}: is the same host as {first.label}")
+    return list(hosts.values())
+
+
+def on_each(hosts: Sequence[Connection], step: Callable[[Connection], T]) -> dict[str, T]:
+    """Run `step` on all hosts at once, and return the results by label. Raises the first error once all have ended."""
+    with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
+        running = {host.label: pool.submit(step, host) for host in hosts}
+    return {label: future.result() for label, future in running.items()}
+
+
+def read_state(host: Connection) -> NodeState:
+    """Describe the host's node, if it has one."""
+    return host.call(daemon.node_state) if host.survey.python else NodeState()
+
+
+def take_over(hosts: Sequence[Connection], planned: dict[str, NodeState]) -> None:
+    """Shut other commands out of the hosts. Raises ConflictError if one changed a host since the plan was made."""
+    on_each(hosts, lambda host: host.call(session.take_over))
+    for label, state in on_each(hosts, read_state).items():
+        if state != planned[label]:
+            raise ConflictError(f"the node on {label} is not as it was when it was checked", hint="repeat the command")
+
+
+def ask_node(host: Connection, path: str, reply: type[T]) -> T:
+    """Read from the API of the host's node."""
+    return msgspec.convert(host.call(daemon.call_api, path), reply)
+
+
+def confirm(console: Console, plan: Sequence[str], *, is_confirmed: bool) -> None:
+    """Show the plan and ask whether to go on. Raises InvalidRequestError."""
+    is_asked = not is_confirmed and sys.stdin.isatty()
+    for line in plan:
+        (console.problem if is_asked else console.note)(clean(line))
+    if is_confirmed:
+        return
+    if not is_asked:
+        raise InvalidRequestError("cannot ask for confirmation without a terminal; nothing changed", hint="add --yes")
+    console.err.write("Continue? [y/N] ")
+    console.err.flush()
+    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+        raise InvalidRequestError("aborted; nothing changed")

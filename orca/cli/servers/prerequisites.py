@@ -1,0 +1,73 @@
+"""What a host lacks, and the system packages that provide it. No I/O."""
+
+from typing import Final, NamedTuple
+
+from orca.errors import InvalidRequestError
+
+_DOCKER_PACKAGES: Final = {
+    "debian 12": ("docker.io", "apparmor", "ca-certificates"),
+    "debian 13": ("docker.io", "docker-cli", "docker-buildx", "apparmor", "ca-certificates"),
+    "ubuntu 24.04": ("docker.io", "docker-buildx", "apparmor", "ca-certificates"),
+}
+"""Its keys are the supported systems."""
+_PACKAGES: Final = {
+    "python": ("python3-venv", "ca-certificates"),
+    "git": ("git",),
+    "ip": ("iproute2",),
+    "iptables": ("iptables",),
+    "rsync": ("rsync",),
+    "wg": ("wireguard-tools",),
+    "wireguard": ("wireguard-go",),
+}
+_DESCRIPTIONS: Final = {
+    "python": "Python 3.11 or later with venv",
+    "docker": "Docker",
+    "ip": "iproute2",
+    "wg": "wireguard-tools",
+    "wireguard": "the WireGuard kernel module or wireguard-go",
+}
+
+
+class Survey(NamedTuple):
+    """The output of `survey.sh`.
+
+    `instance` differs between any two running hosts. `missing` lists prerequisites, and `unfinished` the packages of an
+    interrupted installation, both separated by spaces.
+    """
+
+    system: str = ""
+    hostname: str = ""
+    machine_id: str = ""
+    instance: str = ""
+    python: str = ""
+    missing: str = ""
+    unfinished: str = ""
+
+    @property
+    def identity(self) -> str:
+        """Identifies the host across reboots."""
+        return f"{self.machine_id} {self.hostname}"
+
+
+def parse_survey(text: str) -> Survey:
+    """Parse the output of `survey.sh`, ignoring any other lines."""
+    pairs = (line.partition("=") for line in text.splitlines())
+    return Survey(**{key: value.strip() for key, _, value in pairs if key in Survey._fields})
+
+
+def packages_to_install(host: str, survey: Survey, *, needs_docker: bool) -> tuple[str, ...]:
+    """Return the packages that the host lacks. Raises InvalidRequestError if Orca cannot install them."""
+    missing = [one for one in survey.missing.split() if needs_docker or one != "docker"]
+    if "systemd" in missing:
+        raise InvalidRequestError(
+            f"{host} does not run systemd", hint="install Orca there by hand, and run it from your init system"
+        )
+    if missing and survey.system not in _DOCKER_PACKAGES:
+        raise InvalidRequestError(
+            f"{host} runs {survey.system} and lacks: {'; '.join(_DESCRIPTIONS.get(one, one) for one in missing)}",
+            hint="install these and try again; Orca installs packages only on Debian 12 and 13 and Ubuntu 24.04",
+        )
+    packages = survey.unfinished.split()
+    for one in missing:
+        packages += _DOCKER_PACKAGES[survey.system] if one == "docker" else _PACKAGES[one]
+    return tuple(dict.fromkeys(packages))

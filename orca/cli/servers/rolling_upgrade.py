@@ -1,0 +1,80 @@
+"""Move every node to the client's release, one at a time."""
+
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from orca.cli.console import Console
+from orca.cli.servers.connection import Connection, HostStepError
+from orca.cli.servers.hosts import ask_node, confirm, on_each, read_state, take_over
+from orca.cli.servers.release_archive import Release
+from orca.cli.servers.remote import trial
+from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk, service_regression
+from orca.errors import ConflictError, NotAvailableError
+from orca.model.core_api_view import StatusReply
+from orca.model.node import NodeAvailability
+from orca.model.quorum_view import QuorumReply
+from orca.version import VERSION
+
+_POLL_S: Final = 0.5
+
+
+def upgrade_cluster(
+    console: Console, hosts: Sequence[Connection], release: Release, timeout_s: float, *, is_confirmed: bool
+) -> list[str]:
+    """Upgrade the nodes that do not run `release` yet, and return their names. Raises OrcaError."""
+    states = on_each(hosts, read_state)
+    check_hosts(states, VERSION)
+    quorum = ask_node(hosts[0], "/v1/quorum", QuorumReply)
+    check_members(states, quorum)
+    outdated = [host for host in hosts if states[host.label].release != release.name]
+    outdated.sort(key=lambda host: states[host.label].node == quorum.leader)  # for only one election
+    if not outdated:
+        return []
+    plan = [f"Upgrade to Orca {release.name}, in this order; containers keep running:"]
+    for host in outdated:
+        state = states[host.label]
+        plan.append(f"  {state.name} ({host.label}), from {state.release or state.version}")
+    if quorum.wanted < 3:
+        plan.append("The cluster has one voter, so it accepts no changes while that node restarts.")
+    confirm(console, plan, is_confirmed=is_confirmed)
+    take_over(hosts, states)
+
+    def stage(host: Connection) -> int:
+        console.note(f"{host.label}: installing Orca {release.name}")
+        return host.call(trial.stage, *release)
+
+    oldest_schema = min(on_each(outdated, stage).values())
+    before = ask_node(hosts[0], "/v1/status", StatusReply)
+    if oldest_schema == 1 and len(hosts) > 1 and any(n.availability is NodeAvailability.ACTIVE for n in before.nodes):
+        raise ConflictError(
+            "the first release of Orca would replace the replicas of a node that restarts",
+            hint="run `orca cordon NODE` for every node, upgrade, and then run `orca uncordon NODE`",
+        )
+    _wait_until_healthy(console, hosts, before, timeout_s)
+    for host in outdated:
+        console.note(f"{host.label}: restarting the node")
+        host.call(trial.switch, release.name, timeout_s)
+        _wait_until_healthy(console, hosts, before, timeout_s)
+        console.note(f"{host.label}: upgraded")
+    return [states[host.label].name for host in outdated]
+
+
+def _wait_until_healthy(console: Console, hosts: Sequence[Connection], before: StatusReply, timeout_s: float) -> None:
+    def problem_on(host: Connection) -> str:
+        try:
+            risk = quorum_risk(ask_node(host, "/v1/quorum?from_leader=true", QuorumReply))
+            return risk or service_regression(before, ask_node(host, "/v1/status", StatusReply))
+        except HostStepError as error:
+            return error.message
+
+    ends_at, shown = time.monotonic() + timeout_s, ""
+    while problem := next(filter(None, on_each(hosts, problem_on).values()), ""):
+        if time.monotonic() > ends_at:
+            raise NotAvailableError(
+                f"stopped the upgrade: {problem}",
+                hint="see `orca doctor`, then repeat the command; nodes of both releases work together meanwhile",
+            )
+        if problem != shown:
+            console.note(f"waiting: {(shown := problem)}")
+        time.sleep(_POLL_S)

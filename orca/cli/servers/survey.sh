@@ -1,0 +1,29 @@
+# Describe this host as KEY=VALUE lines, and change nothing. It may not have Python yet.
+has() { command -v "$1" >/dev/null 2>&1; }
+
+[ -r /etc/os-release ] && . /etc/os-release
+echo "system=${ID:-$(uname -s)} ${VERSION_ID:-}"
+echo "hostname=$(uname -n)"
+echo "machine_id=$(cat /etc/machine-id 2>/dev/null)"
+# Cloned machines share a machine ID, and containers a boot ID.
+echo "instance=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
+
+python=''
+for one in python3 python3.14 python3.13 python3.12 python3.11 /opt/orca/.venv/bin/python; do
+  if "$one" -I -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+    python=$(command -v "$one")
+    break
+  fi
+done
+echo "python=$python"
+
+missing=''
+[ -d /run/systemd/system ] || missing="$missing systemd"
+"$python" -I -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python"
+has dockerd || [ -S /var/run/docker.sock ] || [ -e /snap/bin/docker ] || missing="$missing docker"
+for one in git ip iptables rsync wg; do
+  has "$one" || missing="$missing $one"
+done
+[ -d /sys/module/wireguard ] || modprobe -n wireguard 2>/dev/null || has wireguard-go || missing="$missing wireguard"
+echo "missing=$missing"
+echo "unfinished=$(cat /var/cache/orca-packages 2>/dev/null)"
