@@ -12,6 +12,7 @@ from node.api.authentication import ConnectionAuth, is_for_git
 from node.api.caller import Caller
 from node.api.error_responses import known_error
 from node.api.meta_endpoints import MetaEndpoints
+from node.api.older_clients import for_client
 from node.api.peer_client import PeerClients
 from node.api.permissions import Permission, authorize, subject_of
 from node.api.query_param_types import Consistency, ReadQuery
@@ -142,7 +143,7 @@ class Dispatcher:
         call.body = await _read_body(call.request, route)
         if isinstance(call.query, ReadQuery) and call.query.consistency is Consistency.LINEARIZABLE:
             await self.reader.catch_up()
-        return _as_reply(await route.handler(call), route)
+        return _as_reply(await route.handler(call), route, call.request)
 
     def _audit_rejection(self, rule: Permission | None, caller: Caller, subject: str, error: OrcaError) -> None:
         """Audit a change that was rejected here; the state machine audits those that reach the log.
@@ -164,10 +165,10 @@ def _accepts_method(route: Route, method: str) -> bool:
     return method == route.method or (method == "HEAD" and route.method == "GET" and route.is_buffered)
 
 
-def _as_reply(result: Result, route: Route) -> Reply:
+def _as_reply(result: Result, route: Route, request: Request) -> Reply:
     if isinstance(result, (Response, StreamResponse, Upgrade)):
         return result
-    return json_response(result, route.status)
+    return json_response(for_client(request, result), route.status)
 
 
 async def _read_body(request: Request, route: Route) -> msgspec.Struct:

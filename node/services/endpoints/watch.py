@@ -9,6 +9,7 @@ import msgspec
 import trio
 
 from node.api.caller import Caller
+from node.api.older_clients import for_client
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import WatchQuery
 from node.api.routing import Call, NoBody, route
@@ -18,7 +19,7 @@ from node.core.observed_state_watch import WatchedObservedTable
 from node.core.open_alerts import AlertSource, with_alerts
 from node.services.queries import ServiceQueries
 from node.workloads.stale_status import seen_by, without_ages
-from orca.http import StreamResponse
+from orca.http import Request, StreamResponse
 from orca.model.core_api_view import ServicesReply, ServiceView
 from orca.model.ids import ServiceId
 
@@ -47,9 +48,11 @@ class WatchEndpoints:
     )
     async def watch_services(self, call: Call[WatchQuery, NoBody]) -> StreamResponse:
         """Services that do not exist are omitted from the stream."""
-        return sse_response(partial(self._services, call.caller, call.query.service))
+        return sse_response(partial(self._services, call.request, call.caller, call.query.service))
 
-    async def _services(self, caller: Caller, only: tuple[ServiceId, ...]) -> AsyncGenerator[bytes, None]:
+    async def _services(
+        self, request: Request, caller: Caller, only: tuple[ServiceId, ...]
+    ) -> AsyncGenerator[bytes, None]:
         told: tuple[ServiceView, ...] | None = None
         seen = self.observed.changes
         said_at = trio.current_time()
@@ -61,7 +64,7 @@ class WatchEndpoints:
             shown = without_ages(reply.services)
             if shown != told:
                 told = shown
-                yield sse_message("services", reply)
+                yield sse_message("services", for_client(request, reply))
                 said_at = trio.current_time()
             await trio.sleep(PAUSE_S)
             changed = await wait_or_keep_alive(partial(self._wait_change, seen, alerts_seen), said_at)
