@@ -128,9 +128,14 @@ async def history_command(session: Session, name: str) -> None:
 async def version_command(session: Session) -> None:
     """Show the client and node versions."""
     from orca.cli import response_tables
-    from orca.commands.version import versions
+    from orca.commands.version import Versions, versions
+    from orca.errors import NodeUnreachableError, UnauthorizedError
+    from orca.version import VERSION
 
-    found = await versions(session.reads())
+    try:
+        found = await versions(session.reads())
+    except (NodeUnreachableError, UnauthorizedError) as error:  # from choosing a context's node
+        found = Versions(client=VERSION, address=session.node or "", problem=error.message)
     if session.console.as_json:
         session.console.data(found)
     else:

@@ -170,8 +170,6 @@ def test_https_context_with_one_address_learns_the_others(laptop):
     saved = {"node": f"https://{second.host}:{second.api}", "token": token, "ca_file": ca}
     laptop.file.write_text(json.dumps({"contexts": {"prod": saved}, "current": "prod"}))
 
-    until(lambda: second.cli("--node", f"unix:{second.data}/api.sock", "ls").code == 0, "n2 is back", 60)
-
     def knows_both():
         laptop.run("orca", "version")
         return f"https://{third.host}:{third.api}" in laptop.file.read_text()
