@@ -1,6 +1,7 @@
-"""`orca model`: list and download the language model used by nodes on this host."""
+"""`orca model`: list and download the language model of this host's nodes, or of a cluster."""
 
 import importlib.util
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +16,9 @@ _MORE: Final = (
     "for `orca ask`. Nothing is downloaded automatically.\n\n`get` downloads SmolLM2 from Hugging Face and converts it "
     "for llama.cpp: 1.7B (a 3.4 GB download) if the host has about 3 GiB of memory or more, otherwise 360M (720 MB). "
     "To use another model, give a Hugging Face REPOSITORY (OWNER/NAME) and optionally one of its GGUF files, or a "
-    'local FOLDER (starting with "/" or ".") with the published model files.\n\nFrom their next request on, nodes '
+    'local FOLDER (starting with "/" or ".") with the published model files, or a local GGUF file.\n\n'
+    "`get` offers to install llama.cpp into the environment of Orca and, if the current context uses SSH, to --share. "
+    "--yes accepts both.\n\nFrom their next request on, nodes "
     "use the latest model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a "
     "specific GGUF file."
 )
@@ -27,14 +30,21 @@ _MORE: Final = (
     option(
         "--config", "config_file", metavar="FILE", help="The node's configuration, if it limits the model's memory."
     ),
+    option("--share/--local", "is_shared", default=None, help="get: for every node of the context, or for this host."),
+    option("--yes", "-y", "is_confirmed", is_flag=True, help="get: do not ask for confirmation."),
     more=_MORE,
 )
-def model_command(session: Session, words: tuple[str, ...], config_file: str | None) -> int:
+def model_command(
+    session: Session,
+    words: tuple[str, ...],
+    config_file: str | None,
+    is_shared: bool | None = None,
+    is_confirmed: bool = False,
+) -> int:
     """Dispatch an `orca model` subcommand."""
     from orca.cli.node_options import read_config
     from orca.errors import InvalidRequestError
     from orca.weights.memory import allowed_bytes, host_memory_bytes
-    from orca.weights.model_paths import models_dir
 
     console = session.console
     limit = allowed_bytes(read_config(config_file).ai.memory_bytes_max, host_memory_bytes())
@@ -43,7 +53,16 @@ def model_command(session: Session, words: tuple[str, ...], config_file: str | N
         case "ls" if not names:
             pass
         case "get" if len(names) <= 2:
-            _get(console, names, models_dir(console.environ), limit)
+            try:
+                if _offer_sharing(session, is_confirmed) if is_shared is None else is_shared:
+                    _share(session, names, is_confirmed)
+                    return 0
+                _offer_packages(console, names, is_confirmed, runs_here=True)
+                _get(console, names, limit)
+            except OSError as error:
+                raise InvalidRequestError(
+                    f"cannot access {error.filename or 'the model'}: {error.strerror or error}"
+                ) from error
         case _:
             text = " ".join(words)
             raise InvalidRequestError(
@@ -53,34 +72,86 @@ def model_command(session: Session, words: tuple[str, ...], config_file: str | N
     return 0
 
 
-def _get(console: "Console", names: list[str], folder: Path, memory_bytes_max: int) -> None:
-    from orca.errors import InvalidRequestError, NotAvailableError
-    from orca.weights.download import Source, default_source, get_model, import_folder
+def _agrees(console: "Console", question: str) -> bool:
+    if console.as_json or not sys.stdin.isatty():
+        return False
+    console.err.write(f"{question} [y/N] ")
+    console.err.flush()
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}
+
+
+def _local_path(names: list[str]) -> Path | None:
+    """Return the file or folder that `names` give, if they do. Raises OrcaError if it is no model."""
+    from orca.errors import NotFoundError
+    from orca.weights.download import check_gguf
+
+    if len(names) != 1 or not names[0].startswith(("/", ".")):
+        return None
+    path = Path(names[0])
+    if path.is_file():
+        check_gguf(path)
+    elif not path.is_dir():
+        raise NotFoundError(f"{path} is not a file or a directory")
+    return path
+
+
+def _offer_sharing(session: Session, is_confirmed: bool) -> bool:
+    session = session.in_context()
+    if not (session.context and (session.node or "").startswith("ssh://")):
+        return False
+    if is_confirmed or _agrees(session.console, f"Install the model on every node of {session.context}, not here?"):
+        return True
+    session.console.note(f"installing on this host only; use --share for the nodes of {session.context}")
+    return False
+
+
+def _share(session: Session, names: list[str], is_confirmed: bool) -> None:
+    from orca.cli.servers.model_sharing import share_model
+    from orca.weights.download import import_folder
+    from orca.weights.model_paths import models_dir
+
+    path = _local_path(names)
+    if path is not None and path.is_dir():
+        _offer_packages(session.console, names, is_confirmed, runs_here=False)
+        path = import_folder(path, models_dir(session.console.environ))
+    share_model(session.in_context(), path or names, is_confirmed=is_confirmed)
+
+
+def _offer_packages(console: "Console", names: list[str], is_confirmed: bool, *, runs_here: bool) -> None:
+    """Install what is missing, if the user agrees. Without llama.cpp, a model can still be downloaded."""
+    from orca.errors import NotAvailableError
     from orca.weights.model_paths import INSTALL
+    from orca.weights.runtime_packages import install_requirements, missing_requirements
 
-    for module in ("gguf", "huggingface_hub"):
-        if importlib.util.find_spec(module) is None:
-            raise NotAvailableError(f"{module} is not installed", hint=INSTALL)
-    given = names[0] if names else ""
-    try:
-        if given.startswith(("/", ".")) and len(names) == 1:
-            import_folder(Path(given), folder, memory_bytes_max)
-            return
-        repository, _, revision = given.partition("@")
-        file = names[1] if len(names) == 2 else ""
-        source = (
-            Source(repository=repository, revision=revision or "main", file=file)
-            if given
-            else default_source(memory_bytes_max)
-        )
-        if console.as_json or console.is_quiet or not console.err.isatty():
-            from huggingface_hub.utils import disable_progress_bars
+    path = _local_path(names)
+    tools = missing_requirements(("gguf", "huggingface_hub") if path is None else ("gguf",) if path.is_dir() else ())
+    missing = [*tools, *missing_requirements(("llama_cpp",) if runs_here else ())]
+    if missing and (is_confirmed or _agrees(console, f"Install {' '.join(missing)} into {sys.prefix}?")):
+        console.note(f"installing {' '.join(missing)}; this can take several minutes")
+        install_requirements(missing)
+    elif tools:
+        raise NotAvailableError(f"not installed: {' '.join(missing)}", hint=INSTALL)
 
-            disable_progress_bars()
-        console.note(f"downloading {source.repository}")
-        get_model(source, folder, memory_bytes_max)
-    except OSError as error:
-        raise InvalidRequestError(f"cannot access {error.filename or folder}: {error.strerror or error}") from error
+
+def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
+    from orca.weights.download import Source, default_source, get_model, import_file, import_folder
+    from orca.weights.model_paths import models_dir
+
+    folder = models_dir(console.environ)
+    if (path := _local_path(names)) is not None:
+        (import_folder if path.is_dir() else import_file)(path, folder, memory_bytes_max)
+        return
+    if names:
+        repository, _, revision = names[0].partition("@")
+        source = Source(repository=repository, revision=revision or "main", file="".join(names[1:]))
+    else:
+        source = default_source(memory_bytes_max)
+    if console.as_json or console.is_quiet or not console.err.isatty():
+        from huggingface_hub.utils import disable_progress_bars
+
+        disable_progress_bars()
+    console.note(f"downloading {source.repository}")
+    get_model(source, folder, memory_bytes_max)
 
 
 def _list(console: "Console", memory_bytes_max: int) -> None:

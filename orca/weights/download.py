@@ -120,6 +120,29 @@ def import_folder(given: Path, folder: Path, memory_bytes_max: float = math.inf)
         return _activate(target, memory_bytes_max)
 
 
+def check_gguf(given: Path) -> None:
+    """Raise InvalidRequestError unless `given` is a GGUF file, or OSError if it is unreadable."""
+    with given.open("rb") as file:
+        if given.suffix != ENDING or file.read(4) != b"GGUF":
+            raise InvalidRequestError(f"{given} is not a GGUF file", hint=f"give a {ENDING} file or a model's folder")
+
+
+def import_file(given: Path, folder: Path, memory_bytes_max: float = math.inf) -> Path:
+    """Like `get_model`, but copy the GGUF file `given` unless it is already in `folder`."""
+    check_gguf(given)
+    folder.mkdir(parents=True, exist_ok=True)
+    with _locked(folder):
+        target = folder / given.name
+        if not (target.exists() and target.samefile(given)):
+            part = target.with_suffix(".part")
+            try:
+                shutil.copyfile(given, part)
+                part.replace(target)
+            finally:
+                part.unlink(missing_ok=True)
+        return _activate(target, memory_bytes_max)
+
+
 def _convert_atomically(folder: Path, target: Path, name: str) -> None:
     """Convert the model and create `target` atomically."""
     part = target.with_suffix(".part")

@@ -10,7 +10,7 @@ from typing import Final
 from orca.weights.memory import needed_bytes
 
 ENDING: Final = ".gguf"
-INSTALL: Final = "in a clone of Orca: .ci/install-model"
+INSTALL: Final = "run `orca model get` in a terminal, or with --yes"
 """Hint for installing the language model's dependencies."""
 _SYSTEM_DIR: Final = Path("/var/cache/orca/models")
 

@@ -91,7 +91,7 @@ def add_nodes(
     console, store = session.console, ContextStore(session.console.environ)
     destinations = [parse_destination(text) for text in texts]
     advertised = parse_advertised(advertise, [one.host for one in destinations])
-    cluster, members = _members(
+    cluster, members = ssh_members(
         session, "save one by running `orca init USER@HOST...` with the cluster's present hosts"
     )
     with ExitStack() as stack:
@@ -123,7 +123,7 @@ def upgrade_nodes(session: Session, texts: Sequence[str], timeout_s: float, *, i
     """Upgrade the cluster on the named hosts, or else the selected one."""
     console, cluster, destinations = session.console, "", [parse_destination(text) for text in texts]
     if not destinations:
-        cluster, destinations = _members(session, "name the host of every node: orca upgrade USER@HOST...")
+        cluster, destinations = ssh_members(session, "name the host of every node: orca upgrade USER@HOST...")
     release = pack_release()
     with ExitStack() as stack:
         try:
@@ -140,7 +140,7 @@ def upgrade_nodes(session: Session, texts: Sequence[str], timeout_s: float, *, i
         console.line(f"every node {'now' if upgraded else 'already'} runs Orca {release.name}", "green")
 
 
-def _members(session: Session, hint: str) -> tuple[str, list[SshDestination]]:
+def ssh_members(session: Session, hint: str) -> tuple[str, list[SshDestination]]:
     """Return the ID of the selected cluster and the SSH destinations of its nodes."""
     if not (session.context and (session.node or "").startswith("ssh://")):
         raise InvalidRequestError("this command needs a context with SSH addresses", hint=hint)

@@ -1,11 +1,14 @@
 """Orca installed from a wheel, in a fresh environment that cannot see the checkout or the development tools."""
 
+import json
 import os
 import shutil
 import subprocess
 import sys
 import sysconfig
 import venv
+import zipfile
+from functools import partial
 from importlib.metadata import distribution
 from pathlib import Path
 
@@ -19,12 +22,15 @@ pytestmark = [
     pytest.mark.docker,
     pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze"),
 ]
+COMMIT = "0123456789" * 4
 
 
-def run(*command, cwd):
+def run(*command, cwd, code=0, **variables):
     environ = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    done = subprocess.run(command, cwd=cwd, env=environ, capture_output=True, text=True, timeout=240, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    done = subprocess.run(
+        command, cwd=cwd, env=environ | variables, input="", capture_output=True, text=True, timeout=240, check=False
+    )
+    assert done.returncode == code, done.stdout + done.stderr
     return done
 
 
@@ -37,6 +43,9 @@ def install_wheel(directory, environment):
             shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("__pycache__"))
         else:
             shutil.copy(ROOT / name, source)
+    (source / ".git").mkdir()
+    (source / ".git/HEAD").write_text("ref: refs/heads/main\n")
+    (source / ".git/packed-refs").write_text(f"{COMMIT} refs/heads/main\n")
     pip = (sys.executable, "-m", "pip", "--disable-pip-version-check")
     run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--no-index", source, cwd=directory)
     shutil.rmtree(source)
@@ -51,6 +60,28 @@ def install_wheel(directory, environment):
     run(*pip, "--python", environment / "bin/python", "install", "--no-index", "--no-compile", wheel, cwd=directory)
 
 
+def check_model_runtime(orca, directory):
+    """The environment has no pip, and the index has only an empty stand-in for llama.cpp, which is slow to build."""
+    index, model = directory / "index", directory / "tiny.gguf"
+    index.mkdir()
+    model.write_bytes(b"GGUF")
+    with zipfile.ZipFile(index / "llama_cpp_python-9-py3-none-any.whl", "w") as wheel:
+        wheel.writestr("llama_cpp.py", "")
+        wheel.writestr(
+            "llama_cpp_python-9.dist-info/METADATA", "Metadata-Version: 2.1\nName: llama-cpp-python\nVersion: 9"
+        )
+        wheel.writestr("llama_cpp_python-9.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
+        wheel.writestr("llama_cpp_python-9.dist-info/RECORD", "")
+    settings = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index), "CXX": "true"}
+    get = partial(run, orca, "model", "get", "--local", cwd="/", ORCA_MODELS_DIR=str(directory / "models"), **settings)
+    assert "--yes" in get(code=5).stderr
+    assert "pip failed" in get("--yes", code=5).stderr
+    assert json.loads(get(model, "--yes", "--json").stdout) == {
+        "models": [{"file": str(directory / "models/tiny.gguf"), "bytes": 4}],
+        "llama_cpp": True,
+    }
+
+
 def test_installed_wheel_produces_a_valid_unit_and_runs_the_demo(tmp_path):
     environment = tmp_path / "my env %i"
     install_wheel(tmp_path, environment)
@@ -63,6 +94,10 @@ def test_installed_wheel_produces_a_valid_unit_and_runs_the_demo(tmp_path):
     assert "orca.service" not in run("systemd-analyze", "verify", "orca.service", cwd=tmp_path).stderr
     module = run(environment / "bin/python", "-c", "import orca.cli.systemd.reload as m; print(m.__file__)", cwd="/")
     assert module.stdout.startswith(str(environment))
+
+    assert f"({COMMIT[:12]})" in run(orca, "--version", cwd="/").stdout
+    run(environment / "bin/python", "-c", "import orca.cli.servers.release_archive as m; m.pack_release()", cwd="/")
+    check_model_runtime(orca, tmp_path)
 
     demo = run(orca, "demo", cwd=tmp_path).stdout
     assert "Hello from a container that Orca runs!" in demo

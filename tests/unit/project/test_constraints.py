@@ -13,6 +13,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from node.api.dashboard.assets import LIBRARIES
+from orca.weights.runtime_packages import REQUIREMENTS
 from tests.lowest_versions import lowest
 from tests.support.constraints import AI as AI_PINS
 from tests.support.constraints import AI_BUILD, ALL, NODE, parse_pins, without
@@ -48,6 +49,10 @@ def test_every_requirement_is_pinned_to_a_version_that_it_allows(path: Path, req
 @pytest.mark.parametrize("requirement", [*RUN, *EXTRAS])
 def test_runtime_dependency_has_a_lower_bound(requirement):
     assert lowest(requirement)
+
+
+def test_model_get_installs_the_ai_extra():
+    assert list(REQUIREMENTS.values()) == AI
 
 
 def test_model_pins_cover_only_packages_that_a_node_lacks() -> None:
