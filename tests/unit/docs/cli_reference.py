@@ -16,7 +16,7 @@ HEADER = f"""\
 <!-- Generated from the help text by `{REGENERATE}`. Do not edit. -->
 
 `orca COMMAND --help` prints the same information. Commands connect to `--node`, else `$ORCA_NODE`, else a
-[saved context](getting-started.md#contexts), else the socket in the default data directory (`$ORCA_DATA_DIR`), else
+[saved context](contexts.md), else the socket in the default data directory (`$ORCA_DATA_DIR`), else
 `127.0.0.1:6880`."""
 
 
