@@ -10,6 +10,7 @@ from tests.support.hosts.writer import Writer
 from tests.system.guestbook import APP, CACHE, DB, DOMAIN, WEB, Guestbook
 
 pytestmark = pytest.mark.steps
+MIGRATION = f"{APP}-before"
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +42,7 @@ def digests(cluster, service):
 
 
 def test_example_deploys_unedited(cluster, site):
-    assert site.deploy(cluster.hosts[0]) == {WEB, APP, DB, CACHE}
+    assert site.deploy(cluster.hosts[0]) == {WEB, APP, MIGRATION, DB, CACHE}
     site.check()
     assert any(not replica.host.path("nginx.conf").exists() for replica in cluster.replicas(WEB))
 
@@ -56,7 +57,7 @@ def test_deploying_unchanged_source_changes_nothing(cluster, site):
 def test_source_change_rolls_out(cluster, site):
     site.version = "2"
     with site.writer.without_errors():
-        assert site.deploy(cluster.hosts[0]) == {APP}
+        assert site.deploy(cluster.hosts[0]) == {APP, MIGRATION}
         site.check()
     new, old = digests(cluster, APP)
     assert new != old

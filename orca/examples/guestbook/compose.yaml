@@ -12,30 +12,39 @@ services:
       app: { condition: service_healthy }
     deploy:
       replicas: 2
-    labels:
-      orca.domain: ${DOMAIN:-guestbook.localhost}
-      orca.health: /healthz
+    x-orca:
+      domain: ${DOMAIN:-guestbook.localhost}
+      health: /healthz
+      ingress:
+        # With a DOMAIN, get a public certificate and redirect HTTP to HTTPS.
+        tls: ${DOMAIN:+acme}
+        https: ${DOMAIN:+redirect}
 
   app:
     build: ./app
     restart: unless-stopped
     expose: ["8000"]
     environment:
-      DATABASE_URL: postgresql://postgres:${POSTGRES_PASSWORD:-guestbook}@db/postgres
+      DATABASE_URL: postgresql://postgres@db/postgres
+      DATABASE_PASSWORD_FILE: /run/secrets/db-password
       REDIS_URL: redis://cache
+    secrets: [db-password]
     depends_on:
       db: { condition: service_healthy }
       cache: { condition: service_healthy }
     deploy:
       replicas: 2
-    labels:
-      orca.health: /version
+    x-orca:
+      health: /version
+      deploy:
+        before: python3 app.py migrate
 
   db:
     image: postgres:15
     restart: unless-stopped
     environment:
-      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-guestbook}
+      POSTGRES_PASSWORD_FILE: /run/secrets/db-password
+    secrets: [db-password]
     volumes:
       - db-data:/var/lib/postgresql/data
     healthcheck:
@@ -43,6 +52,9 @@ services:
       interval: 5s
       start_period: 2m
       start_interval: 1s
+    x-orca:
+      backup:
+        before: pg_dump -U postgres -f /var/lib/postgresql/data/dump.sql postgres
 
   cache:
     image: redis:7
@@ -55,3 +67,7 @@ services:
 
 volumes:
   db-data:
+
+secrets:
+  db-password:
+    environment: POSTGRES_PASSWORD

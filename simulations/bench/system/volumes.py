@@ -13,13 +13,11 @@ import time
 from contextlib import contextmanager
 
 import psutil
-import yaml
 
 from simulations.bench.report import Measurement, print_progress, show
 from tests.support.hosts.cluster import running_cluster
-from tests.support.hosts.databases import deploy, deploy_apps
+from tests.support.hosts.databases import deploy, deploy_apps, example_database
 from tests.support.hosts.engines import old_docker
-from tests.support.hosts.image_layers import EXAMPLE
 from tests.support.hosts.registry import PGDATA
 from tests.support.hosts.volumes import view, wait_for_cleanup
 from tests.support.hosts.writer import Writer
@@ -32,7 +30,7 @@ PGBENCH = "while :; do pgbench -h named -U postgres -n -N -R 50 -T 3600 postgres
 
 def create_database(cluster, size_gb):
     first = cluster.live[0]
-    database = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]["db"]
+    database = example_database()
     services = {"named": {**database, "volumes": [f"data:{PGDATA}"], "environment": {"POSTGRES_PASSWORD": "named"}}}
     with cluster.placing_on(first):
         deploy(first, services, volumes={"data": {}})

@@ -23,9 +23,15 @@ def deploy(host, services, **top_level):
     return host.orca("deploy", "compose.yaml").good()
 
 
+def example_database():
+    """Return the example's Postgres service without its secret and its backup."""
+    service = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]["db"]
+    return {key: value for key, value in service.items() if key not in {"secrets", "x-orca"}}
+
+
 def deploy_databases(host, update):
     """Deploy the example's database on each kind of storage, with `UPDATE=update` in its environment."""
-    database = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]["db"]
+    database = example_database()
     services = {
         kind: {**database, "volumes": mounts, "environment": {"UPDATE": str(update), "POSTGRES_PASSWORD": "secret"}}
         for kind, mounts in MOUNTS.items()

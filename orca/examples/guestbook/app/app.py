@@ -1,7 +1,9 @@
 """A guestbook: names are stored in Postgres and page views are counted in Redis."""
 
 import os
+import sys
 import threading
+from pathlib import Path
 
 import psycopg2
 import redis
@@ -21,7 +23,9 @@ def execute(statement: str, *values: str) -> list[tuple]:
             return _execute(statement, *values)
         except psycopg2.Error:
             thread.connection.close()
-    thread.connection = psycopg2.connect(os.environ["DATABASE_URL"], connect_timeout=10)
+    file = os.environ.get("DATABASE_PASSWORD_FILE")
+    password = Path(file).read_text().rstrip("\n") if file else None
+    thread.connection = psycopg2.connect(os.environ["DATABASE_URL"], password=password, connect_timeout=10)
     # The lock keeps replicas from creating the table at the same time.
     _execute("SELECT pg_advisory_xact_lock(1); CREATE TABLE IF NOT EXISTS guests (name text PRIMARY KEY)")
     return _execute(statement, *values)
@@ -58,3 +62,9 @@ def version() -> dict:
 def unavailable(error: Exception) -> tuple[dict, int]:
     """Report that Postgres or Redis cannot be reached."""
     return {"error": str(error)}, 503
+
+
+if __name__ == "__main__" and sys.argv[1:] == ["migrate"]:
+    # This runs while the previous version still serves, so it may only add to the schema.
+    execute("ALTER TABLE guests ADD COLUMN IF NOT EXISTS signed_at timestamptz DEFAULT now()")
+    sys.stdout.write("migrated\n")
