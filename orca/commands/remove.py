@@ -4,18 +4,16 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import trio
-from msgspec.structs import replace
 
 from orca import compat
 from orca.client import NodeClient
-from orca.client.api import fresh_request_id
 from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import resolve_services, slot_name
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.errors import NotFoundError, OrcaError, UpgradePendingError
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.core_api_view import AllocationView, ChangeReply, ServiceChange
+from orca.model.core_api_view import AllocationView, ServiceChange
 from orca.model.ids import ServiceId, display_name
 from orca.model.removal import RemovalRequest
 
@@ -50,8 +48,7 @@ async def remove_services(
 async def remove_atomically(client: NodeClient, request: RemovalRequest, report: Report) -> tuple[ServiceChange, ...]:
     """Commit a removal. Raises UpgradePendingError if a node is too old for it."""
     try:
-        request = replace(request, request_id=fresh_request_id())
-        reply = await client._post("/v1/removals", request, ChangeReply)  # noqa: SLF001
+        reply = await client.remove_together(request)
     except NotFoundError as error:
         if "/v1/removals" not in error.message:
             raise

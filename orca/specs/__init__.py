@@ -10,7 +10,11 @@ TOML service files (`[[service]]` tables) and Compose files share one pipeline:
    know nothing about files, so the node applies the same checks to API requests.
 4. `text_loader` returns specs only if there were no problems.
 
-Only `file_loader` does I/O, and it blocks. Input is untrusted: a file has at most 1 MiB and 32 nesting levels, and
+`shared_settings` reads the keys that a `[[service]]` table has in common with a Compose service's `x-orca` block.
+
+Only `file_loader` and `unread_files` do I/O, and they block.
+
+Input is untrusted: a file has at most 1 MiB and 32 nesting levels, and
 everything that expands or repeats is charged to the `budget` of the load. Duplicate keys and unknown tags are rejected.
 
 Defaults chosen here:

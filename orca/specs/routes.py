@@ -46,6 +46,7 @@ def read_routes(
     if not prefixes and not triggers and path is None:
         for item, name in domains:
             add(item, RouteSpec(domain=name.lower()))
+    section.item.spend(values=len(prefixes) * len(domains), steps=8 * len(prefixes) * len(domains))
     for place, prefix in prefixes:
         for item, name in domains:
             add(item if place is path else place, RouteSpec(domain=name.lower(), path=prefix))

@@ -16,8 +16,12 @@ def secret_or_file(entry: Item, own: str, allowed: str, context: Context) -> str
         content = context.files.load(entry, text, is_inline=False)
         if content is None:
             return None
-        context.files.secrets[own] = content
-        return own
+        name, number = own, 1
+        while context.files.secrets.setdefault(name, content) != content:  # another route has another file
+            entry.spend(steps=1)
+            number += 1
+            name = f"{own}-{number}"
+        return name
     if text != f"${{secrets.{names[0]}}}" or not SECRET_NAME.fullmatch(names[0]):
         entry.refuse(f"{shown(text)} must be a single secret reference", allowed)
         return None

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.docker_compose import compose, write_files
 from tests.support.images import WEB_IMAGE, docker, ensure_image, remove_by_label
+from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.docker, pytest.mark.compose]
@@ -68,6 +69,46 @@ def with_every_kind_of_volume(project, **settings):
         **settings,
     )
     return "/plain", "/named", "/anonymous", "/data"
+
+
+def test_project_is_listed_logged_and_removed_as_a_whole_and_keeps_its_data(project):
+    name = project.name
+    others = {
+        "wasm": {"image": "scratch", "x-orca": {"module": "hello.wat", "domain": f"{name}.localhost"}},
+        "nightly": {"image": WEB_IMAGE, "x-orca": {"schedule": "0 0 29 2 *"}},
+    }
+    everything = with_every_kind_of_volume(
+        project,
+        others=others,
+        command=["sh", "-c", COUNT_STARTS.replace("exec", "echo started; exec")],
+        environment={"KEY": "$${secrets.key}"},
+        **{"x-orca": {"deploy": {"before": "echo migrated"}}},
+    )
+    write_files(project.directory, {"hello.wat": HELLO_WAT})
+    project.compose("config")
+    project.node.cli("secrets", "set", "key", "--project", name, stdin=b"hunter2").good()
+    project.orca("deploy").good()
+    running = {one["service"] for one in project.orca("ps", name, "--json").good().json()["allocations"]}
+    assert running >= {f"{name}/a", f"{name}/wasm"}
+
+    def log_since_start():
+        return "started" in (text := project.orca("logs", name).good().out) and text
+
+    assert "migrated" in until(log_since_start, what="it has started").partition("started")[0]
+
+    (lock,) = project.orca("lock", "acquire", name, "--json").good().json()["locks"]
+    assert (project.orca("down", name, "--yes").code, project.orca("down", f"{name}x", "--yes").code) == (4, 3)
+    down = project.orca("down", name, "--yes", "--lock-id", lock["id"], "--json").good().json()
+    assert (len(down["changes"]), len(down["kept"]["volumes"]), down["kept"]["secrets"]) == (4, 4, [f"{name}/key"])
+    assert not project.node.containers(service=f"{name}/a")
+    project.orca("lock", "release", name).good()
+    assert f"kept volume {name}/plain on" in project.orca("down", name).good().out
+
+    project.orca("deploy").good()
+    until(log_since_start, what="it has started again")
+    assert (project.starts(*everything), project.run("echo $KEY")) == ([2, 2, 2, 2], "hunter2")
+    project.orca("rm", "--yes", *(f"{name}/{one}" for one in ("a", "a-before", *others))).good()
+    assert project.orca("ps", name).code == 3
 
 
 def test_adoption_keeps_every_kind_of_volume_through_updates_and_removal(project):

@@ -199,6 +199,19 @@ def test_push_may_prune_and_an_unknown_option_is_rejected(node: Node, repository
     assert "unknown push option 'force'" in repository.push(node, "--push-option=force").rejected()
 
 
+def test_pruning_push_keeps_the_services_of_a_file_that_it_does_not_read(node: Node, repository: Repository) -> None:
+    kept, old = (f"  {name}: {{x-orca: {{module: hello.wat, path: /{name}}}}}\n" for name in ("kept", "old"))
+    repository.git("rm", "service.toml")
+    repository.commit({"compose.yaml": f"services:\n{kept}{old}"})
+    repository.push(node).good()
+    repository.commit({"compose.yaml": f"services:\n{kept}", "service.toml": SERVICE})
+    output = repository.push(node, "--push-option=prune").good()
+    assert "compose.yaml: not read" in output
+    assert "shop/kept is not pruned" in output
+    assert {one["name"] for one in node.get("/v1/services").json()["services"]} == {"hello", "kept"}
+    assert node.through_proxy("/kept").status == 200
+
+
 @pytest.mark.parametrize("option", ["lock-id", "under"])
 def test_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Repository, option: str) -> None:
     (lock,) = node.cli("--json", "lock", "acquire", "shop").good().json()["locks"]
