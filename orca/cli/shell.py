@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from orca.repl.line_execution import Session as Shell
 
 ASK_S: Final = 2.0
+ASK_SSH_S: Final = 5.0
+"""Includes connecting, perhaps through a jump host."""
 _EXCLUDED_COMMANDS: Final = frozenset({"shell", "completion"})
 _CREDENTIAL_VARIABLES: Final = ("ORCA_TOKEN", "ORCA_TOKEN_FILE", "ORCA_CA")
 _HOW: Final = (
@@ -111,18 +113,19 @@ def _run(words: Sequence[str]) -> int:
 
 
 def fetch_cluster_state(session: Session, address: str) -> "ClusterCache":
-    """Fetch the cluster state from `address`. Raises OrcaError if there is no response within `ASK_S`."""
+    """Fetch the cluster state from `address`. Raises OrcaError if there is no response in time."""
     from msgspec.structs import replace
 
     from orca.client import parse_address, plain_reads
     from orca.repl.cluster_cache import fetch_state
 
-    reads = plain_reads(parse_address(address), timeout_s=ASK_S, credentials=session.credentials())
+    node = parse_address(address)
+    reads = plain_reads(node, timeout_s=ASK_SSH_S if node.ssh else ASK_S, credentials=session.credentials())
     known: ClusterCache = run_without_loop(fetch_state(reads))
     if session.failover is None or session.failover.saved.cluster != known.cluster:
         return known
     saved = {one.name: one.address for one in reversed(session.failover.saved.nodes) if one.name in known.apis}
-    return replace(known, apis=saved if reads.address.ssh else {**known.apis, **saved})
+    return replace(known, apis=saved if node.ssh else {**known.apis, **saved})
 
 
 def _fetch_alerts(session: Session, address: str) -> "ClusterCache":

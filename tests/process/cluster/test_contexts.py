@@ -151,6 +151,7 @@ def test_removed_host_that_returns_is_forgotten(laptop, first_node_down):
     until(lambda: "was removed from the cluster" in first_node_down.log, "n1 hears of its removal", 60)
     assert json.loads(laptop.run("orca", "version", "--json"))["node_name"] in {"n2", "n3"}
     assert sorted(laptop.nodes()) == ["n2", "n3"]
+    assert "removed" in first_node_down.cli("status").out
     first_node_down.kill()
 
 
