@@ -5,6 +5,7 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from node.runtime.bind_source_inspection import is_directory_fingerprint
 from orca.model.allocation import DesiredStatus
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ProjectName
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import Volume, written_volumes
@@ -35,6 +36,9 @@ def marked_volumes(state: ClusterState) -> tuple[MarkedVolume, ...]:
         spec = record.spec
         if spec.backup is None:
             continue
+        # The first backup waits for the rollout: until then the volume may not exist, or `before` cannot run.
+        is_starting = record.rollout.state is RolloutState.PROGRESSING
+        first_at_ms = record.rollout.deadline_at_ms if is_starting else record.current.at_ms
         replicas = state.allocation_table.of_service(record.id).values()
         for replica in replicas:
             for volume in written_volumes(spec, replica.slot):
@@ -45,7 +49,7 @@ def marked_volumes(state: ClusterState) -> tuple[MarkedVolume, ...]:
                     name=volume.name,
                     node=replica.node,
                     before=spec.backup.before,
-                    due_at_ms=max(known.since_ms, record.current.at_ms),
+                    due_at_ms=max(known.since_ms, first_at_ms),
                 )
                 saved = known.volumes.get(one.key)
                 if saved is not None and saved.made is not None:

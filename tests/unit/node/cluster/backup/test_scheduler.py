@@ -15,7 +15,7 @@ import trio
 import trio.testing
 
 from consensus.driver import ReplicaDriver
-from consensus.state.commands import AdmitNode, ChangeSettings, ClaimBackup, CommitPlan, WrapDataKey
+from consensus.state.commands import AdmitNode, ChangeSettings, ClaimBackup, CommitPlan, RolloutUpdate, WrapDataKey
 from consensus.state.handlers.backups import CLAIM_MS
 from node.cluster.backup.api_operations import BackupManager
 from node.cluster.backup.archive_contents import PreparedBackup, SnapshotInfo
@@ -30,7 +30,7 @@ from orca.config import decode_config
 from orca.errors import ConflictError, InvalidConfigError
 from orca.model.allocation import Allocation
 from orca.model.backup import BackupSection
-from orca.model.core_api_view import Observation
+from orca.model.core_api_view import Observation, RolloutState
 from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, BlobDigest, LogIndex, NodeId, RequestId, ServiceId, SpecRevision
 from orca.model.spec import MountSpec
@@ -313,6 +313,15 @@ async def test_opted_in_volumes_are_backed_up_with_the_cluster(saved: Saved, pla
         )
         assert not cluster.apply(CommitPlan(base=cluster.state.revision, at_ms=NOW_MS, placements=(allocation,))).error
     keeper = saved.keeper(into(place, keep=1))
+    assert not await keeper.run_due()
+    assert not saved.read_volumes, "the replicas are still starting"
+    completed = tuple(
+        RolloutUpdate(
+            service=one, revision=SpecRevision(1), state=RolloutState.COMPLETED, healthy=1, deadline_at_ms=NOW_MS
+        )
+        for one in cluster.state.services
+    )
+    assert not cluster.apply(CommitPlan(base=cluster.state.revision, at_ms=NOW_MS, rollouts=completed)).error
     assert await keeper.run_due(), "one of them failed"
     assert [(one.name, one.before) for one in saved.read_volumes] == [("bad", ""), ("db", "dump")]
     assert saved.told[-2] == (EventKind.BACKUP_FAILED, "backup of volume default/bad failed: the dump failed")
