@@ -92,6 +92,10 @@ class Ingress:
             },
         )
 
+    async def wait_for_certificates(self) -> None:
+        """Call this before the proxy accepts: clients that waited during a restart would fail their handshakes."""
+        await self._certificates.keeper.wait_loaded()
+
     def publish_routes(self) -> None:
         """Give the proxy the current routes."""
         self.routes.publish()

@@ -32,6 +32,8 @@ _log = structlog.get_logger("orca.proxy")
 SETTLE_S: Final = 0.1
 """Delay that batches bursts of changes."""
 POLL_S: Final = 1.0
+STARTUP_S: Final = 5.0
+"""How long a starting node holds its clients back for certificates. A worker gets them from another node."""
 
 
 class Source(Protocol):
@@ -85,6 +87,7 @@ class CertificateController:
         self._failures = 0
         self._not_before = self._next_at = Instant(-math.inf)
         self._seen: object = None
+        self._loaded_revision = -1
 
     async def run(self) -> None:
         """Reconcile now, after each change and when a renewal is due, until cancelled."""
@@ -93,6 +96,16 @@ class CertificateController:
             longest_s = await self.reconcile()
             await trio.sleep(SETTLE_S)
             await self._decided.wait(heard, longest_s - SETTLE_S)
+
+    async def wait_loaded(self) -> None:
+        """Wait, for at most `STARTUP_S`, until `run` has installed a certificate for each domain of the state."""
+        state = self._replica.state
+        if state.ingress_authority is None or not any(served_domains(state)):
+            return
+        revision = state.revision
+        with trio.move_on_after(STARTUP_S):
+            while self._loaded_revision < revision:  # noqa: ASYNC110 - once, and briefly
+                await trio.sleep(SETTLE_S / 5)
 
     async def reconcile(self) -> float:
         """Reconcile if anything changed or is due. Return the seconds until the next pass."""
@@ -103,6 +116,7 @@ class CertificateController:
         return self._next_at - self._clock.now()
 
     async def _reconcile(self) -> float:
+        revision = self._replica.state.revision
         if any([await one.refresh(self._replica.state) for one in self._sources]):
             self._install()
         if self._clock.now() < self._not_before:
@@ -120,6 +134,7 @@ class CertificateController:
         self._failures = 0
         if any(one.is_waiting for one in self._sources) or not is_complete:
             return POLL_S
+        self._loaded_revision = revision
         next_ms = min((leaf.renew_at_ms for leaf in self._held.values()), default=math.inf)
         return min(max(POLL_S, (next_ms - self._clock.wall()) / 1000), CLOCK_CHECK_S)
 
