@@ -9,7 +9,7 @@ from orca.cli.node_options import apply_node_options, parse_node_arguments
 from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_addresses
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, on_each, read_state, take_over
-from orca.cli.servers.join_plan import node_names
+from orca.cli.servers.join_plan import check_not_removed, node_names
 from orca.cli.servers.node_settings import Settings, config_of, inherited, merged, parse_settings, render_settings
 from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports
 from orca.cli.servers.prerequisites import packages_to_install
@@ -55,7 +55,9 @@ class ClusterSetup:
             )
         self._release = pack_release()
         members = ask_node(self._first, "/v1/quorum", QuorumReply).members if first.is_running else ()
-        self._names = node_names(states, {host.label: host.survey for host in hosts}, [one.name for one in members])
+        check_not_removed(states, [one.id for one in members])
+        self._members = [one.name for one in members]
+        self._names = node_names(states, {host.label: host.survey for host in hosts}, self._members)
         self._settings = {host: self._wanted_settings(host, changes) for host in hosts}
         self._configs = {host: self._config(host) for host in hosts}
         self._packages = {
@@ -78,7 +80,7 @@ class ClusterSetup:
             if self._packages.get(host):
                 steps.append(f"install the packages {', '.join(self._packages[host])}")
             if host in self._new:
-                action = "create the cluster" if host is self._first else "join the cluster"
+                action = "create the cluster" if host is self._first and not state.cluster else "join the cluster"
                 steps.append(f"install Orca in {daemon.RELEASES / self._release.name}")
                 steps.append(f"start orca.service and {action} as the node {self._names[host.label]}")
             if self._is_reconfigured(host):
@@ -166,11 +168,11 @@ class ClusterSetup:
         name = self._names[host.label]
         node = (self._release.name, name, address, render_settings(self._settings[host]))
         if host is self._first:
-            self._console.note(f"{host.label}: creating the cluster as {name} at {address}")
+            self._console.note(f"{host.label}: starting the cluster as {name} at {address}")
             host.call(enrollment.create_cluster, *node, [one.survey.identity for one in self._hosts])
             return
         self._console.note(f"{host.label}: joining as {name} at {address}")
-        if self._states[host.label].has_unit:
+        if self._states[host.label].has_unit and (name in self._members or not self._members):
             host.call(enrollment.start_node, *node)  # a token needs a quorum, which may need this node
             return
         token = self._first.call(daemon.call_api, "/v1/tokens", {"ttl_s": _TOKEN_S, "note": f"for {name}"})

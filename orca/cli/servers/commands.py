@@ -109,7 +109,7 @@ def add_nodes(
             if state.is_running and state.cluster == cluster and state not in states.values():
                 hosts.append(host)
                 states[host.label] = state
-        hosts.sort(key=lambda host: not states[host.label].is_running)
+        hosts.sort(key=lambda host: (not states[host.label].is_running, host in named))
         if not states[hosts[0].label].is_running:
             raise NodeUnreachableError("cannot log in as root on any running member of the cluster")
         setup = ClusterSetup(console, hosts, named, states, changes)

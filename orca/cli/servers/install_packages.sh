@@ -18,7 +18,7 @@ flock 9
     case $output in *'Could not get lock'*) sleep 5 ;; *) break ;; esac
   done
   echo "$output"
-  apt-get install -q -y --fix-broken --no-remove --no-install-recommends \
+  apt-get install -q -y --fix-broken --no-remove --no-upgrade --no-install-recommends \
     -o DPkg::Lock::Timeout=600 -o DPkg::Options::=--force-confold "$@"
   rm $unfinished
 } 9>&-

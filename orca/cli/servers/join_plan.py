@@ -45,6 +45,16 @@ def check_can_join(states: Mapping[str, NodeState], cluster: str) -> None:
         )
 
 
+def check_not_removed(states: Mapping[str, NodeState], members: Collection[str]) -> None:
+    """Raise ConflictError if a host runs a node whose ID is not among `members`."""
+    for host, state in states.items():
+        if state.is_running and state.node not in members:
+            raise ConflictError(
+                f"the node on {host} is no longer a member of the cluster",
+                hint=f"to reuse the host, run `orca system uninstall` there and move {state.data_dir} away",
+            )
+
+
 def node_names(
     states: Mapping[str, NodeState], surveys: Mapping[str, Survey], taken: Collection[str]
 ) -> dict[str, str]:

@@ -26,4 +26,6 @@ for one in git ip iptables rsync wg; do
 done
 [ -d /sys/module/wireguard ] || modprobe -n wireguard 2>/dev/null || has wireguard-go || missing="$missing wireguard"
 echo "missing=$missing"
-echo "unfinished=$(cat /var/cache/orca-packages 2>/dev/null)"
+if [ -e /var/cache/orca-packages ] && [ -n "$(dpkg --audit)" ]; then
+  echo "unfinished=$(cat /var/cache/orca-packages)"
+fi

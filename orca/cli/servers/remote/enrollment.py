@@ -3,7 +3,7 @@
 import json
 import socket
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from orca.cli.servers.remote.daemon import (
     CONFIG_FILE,
@@ -16,6 +16,9 @@ from orca.cli.servers.remote.daemon import (
 )
 from orca.cli.servers.remote.programs import StepError, run, systemctl, unit_property, write_file
 from orca.cli.servers.remote.releases import link_programs, python_of
+
+_CONFIG_LINK: Final = DATA_DIR / CONFIG_FILE.name
+"""The unit reads its settings through this link. Without its data it then fails, instead of creating a new cluster."""
 
 
 def start_docker() -> None:
@@ -50,7 +53,7 @@ def join_cluster(release: str, name: str, address: str, config: str, cluster: st
     _write_config(CONFIG_FILE, config)
     join = ("join", peer, "--join-only", "--token-file", "/dev/stdin", *_options(name, address))
     run("join the cluster", python_of(release).with_name("orca"), *join, stdin=token)
-    start_node(release, name, address, config)
+    _install_unit(release, name, address)
 
 
 def start_node(release: str, name: str, address: str, config: str) -> None:
@@ -60,8 +63,12 @@ def start_node(release: str, name: str, address: str, config: str) -> None:
         systemctl("daemon-reload")
         systemctl("start", UNIT_FILE.name)
     else:
-        link_programs(release)
-        run("start the node", python_of(release).with_name("orca"), "system", "install", *_options(name, address))
+        _install_unit(release, name, address)
+
+
+def _install_unit(release: str, name: str, address: str) -> None:
+    link_programs(release)
+    run("start the node", python_of(release).with_name("orca"), "system", "install", *_options(name, address))
 
 
 def reconfigure(config: str) -> None:
@@ -92,12 +99,14 @@ def finish() -> NodeState:
 
 def _options(name: str, address: str) -> tuple[str | Path, ...]:
     listen = ("--listen", "::") if ":" in address else ()
-    return ("--data-dir", DATA_DIR, "--config", CONFIG_FILE, "--name", name, "--advertise", address, *listen)
+    return ("--data-dir", DATA_DIR, "--config", _CONFIG_LINK, "--name", name, "--advertise", address, *listen)
 
 
 def _record(**fields: Any) -> None:
     DATA_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_file(SETUP_FILE, json.dumps(read_setup() | fields), 0o600)
+    if not _CONFIG_LINK.is_symlink():
+        _CONFIG_LINK.symlink_to(CONFIG_FILE)
 
 
 def _write_config(path: Path, config: str) -> None:
