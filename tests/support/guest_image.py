@@ -1,7 +1,7 @@
 """Build and cache the Debian disk that QEMU guests boot from.
 
-The disk has a kernel, systemd, Docker and Orca's pinned dependencies, but not Orca: `tests.support.guests` copies
-the working tree in at each run.
+One disk has a kernel, systemd, Docker and Orca's pinned dependencies, but not Orca: `tests.support.guests` copies
+the working tree in at each run. The bare disk is a fresh server for `orca init`, with a local package mirror.
 """
 
 import fcntl
@@ -13,7 +13,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.support.paths import CACHE, ROOT
+from tests.support.paths import CACHE
+from tests.support.wheels import REQUIREMENTS, node_wheels, pip_conf
 
 SUITE = "forky"
 PACKAGES = (
@@ -36,7 +37,32 @@ PACKAGES = (
     "udev",
     "wireguard-tools",
 )
+BARE_SUITE, BARE_PYTHON = "trixie", "3.13"
+BARE_PACKAGES = (
+    "busybox-static",
+    "dbus",
+    "iproute2",
+    "kmod",
+    "linux-image-cloud-amd64",
+    "openssh-server",
+    "systemd-sysv",
+    "udev",
+)
+MIRRORED = (
+    "apparmor",
+    "ca-certificates",
+    "docker-buildx",
+    "docker-cli",
+    "docker.io",
+    "git",
+    "iptables",
+    "python3-venv",
+    "rsync",
+    "wireguard-tools",
+)
+MIRROR = "/srv/mirror"
 HOST_PROGRAMS = {
+    "dpkg-scanpackages": "dpkg-dev",
     "ip": "iproute2",
     "mke2fs": "e2fsprogs",
     "mmdebstrap": "mmdebstrap",
@@ -48,7 +74,6 @@ HOST_PROGRAMS = {
     "unshare": "util-linux",
 }
 """The programs that build and run guests, and the Debian package of each."""
-REQUIREMENTS = ROOT / ".ci/constraints-node.txt"
 CHECKOUT = "/opt/orca"
 """The directory in a guest that holds `.venv` and receives the working tree's packages."""
 SUBNET = "10.77.0"
@@ -81,11 +106,13 @@ FILES = {
     "/etc/resolv.conf": ("nameserver 127.0.0.1\n", 0o644),
     "/etc/systemd/system/lan.service": (LAN_UNIT, 0o644),
     "/usr/local/sbin/lan": (LAN_SCRIPT, 0o755),
-    f"{CHECKOUT}/.venv/bin/orca": (ORCA_SCRIPT, 0o755),
 }
-SETUP = f"""
+LINK_ORCA = f"""
+chmod +x {CHECKOUT}/.venv/bin/orca
 echo {CHECKOUT} >"$(echo {CHECKOUT}/.venv/lib/python3*/site-packages)/orca.pth"
 ln -s {CHECKOUT}/.venv/bin/orca /usr/local/bin/orca
+"""
+SETUP = """
 rm -f /etc/hostname
 systemctl -q enable lan
 systemctl -q mask apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer fstrim.timer
@@ -133,10 +160,11 @@ def check_prerequisites():
     assert os.uname().machine == "x86_64", "the guest tests need an x86-64 host"
 
 
-def cached_image():
+def cached_image(*, is_bare=False):
     """Return the image for the current recipe, building it if the cache does not have it."""
     check_prerequisites()
-    recipe = repr((BUILD_VERSION, SUITE, PACKAGES, FILES, SETUP, REQUIREMENTS.read_text()))
+    system = (BARE_SUITE, BARE_PACKAGES) if is_bare else (SUITE, PACKAGES)
+    recipe = repr((BUILD_VERSION, system, MIRRORED, FILES, ORCA_SCRIPT, LINK_ORCA, SETUP, REQUIREMENTS.read_text()))
     image = Image(CACHE / f"guest-{hashlib.sha256(recipe.encode()).hexdigest()[:16]}")
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "guest.lock").open("w") as lock:
@@ -145,8 +173,8 @@ def cached_image():
             partial = Image(CACHE / "guest-partial")
             run("rm", "-rf", "--one-file-system", partial.directory)
             partial.directory.mkdir(mode=0o700)
-            _bootstrap(partial.root)
-            _install_dependencies(partial.root)
+            _bootstrap(partial.root, *system)
+            (_add_mirror if is_bare else _install_dependencies)(partial.root)
             _configure(partial)
             shutil.copy(next(partial.root.glob("boot/vmlinuz-*")), partial.kernel)
             run("mke2fs", "-q", "-F", "-t", "ext4", "-d", partial.root, partial.disk, "12G")
@@ -154,18 +182,18 @@ def cached_image():
     return image
 
 
-def _bootstrap(root):
+def _bootstrap(root, suite, packages):
     mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
     assert mirrors, "apt has no Debian mirror: configure one and run `apt-get update`"
     # The namespaces take mmdebstrap's mounts and processes with them if the build is interrupted.
     run(
         *("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
-        *("mmdebstrap", "--variant=apt", f"--include={','.join(PACKAGES)}"),
+        *("mmdebstrap", "--variant=apt", f"--include={','.join(packages)}"),
         '--aptopt=Acquire::Check-Valid-Until "false"',
         "--dpkgopt=force-unsafe-io",
         "--dpkgopt=path-exclude=/usr/share/doc/*",
         "--dpkgopt=path-exclude=/usr/share/locale/*",
-        *(SUITE, root, mirrors[0]),
+        *(suite, root, mirrors[0]),
     )
 
 
@@ -181,6 +209,20 @@ def _install_dependencies(root):
     run("chroot", root, "python3", "-m", "venv", venv, env=settings)
     run("chroot", root, f"{venv}/bin/pip", "install", "--no-deps", "-r", "/tmp/requirements.txt", env=settings)
     run("chroot", root, "rm", "-f", "/tmp/ca.crt", "/tmp/requirements.txt")
+    (root / f"{venv}/bin/orca".lstrip("/")).write_text(ORCA_SCRIPT)
+    run("chroot", root, "sh", "-ec", LINK_ORCA)
+
+
+def _add_mirror(root):
+    """Download packages and wheels to the disk, and make them the only sources of apt and pip."""
+    mirror = root / MIRROR.lstrip("/")
+    shutil.copytree(node_wheels(BARE_PYTHON), mirror)
+    download = f"apt-get install -y --download-only --no-install-recommends {' '.join(MIRRORED)}"
+    collect = f"mv /var/cache/apt/archives/*.deb {MIRROR}; rm -rf /var/lib/apt/lists/* /etc/apt/sources.list.d/*"
+    run("chroot", root, "sh", "-ec", f"apt-get update; {download}; {collect}")
+    run("sh", "-ec", "dpkg-scanpackages . >Packages", cwd=mirror)
+    (root / "etc/apt/sources.list").write_text(f"deb [trusted=yes] file:{MIRROR} ./\n")
+    (root / "etc/pip.conf").write_text(pip_conf(MIRROR))
 
 
 def _configure(image):

@@ -9,6 +9,7 @@ import contextlib
 import shlex
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -106,11 +107,11 @@ class Guest:
     def console_tail(self):
         return self.console.read_text(errors="replace")[-3000:]
 
-    def wait_for_boot(self, previous_boot_id=None):
-        """Wait until Docker runs, in a boot other than `previous_boot_id`."""
+    def wait_for_boot(self, previous_boot_id=None, unit="docker"):
+        """Wait until `unit` runs, in a boot other than `previous_boot_id`."""
 
         def has_booted():
-            done = self.run("sh", "-c", "systemctl -q is-active docker && cat /proc/sys/kernel/random/boot_id")
+            done = self.run("sh", "-c", f"systemctl -q is-active {unit} && cat /proc/sys/kernel/random/boot_id")
             return done.code == 0 and done.out.strip() != previous_boot_id
 
         try:
@@ -139,6 +140,36 @@ class Guest:
 def running_guests():
     """Boot the guests g1 and g2, with the working tree's Orca and `BUSYBOX_IMAGE` installed."""
     image = cached_image()
+    with _started_guests(image) as (guests, directory, _):
+        source = _source_archive(image, directory)
+        for guest in guests:
+            guest.wait_for_boot()
+            guest.shell(f"tar -x -C {CHECKOUT}\n{IMPORT_BUSYBOX}", stdin=source)
+        yield guests
+
+
+@contextlib.contextmanager
+def bare_guests():
+    """Boot g1 and g2 without Docker, Python or Orca. Yield them and a function that runs `orca` on their network."""
+    image = cached_image(is_bare=True)
+    with _started_guests(image) as (guests, directory, enter_network):
+        ssh = (shutil.which("ssh"), "-F", "none", "-i", str(image.key), *(f"-o{one}" for one in SSH_OPTIONS))
+        (directory / "ssh").write_text(f'#!/bin/sh\nexec {shlex.join(ssh)} "$@"\n')
+        (directory / "ssh").chmod(0o755)
+
+        def orca(*words):
+            environ = {"HOME": str(directory), "PATH": f"{directory}:/usr/bin:/bin"}
+            command = (*enter_network, sys.executable, "-m", "orca", *words)
+            done = subprocess.run(command, input="", capture_output=True, text=True, env=environ, check=False)
+            return Finished(words, done.returncode, done.stdout, done.stderr)
+
+        for guest in guests:
+            guest.wait_for_boot(unit="multi-user.target")
+        yield guests, orca
+
+
+@contextlib.contextmanager
+def _started_guests(image):
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="orca-guests-")))
         enter_network = stack.enter_context(_private_network())
@@ -146,11 +177,7 @@ def running_guests():
         for number in (1, 2):
             guests.append(Guest(number, image, enter_network, directory))
             stack.callback(guests[-1].stop)
-        source = _source_archive(image, directory)
-        for guest in guests:
-            guest.wait_for_boot()
-            guest.shell(f"tar -x -C {CHECKOUT}\n{IMPORT_BUSYBOX}", stdin=source)
-        yield tuple(guests)
+        yield tuple(guests), directory, enter_network
 
 
 @contextlib.contextmanager

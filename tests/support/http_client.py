@@ -1,5 +1,6 @@
 """HTTP requests to a loopback port, or from inside a network namespace."""
 
+import contextlib
 import http.client
 import json
 from collections.abc import Mapping
@@ -37,16 +38,21 @@ def fetch(port, method, path, *, body=None, headers=None, timeout_s=PATIENCE_S):
         connection.close()
 
 
-def request(namespace, method, url, *, body=None, headers=None):
-    """Send one request to an IP address. A connection failure is reported as status 0, with the error as the body."""
+def request(namespace, method, url, *, body=None, headers=None, tls=None, timeout_s=RESPONSE_TIMEOUT_S):
+    """Send one request to an IP address. A connection failure is reported as status 0, with the error as the body.
+
+    `tls` is a context that verifies the server as the `host` in `headers`.
+    """
     target = urlsplit(url)
     connection = http.client.HTTPConnection(target.netloc)
-    with namespace.tcp_socket() as connection.sock:
+    with namespace.tcp_socket() as connection.sock, contextlib.closing(connection):
         try:
             connection.sock.settimeout(CONNECT_TIMEOUT_S)
             connection.sock.connect((target.hostname, target.port or 80))
-            connection.sock.settimeout(RESPONSE_TIMEOUT_S)
-            connection.request(method, url.removeprefix(f"http://{target.netloc}"), body, headers or {})
+            connection.sock.settimeout(timeout_s)
+            if tls:
+                connection.sock = tls.wrap_socket(connection.sock, server_hostname=headers["host"])
+            connection.request(method, url.removeprefix(f"{target.scheme}://{target.netloc}"), body, headers or {})
             with connection.getresponse() as response:
                 fields = {name.lower(): value for name, value in response.getheaders()}
                 return Reply(response.status, fields, response.read())

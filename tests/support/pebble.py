@@ -59,16 +59,25 @@ class Pebble:
 
 @contextmanager
 def running_pebble(
-    folder: Path, *, http_port: int, tls_port: int, bad_nonces: int = 15, good_for_s: int = 90 * 86_400
+    folder: Path,
+    *,
+    http_port: int,
+    tls_port: int,
+    bad_nonces: int = 15,
+    good_for_s: int = 90 * 86_400,
+    name: str = "",
 ) -> Iterator[Pebble]:
-    """Run Pebble. It validates HTTP-01 and TLS-ALPN-01 challenges at these ports of 127.0.0.1."""
+    """Run Pebble. It validates HTTP-01 and TLS-ALPN-01 challenges at these ports of 127.0.0.1.
+
+    With a `name`, other hosts can reach it under that name; use this only in a private network namespace.
+    """
     authority = TestAuthority("who vouches for pebble")
-    certificate, key = authority.certify("localhost")
+    certificate, key = authority.certify("localhost", *filter(None, [name]))
     port, management_port, names_port, dns_port = (free_port() for _ in range(4))
     (folder / "pebble.crt").write_bytes(certificate)
     (folder / "pebble.key").write_bytes(key)
     config = {
-        "listenAddress": f"{HOST}:{port}",
+        "listenAddress": f"{'' if name else HOST}:{port}",
         "managementListenAddress": f"{HOST}:{management_port}",
         "certificate": str(folder / "pebble.crt"),
         "privateKey": str(folder / "pebble.key"),

@@ -10,6 +10,7 @@ import pytest
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.releases import working_tree
+from tests.support.hosts.servers import server_wheels
 from tests.support.images import why_no_docker
 
 PROGRAMS = (
@@ -38,6 +39,7 @@ def pytest_collection_finish(session):
             working_tree()
             current_docker_directory()
             image_layers()
+            server_wheels()
 
 
 def pytest_runtest_setup(item):

@@ -208,15 +208,19 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def powered_off_cluster(engines, *, has_registry=False, is_on_disk=False):
-    """Yield one host without a disk or power for each of `engines`, where None stands for a host without one."""
+def powered_off_cluster(engines, *, has_registry=False, is_on_disk=False, kinds=None):
+    """Yield one host without a disk or power for each of `engines`, where None stands for a host without one.
+
+    `kinds` has the class of each host.
+    """
+    kinds = kinds or [Host] * len(engines)
     with contextlib.ExitStack() as stack:
         *networks, client = stack.enter_context(namespaces(len(engines) + 1))
         directory = stack.enter_context(scratch_directory(is_on_disk=is_on_disk))
         registry = stack.enter_context(running_registry(client, directory, image_layers())) if has_registry else None
         hosts = [
-            Host(f"n{number}", network, directory / f"n{number}", engine, registry.url if registry else "")
-            for number, (network, engine) in enumerate(zip(networks, engines, strict=True), 1)
+            kind(f"n{number}", network, directory / f"n{number}", engine, registry.url if registry else "")
+            for number, (kind, network, engine) in enumerate(zip(kinds, networks, engines, strict=True), 1)
         ]
         for host in hosts:
             stack.callback(host.cut_power)

@@ -111,12 +111,11 @@ class Host:
         plugins = docker_plugins() if self.engine else {}
         return {f"{HOME}/.docker/cli-plugins/docker-{name}": program for name, program in plugins.items()}
 
+    def _mount(self, options, source, target=None):
+        return ("mount", "-o", f"{options},X-mount.mkdir", source, self.path(target or source))
+
     def _boot_script(self):
-        root = self.path("/")
-
-        def mount(options, source, target=None):
-            return ("mount", "-o", f"{options},X-mount.mkdir", source, self.path(target or source))
-
+        root, mount = self.path("/"), self._mount
         shared = [*SHARED, *([self.engine.directory] if self.engine and self.engine.directory else ())]
         # Scripts name their interpreter by its real path, which differs if `.venv` is a link.
         shared += dict.fromkeys((sys.base_prefix, sys.prefix, os.path.realpath(sys.prefix)))

@@ -24,14 +24,21 @@ def _enter(namespace):
     assert _LIBC.setns(namespace.fileno(), 0) == 0, os.strerror(ctypes.get_errno())
 
 
-def socket_in(namespace_path, kind=socket.SOCK_STREAM):
-    """Create a socket in the network namespace at that path, for use by the test process."""
+@contextlib.contextmanager
+def entered(namespace_path):
+    """Put the sockets and processes that this thread creates into the network namespace at that path."""
     with Path("/proc/thread-self/ns/net").open("rb") as own, Path(namespace_path).open("rb") as target:
         _enter(target)
         try:
-            return socket.socket(socket.AF_INET, kind)
+            yield
         finally:
             _enter(own)
+
+
+def socket_in(namespace_path, kind=socket.SOCK_STREAM):
+    """Create a socket in the network namespace at that path, for use by the test process."""
+    with entered(namespace_path):
+        return socket.socket(socket.AF_INET, kind)
 
 
 @dataclass(frozen=True)

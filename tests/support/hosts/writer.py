@@ -39,11 +39,14 @@ class Writer:
         for thread in self._threads:
             thread.join()
 
+    def _put(self, host, path):
+        return self._cluster.request(host, self._domain, path, "PUT", self._port)
+
     def _write(self, host):
         while not self._stopping.is_set():
             number = next(self._numbers)
             row = f"{host.name}-{number}"
-            response = self._cluster.request(host, self._domain, f"/guests/{row}", "PUT", self._port)
+            response = self._put(host, f"/guests/{row}")
             if response.status == 201:
                 self.acknowledged.append(row)
                 self._acknowledged_at.append(time.monotonic())

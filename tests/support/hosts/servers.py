@@ -1,0 +1,210 @@
+"""Test hosts as a provider delivers them: systemd, sshd and Docker, but no Orca. And a laptop that reaches them."""
+
+import contextlib
+import functools
+import os
+import shlex
+import shutil
+import subprocess
+import uuid
+from pathlib import Path
+
+import psutil
+
+from tests.support.hosts.cluster import Cluster, powered_off_cluster, wait_for
+from tests.support.hosts.engines import current_docker
+from tests.support.hosts.host import SHARED, Host
+from tests.support.hosts.releases import working_tree
+from tests.support.images import engine_answers, ensure_image
+from tests.support.wheels import node_wheels, pip_conf
+from tests.system.systemd_host import DENIED, HIDDEN_TARGETS, UNITS, cgroup_root
+
+USER, PASSWORD = "alice", "it's $(a) \\secret"
+"""A user whose sudo needs that password. The user `deploy` needs none."""
+DEVICES = {
+    "null": (1, 3),
+    "zero": (1, 5),
+    "full": (1, 7),
+    "random": (1, 8),
+    "urandom": (1, 9),
+    "tty": (5, 0),
+    "net/tun": (10, 200),
+}
+FILES = {
+    "/etc/passwd": "root:x:0:0::/root:/bin/bash\nsshd:x:100:100::/run/sshd:/bin/false\n"
+    f"{USER}:x:1500:100::/tmp:/bin/sh\ndeploy:x:1501:100::/tmp:/bin/sh\n",
+    "/etc/group": "root:x:0:\nusers:x:100:\ndocker:x:101:\n",
+    "/etc/shadow": "".join(f"{name}:*:20000::::::\n" for name in ("root", USER, "deploy")),
+    "/etc/login.defs": "",
+    "/etc/nsswitch.conf": "passwd: files\ngroup: files\nshadow: files\nhosts: files\n",
+    "/etc/sudoers": f"Defaults secure_path=/usr/local/bin:/usr/sbin:/usr/bin\n{USER} ALL=(ALL) ALL\n"
+    "deploy ALL=(ALL) NOPASSWD: ALL\n",
+    "/etc/pam.d/other": "auth required pam_unix.so nodelay\naccount required pam_permit.so\n"
+    "session required pam_permit.so\n",
+    "/etc/ssh/sshd_config": "HostKey /etc/ssh/key\nAuthorizedKeysFile /etc/ssh/key.pub\nPasswordAuthentication no\n",
+    "/etc/systemd/system/ssh.service": "[Service]\nType=notify\nRuntimeDirectory=sshd\nExecStart=/usr/sbin/sshd -D\n",
+}
+DOCKER_UNIT = "[Service]\nType=notify\nTimeoutStartSec=0\nDelegate=yes\nKillMode=process\nExecStart={}\n"
+
+
+@functools.cache
+def server_wheels():
+    script = "import sysconfig; print(sysconfig.get_python_version())"
+    return node_wheels(subprocess.check_output(["/usr/bin/python3", "-c", script], text=True).strip())
+
+
+class Server(Host):
+    """Its systemd is confined like that of a `SystemdHost`. It sees neither the checkout nor its Python environment."""
+
+    @property
+    def hostname(self):
+        return f"{self.name}.example.com"
+
+    @property
+    def data(self):
+        return self.path("/var/lib/orca")
+
+    @property
+    def log(self):
+        return self.run("journalctl", "--no-pager", "-n", "80", "-u", "orca").out if self.init else ""
+
+    @property
+    def _cgroup(self):
+        return cgroup_root() / self.network.name
+
+    def environ(self):
+        return {"HOME": "/root", "PATH": "/usr/local/bin:/usr/sbin:/usr/bin"}
+
+    def inside(self, *words):
+        program, *rest = super().inside(*words)
+        return [program, "--uts", "--cgroup", *rest]
+
+    def orca(self, *words, stdin=""):
+        return self.run("orca", *words, stdin=stdin)
+
+    def write(self, path, text):
+        self.path(path).parent.mkdir(parents=True, exist_ok=True)
+        self.path(path).write_text(text)
+
+    def format_disk(self):
+        super().format_disk()
+        options = ("-H", "unix:///var/run/docker.sock", "--exec-opt", "native.cgroupdriver=cgroupfs")
+        own = {
+            "/etc/hostname": self.name,
+            "/etc/machine-id": f"{uuid.uuid4().hex}\n",
+            "/etc/pip.conf": pip_conf("/srv/wheels"),
+            "/etc/systemd/system/docker.service": DOCKER_UNIT.format(
+                shlex.join((*self.engine.command(self), *options))
+            ),
+        }
+        for path, text in (FILES | own).items():
+            self.write(path, text)
+        wanted = self.path("/etc/systemd/system/multi-user.target.wants")
+        wanted.mkdir()
+        for unit in (f"{UNITS}/systemd-journald.service", "../ssh.service", "../docker.service"):
+            (wanted / Path(unit).name).symlink_to(unit)
+        shutil.copytree(self.engine.directory / "bin", self.path("/var/local/bin"), symlinks=True)
+        self.path("/root/.docker/cli-plugins").mkdir(parents=True)
+        self.path("/root/.docker/cli-plugins/docker-buildx").symlink_to("/usr/local/bin/docker-buildx")
+
+    def _boot_script(self):
+        root, bind = self.path("/"), self._mount
+
+        def mount(kind, options, target):
+            return (*bind(options, kind, target), "-t", kind)
+
+        hidden = [f"{UNITS}/{target}.target.wants" for target in HIDDEN_TARGETS]
+        commands = [
+            ("set", "-e"),
+            ("mount", "--bind", root, root),
+            *(mount("tmpfs", "mode=755", path) for path in ("/run", "/dev", "/dev/shm", "/dev/net")),
+            *(bind("bind,ro", path) for path in (*SHARED, self.engine.directory) if Path(path).is_dir()),
+            *(
+                mount("tmpfs", "ro", one)
+                for path in hidden
+                for one in (path, path[len("/usr") :])
+                if Path(one).is_dir()
+            ),
+            bind("bind", self.path("/var/local"), "/usr/local"),
+            bind("bind,ro", server_wheels(), "/srv/wheels"),
+            bind("bind", self.directory),
+            *(("mknod", "-m", "666", root / "dev" / name, "c", *numbers) for name, numbers in DEVICES.items()),
+            mount("proc", "rw", "/proc"),
+            bind("bind", root / "proc/sys/net", "/proc/sys/net"),
+            bind("rbind", root / "proc/sys", "/proc/sys"),
+            ("mount", "-o", "remount,bind,ro", root / "proc/sys"),
+            mount("sysfs", "ro", "/sys"),
+            mount("cgroup2", "rw", "/sys/fs/cgroup"),
+            ("cd", root),
+            ("pivot_root", ".", "old-root"),
+            ("umount", "--lazy", "/old-root"),
+            (
+                *("exec", "setpriv", "--bounding-set=" + ",".join(f"-{name}" for name in DENIED)),
+                *("env", "--ignore-environment", "container=orca-test", "/lib/systemd/systemd"),
+                "--unit=multi-user.target",
+            ),
+        ]
+        return "; ".join(shlex.join(map(str, command)) for command in commands)
+
+    def boot(self):
+        self.network.remove_container_links()
+        self.network.plug()
+        (self.directory / "docker.pid").unlink(missing_ok=True)
+        shutil.rmtree(self.directory / "exec", ignore_errors=True)
+        self._cgroup.mkdir()
+        enter = ("sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec setpriv --pdeathsig KILL "$@"', self._cgroup)
+        unshare = ("unshare", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child")
+        with (self.directory / "boot.log").open("wb") as log:
+            command = self.network.command(*enter, *unshare, "sh", "-c", self._boot_script())
+            self._shell = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
+        self.init = wait_for(self._booted_init, f"{self.name} boots")
+
+    def _booted_init(self):
+        assert self._shell.poll() is None, f"{self.name} cannot boot: {(self.directory / 'boot.log').read_text()}"
+        return next((one.pid for one in psutil.Process(self._shell.pid).children() if one.name() == "systemd"), 0)
+
+    def wait_engine(self):
+        wait_for(lambda: self.run("systemctl", "is-active", "multi-user.target").code == 0, f"{self.name} has booted")
+        assert engine_answers.__wrapped__(self.directory / "docker.sock"), self.run("journalctl", "-n", "40")
+        ensure_image(host=self.docker_url)
+
+    def cut_power(self):
+        super().cut_power()
+        if self._cgroup.exists():
+            wait_for(lambda: "populated 0" in (self._cgroup / "cgroup.events").read_text(), f"{self.name} is off")
+            for directory, _, _ in os.walk(self._cgroup, topdown=False):
+                Path(directory).rmdir()
+
+
+class Laptop(Host):
+    """Has Orca and an SSH key, but no node and no engine."""
+
+    def environ(self):
+        return {name: value for name, value in super().environ().items() if name != "ORCA_NODE"}
+
+
+@contextlib.contextmanager
+def fresh_servers(count):
+    """Yield a laptop and booted servers. All know each other by name, and the client's namespace as ca.example.com."""
+    engines, kinds = [*[current_docker()] * count, None], [*[Server] * count, Laptop]
+    with powered_off_cluster(engines, has_registry=True, kinds=kinds) as made:
+        *servers, laptop = made.hosts
+        made.provision([laptop], working_tree())
+        key = laptop.path("/root/.ssh/id_ed25519")
+        key.parent.mkdir()
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+        public = key.with_suffix(".pub").read_text()
+        key.with_name("known_hosts").write_text(f"* {public}")
+        names = f"127.0.0.1 localhost\n{made.client.address} ca.example.com\n"
+        names += "".join(f"{one.address} {one.hostname} {one.name}\n" for one in servers)
+        laptop.path("/etc/hosts").write_text(names)
+        for server in servers:
+            server.format_disk()
+            server.write("/etc/hosts", names)
+            server.write("/etc/ssh/key.pub", public)
+            shutil.copy(key, server.path("/etc/ssh/key"))
+            server.boot()
+        for server in servers:
+            server.wait_engine()
+            server.run("chpasswd", "--crypt-method", "SHA512", stdin=f"{USER}:{PASSWORD}\n").good()
+        yield laptop, Cluster(servers, made.client, made.registry)

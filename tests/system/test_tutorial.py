@@ -1,0 +1,327 @@
+"""The tutorial's own commands, from a laptop against fresh servers, and then the installer's faults there."""
+
+import contextlib
+import os
+import pty
+import select
+import shutil
+import ssl
+import subprocess
+
+import psutil
+import pytest
+
+from tests.support.commands import Finished
+from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.host import HOME, INSTALLATION, WAIT_S
+from tests.support.hosts.network import entered
+from tests.support.hosts.releases import export_commit
+from tests.support.hosts.servers import PASSWORD, USER, fresh_servers
+from tests.support.hosts.writer import Writer
+from tests.support.http_client import request
+from tests.support.images import ensure_image
+from tests.support.pebble import running_pebble
+from tests.system.guestbook import APP, CACHE, DB, WEB
+from tests.system.systemd_host import why_no_systemd_host
+from tests.unit.docs.pages import DOCS, blocks, section
+
+pytestmark = [
+    pytest.mark.steps,
+    pytest.mark.pebble,
+    pytest.mark.skipif(bool(why_no_systemd_host()), reason=why_no_systemd_host()),
+    pytest.mark.skipif(not (shutil.which("sshd") and shutil.which("sudo")), reason="needs sshd and sudo"),
+]
+
+DOMAIN = "guestbook.example.com"
+RELEASED = "44ad23f"
+ANSWERS = {"[y/N] ": "y", f"password for {USER}@n3: ": PASSWORD}
+STARTING = '    notifier().status("Starting")\n'
+FAULTS = """\
+    assert not Path("/etc/crash").exists(), "a bug in the new release"
+    if Path("/etc/lose-docker").exists():
+        os.environ["DOCKER_HOST"] = "unix:///run/missing.sock"
+"""
+"""The second build differs from the first by these lines."""
+
+
+@pytest.fixture(scope="module")
+def machines():
+    with fresh_servers(3) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def cluster(machines):
+    return machines[1]
+
+
+@pytest.fixture(scope="module")
+def laptop(machines):
+    return machines[0]
+
+
+@pytest.fixture(scope="module")
+def pebble(cluster, laptop, tmp_path_factory):
+    with contextlib.ExitStack() as stack:
+        with entered(f"/run/netns/{cluster.client.name}"):
+            folder = tmp_path_factory.mktemp("pebble")
+            server = stack.enter_context(
+                running_pebble(folder, http_port=80, tls_port=443, bad_nonces=0, name="ca.example.com")
+            )
+            server.dns("add-a", host=DOMAIN, addresses=[host.address for host in cluster.hosts])
+            laptop.path("/etc/site-roots.pem").write_text(server.issued_by())
+        laptop.path("/etc/pebble.pem").write_text(server.roots)
+        laptop.env["CURL_CA_BUNDLE"] = "/etc/site-roots.pem"
+        laptop.edit("/etc/hosts", " n2\n", f" n2 {DOMAIN}\n")
+        yield server
+
+
+def https(cluster, laptop, host, path, method="GET"):
+    tls = ssl.create_default_context(cafile=laptop.path("/etc/site-roots.pem"))
+    url = f"https://{host.address}:443{path}"
+    return request(cluster.client, method, url, headers={"host": DOMAIN}, tls=tls, timeout_s=WAIT_S)
+
+
+class HttpsWriter(Writer):
+    """Writes through every server, including the one that restarts, and never repeats a request."""
+
+    def __init__(self, cluster, laptop):
+        super().__init__(cluster, DOMAIN, DB, cluster.hosts)
+        self._laptop = laptop
+
+    def _put(self, host, path):
+        return https(self._cluster, self._laptop, host, path, "PUT")
+
+
+def tutorial(heading):
+    (block,) = blocks(section((DOCS / "tutorial.md").read_text(), heading), "sh")
+    return block
+
+
+def in_terminal(laptop, script, directory=f"{HOME}/guestbook", kill_when=lambda: False):
+    """Run a script in a terminal and answer its prompts. Kill it, with its connections, once `kill_when` holds."""
+    keyboard, terminal = pty.openpty()
+    command = laptop.inside("setsid", "--ctty", "--wait", "bash", "-ec", f"cd {directory}\n{script}")
+    shown = ""
+    with subprocess.Popen(command, stdin=terminal, stdout=terminal, stderr=terminal) as process:
+        while not kill_when():
+            has_exited = process.poll() is not None
+            if select.select([keyboard], [], [], 0.05)[0]:
+                shown += os.read(keyboard, 65536).decode(errors="replace")
+                for prompt in filter(shown.endswith, ANSWERS):
+                    os.write(keyboard, f"{ANSWERS[prompt]}\n".encode())
+            elif has_exited:
+                break
+        else:
+            for child in psutil.Process(process.pid).children(recursive=True):
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    child.kill()
+    os.close(keyboard)
+    os.close(terminal)
+    return Finished((script,), process.returncode, shown, "")
+
+
+def failure(laptop, *words):
+    done = laptop.orca(*words)
+    assert done.code, done
+    return done.err
+
+
+def running_python(host):
+    """Return the interpreter of the host's daemon, which must be the one that the unit would start."""
+    script = "cat /proc/$(systemctl show -P MainPID orca)/cmdline"
+    python = host.run("sh", "-c", script).good().out.partition("\0")[0]
+    assert python in host.run("systemctl", "show", "-P", "ExecStart", "orca").out
+    return python
+
+
+def site_packages(host):
+    return next(host.path(running_python(host)).parents[1].glob("lib/*/site-packages"))
+
+
+def remove_node(host):
+    """Leave only the installed releases, which saves the time to install them again."""
+    script = "orca system uninstall; rm -rf /var/lib/orca /etc/orca; ip link delete orca0 || true"
+    host.run("sh", "-ec", f"systemctl stop orca; systemctl kill orca || true; {script}").good()
+
+
+def test_init_names_blocked_ports_and_starts_nothing(cluster, laptop):
+    n1, n2, _ = cluster.hosts
+    assert "--yes" in failure(laptop, "init", "root@n1")
+    n2.network.block("-p", "udp", "--dport", "6882")
+
+    error = failure(laptop, "init", "root@n1", "deploy@n2", "--yes")
+
+    n2.network.unblock()
+    assert f"root@n1 ({n1.address}) cannot reach deploy@n2 ({n2.address}) on 6882/udp\n" in error
+    assert not [host for host in cluster.hosts if host.data.exists() or host.path("/opt/orca-releases").exists()]
+
+
+def test_five_commands_take_the_guestbook_to_production(cluster, laptop, pebble):
+    n1 = cluster.hosts[0]
+    bystander = n1.docker("run", "-d", ensure_image(host=n1.docker_url), "sleep", "9999").strip()
+    commands = tutorial("Go to production")
+    assert len(commands.splitlines()) <= 5
+    test_ca = f"--agree --directory https://ca.example.com:{pebble.port}/dir --roots /etc/pebble.pem"
+
+    in_terminal(laptop, tutorial("The Compose file") + commands.replace("--agree", test_ca), INSTALLATION).good()
+
+    assert bystander in n1.docker("ps", "-q", "--no-trunc")
+    assert n1.ask("/v1/quorum")["voters_alive"] == 3
+
+
+def test_guestbook_has_https_a_secret_a_migration_and_a_backup(cluster, laptop):
+    wait_for(lambda: all(https(cluster, laptop, one, "/").status == 200 for one in cluster.hosts), "HTTPS works")
+
+    def backups():
+        return [one for host in cluster.hosts for one in host.path("/var/backups/orca").glob("orca-*db-data*.age")]
+
+    shutil.copy(wait_for(backups, "the database is backed up")[0], laptop.path("db.age"))
+
+    shown = in_terminal(laptop, tutorial("Check the result")).good().out
+
+    assert '"guests":["ada"]' in shown
+    laptop.orca("backup", "inspect", "db.age", "--recovery-key-file", f"{HOME}/recovery-key.txt").good()
+    (database,) = cluster.ready_replicas(DB)
+    assert database.sql("SELECT count(signed_at) FROM guests") == ["1"]
+    password = database.host.docker("exec", database.container["Id"], "cat", "/run/secrets/db-password").strip()
+    assert f"POSTGRES_PASSWORD={password}\n" in laptop.path(f"{HOME}/guestbook/.env").read_text()
+
+
+def test_ci_deploys_without_a_context(cluster, laptop):
+    laptop.edit(f"{HOME}/guestbook/nginx.conf", 'X-Site "guestbook"', 'X-Site "from-ci"')
+
+    laptop.run("env", "XDG_CONFIG_HOME=/tmp/ci", "sh", "-ec", f"cd ~/guestbook; {tutorial('Deploy from CI')}").good()
+
+    assert {one.get(80, "/healthz").headers["x-site"] for one in cluster.ready_replicas(WEB)} == {"from-ci"}
+
+
+def test_model_is_shared_with_every_node(cluster, laptop):
+    content = b"GGUF" + os.urandom(5_000_000)
+    laptop.path("/tmp/tiny.gguf").write_bytes(content)
+    for host in cluster.hosts:
+        (site_packages(host) / "llama_cpp.py").touch()  # the hosts' index does not have it
+    laptop.orca("model", "get", "/tmp/tiny.gguf", "--yes").good()
+    for host in cluster.hosts:
+        assert host.path("/var/cache/orca/models/tiny.gguf").read_bytes() == content
+        (site_packages(host) / "llama_cpp.py").unlink()
+
+
+def test_release_that_crashes_is_put_back_without_a_failed_request(cluster, laptop):
+    laptop.edit(f"{INSTALLATION}/node/agent/main.py", STARTING, STARTING + FAULTS)
+    before = list(map(running_python, cluster.hosts))
+    for host in cluster.hosts:
+        host.write("/etc/crash", "")
+
+    with HttpsWriter(cluster, laptop) as writer, writer.without_errors():
+        error = failure(laptop, "upgrade", "--yes")
+
+    assert "runs its previous release again" in error
+    assert "a bug in the new release" in error
+    assert list(map(running_python, cluster.hosts)) == before
+    for host in cluster.hosts:
+        host.path("/etc/crash").unlink()
+
+
+def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, laptop):
+    for service in (WEB, APP, CACHE, DB):
+        cluster.ready_replicas(service)
+    old, containers = running_python(cluster.hosts[0]), cluster.container_starts()
+
+    def is_on_trial():
+        return any(os.path.exists(f"/proc/{host.init}/root/run/orca-setup/trial") for host in cluster.hosts)  # noqa: PTH110
+
+    with HttpsWriter(cluster, laptop) as writer, writer.without_errors():
+        assert in_terminal(laptop, tutorial("Upgrade Orca"), kill_when=is_on_trial).code
+        shown = in_terminal(laptop, tutorial("Upgrade Orca")).good().out
+        writer.check()
+
+    assert shown.count(": upgraded") == 2, shown
+    (new,) = set(map(running_python, cluster.hosts))
+    assert new != old
+    assert cluster.container_starts() == containers
+    assert laptop.json("upgrade")["upgraded"] == []
+
+
+def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
+    n1, n2, n3 = cluster.hosts
+    if cluster.ready_replicas(DB)[0].host is n1:
+        laptop.orca("volume", "move", "guestbook/db-data", "--to", "n2").good()
+
+    n1.cut_power()
+
+    cluster.wait_for_members()
+    for host in (n2, n3):
+        wait_for(lambda host=host: '"ada"' in https(cluster, laptop, host, "/").text, f"{host.name} serves the page")
+    assert "cannot connect to root@n1" in failure(laptop, "upgrade", "--yes")
+
+
+def test_teardown_removes_the_project(cluster, laptop):
+    shown = in_terminal(laptop, tutorial("Tear it down")).good().out
+
+    assert "kept volume guestbook/db-data" in shown
+    wait_for(lambda: not cluster.replicas(), "the containers are gone")
+    wait_for(lambda: not any("db-data" in one.docker("volume", "ls") for one in cluster.live), "the volume is gone")
+
+
+def test_interrupted_init_continues_in_another_order(cluster, laptop):
+    _, n2, n3 = cluster.hosts
+    n2.run("sh", "-ec", "systemctl stop orca; rm -r /var/lib/orca").good()
+    assert n2.run("systemctl", "start", "orca").code, "a node that lost its data created a cluster"
+    remove_node(n2)
+    assert "root@n3 already belongs to a cluster" in failure(laptop, "init", "root@n2", "root@n3", "--yes")
+    remove_node(n3)
+    assert "context production already exists" in failure(laptop, "init", "root@n2", "--yes")
+    init = "orca init --context second"
+
+    in_terminal(laptop, f"{init} root@n2 root@n3", kill_when=n2.data.exists)
+    in_terminal(laptop, f"{init} root@n3 deploy@n2 root@{n2.address} --backup-dir '/var/my $backups'").good()
+
+    assert n2.ask("/v1/status")["cluster"] == n3.ask("/v1/status")["cluster"]
+    assert [one["name"] for one in laptop.json("nodes")["members"]] == ["n2", "n3"]
+
+
+def test_nodes_add_works_with_a_sudo_password_and_inherits_settings(cluster, laptop):
+    _, n2, n3 = cluster.hosts
+    remove_node(n3)
+    laptop.orca("nodes", "rm", "n3").good()
+    n3.run("hostname", "n2").good()
+
+    shown = in_terminal(laptop, f"orca nodes add {USER}@n3").good().out
+
+    assert PASSWORD not in shown + n3.run("journalctl").out
+    assert '"/var/my $backups"' in n3.path("/etc/orca/cluster.toml").read_text()
+    members = laptop.json("--node", f"ssh://{USER}@n3", "nodes")["members"]
+    assert {one["name"] for one in members if one["state"] == "alive"} == {n2.name, "n2-2"}
+
+
+def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, laptop):
+    """It is the last node of its cluster, so the new release could raise the schema beyond the old one's."""
+    host, old = cluster.hosts[2], "/opt/orca/.venv/bin/python"
+    new, dependencies = running_python(host), site_packages(host).relative_to(host.path("/"))
+    remove_node(host)
+    shutil.copytree(export_commit(RELEASED), host.path("/opt/orca"))
+    host.run("python3", "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
+    site = f"/opt/orca/.venv/lib/{dependencies.parent.name}/site-packages"
+    host.write(f"{site}/orca.pth", f"/opt/orca\n/{dependencies}\n")
+    host.write(f"{site}/gguf.py", "")
+    host.write(f"{site}/gguf-1.dist-info/METADATA", "Name: gguf\nVersion: 1\n")
+    host.write(f"{site}/gguf-1.dist-info/RECORD", "gguf.py,,\ngguf-1.dist-info/METADATA,,\n")
+    host.run(old, "-m", "orca", "up", "--install", "--label", "disk=ssd").good()
+    wait_for(lambda: all(one["is_available"] for one in host.ask("/v1/node")["facts"]["runtimes"]), "Docker is found")
+    assert "belongs to another cluster" in failure(laptop, "nodes", "add", "root@n3", "--yes")
+    host.write("/etc/lose-docker", "")
+
+    assert "runs its previous release again" in failure(laptop, "upgrade", "root@n3", "--yes", "--timeout", "10")
+
+    assert running_python(host) == old
+    host.orca("secrets", "set", "kept", stdin="value").good()
+    host.path("/etc/lose-docker").unlink()
+
+    laptop.orca("upgrade", "root@n3", "--yes").good()
+
+    assert running_python(host) == new
+    assert host.ask("/v1/node")["facts"]["labels"]["disk"] == "ssd"
+    assert "kept" in host.orca("secrets", "ls").good().out
+    host.run(new, "-c", "import gguf").good()
+    wait_for(lambda: "raise_schema" in host.orca("audit", "--json").out, "the schema is raised")

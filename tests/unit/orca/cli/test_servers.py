@@ -1,0 +1,202 @@
+"""The decisions of `orca init`, `orca nodes add` and `orca upgrade`, and the files that they send."""
+
+import ast
+import base64
+import io
+import re
+import sys
+import tomllib
+import zipfile
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from orca.cli.servers import remote
+from orca.cli.servers.addresses import Probe, candidate_addresses, choose_addresses, parse_advertised
+from orca.cli.servers.commands import read_settings
+from orca.cli.servers.join_plan import choose_first_host, node_names
+from orca.cli.servers.node_settings import inherited, render_settings
+from orca.cli.servers.prerequisites import Survey, packages_to_install
+from orca.cli.servers.release_archive import pack_release
+from orca.cli.servers.remote.daemon import NodeState
+from orca.cli.servers.remote.releases import EXTRAS, REQUIREMENTS, copy_extras
+from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk
+from orca.errors import ConflictError, InvalidConfigError, InvalidRequestError, NotAvailableError
+from orca.model.quorum_view import QuorumReply
+from tests.support.paths import ROOT
+
+SURVEYS = {name: Survey(hostname=name) for name in "abc"}
+FRESH = NodeState()
+JOINING = NodeState(has_data=True, cluster="c-1")
+MEMBER = replace(JOINING, is_running=True, version="0.2.0", unit="orca.service", node="a")
+FOUNDING = NodeState(has_data=True, founded_for=(SURVEYS["a"].identity, SURVEYS["b"].identity))
+FOUNDER = replace(MEMBER, founded_for=FOUNDING.founded_for)
+
+
+def write(root, files):
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+def quorum(voters_alive=3, **third):
+    members = [{"id": name, "name": name, "role": "voter", "state": "alive", "lag": 0} for name in "abc"]
+    members[0]["role"] = "leader"
+    members[2] |= third
+    fields = dict.fromkeys(("term", "epoch", "commit_index", "applied_index", "wanted"), 3)
+    fields |= {"leader": "a", "has_quorum": True, "voters_alive": voters_alive, "members": members}
+    return msgspec.convert({"observation": {"observer": "a", "at_ms": 0, "state_revision": 1}, **fields}, QuorumReply)
+
+
+@pytest.mark.parametrize(("a", "b"), [(FOUNDING, FRESH), (FOUNDER, FRESH), (FOUNDER, JOINING), (FOUNDER, MEMBER)])
+def test_repeated_init_keeps_its_first_host_in_any_order(a, b):
+    assert choose_first_host({"a": a, "b": b}, SURVEYS) == choose_first_host({"b": b, "a": a}, SURVEYS) == "a"
+
+
+@pytest.mark.parametrize(
+    "states",
+    [
+        {"c": FRESH, "a": FOUNDER},
+        {"a": FRESH, "b": MEMBER},
+        {"a": FRESH, "b": JOINING},
+        {"a": FOUNDING, "b": FOUNDING},
+        {"a": FOUNDER, "b": replace(MEMBER, cluster="c-2")},
+        {"a": FOUNDER, "b": NodeState(has_data=True)},
+    ],
+)
+def test_init_refuses_hosts_with_other_data(states):
+    with pytest.raises(ConflictError):
+        choose_first_host(states, SURVEYS)
+
+
+def test_equal_hostnames_get_numbers():
+    surveys = dict.fromkeys("abc", Survey(hostname="Debian.local"))
+    names = node_names({"a": FRESH, "b": NodeState(name="debian"), "c": FRESH}, surveys, ["debian-2"])
+    assert names == {"a": "debian-3", "b": "debian", "c": "debian-4"}
+
+
+def test_only_missing_and_unfinished_packages_are_installed():
+    survey = Survey(system="ubuntu 24.04", missing="wg", unfinished="rsync")
+    assert packages_to_install("a", survey, needs_docker=True) == ("rsync", "wireguard-tools")
+
+
+def test_other_system_is_accepted_only_if_nothing_is_missing():
+    assert packages_to_install("a", Survey(system="fedora 42", missing="docker"), needs_docker=False) == ()
+    with pytest.raises(InvalidRequestError, match="Docker; rsync"):
+        packages_to_install("a", Survey(system="fedora 42", missing="docker rsync"), needs_docker=True)
+
+
+@pytest.mark.parametrize(
+    ("advertise", "unreachable", "expected"),
+    [
+        ([], [], "10.0.0.2"),
+        ([], ["10.0.0.2"], "10.1.0.2"),
+        ([], ["10.0.0.2", "10.1.0.2"], "11.0.0.2"),
+        (["10.1.0.0/16"], [], "10.1.0.2"),
+        (["root@a=203.0.113.4"], [], "203.0.113.4"),
+    ],
+)
+def test_address_is_the_best_reachable_one(advertise, unreachable, expected):
+    interfaces = ["fd00::2/64", "11.0.0.2/24", "10.0.0.2/24", "10.1.0.2/24"]
+    found = candidate_addresses("a", interfaces, "11.0.0.2", parse_advertised(advertise, ["a"]), is_alone=False)
+    assert choose_addresses({"a": found}, [Probe("b", "a", one, "7946/udp") for one in unreachable]) == {"a": expected}
+
+
+@pytest.mark.parametrize("text", ["", "eth0", "a=", "b=10.0.0.1"])
+def test_invalid_advertise_is_rejected(text):
+    with pytest.raises(InvalidRequestError):
+        parse_advertised([text], ["a"])
+
+
+def test_settings_keep_any_text():
+    settings = {"labels": {'a.b"': "é😀\n\x7f\\"}, "docker": False, "x": {"y": {"z": float("inf")}, "list": ["$a"]}}
+    assert tomllib.loads(render_settings(settings)) == settings
+
+
+def test_settings_of_one_host_reach_no_other(tmp_path):
+    own = {"name": "a", "labels": {"zone": "a"}, "listen": "10.0.0.1"}
+    assert inherited({**own, "api_host": "0.0.0.0", "http_port": 81}) == {"api_host": "0.0.0.0", "http_port": 81}
+    write(tmp_path, {"cluster.toml": render_settings(own)})
+    with pytest.raises(InvalidConfigError):
+        read_settings(str(tmp_path / "cluster.toml"))
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        ({"version": "0.10.0"}, ConflictError),
+        ({"cluster": "c-2"}, ConflictError),
+        ({"unit": ""}, ConflictError),
+        ({"is_running": False}, NotAvailableError),
+    ],
+)
+def test_upgrade_refuses_downgrades_and_unfit_hosts(change, error):
+    check_hosts({"a": MEMBER}, "0.2.0")
+    with pytest.raises(error):
+        check_hosts({"a": MEMBER, "b": replace(MEMBER, **change)}, "0.2.0")
+
+
+def test_upgrade_needs_every_member():
+    with pytest.raises(InvalidRequestError, match="b, c"):
+        check_members({"a": MEMBER}, quorum())
+    with pytest.raises(NotAvailableError):
+        check_members({"a": MEMBER}, quorum(state="failed"))
+
+
+@pytest.mark.parametrize(
+    "fault", [{"state": "suspect"}, {"lag": 500}, {"lag": None}, {"contact_age_ms": 9000}, {"voters_alive": 2}]
+)
+def test_no_node_restarts_while_another_voter_is_unwell(fault):
+    assert not quorum_risk(quorum())
+    assert quorum_risk(quorum(**fault))
+
+
+def test_release_is_named_by_its_content_and_has_no_private_files(tmp_path):
+    write(tmp_path, {REQUIREMENTS: "", "node/a.py": "1"})
+    first = pack_release(tmp_path)
+    write(tmp_path, {"orca/examples/.env": "secret", "orca/key.txt": "secret", "node/__pycache__/a.pyc": ""})
+    assert pack_release(tmp_path).name == first.name
+    write(tmp_path, {"node/a.py": "2"})
+    assert pack_release(tmp_path).name != first.name
+
+
+def test_release_has_the_dashboard_and_pinned_dependencies():
+    archive = zipfile.ZipFile(io.BytesIO(base64.b64decode(pack_release().archive)))
+    static = {str(one.relative_to(ROOT)) for one in (ROOT / "node/api/dashboard/static").rglob("*.*")}
+    assert static <= set(archive.namelist())
+    assert archive.read(REQUIREMENTS) == (ROOT / ".ci/constraints-node.txt").read_bytes()
+
+
+def test_extras_are_copied_with_their_dependencies(tmp_path):
+    def install(site, name, *requires):
+        metadata = f"{name}-1.dist-info/METADATA"
+        files = {f"{name}.py": site, metadata: "".join(f"Requires-Dist: {one}\n" for one in requires)}
+        write(tmp_path / site, {**files, f"{name}-1.dist-info/RECORD": "".join(f"{one},,\n" for one in files)})
+
+    install("old", "llama_cpp_python", "Jinja2>=2", "numpy", 'pytest; extra == "test"')
+    for site, name in (("old", "jinja2"), ("old", "pytest"), ("old", "numpy"), ("new", "numpy")):
+        install(site, name)
+
+    copy_extras(tmp_path / "old", tmp_path / "new")
+
+    found = {one.stem: one.read_text() for one in (tmp_path / "new").glob("*.py")}
+    assert found == {"llama_cpp_python": "old", "jinja2": "old", "numpy": "new"}
+
+
+def test_every_extra_of_a_node_is_known():
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    assert {re.match(r"[\w-]+", one)[0] for name in extras.keys() - {"dev", "bench"} for one in extras[name]} == {
+        *EXTRAS
+    }
+
+
+def test_remote_modules_need_only_the_standard_library():
+    loaded = set()
+    for name in remote.MODULES:
+        nodes = list(ast.walk(ast.parse(Path(remote.__file__).with_name(f"{name}.py").read_text())))
+        imported = {one.module for one in nodes if isinstance(one, ast.ImportFrom)} - loaded
+        imported |= {alias.name for one in nodes if isinstance(one, ast.Import) for alias in one.names}
+        assert {one.partition(".")[0] for one in imported} <= sys.stdlib_module_names, name
+        loaded.add(f"{remote.__name__}.{name}")
