@@ -305,9 +305,9 @@ def is_short_of_ready(view: ServiceView) -> bool:
 
 
 def serving_revision(view: ServiceView, revision: SpecRevision) -> SpecRevision | None:
-    """Return the newest revision before `revision` that has a ready replica."""
-    older = [replica.revision for replica in view.allocations if replica.is_ready and replica.revision < revision]
-    return max(older, default=None)
+    """Return the newest revision before `revision` that has a ready replica, on a node that responds."""
+    kept = (one for one in view.allocations if one.desired is DesiredStatus.RUNNING and one.silent_ms is None)
+    return max((one.revision for one in kept if one.is_ready and one.revision < revision), default=None)
 
 
 def _evaluate_rollout(goal: Goal, view: ServiceView) -> ServiceProgress:

@@ -203,3 +203,11 @@ def test_deploy_that_was_undone_before_the_first_update_fails(action, views):
     goals = goals_of([ServiceChange(service=WEB, action=action, revision=2)], committed=7)
     (failure,) = failures_of(Rollout(goals).observe(views, state_revision=8).verdict)
     assert "in the meantime" in failure.message
+
+
+@pytest.mark.parametrize("state", [{"silent_ms": 9000}, {"desired": DesiredStatus.STOPPED}])
+def test_unreachable_or_removed_replica_does_not_count_as_serving(state) -> None:
+    old = replace(allocation_view("web", 0, 1, ready=True), **state)
+    view = service("web", old, revision=2, state=RolloutState.FAILED)
+    (failure,) = failures_of(Rollout((HEALTHY_2,)).observe([view]).verdict)
+    assert failure.serving is None
