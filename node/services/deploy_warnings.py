@@ -41,6 +41,10 @@ def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> It
             )
         if spec.standby is not None and len(state.nodes) < 2:
             yield f"{display_name(spec.id)} has no standby until the cluster has a second node"
+        elif (to := spec.standby and spec.standby.to) and not any(
+            to in {one.id, one.name} for one in state.nodes.values()
+        ):
+            yield f"{display_name(spec.id)} asks for a standby on {to}, which is not a node; see `orca nodes`"
 
 
 def removal_warnings(state: ClusterState, request: RemovalRequest, visible: Collection[ProjectName]) -> Iterator[str]:

@@ -90,6 +90,7 @@ def _show_remains(outcome: "DownOutcome", console: "Console") -> None:
     for setting in kept.settings:
         console.line(clean(f"kept {setting}"))
     if kept.volumes or kept.secrets:
+        console.out.flush()
         console.note(
             f"the next deploy uses them again; to delete them: orca volume rm {project}/NAME, "
             f"orca secrets rm NAME --project {project}",

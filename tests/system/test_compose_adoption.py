@@ -4,10 +4,11 @@ import sys
 
 import pytest
 
-from tests.support.hosts.cluster import running_cluster
+from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.databases import deploy
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.registry import PGDATA
+from tests.support.hosts.volumes import view
 from tests.support.hosts.writer import Writer
 from tests.support.images import WEB_IMAGE
 from tests.system.guestbook import DB, DOMAIN, Guestbook
@@ -102,3 +103,24 @@ def test_external_volume_places_its_service_on_the_host_that_has_it(cluster):
     assert replica.host is host
     assert cluster.orca("exec", "storage/reader", "--", "cat", "/archive/file").out == "kept\n"
     assert not any("archive" in other.docker("volume", "ls", "--quiet") for other in cluster.others(host))
+
+
+def test_project_removed_while_its_host_is_off_keeps_its_data_and_declared_standby(cluster):
+    first, _, host = cluster.hosts
+    writer = {"image": WEB_IMAGE, "command": "sleep 999", "volumes": ["/notes"]}
+    with cluster.placing_on(host):
+        deploy(first, {"writer": writer})
+    cluster.orca("exec", "storage/writer", "--", "sh", "-c", "echo kept > /notes/file")
+    writer["x-orca"] = {"standby": {"to": first.name, "every": "1h"}}
+    deploy(first, {"writer": writer})
+    wait_for(lambda: (view(cluster, "storage/writer-notes")["standby"] or {}).get("data_at_ms"), "the first copy")
+    assert "`standby` setting" in first.orca("volume", "standby", "storage/writer-notes", "--off").err
+
+    host.cut_power()
+    cluster.wait_for_members()
+    down = first.orca("down", "storage", "--yes").good()
+    assert f"kept volume storage/writer-notes on {host.name}, with a standby on {first.name}" in down.out
+    cluster.power_on(host)
+    wait_for(lambda: not cluster.replicas("storage/writer"), "the host runs no removed replica")
+    deploy(first, {"writer": writer})
+    assert cluster.orca("exec", "storage/writer", "--", "cat", "/notes/file").out == "kept\n"
