@@ -25,7 +25,8 @@ services:
     restart: unless-stopped
     expose: ["8000"]
     environment:
-      DATABASE_URL: postgresql://postgres@db/postgres
+      # The timeouts end connections to a host that has died.
+      DATABASE_URL: postgresql://postgres@db/postgres?tcp_user_timeout=10000&keepalives_idle=5&keepalives_interval=2
       DATABASE_PASSWORD_FILE: /run/secrets/db-password
       REDIS_URL: redis://cache
     secrets: [db-password]
