@@ -43,11 +43,12 @@ def parse_advertised(texts: Sequence[str], hosts: Collection[str]) -> Advertised
 
 
 def candidate_addresses(
-    host: str, interfaces: Sequence[str], ssh_address: str, wanted: Advertised, *, is_alone: bool
+    host: str, interfaces: Sequence[str], ssh_address: str, wanted: Advertised, peers: Sequence[str]
 ) -> list[str]:
     """Return the addresses to try, the best first. Raises InvalidRequestError.
 
-    Private IPv4 addresses are best, unless no other host can test them; next is the one that SSH reached.
+    `peers` has the address of each other host, empty for a new one. An address in a peer's network is best; next are
+    private ones, unless no other host can test them, and then the one that SSH reached.
     """
     if host in wanted.by_host:
         return [wanted.by_host[host]]
@@ -58,7 +59,9 @@ def candidate_addresses(
             f"{host} has no address to advertise; it has: {', '.join(interfaces) or 'none'}",
             hint=f"name one with --advertise {host}=IP",
         )
-    allowed.sort(key=lambda one: (one.version, one.is_global and not is_alone, str(one) != ssh_address))
+    known = [ip_address(peer) for peer in peers if peer]
+    near = {one.ip for one in map(ip_interface, interfaces) if any(peer in one.network for peer in known)}
+    allowed.sort(key=lambda one: (one not in near, one.version, one.is_global and bool(peers), str(one) != ssh_address))
     return list(map(str, allowed))
 
 

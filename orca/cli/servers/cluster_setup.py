@@ -150,8 +150,9 @@ class ClusterSetup:
         def candidates_of(host: Connection) -> list[str]:
             if host not in self._new:
                 return [self._states[host.label].address]
-            found, is_alone = host.call(ports.interfaces), len(self._hosts) == 1
-            return candidate_addresses(host.destination.host, found, host.ssh_address, advertised, is_alone=is_alone)
+            found = host.call(ports.interfaces)
+            peers = [self._states[one.label].address for one in self._hosts if one is not host]
+            return candidate_addresses(host.destination.host, found, host.ssh_address, advertised, peers)
 
         self._console.note("testing the ports between the hosts")
         candidates = on_each(self._hosts, candidates_of)
