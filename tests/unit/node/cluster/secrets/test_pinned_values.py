@@ -187,9 +187,19 @@ async def test_pre_deploy_job_gets_the_new_value_and_protects_the_service():
     spec = user(deploy={"before": JobSpec(command=("migrate",))})
     site.ship(spec, key=b"one")
     assert not site.submit(spec, key=b"two").error
+    site.think_all()
     assert site.submit(spec, key=b"three").error == "conflict"
     site.settle()
     assert (await site.at_next_start("web-before"), site.control.value(KEY)) == (b"two", b"two")
+
+
+async def test_pre_deploy_job_that_was_not_placed_gets_the_value_of_a_later_deploy():
+    site = Site.running()
+    spec = user(deploy={"before": JobSpec(command=("migrate",))})
+    site.ship(spec, key=b"one")
+    assert not site.submit(spec, key=b"two").error
+    site.ship(spec, key=b"three")
+    assert [await site.at_next_start(name) for name in ("web-before", "web")] == [b"three", b"three"]
 
 
 def test_rollback_restores_a_secret_of_the_ingress_without_replacing_replicas():
