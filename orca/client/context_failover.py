@@ -113,7 +113,7 @@ class ContextFailover:
         reader = BlockingReader(address, PROBE_S, credentials, tries=1)
         apis: dict[str, str] = {}
         with contextlib.suppress(OrcaError):  # the next command learns the rest
-            # Only the cluster's CA keeps the token from whoever has an advertised address later.
+            # Only the cluster's CA keeps the token from a host that later takes over an advertised address.
             if address.is_tls and credentials.ca_file and unknown_members(self.saved, reply):
                 apis = {one.facts.id: one.facts.api for one in _get(reader, "/v1/status", StatusReply).nodes}
             # Gossip forgets a removed node after a while, but also one that is only switched off.

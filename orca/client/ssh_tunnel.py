@@ -67,7 +67,7 @@ class _Tunnel:
 
     def __init__(self, destination: SshDestination, socket_path: str, timeout_s: float) -> None:
         if shutil.which("ssh") is None:
-            raise ConnectionError("ssh is not installed on this computer")
+            raise ConnectionError("ssh is not installed; install the OpenSSH client")
         self._owner = os.getpid()
         with contextlib.ExitStack() as stack:
             # $TMPDIR may be too long for a socket address.
