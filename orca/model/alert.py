@@ -76,6 +76,7 @@ class CauseKind(enum.Enum):
     DEPENDENCY_UNREACHABLE = "dependency-unreachable"
     """Nothing accepts connections at the address or port that it uses."""
     DISK_FULL = "disk-full"
+    ENGINE_DOWN = "engine-down"
     EXITS_NORMALLY = "exits-normally"
     HEALTH_CHECK = "health-check"
     """The program works, but its health check has a wrong path, port or command."""
@@ -87,6 +88,9 @@ class CauseKind(enum.Enum):
     MISSING_LIBRARY = "missing-library"
     MISSING_SECRET = "missing-secret"  # noqa: S105
     MISSING_SETTING = "missing-setting"
+    NETWORK_BLOCKED = "network-blocked"
+    """Containers cannot reach another node, although that node is alive."""
+    NODE_DOWN = "node-down"
     OPEN_FILES_LIMIT = "open-files-limit"
     OTHER = "other"
     OUT_OF_MEMORY = "out-of-memory"
@@ -129,6 +133,13 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """One observation behind a diagnosis. `text` may quote program output, without known secrets."""
 
     kind: EvidenceKind
+    text: str
+
+
+class TimelineEntry(msgspec.Struct, frozen=True, kw_only=True):
+    """One step of an incident: a change, a failure or a recovery."""
+
+    at_ms: WallMs
     text: str
 
 
@@ -223,8 +234,9 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     lists the notified channels. `change` is as in `EarlierRun`. `earlier` lists previous occurrences, then the
     service's other alerts with the same most likely cause.
 
-    A firing alert has a `summary` and `evidence`. `root_service` is the service in which the incident started, and
-    `affected` are the services that fail because of it.
+    A firing alert has a `summary` and `evidence`. The incident started in `root_service` or, if a host, its engine,
+    its disk or its network failed, in the node named `root_node`. `affected` are the services that fail because of it,
+    and `timeline` is oldest first.
 
     `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
     """
@@ -257,6 +269,8 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     evidence: tuple[Evidence, ...] = ()
     root_service: ServiceId | None = None
     affected: tuple[ServiceId, ...] = ()
+    root_node: str = ""
+    timeline: tuple[TimelineEntry, ...] = ()
 
     @property
     def headline(self) -> str:
