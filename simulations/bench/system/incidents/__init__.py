@@ -10,4 +10,6 @@ The `development` set is for tuning. The `held_out` set has its own applications
 generalizes, so do not read it or tune on it.
 
 The root service is the one that an operator has to change or start to end the incident.
+
+`multi_host` has the incidents that need three hosts.
 """

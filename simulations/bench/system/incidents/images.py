@@ -78,7 +78,7 @@ SERVER_IMAGES = (
 )
 
 
-def load_images(images):
+def load_images(images, docker=docker):
     """Load the server images and `images`, unless they are current. They stay in Docker for the next run."""
     layers = image_layers()
     source = Path(__file__).read_text()
