@@ -87,9 +87,11 @@ class RemoveQuery(_Params, frozen=True):
 
 
 class SpecsQuery(_Params, frozen=True):
-    """Parameters of deploys and plans with a TOML or YAML body."""
+    """Parameters of deploys and plans. `project` is only for a TOML or YAML body."""
 
     project: _Project | None = None
+    keep_images: Annotated[bool, Meta(description="Keep the pinned image where its name is unchanged")] = False
+    ticket: Annotated[int, Meta(ge=0, le=2**53, description="From `POST /v1/deploy-tickets`")] = 0
 
 
 class SecretsQuery(_Params, frozen=True):

@@ -201,7 +201,7 @@ LIMITS: Final = (
         "resolve and silence their alerts; `doctor --if-lost` for them",
         routes=f"GET /v1/status, GET /v1/services, GET {_SERVICE}, GET {_SERVICE}/history, GET {_SERVICE}/why, "
         f"GET {_SERVICE}/diagnosis, GET {_SERVICE}/blobs/{{digest}}, GET /v1/allocations, GET /v1/watch, "
-        "GET /v1/doctor/if-lost, "
+        f"GET {_SERVICE}/export, GET /v1/doctor/if-lost, "
         "GET /v1/ready, GET /v1/logs, GET /v1/stats, GET /v1/series, GET /v1/events, GET /v1/routes, "
         "GET /v1/certificates, GET /v1/quotas, GET /v1/shared-domains, GET /v1/ask, GET /v1/alerts, "
         "GET /v1/alerts/remedies, GET /v1/alerts/causes, POST /v1/alerts/ack, POST /v1/alerts/resolve, "

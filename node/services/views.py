@@ -167,6 +167,7 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
                 revision=one.revision,
                 created_at_ms=one.at_ms,
                 cause=f"{one.cause}: {one.note}" if one.note else one.cause,
+                author=one.actor,
                 workload=workload_name(one.spec),
                 image_digest=pin_of(one.spec).digest,
                 replicas=one.spec.replicas,

@@ -292,7 +292,7 @@ class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
 
 class RevisionView(_View, frozen=True):
-    """One accepted version of a spec."""
+    """One accepted version of a spec. `author` is the actor of the change, as in the audit log, if it had one."""
 
     revision: SpecRevision
     created_at_ms: WallMs
@@ -302,6 +302,7 @@ class RevisionView(_View, frozen=True):
     is_current: bool
     fields: tuple[FieldChange, ...] = ()
     image_digest: str = ""
+    author: str = ""
 
 
 class HistoryReply(_View, frozen=True):

@@ -216,7 +216,7 @@ async def _read_specs(call: Call[SpecsQuery, NoBody]) -> tuple[DeployRequest, di
             raise InvalidRequestError(
                 "query parameter 'project' applies only to TOML and YAML; in JSON each spec names its project"
             )
-        return await decode_json(content, DeployRequest), {}
+        return _with_options(await decode_json(content, DeployRequest), call.query), {}
     filename = "service.toml" if media == TOML else "compose.yaml"
     loaded = await trio.to_thread.run_sync(partial(_load, content, filename, call.query.project))
     if loaded.builds:
@@ -224,7 +224,13 @@ async def _read_specs(call: Call[SpecsQuery, NoBody]) -> tuple[DeployRequest, di
             "the file builds images, but the request does not include their build contexts",
             hint="use `orca deploy`, or build with POST /v1/builds first and reference the image in the file",
         )
-    return DeployRequest(specs=loaded.specs, secrets=loaded.secrets, has_secret_values=True), loaded.blobs
+    request = DeployRequest(specs=loaded.specs, secrets=loaded.secrets, has_secret_values=True)
+    return _with_options(request, call.query), loaded.blobs
+
+
+def _with_options(request: DeployRequest, query: SpecsQuery) -> DeployRequest:
+    keep_images, ticket = query.keep_images or request.keep_images, query.ticket or request.ticket
+    return msgspec.structs.replace(request, keep_images=keep_images, ticket=ticket)
 
 
 def _load(content: bytes, filename: str, project: ProjectName | None) -> "LoadedFile":

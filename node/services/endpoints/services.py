@@ -5,12 +5,14 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
+import trio
 
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import AllocationsQuery, ReadQuery, RemoveQuery, ServicesQuery
-from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, JSON, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
 from node.core.open_alerts import AlertSource, with_alerts
+from node.services.endpoints.deploys import TOML
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
 from node.workloads.stale_status import known_nodes, mark_replicas, mark_services, seen_by
@@ -36,6 +38,7 @@ from orca.model.ids import ProjectName, ServiceId, ServiceName, service_id
 from orca.model.options_for_older_nodes import for_released_client
 from orca.model.removal import RemovalRequest
 from orca.model.route_view import MaintenanceRequest
+from orca.model.service_export import ServiceExportReply
 
 _NAMED: Final[Mapping[str, str]] = {"project": "Project name", "name": "Service name"}
 _SERVICE: Final = "/v1/services/{project}/{name}"
@@ -145,6 +148,20 @@ class ServiceEndpoints:
 
     @route(
         "GET",
+        f"{_SERVICE}/export",
+        Permission(VIEWER, Scope.PATH),
+        summary="Get a service as a service file",
+        tag="services",
+        reply=ServiceExportReply,
+        errors=(NotFoundError,),
+        variables=_NAMED,
+        query=ReadQuery,
+    )
+    async def export_service(self, call: Call[ReadQuery, NoBody]) -> ServiceExportReply:
+        return await trio.to_thread.run_sync(_export, self.queries.service(_service(call)))
+
+    @route(
+        "GET",
         "/v1/allocations",
         Permission(VIEWER, Scope.LIST),
         summary="List replicas by service and slot",
@@ -241,6 +258,19 @@ class ServiceEndpoints:
                 raise InvalidRequestError(f"invalid service {service[:80]!r}: expected PROJECT/NAME")
             call.caller.check_project(ProjectName(service.partition("/")[0]))
         return await self.operations.remove_together(call.body, by=call.author, visible=call.caller.projects)
+
+
+def _export(reply: ServiceReply) -> ServiceExportReply:
+    from orca.specs.service_file_export import export_specs, inexact_fields  # most nodes never need the parsers
+
+    if inexact := inexact_fields(reply.spec):
+        media_type, text = JSON, msgspec.json.format(msgspec.json.encode({"specs": [reply.spec]})).decode()
+    else:
+        media_type, text = TOML, export_specs([reply.spec])
+    revision = reply.service.revision
+    return ServiceExportReply(
+        observation=reply.observation, revision=revision, media_type=media_type, text=text, inexact=inexact
+    )
 
 
 def _service(call: Call[Any, Any]) -> ServiceId:

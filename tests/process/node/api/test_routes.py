@@ -42,6 +42,7 @@ READS = (
     "/v1/services",
     "/v1/services?project=default",
     "/v1/services/default/web",
+    "/v1/services/default/web/export",
     "/v1/services/default/web/history",
     "/v1/allocations",
     "/v1/allocations?service=default%2Fweb",

@@ -65,7 +65,7 @@ def test_expected_routes_are_served() -> None:
         "GET /v1/doctor/if-lost",
         "GET /v1/doctor", "GET /v1/secrets", "PUT /v1/secrets", "DELETE /v1/secrets", "POST /v1/secrets/rotate",
         "GET /v1/services/{project}/{name}", "DELETE /v1/services/{project}/{name}",
-        "GET /v1/services/{project}/{name}/diagnosis",
+        "GET /v1/services/{project}/{name}/diagnosis", "GET /v1/services/{project}/{name}/export",
         "GET /v1/services/{project}/{name}/history", "POST /v1/services/{project}/{name}/scale",
         "POST /v1/services/{project}/{name}/stop", "POST /v1/services/{project}/{name}/start",
         "GET /metrics", "POST /v1/services/{project}/{name}/promote", "POST /v1/services/{project}/{name}/pause",
