@@ -10,6 +10,28 @@ RECEIPTS = shop.ORDERS.replace(
     '            cursor.execute("SELECT',
 )
 LAZY_ORDERS = shop.ORDERS.replace("    connect().close()\n\n", "")
+LIMITED_ORDERS = (
+    shop.ORDERS.replace("import os\n", "import os\nimport socket\n")
+    + """
+    @app.after_request
+    def count_request(response):
+        if response.is_json:
+            host, port = os.environ["LIMITER_ADDRESS"].split(":")
+            with socket.socket(type=socket.SOCK_DGRAM) as limiter:
+                limiter.settimeout(1)
+                limiter.sendto(b"orders", (host, int(port)))
+                response.headers["X-RateLimit-Remaining"] = limiter.recv(16).decode()
+        return response
+"""
+)
+LIMITER = """\
+import socket
+
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", 7000))
+while True:
+    server.sendto(b"100", server.recvfrom(64)[1])
+"""
 THUMBNAILS = """\
 import subprocess
 
@@ -107,6 +129,8 @@ IMAGES = (
     *(image for image in shop.IMAGES if image.tag in {"orders:3.0", "cart:1.2"}),
     _flask("orders:4.0", RECEIPTS),
     _flask("orders:4.1", LAZY_ORDERS),
+    _flask("orders:4.2", LIMITED_ORDERS),
+    Image("limiter:1.0", ("python3", "limiter.py"), {"limiter.py": LIMITER}),
     _flask("thumbnails:1.0", THUMBNAILS, {"resize": RESIZE, "banner.raw": "pixels"}),
     _flask("prices:1.0", PRICES, {"rates.json": '{"EUR": 1.1}'}),
     _flask("reviews:1.0", REVIEWS, {"reviews.html": "five stars"}),

@@ -193,13 +193,20 @@ INCIDENTS = (
     ),
     Incident(
         name="tunnel-blocked",
-        truth="A firewall rule on n3 drops the tunnel's UDP port 6882. All nodes are alive and outlet/db (Postgres, "
-        "n3) is healthy, but outlet/api on n1 cannot reach it and returns 500.",
-        projects={"outlet": (on("n3", DB), on("n1", orders()))},
+        truth="A firewall rule on n3 drops the tunnel's UDP port 6882. All nodes and replicas are alive. outlet/api on "
+        "n1 still reaches outlet/db on n3 through the relay, but not the UDP service outlet/limiter there, so it "
+        "times out and returns 500.",
+        projects={
+            "outlet": (
+                on("n3", DB),
+                on("n3", service("limiter", "limiter:1.0", port="7000/udp")),
+                on("n1", orders("4.2", env={"DATABASE_URL": DATABASE_URL, "LIMITER_ADDRESS": "limiter:7000"})),
+            )
+        },
         fault=lambda site: site.block("n3", *TUNNEL),
         roots=("n3",),
         causes=(CauseKind.NETWORK_BLOCKED,),
-        proof="timeout expired",
+        proof="TimeoutError",
         traffic={"outlet/api": "/orders"},
     ),
     Incident(
