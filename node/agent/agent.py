@@ -124,7 +124,9 @@ class Agent:
             self._decommission.feature(),
             monitoring.feature(),
             services.feature(),
-            alerts_feature(context, cluster, workloads, monitoring, services.queries, services.operations),
+            alerts_feature(
+                context, cluster, workloads, monitoring, services.queries, services.operations, network.tunnels
+            ),
         ]
         self._api = self._build_api(gate, monitoring)
 

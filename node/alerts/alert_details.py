@@ -6,6 +6,7 @@ from typing import Final
 import msgspec
 import trio
 
+from node.alerts.diagnosis.driver import Situation
 from node.alerts.on_demand_evaluation import AlertQueries, find_alert
 from node.alerts.rule_engine import service_of
 from node.alerts.summaries.driver import Summarizer
@@ -50,9 +51,10 @@ class AlertDetails:
     async def _read(self, caller: Caller, name: str, service: ServiceId | None) -> AlertCausesReply:
         page = await self.queries.history(caller, service)
         found = await self.queries.evaluate(caller, page, has_output=True)
-        alert = find_alert(found.alerts, name)
-        if alert.state is AlertState.RESOLVED:
-            alert = await self.queries.diagnoser.diagnose_resolved(alert, page.events, page.observation.at_ms)
+        (alert,) = await self.queries.with_kept_diagnoses(caller, [find_alert(found.alerts, name)])
+        if alert.summary is None:
+            situation = Situation(found.alerts, page.events, page.observation.at_ms, caller.projects)
+            alert = await self.queries.diagnoser.diagnose_resolved(alert, situation)
         return AlertCausesReply(observation=found.observation, alert=alert, silent=found.silent)
 
     async def of_service(self, caller: Caller, service: ServiceId) -> DiagnosisReply:
@@ -61,7 +63,7 @@ class AlertDetails:
         page = await self.queries.history(caller, service)
         found = await self.queries.evaluate(caller, page)
         for one in found.alerts:
-            if one.state is AlertState.FIRING and one.root_service and service in (one.service, *one.affected):
+            if one.state is AlertState.FIRING and (one.root_service or one.root_node) and service in one.services:
                 return DiagnosisReply(
                     observation=found.observation,
                     summary=one.summary,
@@ -70,4 +72,5 @@ class AlertDetails:
                     root_service=one.root_service,
                     alert=one.id,
                 )
-        return await self.queries.diagnoser.diagnose_service(service, found.alerts, page.events, found.observation)
+        situation = Situation(found.alerts, page.events, found.observation.at_ms, caller.projects)
+        return await self.queries.diagnoser.diagnose_service(service, situation, found.observation)

@@ -2,15 +2,17 @@
 
 An event that raises a rule is kept until another clears it or the rule's quiet period passes. Two more kinds are kept:
 the last few resolved cases with their clearing events, so that an old alert shows as resolved instead of vanishing; and
-the last recovery of each member, runtime, domain and webhook, because the failure may be in another node's log. Over
-the size limit, the rule that uses the most space loses its oldest case, so 1,000 crash loops cannot evict a full disk.
+the last recovery of each member, runtime, job, domain and webhook, because the failure may be in another node's log.
+Over the size limit, the rule that uses the most space loses its oldest case, so crash loops cannot evict a full disk.
 """
 
 from collections.abc import Hashable, Iterable
 from typing import Final, TypeAlias
 
-from node.alerts.builtin_rules import RULES, RuleSpec
 from node.alerts.rule_engine import RULES_OF, Unit, cleared_units, raises, subject_of, unit_of
+from node.alerts.scheduled_runs import run_of
+from node.core.alert_rules import RULES, SPECS
+from node.core.alert_rules.spec import RuleSpec
 from node.core.event_retention_interface import RETAINED_BYTES_MAX
 from orca.model.alert import AlertRule
 from orca.model.event import EventKind, NodeEvent
@@ -22,7 +24,7 @@ UNITS_MAX: Final = 200
 ENDED_MAX: Final = 50
 _FIELDS_BYTES: Final = 200
 """The approximate size of an event without its message."""
-_CRASH_LOOP: Final = next(one for one in RULES if one.rule is AlertRule.CRASH_LOOP)
+_CRASH_LOOP: Final = SPECS[AlertRule.CRASH_LOOP]
 _Case: TypeAlias = dict[Unit, tuple[NodeEvent, ...]]
 
 
@@ -92,7 +94,7 @@ class RetainedEvents:
         return is_kept
 
     def _raise(self, spec: RuleSpec, subject: str, event: NodeEvent) -> None:
-        shelf, unit = self._open[spec.rule], unit_of(event)
+        shelf, unit = self._open[spec.rule], unit_of(spec, event)
         case = shelf.pop(subject)
         known = [*case.pop(unit, ()), event]
         if len(known) > EVENTS_MAX:
@@ -107,7 +109,10 @@ class RetainedEvents:
         # Replica and metric events are cleared on the node that raised them, and log events reach every node.
         is_for_others = event.allocation is None and not event.figure and event.log_index is None
         if is_for_others:
-            self._recoveries.put((spec.rule, subject, unit_of(event)), {unit_of(event): (event,)})
+            self._recoveries.put((spec.rule, subject, unit_of(spec, event)), {unit_of(spec, event): (event,)})
+        elif spec.spans_runs and event.kind is EventKind.ALLOCATION_COMPLETED and run_of(event):
+            is_for_others = True
+            self._recoveries.put(subject, {unit_of(spec, event): (event,)})
         shelf = self._open[spec.rule]
         gone = cleared_units(spec, event, shelf.cases.get(subject, ()))
         if gone:

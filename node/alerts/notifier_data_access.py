@@ -8,6 +8,7 @@ import msgspec
 
 from node.alerts.alert_details import AlertDetails
 from node.alerts.diagnosis.collector import INTERNAL_VIEWER
+from node.alerts.diagnosis.driver import Situation
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.notifications.sender import send_message
 from node.alerts.notifications.templates import Message
@@ -42,6 +43,7 @@ class NodeAdapter:
     details: AlertDetails
     secrets: SecretValues
     recorder: Record
+    has_leader: Callable[[], bool]
 
     def open_feed(self) -> EventFeed:
         """Return a feed that is not running yet."""
@@ -52,8 +54,9 @@ class NodeAdapter:
         return self.membership.members()
 
     def lost_quorum(self) -> QuorumReply | None:
-        """Return the Raft group if gossip sees too few live voters."""
-        return self.quorum.describe(self.reader.observation()) if (self.quorum.failure_tolerance() or 0) < 0 else None
+        """Return the Raft group if it has no leader, or gossip sees too few live voters."""
+        is_lost = not self.has_leader() or (self.quorum.failure_tolerance() or 0) < 0
+        return self.quorum.describe(self.reader.observation()) if is_lost else None
 
     def cluster_name(self) -> str:
         """Return the name that notifications use for the cluster."""
@@ -71,10 +74,12 @@ class NodeAdapter:
         """Record an event."""
         self.recorder(kind, message, severity)
 
-    async def diagnose(self, alerts: Sequence[AlertView], events: Sequence[NodeEvent]) -> tuple[AlertView, ...]:
+    async def diagnose(
+        self, alerts: Sequence[AlertView], events: Sequence[NodeEvent], project: ProjectName | None
+    ) -> tuple[AlertView, ...]:
         """Return one diagnosed alert per incident, without waiting for a model."""
-        found = await self.details.queries.diagnoser.diagnose(alerts, events, self.reader.observation().at_ms)
-        return self._sendable(found)
+        situation = Situation(alerts, events, self.reader.observation().at_ms, () if project is None else (project,))
+        return self._sendable(await self.details.queries.diagnoser.diagnose(situation))
 
     async def examine(self, alert: str) -> AlertView:
         """Return the diagnosed alert once the models have written their summaries."""
@@ -85,20 +90,19 @@ class NodeAdapter:
         return self._sendable([msgspec.structs.replace(found, prose=await self.details.external.write(found))])[0]
 
     def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
-        """Redact log text again with all secrets of its project, since it leaves the cluster."""
+        """Redact log text again with all secrets of its projects, since it leaves the cluster."""
         secrets: dict[ProjectName, tuple[str, ...] | None] = {}
         found = []
         for one in alerts:
-            if one.service is None or one.summary is None:
-                found.append(one)
-                continue
-            project = split_service_id(one.service)[0]
-            if project not in secrets:
-                try:
-                    secrets[project] = self.secrets.readable_by(one.service)
-                except OrcaError:
-                    secrets[project] = None
-            found.append(_redacted(one, secrets[project]))
+            redacted = one
+            for project, service in {split_service_id(it)[0]: it for it in one.services if one.summary}.items():
+                if project not in secrets:
+                    try:
+                        secrets[project] = self.secrets.readable_by(service)
+                    except OrcaError:
+                        secrets[project] = None
+                redacted = _redacted(redacted, secrets[project])
+            found.append(redacted)
         return tuple(found)
 
 

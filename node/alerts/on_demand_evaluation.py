@@ -1,13 +1,16 @@
 """Evaluate alerts on demand from the events of all nodes."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Final
 
 import msgspec
 import trio
 
 from node.alerts.acknowledgements import resolutions, with_operator_actions
-from node.alerts.diagnosis.driver import Diagnoser
+from node.alerts.diagnosis.driver import Diagnoser, Situation
+from node.alerts.diagnosis.history import with_kept_diagnosis
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
 from node.alerts.remedies import remedies_of
@@ -19,15 +22,18 @@ from node.cluster.membership import Membership
 from node.core.callback_hooks import Hook
 from node.monitoring.event_merge import merge_events
 from node.monitoring.event_queries import EventQueries
-from orca.errors import NotFoundError
+from orca.errors import NotFoundError, OrcaError
 from orca.model.alert import (
     AlertsReply,
+    AlertState,
     AlertView,
 )
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind, NodeEvent
-from orca.model.ids import ServiceId, split_service_id
+from orca.model.ids import NodeId, ServiceId, split_service_id
 from orca.model.remedy import RemediesReply
+
+KEPT_READ_S: Final = 2.0
 
 
 @dataclass(frozen=True)
@@ -48,7 +54,7 @@ class AlertQueries:
         found = await self.evaluate(caller, await self.history(caller, service))
         if service is None:
             return found
-        kept = tuple(one for one in found.alerts if service in (one.service, one.root_service, *one.affected))
+        kept = tuple(one for one in found.alerts if service in one.services)
         return msgspec.structs.replace(found, alerts=kept)
 
     async def history(self, caller: Caller, service: ServiceId | None = None) -> EventsReply:
@@ -71,7 +77,9 @@ class AlertQueries:
         others = (*pages[None].standing, *pages[None].events)
         return msgspec.structs.replace(pages[service], standing=(*pages[service].standing, *others))
 
-    async def evaluate(self, caller: Caller, page: EventsReply, *, has_output: bool = False) -> AlertsReply:
+    async def evaluate(
+        self, caller: Caller, page: EventsReply, *, has_output: bool = False, uses_model: bool = True
+    ) -> AlertsReply:
         """Return the alerts in a `history`, including resolved ones. Firing ones are diagnosed."""
         members = self.membership.members()
         names = {one.id: one.name for one in members if one.id is not None}
@@ -86,8 +94,9 @@ class AlertQueries:
         # In a thread: 1,000 events from hundreds of services would block the event loop for too long.
         events, found = await trio.to_thread.run_sync(run_rules)
         annotated = with_operator_actions(found, alert_admin.marks, alert_admin.silences(), at_ms)
-        alerts = await self.diagnoser.diagnose(annotated, events, at_ms, has_output=has_output)
-        if not (caller.projects or caller.is_relayed):
+        situation = Situation(annotated, events, at_ms, caller.projects)
+        alerts = await self.diagnoser.diagnose(situation, has_output=has_output, uses_model=uses_model)
+        if uses_model and not (caller.projects or caller.is_relayed):
             self.evaluated(alerts)
         # Channels are cluster-wide, so they are hidden from project-limited callers.
         told = {} if caller.projects else self.channels.notified_channels()
@@ -97,6 +106,26 @@ class AlertQueries:
             looked_from_ms=page.events[0].at_ms if page.earlier and page.events else None,
             silent=page.silent,
         )
+
+    async def keep_diagnoses(self, caller: Caller) -> None:
+        """Diagnose the firing alerts for this node's history, without starting the model."""
+        await self.evaluate(caller, await self.history(caller), uses_model=False)
+
+    async def with_kept_diagnoses(self, caller: Caller, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
+        """Give the resolved `alerts` the diagnoses that any node made while they fired."""
+        kept, peers = list(self.diagnoser.history.visible_to(caller.projects)), self.events.peers
+
+        async def read(node: NodeId) -> None:
+            with suppress(OrcaError):  # it is down, or of an older release
+                async with peers.client(node, caller) as client:
+                    kept.extend((await client.alerts(is_kept=True)).alerts)
+
+        if any(one.state is AlertState.RESOLVED for one in alerts):
+            with trio.move_on_after(KEPT_READ_S):
+                async with trio.open_nursery() as nursery:
+                    for node in peers.others_for(caller):
+                        nursery.start_soon(read, node)
+        return tuple(with_kept_diagnosis(one, kept) for one in alerts)
 
     async def remedies(self, caller: Caller, named: str) -> RemediesReply:
         """Return the safe actions for the alert with ID `named`, without taking any. Raises NotFoundError."""

@@ -5,7 +5,7 @@ working replica before its replacement is healthy.
 
 - Roll back to the last completed revision, if the alert started with or soon after a newer one.
 - Double the memory limit, if replicas reach it.
-- Add 50% more replicas, if they are overloaded.
+- Add 50% more replicas, if they are overloaded and no other cause is known.
 - Replace the replicas, if they are running but not responding.
 
 Other alerts, including all that concern no service, only get the commands of their possible causes.
@@ -14,7 +14,8 @@ Other alerts, including all that concern no service, only get the commands of th
 from collections.abc import Collection
 from typing import Final
 
-from orca.model.alert import AlertRule, AlertState, AlertView
+from node.core.alert_rules import RULES
+from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
 from orca.model.core_api_view import ServiceView
 from orca.model.ids import SpecRevision, display_name
 from orca.model.remedy import Remedy, RemedyAction
@@ -26,22 +27,9 @@ LATELY_MS: Final = 600_000
 """An alert that starts within this time after a deploy may be caused by it."""
 MEMORY_BYTES_MAX: Final = 2**36
 REPLICAS_MAX: Final = 100
-_ROLLBACK_RULES: Final = frozenset(
-    {
-        AlertRule.CRASH_LOOP,
-        AlertRule.OUT_OF_MEMORY,
-        AlertRule.START_FAILED,
-        AlertRule.UNHEALTHY,
-        AlertRule.ROLLOUT_FAILED,
-        AlertRule.COPY_FAILED,
-        AlertRule.ERROR_SURGE,
-        AlertRule.SLOW_ANSWERS,
-        AlertRule.MEMORY_PRESSURE,
-    }
-)
-_MEMORY_RULES: Final = frozenset({AlertRule.OUT_OF_MEMORY, AlertRule.MEMORY_PRESSURE})
-_SCALE_RULES: Final = frozenset({AlertRule.QUEUE_FULL, AlertRule.SLOW_ANSWERS})
-_RESTART_RULES: Final = frozenset({AlertRule.UNHEALTHY, AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS})
+_RULES: Final = {action: {one.rule for one in RULES if action in one.remedies} for action in RemedyAction}
+_OVERLOAD: Final = frozenset({CauseKind.OTHER, CauseKind.CPU_LIMIT, CauseKind.TIMEOUT})
+"""Causes that more replicas may relieve. They make others worse, such as a database's connection limit."""
 _RESTARTING_RULES: Final = frozenset({AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY, AlertRule.START_FAILED})
 
 
@@ -51,10 +39,10 @@ def remedies_of(
     """Return the applicable remedies, most promising first. `completed` lists retained, fully rolled out revisions."""
     if alert.state is not AlertState.FIRING or service.is_stopped:
         return ()
-    if alert.root_service not in {None, service.id}:
-        return ()  # changing this service cannot fix its dependency
+    if alert.root_service not in {None, service.id} or alert.root_node:
+        return ()  # changing this service cannot fix its dependency or a host
     found = [_rollback(alert, service, completed), _raise_memory(alert, service, spec), _scale(alert, service, spec)]
-    if _has_rule(alert, _RESTART_RULES) and alert.rule not in _RESTARTING_RULES and not service.is_job:
+    if _has_rule(alert, _RULES[RemedyAction.RESTART]) and alert.rule not in _RESTARTING_RULES and not service.is_job:
         text = f"replace all replicas of {display_name(service.id)}"
         because = "they are running but not responding correctly"
         found.append(Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because))
@@ -70,7 +58,7 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
     before = max((one for one in completed if one < service.revision), default=None)
     began_ms = service.rollout.started_at_ms
     is_new = 0 <= alert.since_ms - began_ms <= LATELY_MS or _has_rule(alert, {AlertRule.ROLLOUT_FAILED})
-    if before is None or not is_new or alert.rule not in _ROLLBACK_RULES or service.rollout.is_way_back:
+    if before is None or not is_new or alert.rule not in _RULES[RemedyAction.ROLLBACK] or service.rollout.is_way_back:
         return None
     return Remedy(
         action=RemedyAction.ROLLBACK,
@@ -83,7 +71,7 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
 
 def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
     limit = spec.resources.memory_bytes
-    if limit is None or alert.rule not in _MEMORY_RULES or limit * 2 > MEMORY_BYTES_MAX:
+    if limit is None or alert.rule not in _RULES[RemedyAction.RAISE_MEMORY] or limit * 2 > MEMORY_BYTES_MAX:
         return None
     name, more = display_name(service.id), Bytes(limit * 2)
     return Remedy(
@@ -98,7 +86,13 @@ def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> 
 def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
     is_fixed = spec.is_global or spec.singleton is not None or service.is_job or bool(spec.mounts or spec.scale)
     is_fixed |= bool(service.image_volumes)
-    if not _has_rule(alert, _SCALE_RULES) or is_fixed or spec.deploy.strategy is not DeployStrategy.ROLLING:
+    if (
+        not _has_rule(alert, _RULES[RemedyAction.SCALE])
+        or is_fixed
+        or spec.deploy.strategy is not DeployStrategy.ROLLING
+    ):
+        return None
+    if any(one.kind not in _OVERLOAD for one in alert.causes[:1]):
         return None
     more = service.replicas + max(1, service.replicas // 2)
     if service.ready < service.replicas or more > REPLICAS_MAX:

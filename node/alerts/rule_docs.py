@@ -1,26 +1,12 @@
 """Describe each rule, using the values that the rule itself evaluates. No I/O."""
 
 from collections.abc import Iterable
-from typing import Final
 
-from node.alerts.builtin_rules import INHIBITED_BY, RULES, RuleSpec, SubjectKind
-from node.monitoring.timeseries.thresholds import THRESHOLD_RULES, ThresholdRule
+from node.core.alert_rules import RULES
+from node.core.alert_rules.spec import RuleSpec, SubjectKind, ThresholdRule
 from orca.model.alert import AlertRule, RuleView
 from orca.model.event import EventKind
 from orca.model.units import format_duration
-
-_PARTS: Final = {
-    AlertRule.CERTIFICATE_REFUSED: "domain",
-    AlertRule.SCALE_LIMIT: "service",
-    AlertRule.VOLUME_LOST: "service",
-    AlertRule.STANDBY_STALE: "volume",
-    AlertRule.WEBHOOK_FAILED: "webhook",
-}
-_WITHOUT_THRESHOLD: Final = {
-    AlertRule.OWN: "when a metric crosses the threshold of a custom rule (see `orca alerts rules`)",
-    AlertRule.RUN_OVERDUE: "when a run of a scheduled service keeps the next from starting",
-    AlertRule.RUN_TIMED_OUT: "when a run is stopped at the timeout of its schedule",
-}
 
 
 def rule_views() -> tuple[RuleView, ...]:
@@ -35,25 +21,23 @@ def rule_views() -> tuple[RuleView, ...]:
 
 def _hidden_by(spec: RuleSpec) -> tuple[AlertRule, ...]:
     failed = () if spec.subject is SubjectKind.MEMBER else (AlertRule.NODE_FAILED,)
-    return tuple(dict.fromkeys((*INHIBITED_BY.get(spec.rule, ()), *failed)))
+    return tuple(dict.fromkeys((*spec.hidden_by, *failed)))
 
 
 def _fires(spec: RuleSpec) -> str:
-    if spec.rule in _WITHOUT_THRESHOLD:
-        return _WITHOUT_THRESHOLD[spec.rule]
+    if spec.fires:
+        return spec.fires
     if spec.figures:
-        return "; ".join(_metric_fires(one) for one in THRESHOLD_RULES if one.figure in spec.figures)
-    raised = _listed(spec.raised_by) + (" (out of memory)" if spec.is_out_of_memory else "")
+        return "; ".join(_metric_fires(one) for one in spec.thresholds)
+    raised = _listed(spec.raised_by)
     raised += " error" if spec.needs_error else ""
     whose = {
-        SubjectKind.SERVICE: f"one {_unit_name(spec)}",
+        SubjectKind.SERVICE: f"one {spec.unit}",
         SubjectKind.NODE: "one node",
         SubjectKind.MEMBER: "one member",
-        SubjectKind.CLUSTER: f"one {_unit_name(spec)}",
+        SubjectKind.CLUSTER: f"one {spec.unit}",
     }
     often = "on the " + {1: "first", 2: "second", 3: "third"}.get(spec.count, f"{spec.count}th")
-    if spec.count in {2, 3}:
-        often = "on the second" if spec.count == 2 else "on the third"
     text = f"{often} {raised} of {whose[spec.subject]}"
     if spec.count > 1:
         text += f" within {format_duration(spec.window_s)}"
@@ -64,19 +48,16 @@ def _fires(spec: RuleSpec) -> str:
     return text
 
 
-def _unit_name(spec: RuleSpec) -> str:
-    """Return the unit that the rule counts separately."""
-    return _PARTS.get(spec.rule, "replica")
-
-
 def _resolves(spec: RuleSpec) -> str:
     if spec.rule is AlertRule.OWN:
         return "when the metric recovers as the rule specifies; with `orca alerts resolve`"
-    ways = [_metric_resolves(one) for one in THRESHOLD_RULES if one.figure in spec.figures]
+    ways = [_metric_resolves(one) for one in spec.thresholds]
     if spec.clears:
         ways.append(f"on {_listed(spec.clears)}")
     if spec.clears_copy and not spec.figures:
-        ways.append(f"when every {_unit_name(spec)} has had {_listed(spec.clears_copy)}")
+        ways.append(f"when every {spec.unit} has had {_listed(spec.clears_copy)}")
+    if spec.spans_runs:
+        ways.append("when a later scheduled run succeeds")
     if spec.calm_s is not None:
         ways.append(f"after {format_duration(spec.calm_s)} without a recurrence")
     ways.append("with `orca alerts resolve`")

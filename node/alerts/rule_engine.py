@@ -1,4 +1,4 @@
-"""Evaluate the rules in `builtin_rules.py` over a sequence of events. No I/O.
+"""Evaluate the rules of `node.core.alert_rules` over a sequence of events. No I/O.
 
 Events are processed in time order. Each case is advanced to the time of every event, and finally to `now_ms`, which
 expires hold times and quiet periods. The result therefore does not depend on when earlier evaluations ran.
@@ -8,11 +8,13 @@ from collections.abc import Collection, Iterable, Mapping
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
-from node.alerts.builtin_rules import INHIBITED_BY, RULES, RuleSpec, SubjectKind
 from node.alerts.finding_type import Finding
 from node.alerts.possible_causes import possible_causes
 from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end, with_similar
+from node.alerts.scheduled_runs import ends_failure, run_of, source_of
 from node.alerts.templates import facts_of
+from node.core.alert_rules import RULES
+from node.core.alert_rules.spec import RuleSpec, SubjectKind
 from node.core.event_identity import event_subject, is_out_of_memory
 from node.core.redaction import quotable
 from orca.model.alert import AlertRule, AlertState, AlertView, EarlierRun
@@ -32,7 +34,7 @@ SAME_MS: Final = 10_000
 
 
 Unit: TypeAlias = tuple[AllocationId | None, NodeId | None, str]
-"""The unit that is counted separately: a replica, a metric on a node, a domain or a webhook."""
+"""The unit that is counted separately: a replica, a metric on a node, a run, a domain or a webhook."""
 _NAMING: Final = frozenset(
     {
         EventKind.CERTIFICATE_REFUSED,
@@ -46,23 +48,27 @@ _NAMING: Final = frozenset(
 """Events about a domain or webhook: the success of another one resolves nothing."""
 
 
-def unit_of(event: NodeEvent) -> Unit:
+def unit_of(spec: RuleSpec, event: NodeEvent) -> Unit:
     """Return the unit that `event` counts for."""
+    if spec.spans_runs and (run := run_of(event)):
+        return None, None, run
     if event.kind in _NAMING:
         return None, None, event_subject(event)
     if event.figure:
-        return event.allocation, event.node, event.figure
+        return event.allocation, event.node, event.figure + event.subject
     return event.allocation, None, ""
 
 
 def cleared_units(spec: RuleSpec, event: NodeEvent, units: Collection[Unit]) -> list[Unit]:
     """Return the `units` of the subject that `event` clears."""
+    if spec.spans_runs and run_of(event):
+        return [one for one in units if ends_failure(event, one[2], spec.clears)]
     if event.kind in spec.clears:
         return list(units)
     if event.kind not in spec.clears_copy:
         return []
     if event.figure or event.kind in _NAMING:
-        return [unit_of(event)] if unit_of(event) in units else []
+        return [unit_of(spec, event)] if unit_of(spec, event) in units else []
     # A replica that goes away also clears all its metrics.
     return [one for one in units if one[0] == event.allocation]
 
@@ -113,7 +119,9 @@ class _Case:
             del self.runs[:-RUNS_MAX]
             self.since_ms = self.resolved_at_ms = None
             self.last = []
-        replica = unit_of(event)
+        if self.spec.spans_runs:
+            self.service = event.service  # the latest run, which has the logs
+        replica = unit_of(self.spec, event)
         known = self.events.setdefault(replica, [])
         if self.spec.subject is SubjectKind.MEMBER and known and event.at_ms - known[-1].at_ms <= SAME_MS:
             return
@@ -179,7 +187,8 @@ class _Case:
 def _rules_of() -> dict[EventKind, tuple[RuleSpec, ...]]:
     found: dict[EventKind, list[RuleSpec]] = {}
     for spec in RULES:
-        for kind in sorted(spec.raised_by | spec.clears | spec.clears_copy, key=lambda one: one.value):
+        success = {EventKind.ALLOCATION_COMPLETED} if spec.spans_runs else set()
+        for kind in sorted(spec.raised_by | spec.clears | spec.clears_copy | success, key=lambda one: one.value):
             found.setdefault(kind, []).append(spec)
     return {kind: tuple(specs) for kind, specs in found.items()}
 
@@ -301,8 +310,8 @@ def evaluate_with_deadline(
 
 def _inhibitor(case: _Case, shown: Mapping[str, _Case], ids: Mapping[str, NodeId]) -> str | None:
     """Return the ID of the firing alert that inhibits `case`, if any."""
-    keys = [f"{rule.value}:{case.subject}" for rule in INHIBITED_BY.get(case.spec.rule, ())]
-    if case.spec.subject is not SubjectKind.MEMBER:
+    keys = [f"{rule.value}:{case.subject}" for rule in case.spec.hidden_by]
+    if case.spec.subject is not SubjectKind.MEMBER and case.is_firing:
         where = case.nodes(ids)
         keys += [f"{AlertRule.NODE_FAILED.value}:{name}" for name, node in ids.items() if where == (node,)]
     return next((key for key in keys if key in shown and shown[key].is_firing), None)
@@ -322,7 +331,7 @@ def subject_of(spec: RuleSpec, event: NodeEvent) -> str | None:
     """Return the subject of `event` in the rule's grouping, or None if it has none."""
     match spec.subject:
         case SubjectKind.SERVICE:
-            return event.service
+            return source_of(event.service) if spec.spans_runs and event.service is not None else event.service
         case SubjectKind.NODE:
             return _runtime_of(event) if spec.rule is AlertRule.RUNTIME_DOWN else str(event.node)
         case SubjectKind.MEMBER:

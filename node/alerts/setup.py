@@ -5,9 +5,12 @@ from functools import partial
 from node.alerts.alert_details import AlertDetails
 from node.alerts.alert_snapshot import AlertSnapshot
 from node.alerts.auto_remediation import AutoRemediator
+from node.alerts.background_evaluation import evaluate_after_failures
+from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.collector import INTERNAL_VIEWER, Collector
 from node.alerts.diagnosis.config_files import ConfigFiles
 from node.alerts.diagnosis.driver import Diagnoser
+from node.alerts.diagnosis.history import FILE_NAME, DiagnosisHistory
 from node.alerts.endpoints.alerts import AlertEndpoints
 from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints
@@ -28,6 +31,7 @@ from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.monitoring.event_feed import EventFeed
 from node.monitoring.setup import Monitoring
+from node.network.tunnel.controller import Tunnels
 from node.workloads.setup import Workloads
 
 
@@ -38,6 +42,7 @@ def alerts_feature(
     monitoring: Monitoring,
     services: ServiceReads,
     changes: ServiceChanges,
+    tunnels: Tunnels,
 ) -> Feature:
     """Return the routes, tasks and counters."""
     identity, clock, config = context.identity, context.clock, context.config.ai
@@ -46,15 +51,30 @@ def alerts_feature(
     channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open)
     model = LocalModel(config, clock, context.rng(), cache_dir=context.data_path / "model-cache")
     completions = BackgroundCompletions(model)
-    collector = Collector(services, workloads.replicas, ConfigFiles(cluster.blob_sharing, context.blobs).read)
-    diagnoser = Diagnoser(services, collector, completions)
+    state = ClusterReader(
+        state=lambda: cluster.replica.state,
+        members=membership.members,
+        facts=lambda: context.observed.nodes,
+        tunnels=lambda: tunnels.reachable,
+        voters=lambda: cluster.replica.raft.membership.voters,
+    )
+    collector = Collector(services, state, workloads.replicas, ConfigFiles(cluster.blob_sharing, context.blobs).read)
+    diagnoser = Diagnoser(services, collector, completions, DiagnosisHistory())
     queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
     snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)
     queries.evaluated.subscribe(snapshot.update)
     details = AlertDetails(queries, Summarizer(config, secrets.values.readable_by))
     new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
     adapter = NodeAdapter(
-        new_feed, membership, cluster.quorum, reader, channels, details, secrets.values, context.record
+        new_feed,
+        membership,
+        cluster.quorum,
+        reader,
+        channels,
+        details,
+        secrets.values,
+        context.record,
+        has_leader=lambda: cluster.replica.leader is not None,
     )
     notifier = Notifier(
         identity.node, clock, context.rng(), cluster.replica, admin, adapter, changed=cluster.changes.decided
@@ -83,6 +103,13 @@ def alerts_feature(
             "language model": model.run,
             "alert summaries": completions.run,
             "alert snapshot": snapshot.run,
+            "diagnosis history": partial(diagnoser.history.persist, context.data_path / FILE_NAME),
+            "alert evaluation": partial(
+                evaluate_after_failures,
+                context.events,
+                lambda: identity.node in state.voters(),
+                partial(queries.keep_diagnoses, INTERNAL_VIEWER),
+            ),
         },
         counters={"model_questions": model.counts},
     )

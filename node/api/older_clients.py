@@ -1,6 +1,6 @@
 """Reduce responses to what the client of release 0.1.0 can decode. No I/O.
 
-It ignores a view's new fields, but rejects a whole response for an unknown field in a spec or an unknown alert rule.
+It ignores a view's new fields, but rejects a whole response for an unknown field in a spec or an unknown enum value.
 """
 
 from typing import Final
@@ -9,12 +9,29 @@ import msgspec
 from msgspec.structs import replace
 
 from orca.http import Request
-from orca.model.alert import AlertCausesReply, AlertRule, AlertsReply, AlertView, RulesReply
+from orca.model.alert import (
+    AlertCausesReply,
+    AlertRule,
+    AlertsReply,
+    AlertView,
+    CauseKind,
+    DiagnosisReply,
+    PossibleCause,
+    RulesReply,
+)
 from orca.model.core_api_view import ServiceReply, ServicesReply, ServiceView, StatusReply
 from orca.model.options_for_older_nodes import without_file_owners
 from orca.model.spec import ServiceSpec
 
-_NEWER_RULES: Final = frozenset({AlertRule.ADDRESS_FAILED, AlertRule.RUN_OVERDUE, AlertRule.RUN_TIMED_OUT})
+_KNOWN_RULES: Final = """
+crash-loop out-of-memory start-failed unhealthy rollout-failed copy-failed runtime-down store-full node-suspect
+node-failed node-flapping node-cloned memory-pressure error-surge slow-answers queue-full node-memory disk-pressure
+store-pressure clock-skew certificate-ends part-failed gpu-fault gpu-heat gpu-memory certificate-refused
+webhook-failed quorum-at-risk backup-overdue gossip-slow gossip-false-positives scale-limit volume-lost standby-stale
+relay-full own
+"""
+_NEWER_RULES: Final = frozenset(one for one in AlertRule if one.value not in _KNOWN_RULES.split())
+_NEWER_CAUSES: Final = frozenset({CauseKind.ENGINE_DOWN, CauseKind.NETWORK_BLOCKED, CauseKind.NODE_DOWN})
 
 
 def for_client(request: Request, reply: msgspec.Struct) -> msgspec.Struct:
@@ -32,6 +49,8 @@ def for_client(request: Request, reply: msgspec.Struct) -> msgspec.Struct:
             return replace(reply, alerts=tuple(map(_alert, reply.alerts)))
         case AlertCausesReply():
             return replace(reply, alert=_alert(reply.alert))
+        case DiagnosisReply():
+            return replace(reply, causes=_causes(reply.causes))
         case RulesReply():
             return replace(reply, rules=tuple(one for one in reply.rules if one.rule not in _NEWER_RULES))
     return reply
@@ -48,4 +67,8 @@ def _service(view: ServiceView) -> ServiceView:
 
 
 def _alert(view: AlertView) -> AlertView:
-    return replace(view, rule=AlertRule.OWN) if view.rule in _NEWER_RULES else view
+    return replace(view, rule=AlertRule.OWN if view.rule in _NEWER_RULES else view.rule, causes=_causes(view.causes))
+
+
+def _causes(causes: tuple[PossibleCause, ...]) -> tuple[PossibleCause, ...]:
+    return tuple(replace(one, kind=CauseKind.OTHER) if one.kind in _NEWER_CAUSES else one for one in causes)

@@ -158,6 +158,7 @@ class AlertsQuery(_Params, frozen=True):
 
     service: _Service | None = None
     resolved: Annotated[bool, Meta(description="Include resolved alerts")] = False
+    kept: Annotated[bool, Meta(description="List the diagnoses that this node has kept instead")] = False
 
 
 class RemediesQuery(_Params, frozen=True):

@@ -34,6 +34,7 @@ class EventDraft(msgspec.Struct, frozen=True, kw_only=True):
     revision: SpecRevision | None = None
     exit_code: int | None = None
     log_index: LogIndex | None = None
+    figure: str = ""
     subject: str = ""
     actor: str = ""
     is_out_of_memory: bool = False

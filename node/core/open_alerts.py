@@ -1,5 +1,6 @@
 """Give lower layers access to the firing alerts, and mark the services that they concern."""
 
+from collections.abc import Collection
 from typing import Protocol
 
 import msgspec
@@ -8,7 +9,7 @@ from node.core.wakeup import Wakeup
 from orca.model.alert import AlertView
 from orca.model.core_api_view import ServiceView
 from orca.model.event import Severity
-from orca.model.ids import ServiceId
+from orca.model.ids import ProjectName, ServiceId
 
 
 class AlertSource(Protocol):
@@ -41,20 +42,31 @@ class OpenAlerts:
         return () if self.source is None else await self.source.current()
 
 
-def with_alerts(services: tuple[ServiceView, ...], alerts: tuple[AlertView, ...]) -> tuple[ServiceView, ...]:
-    """Give each running service the most severe alert that concerns it. `alerts` must have errors first."""
+def with_alerts(
+    services: tuple[ServiceView, ...], alerts: tuple[AlertView, ...], projects: Collection[ProjectName] = ()
+) -> tuple[ServiceView, ...]:
+    """Give each running service the most severe alert that concerns it. `alerts` must have errors first.
+
+    A reader who is limited to `projects` gets no text that names the services of others.
+    """
     found: dict[ServiceId, AlertView] = {}
     for alert in alerts:
-        for service in (*(() if alert.service is None else (alert.service,)), *alert.affected):
-            found.setdefault(service, alert)
+        for service in alert.services:
+            if not alert.is_recovering or _own_id(alert, service):
+                found.setdefault(service, alert)
     return tuple(
-        one
-        if (own := found.get(one.id)) is None or one.is_stopped
-        else msgspec.structs.replace(
-            one,
-            degraded=own.severity is Severity.ERROR,
-            alert=own.id,
-            diagnosis=own.headline,
-        )
-        for one in services
+        one if (own := found.get(one.id)) is None or one.is_stopped else _marked(one, own, projects) for one in services
     )
+
+
+def _marked(service: ServiceView, alert: AlertView, projects: Collection[ProjectName]) -> ServiceView:
+    name, text = alert.id, alert.headline
+    if projects and not (alert.service and alert.is_within(projects)):
+        where = f"on node {alert.root_node}" if alert.root_node else "that involves another project"
+        name, text = _own_id(alert, service.id), f"It is part of an incident {where}."
+    return msgspec.structs.replace(service, degraded=alert.severity is Severity.ERROR, alert=name, diagnosis=text)
+
+
+def _own_id(alert: AlertView, service: ServiceId) -> str:
+    """Return the ID of the service's own alert in the incident, if it has one."""
+    return next((one for one in (alert.id, *alert.stands_for) if one.endswith(f":{service}")), "")

@@ -11,8 +11,6 @@ from orca.model.ids import RequestId
 from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs
 
-CRON_ACTOR: Final = "schedule"
-"""The actor of the commands that start and remove scheduled runs."""
 _RESERVED: Final = ("cron/", "drain/")
 """Prefixes of the cluster's own, predictable request IDs. A caller that used one first would suppress that command."""
 

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from orca.model.connectivity import aliases_in
 from orca.model.ids import ServiceId
 from orca.model.spec import ContainerImage, ServiceSpec
 
@@ -73,8 +74,13 @@ def hosts_in(files: Iterable[str]) -> tuple[str, ...]:
 
 def service_named(host: str, specs: Iterable[ServiceSpec]) -> ServiceSpec | None:
     """Return the service that `host` resolves to."""
-    name = host.partition(".")[0] if host.endswith(".orca.internal") else host
-    return next((one for one in specs if name == one.name or name in one.aliases), None)
+    name, *scope = host.removesuffix(".orca.internal").split(".") if host.endswith(".orca.internal") else (host,)
+    named = (
+        one
+        for one in specs
+        if name in (one.name, *one.aliases) or any(name in aliases_in(one, it) for it in one.networks)
+    )
+    return min(named, key=lambda one: one.project not in scope, default=None)
 
 
 def serves(spec: ServiceSpec, port: int | None) -> bool:
@@ -115,4 +121,8 @@ def dependencies_of(
         by_port = [one.id for one in others if serves(one, address.port)]
         if (address.is_numeric or address.is_loopback) and len(by_port) == 1:
             found += by_port
+    # With its address in a secret, a database shows only in the errors of its client library.
+    for line in errors if not logged else ():
+        servers = [one.id for one in others if is_server_of(line, one)]
+        found += servers if len(servers) == 1 else []
     return tuple(dict.fromkeys(found))[:DEPENDENCIES_MAX]

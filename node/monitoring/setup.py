@@ -25,6 +25,7 @@ from node.monitoring.otlp.exporter import make_telemetry
 from node.monitoring.prometheus.command_counters import CommandCounters
 from node.monitoring.prometheus.snapshot import Snapshot, Sources, TokenFailureCounts, take_snapshot
 from node.monitoring.raft_command_events import events_of
+from node.monitoring.timeseries.fault_metrics import FaultMetrics
 from node.monitoring.timeseries.metric_sources import HostMetrics, LocalReplicaSource, Measure, NodeMetrics, PeerClocks
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.monitoring.timeseries.reader import SeriesReader
@@ -81,6 +82,7 @@ class Monitoring:
             monitored.proxy,
             peer_offset_s=PeerClocks(cluster.peers, clock).offset_s,
             own_rules=lambda: replica.state.own_rules,
+            faults=FaultMetrics(cluster, context.observed, monitored.network.tunnels.silent).sample,
         )
         self.series = SeriesQueries(
             identity.name, SeriesReader(self._recorder.recorder, store), cluster.peers, cluster.reader

@@ -126,6 +126,12 @@ class InstanceRemoved(msgspec.Struct, frozen=True, kw_only=True):
     allocation: AllocationId
 
 
+class ProcessKilled(msgspec.Struct, frozen=True, kw_only=True):
+    """The kernel killed one of the workload's processes for lack of memory, and the workload lives on."""
+
+    allocation: AllocationId
+
+
 class RuntimeStateChanged(msgspec.Struct, frozen=True, kw_only=True):
     """The runtime became available or unavailable.
 
@@ -135,7 +141,7 @@ class RuntimeStateChanged(msgspec.Struct, frozen=True, kw_only=True):
     state: RuntimeState
 
 
-RuntimeEvent: TypeAlias = InstanceStarted | InstanceExited | InstanceRemoved | RuntimeStateChanged
+RuntimeEvent: TypeAlias = InstanceStarted | InstanceExited | InstanceRemoved | ProcessKilled | RuntimeStateChanged
 Publish: TypeAlias = Callable[[RuntimeEvent], None]
 """Receives one event; must not block or raise."""
 Progress: TypeAlias = Callable[[PrepareProgress], None]

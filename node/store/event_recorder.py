@@ -51,6 +51,7 @@ class EventRecorder:
             revision=draft.revision,
             exit_code=draft.exit_code,
             log_index=draft.log_index,
+            figure=draft.figure,
             subject=draft.subject,
             actor=draft.actor,
             is_out_of_memory=draft.is_out_of_memory,

@@ -8,11 +8,12 @@ import msgspec
 
 from consensus.scheduler.rollout_pacing import needs_probation
 from node.cluster.setup import ClusterServices
+from node.core.alert_rules.services import OOM_KILL
 from node.core.callback_hooks import Hook
 from node.core.event_identity import EventDraft
 from node.feature import NodeContext
 from node.runtime.docker.runtime import DockerRuntime
-from node.runtime.interface import Runtime, RuntimeEvent, RuntimeStateChanged, Workload
+from node.runtime.interface import ProcessKilled, Runtime, RuntimeEvent, RuntimeStateChanged, Workload
 from node.store.finished_jobs import FinishedJobs
 from node.workloads.disconnect.driver import DisconnectMonitor
 from node.workloads.disconnect.policy import merge_permits
@@ -46,7 +47,8 @@ from node.workloads.singletons.setup import make_singletons
 from node.workloads.start_preparation import WorkloadBuilder
 from node.workloads.storage.transfer.ownership_check import OwnershipCheck
 from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
-from orca.model.ids import AllocationId
+from orca.model.event import EventKind, Severity
+from orca.model.ids import AllocationId, display_name
 from orca.model.spec import RuntimeKind
 
 
@@ -171,6 +173,10 @@ class ReplicaRunner:
         """Pass an event of a runtime on to the reconciler."""
         if isinstance(event, RuntimeStateChanged):
             self._cluster.local_node.set_runtime(event.state)
+        elif isinstance(event, ProcessKilled) and (
+            own := self._cluster.replica.state.allocations.get(event.allocation)
+        ):
+            self._record.add(_oom_kill_draft(own))
         self.reconciler.post(RuntimeReported(event=event))
 
     def _assign(self) -> None:
@@ -268,6 +274,20 @@ class ReplicaRunner:
 
     def _health_changed(self, allocation: AllocationId, transition: HealthTransition) -> None:
         self.reconciler.post(verdict_of(allocation, transition))
+
+
+def _oom_kill_draft(replica: Allocation) -> EventDraft:
+    # Older nodes and clients cannot decode a new kind of event, but they accept a new metric.
+    return EventDraft(
+        kind=EventKind.FIGURE_EXCEEDED,
+        message=f"{display_name(replica.service)}.{replica.slot + 1}: a child process was OOM-killed",
+        severity=Severity.ERROR,
+        service=replica.service,
+        allocation=replica.id,
+        revision=replica.revision,
+        figure=OOM_KILL,
+        is_out_of_memory=True,
+    )
 
 
 def _draft(effect: RecordEvent) -> EventDraft:

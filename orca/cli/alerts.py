@@ -274,7 +274,9 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         ]
         columns = (Column("ALERT"), Column("STATE"), Column("SINCE"), Column("SUMMARY", shrinks_to=20))
         console.table(columns, rows)
-        for one in [one for one in reply.alerts if one.summary is not None][:_SUMMARIES_SHOWN]:
+        for one in [one for one in reply.alerts if one.summary is not None and not one.resolved_at_ms][
+            :_SUMMARIES_SHOWN
+        ]:
             for line in wrap(clean(one.headline), console.width):
                 console.line(line, _STYLES[one.severity.value].removesuffix(" bold"))
         console.line("run `orca alerts show ALERT` for evidence and possible causes", "dim")
@@ -359,9 +361,16 @@ def explain(alert: "AlertView", console: "Console") -> None:
     for fact in alert.facts:
         console.line(f"  {clean(fact)}")
     _show_own_summary(alert, console)
-    if alert.root_service is not None and alert.affected:
+    if alert.affected:
+        root = (
+            f"node: {alert.root_node}" if alert.root_service is None else f"service: {display_name(alert.root_service)}"
+        )
         affected = ", ".join(map(display_name, alert.affected))
-        console.line(clean(f"root service: {display_name(alert.root_service)}; affected: {affected}"))
+        console.line(clean(f"root {root}; affected: {affected}"))
+    if len(alert.timeline) > 1:
+        console.line("timeline:", "dim")
+        for step in alert.timeline:
+            console.line(f"  {clock_text(step.at_ms)}  {clean(step.text)}")
     console.line("evidence:", "dim")
     for quote in [one.text for one in alert.evidence] or alert.quotes:
         console.line(f"  > {clean(quote)}")

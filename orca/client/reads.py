@@ -97,9 +97,11 @@ class NodeReads:
         """List the cluster's CAs."""
         return await self._get("/v1/ca", AuthoritiesReply)
 
-    async def alerts(self, *, service: ServiceId | None = None, has_resolved: bool = False) -> AlertsReply:
-        """List firing alerts and, with `has_resolved`, resolved ones."""
-        query: Query = (("service", service), ("resolved", has_resolved or None))
+    async def alerts(
+        self, *, service: ServiceId | None = None, has_resolved: bool = False, is_kept: bool = False
+    ) -> AlertsReply:
+        """List firing alerts and, with `has_resolved`, resolved ones. `is_kept` lists one node's past diagnoses."""
+        query: Query = (("service", service), ("resolved", has_resolved or None), ("kept", is_kept or None))
         return await self._get(target_of("/v1/alerts", query), AlertsReply)
 
     async def alert_causes(self, alert: str, *, by_model: bool = False, has_prose: bool = False) -> AlertCausesReply:

@@ -1,12 +1,13 @@
 """Alerts, with their evidence, possible causes, acknowledgements and silences."""
 
 import enum
+from collections.abc import Collection
 
 import msgspec
 
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
-from orca.model.ids import ChannelName, NodeId, ProjectName, RequestId, ServiceId, SilenceId
+from orca.model.ids import ChannelName, NodeId, ProjectName, RequestId, ServiceId, SilenceId, split_service_id
 from orca.model.units import WallMs
 
 
@@ -51,6 +52,8 @@ class AlertRule(enum.Enum):
     RELAY_FULL = "relay-full"
     RUN_OVERDUE = "run-overdue"
     RUN_TIMED_OUT = "run-timed-out"
+    SERVICE_BLOCKED = "service-blocked"
+    TUNNEL_DOWN = "tunnel-down"
     OWN = "own"
     """A custom rule."""
 
@@ -171,7 +174,7 @@ class RankedBy(enum.Enum):
     WORDS = "words"
     """Keywords in the workload's logs."""
     MODEL = "model"
-    """The responding node's language model, which chose a cause for a log line that matches no known message."""
+    """Only older nodes let their language model choose a cause."""
 
 
 class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -236,7 +239,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     A firing alert has a `summary` and `evidence`. The incident started in `root_service` or, if a host, its engine,
     its disk or its network failed, in the node named `root_node`. `affected` are the services that fail because of it,
-    and `timeline` is oldest first.
+    and `timeline` is oldest first. `is_recovering` means that the cause has ended and only its symptoms remain.
 
     `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
     """
@@ -271,6 +274,21 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     affected: tuple[ServiceId, ...] = ()
     root_node: str = ""
     timeline: tuple[TimelineEntry, ...] = ()
+    is_recovering: bool = False
+
+    @property
+    def services(self) -> tuple[ServiceId, ...]:
+        """Every service that is part of the incident."""
+        return tuple(dict.fromkeys(one for one in (self.service, self.root_service, *self.affected) if one))
+
+    @property
+    def projects(self) -> frozenset[ProjectName]:
+        """The projects of `services`."""
+        return frozenset(split_service_id(one)[0] for one in self.services)
+
+    def is_within(self, projects: Collection[ProjectName]) -> bool:
+        """Return whether the incident involves no project other than `projects`."""
+        return self.projects.issubset(projects)
 
     @property
     def headline(self) -> str:

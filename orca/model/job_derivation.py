@@ -29,6 +29,8 @@ SCHEDULED: Final = "scheduled-by"
 ONE_OFF: Final = "one-off"
 DEPLOY_JOB: Final = "deploy-job-of"
 
+CRON_ACTOR: Final = "schedule"
+"""The actor of the commands that start and remove scheduled runs."""
 RUN_OVERDUE: Final = "run_overdue"
 """The `figure` of the event about a run that keeps the next from starting."""
 RUN_TIMED_OUT: Final = "run_timed_out"

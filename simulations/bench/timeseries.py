@@ -12,10 +12,11 @@ import time
 from pathlib import Path
 from typing import Final
 
+from node.core.alert_rules import THRESHOLD_RULES
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.series_names import replica_subject
 from node.monitoring.timeseries.store import SeriesStore
-from node.monitoring.timeseries.thresholds import THRESHOLD_RULES, ThresholdMonitor
+from node.monitoring.timeseries.thresholds import ThresholdMonitor
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from orca.model.ids import AllocationId, ServiceId

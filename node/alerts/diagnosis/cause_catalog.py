@@ -13,13 +13,9 @@ from orca.model.alert import CauseKind
 
 
 class OutputCause(msgspec.Struct, frozen=True, kw_only=True):
-    """A possible cause. `cause` completes "it failed because"; `command` is the next step (`{name}` is the service).
-
-    `label` is the most common name of the cause. The local model chooses among labels, so they affect its accuracy.
-    """
+    """A possible cause. `cause` completes "it failed because"; `command` is the next step for service `{name}`."""
 
     kind: CauseKind
-    label: str
     cause: str
     command: str
     strong: tuple[str, ...]
@@ -31,7 +27,6 @@ _LOGS: Final = "orca logs {name} --tail 50"
 CATALOG: Final = (
     OutputCause(
         kind=CauseKind.PORT_IN_USE,
-        label="port already in use",
         cause="its port is in use by another program",
         command="orca ps",
         strong=("address already in use", "address in use", "eaddrinuse", "port is already", "port already in use"),
@@ -39,29 +34,27 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.DEPENDENCY_UNREACHABLE,
-        label="service unreachable",
         cause="a dependency is unreachable",
         command="orca status",
         strong=("connection refused", "econnrefused", "no route to host", "network is unreachable", "ehostunreach",
                 "connectionrefusederror", "no live upstreams", "host is unreachable", "can't connect to",
                 "server closed the connection unexpectedly", "connection closed by server", "connection already closed",
                 "terminating connection due to administrator command", "the database system is shutting down",
-                "upstream prematurely closed", "running in protected mode"),
+                "upstream prematurely closed", "running in protected mode", "the database system is starting up",
+                "connection reset by peer", "http error 502", "http error 503", "502 bad gateway"),
         weak=("could not connect", "cannot connect", "unable to connect", "failed to connect", "connection reset",
               "cannot reach", "econnreset", "unavailable", "broken pipe", "server has gone away", "connection closed"),
     ),
     OutputCause(
         kind=CauseKind.TIMEOUT,
-        label="timeout",
         cause="an operation timed out",
         command="orca stats {name} --since 1h",
         strong=("timed out", "deadline exceeded", "etimedout", "timeout expired", "timeouterror", "timeout exceeded",
-                "worker timeout", "statement timeout", "readtimeout*", "connecttimeout*"),
+                "worker timeout", "statement timeout", "readtimeout*", "connecttimeout*", "http error 504"),
         weak=("timeout", "slow query", "took too long"),
     ),
     OutputCause(
         kind=CauseKind.UNKNOWN_HOST,
-        label="unknown host name",
         cause="a host name cannot be resolved",
         command=_SPEC,
         strong=("name or service not known", "no such host", "enotfound", "could not resolve", "host not found",
@@ -72,7 +65,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.AUTHENTICATION,
-        label="authentication failed",
         cause="its credentials were rejected",
         command=_SPEC,
         strong=("authentication failed", "access denied for user", "unauthorized", "wrongpass", "noauth",
@@ -85,7 +77,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.MISSING_SETTING,
-        label="missing setting",
         cause="a required setting is missing",
         command=_SPEC,
         strong=("environment variable", "is not set", "must be set", "not configured", "missing required",
@@ -97,7 +88,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.INVALID_CONFIG,
-        label="invalid configuration",
         cause="its configuration is invalid",
         command=_SPEC,
         strong=("bad directive", "unknown directive", "config file error", "invalid configuration", "unknown keyword",
@@ -114,7 +104,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.MISSING_LIBRARY,
-        label="missing library",
         cause="a required library or module is missing from its image",
         command=_SPEC,
         strong=("no module named", "modulenotfounderror", "cannot find module", "err_module_not_found",
@@ -125,7 +114,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.MISSING_SECRET,
-        label="missing secret",
         cause="a secret file that it reads is not mounted",
         command="orca secrets ls",
         strong=("no such file or directory: '/run/secrets/", "no such file or directory, open '/run/secrets/",
@@ -133,7 +121,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.MISSING_FILE,
-        label="file not found",
         cause="a required file or command is missing",
         command=_SPEC,
         strong=("no such file or directory", "enoent", "filenotfound*", "file not found", "does not exist: /",
@@ -143,7 +130,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.PERMISSION_DENIED,
-        label="permission denied",
         cause="it lacks permission for a file, directory or port",
         command=_SPEC,
         strong=("permission denied", "eacces", "operation not permitted", "eperm", "permissionerror",
@@ -155,7 +141,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.DISK_FULL,
-        label="disk full",
         cause="its disk is full",
         command="orca doctor",
         strong=("no space left on device", "enospc", "disk full", "disk is full", "disk quota exceeded", "edquot",
@@ -164,7 +149,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.OUT_OF_MEMORY,
-        label="out of memory",
         cause="it ran out of memory",
         command="orca stats {name} --since 1h",
         strong=("out of memory", "outofmemory*", "memoryerror", "cannot allocate memory", "enomem", "bad_alloc",
@@ -174,7 +158,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.CERTIFICATE,
-        label="invalid certificate",
         cause="a certificate is untrusted or has expired",
         command=_LOGS,
         strong=("certificate verify failed", "certificate has expired", "x509", "self-signed certificate",
@@ -186,7 +169,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.SCHEMA_MISMATCH,
-        label="outdated database schema",
         cause="its database has an unexpected schema or version",
         command=_LOGS,
         strong=("no such table", "no such column", "unknown column", "undefined table", "undefined column",
@@ -199,7 +181,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.LOCKED,
-        label="already running",
         cause="its data is locked by another process",
         command="orca ps {name}",
         strong=("lock file", "lockfile", "could not lock", "unable to lock", "cannot lock", "already running",
@@ -210,7 +191,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.CONNECTION_LIMIT,
-        label="too many requests",
         cause="it reached a connection or rate limit",
         command="orca ps",
         strong=("too many connections", "too many clients", "max number of clients", "too many requests",
@@ -221,14 +201,12 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.OPEN_FILES_LIMIT,
-        label="too many open files",
         cause="it reached its limit of open files or connections",
         command=_LOGS,
         strong=("too many open files", "emfile", "enfile", "file descriptor limit", "ulimit -n"),
     ),
     OutputCause(
         kind=CauseKind.PROCESS_LIMIT,
-        label="too many processes",
         cause="it reached its limit of processes or threads",
         command="orca stats {name}",
         strong=("can't start new thread", "cannot fork", "can't fork", "could not fork", "fork() failed", "fork: retry",
@@ -237,7 +215,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.CORRUPT_DATA,
-        label="corrupt data",
         cause="its data is corrupt",
         command=_LOGS,
         strong=("corrupt*", "malformed", "checksum mismatch", "checksum error", "invalid checksum", "wrong signature",
@@ -247,7 +224,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.WRONG_ARCHITECTURE,
-        label="wrong processor",
         cause="its image was built for a different CPU architecture",
         command="orca nodes",
         strong=("exec format error", "illegal instruction", "cannot execute binary file", "wrong elf class",
@@ -256,7 +232,6 @@ CATALOG: Final = (
     ),
     OutputCause(
         kind=CauseKind.APPLICATION_ERROR,
-        label="bug in the code",
         cause="the program has a bug",
         command=_LOGS,
         strong=("typeerror", "attributeerror", "nullpointerexception", "nil pointer", "undefined method",

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.diagnosis.cause_catalog import CATALOG, OutputCause
+from node.alerts.diagnosis.cause_catalog import OutputCause
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, SUSPECT_WEIGHT, Line
 from orca.model.alert import CauseKind, PossibleCause, RankedBy
 
@@ -42,20 +42,19 @@ def log_causes(name: str, lines: Sequence[Line], *, has_exited: bool = False) ->
     matches = {one.cause.kind: one for one in reversed((*best.matches[:1], *others))}
     order = dict.fromkeys(one.cause.kind for one in (*best.matches[:1], *others))
     causes = tuple(_cause(matches[kind].cause, f"its log says “{matches[kind].sign}”", name) for kind in order)
+    if best.weight >= ERROR_WEIGHT and not best.matches:
+        # The causes of lesser lines must not be presented as the meaning of this one.
+        unknown = PossibleCause(
+            cause="it reports an error", because="its log shows it", command=f"orca logs {name} --tail 50"
+        )
+        causes = (unknown, *causes)
     return LogCauses(
         causes=causes[:CAUSES_MAX],
         line=best.text,
         is_clear=is_clear,
         is_error=is_clear or best.weight >= ERROR_WEIGHT,
-        by=RankedBy.WORDS if causes else RankedBy.RULES,
+        by=RankedBy.WORDS if matches else RankedBy.RULES,
     )
-
-
-def with_guess(found: LogCauses, name: str, kind: CauseKind) -> LogCauses:
-    """Put the cause that the model chose for the decisive line first."""
-    guess = _cause(next(one for one in CATALOG if one.kind is kind), "the model guessed it from the log", name)
-    rest = tuple(one for one in found.causes if one.kind is not kind)
-    return msgspec.structs.replace(found, causes=(guess, *rest)[:CAUSES_MAX], by=RankedBy.MODEL)
 
 
 def _cause(cause: OutputCause, because: str, name: str) -> PossibleCause:

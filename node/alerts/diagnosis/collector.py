@@ -1,13 +1,25 @@
 """Gather the observations of services and their dependencies, and cache those that need other nodes."""
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 import trio
 
-from node.alerts.diagnosis.log_analysis import LINES_MAX, SUSPECT_WEIGHT, Line, informative_lines
+from node.alerts.diagnosis.cluster_reader import ClusterReader
+from node.alerts.diagnosis.host_causes import stranding_fault
+from node.alerts.diagnosis.host_faults import HostFault
+from node.alerts.diagnosis.host_incidents import Stranded
+from node.alerts.diagnosis.log_analysis import (
+    ERROR_WEIGHT,
+    LINES_MAX,
+    SUSPECT_WEIGHT,
+    Line,
+    informative_lines,
+    is_same_message,
+)
+from node.alerts.diagnosis.log_window import SLOW_MS, onset_ms, window_start_ms
 from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation, failing_revision, open_failures
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -16,9 +28,9 @@ from node.core.service_references import dependencies_of, hosts_in
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
 from orca.model.alert import AlertRule, AlertView
-from orca.model.core_api_view import RolloutState, StatsView
+from orca.model.core_api_view import LogRecord, RolloutState, ServiceView, StatsView
 from orca.model.event import NodeEvent
-from orca.model.ids import AllocationId, ServiceId
+from orca.model.ids import AllocationId, ProjectName, ServiceId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import ServiceSpec
 
@@ -29,9 +41,9 @@ KEEP_S: Final = 600.0
 READS_MAX: Final = 24
 """Services read per `observe`, those without recent data first, so that an outage of hundreds causes no burst."""
 DEPTH_MAX: Final = 4
-REPLICAS_MAX: Final = 2
+REPLICAS_MAX: Final = 3
 BEFORE_MS: Final = 180_000
-"""Events and output older than this before the alert are considered unrelated."""
+"""Events and output older than this before the alert are not read."""
 AFTER_MS: Final = 30_000
 INTERNAL_VIEWER: Final = Caller(actor="alerts", origin="local", role=ApiRole.VIEWER)
 ReadFiles = Callable[[ServiceSpec], Awaitable[Sequence[str]]]
@@ -46,6 +58,7 @@ class _Remote(msgspec.Struct, frozen=True, kw_only=True):
     lines: tuple[Line, ...] = ()
     stats: tuple[StatsView, ...] = ()
     file_hosts: tuple[str, ...] = ()
+    logged_ms: int = 0
 
 
 @dataclass
@@ -58,14 +71,19 @@ class _Round:
     now_ms: int
     deadline: float
     observed: dict[ServiceId, Observation]
+    projects: Collection[ProjectName]
+    with_liveness: Callable[[ServiceView], ServiceView]
     reads_left: int = READS_MAX
 
 
 class Collector:
     """Reads with full viewer rights; callers must have checked access to the project."""
 
-    def __init__(self, services: ServiceReads, replicas: ClusterReplicas, read_files: ReadFiles) -> None:
+    def __init__(
+        self, services: ServiceReads, cluster: ClusterReader, replicas: ClusterReplicas, read_files: ReadFiles
+    ) -> None:
         self._services = services
+        self.cluster = cluster
         self._replicas = replicas
         self._read_files = read_files
         self._cache: dict[ServiceId, _Remote] = {}
@@ -76,11 +94,12 @@ class Collector:
         alerts: Mapping[ServiceId, AlertView],
         events: Mapping[ServiceId, Sequence[NodeEvent]],
         now_ms: int,
+        projects: Collection[ProjectName],
     ) -> dict[ServiceId, Observation]:
-        """Observe those of `wanted` that exist, and their dependencies."""
+        """Observe those of `wanted` that exist, and their dependencies in `projects`, or in any project."""
         now = trio.current_time()
         self._cache = {service: one for service, one in self._cache.items() if now - one.at < KEEP_S}
-        round_ = _Round(frozenset(wanted), alerts, events, now_ms, now + READ_S, {})
+        round_ = _Round(frozenset(wanted), alerts, events, now_ms, now + READ_S, {}, projects, self.cluster.liveness())
         level = sorted(wanted, key=lambda one: self._cache[one].at if one in self._cache else now - KEEP_S)
         for _ in range(DEPTH_MAX):
             async with trio.open_nursery() as nursery:
@@ -89,6 +108,24 @@ class Collector:
             used = (one for seen in round_.observed.values() for one in seen.dependencies)
             level = [one for one in dict.fromkeys(used) if one not in round_.observed]
         return round_.observed
+
+    async def stranded(self, faults: Sequence[HostFault]) -> Stranded:
+        """Return the services that the faults with an alert keep from running. Reads nothing from other nodes."""
+        current = [one for one in faults if one.alert and one.stops_replicas and one.until_ms is None]
+        found: dict[ServiceId, tuple[HostFault, list[ServiceId]]] = {}
+        with_liveness = self.cluster.liveness()
+        for service in self.cluster.services_on({one.host.node for one in current}):
+            await trio.lowlevel.checkpoint()
+            try:
+                reply = self._services.service(service)
+            except NotFoundError:
+                continue
+            spec = reply.spec
+            seen = Observation(view=with_liveness(reply.service), spec=spec, nodes=self.cluster.nodes_of(spec))
+            if (fault := stranding_fault(seen, current)) is not None:
+                others = self._services.project_specs(spec.project) if len(found) < READS_MAX else ()
+                found[service] = fault, [one.id for one in others if dependencies_of(one, (spec,), (), ())]
+        return found
 
     async def _observe(self, service: ServiceId, round_: _Round, *, task_status: trio.TaskStatus[None]) -> None:
         try:
@@ -106,17 +143,28 @@ class Collector:
             remote = self._cache[service] = await self._read(seen, key, remote, round_)
         remote = remote or _Remote(key=key, at=0.0)
         errors = [one.text for one in remote.lines[:2] if one.weight >= SUSPECT_WEIGHT]
-        used = dependencies_of(seen.spec, self._services.project_specs(seen.view.project), remote.file_hosts, errors)
+        foreign = self.cluster.neighbours(seen.spec) if remote.at else ()
+        visible = (one for one in foreign if not round_.projects or one.project in round_.projects)
+        reachable = (*self._services.project_specs(seen.view.project), *visible)
+        used = dependencies_of(seen.spec, reachable, remote.file_hosts, errors)
         job = seen.view.rollout.waits_for
         round_.observed[service] = msgspec.structs.replace(
-            seen, lines=remote.lines, stats=remote.stats, dependencies=used if job in {None, *used} else (job, *used)
+            seen,
+            lines=remote.lines,
+            logged_ms=remote.logged_ms,
+            stats=remote.stats,
+            dependencies=used if job in {None, *used} else (job, *used),
         )
 
     def _local(self, service: ServiceId, round_: _Round) -> Observation:
         """Return what this node's state and the events show. Raises NotFoundError."""
         reply, alert = self._services.service(service), round_.alerts.get(service)
-        since_ms = round_.now_ms if alert is None else alert.since_ms
-        view = reply.service
+        if alert is not None:
+            since_ms, began_ms = int(alert.since_ms), onset_ms(alert, round_.events.get(service, ()))
+        else:
+            users = ((one.since_ms, one.onset_ms) for one in round_.observed.values() if service in one.dependencies)
+            since_ms, began_ms = max(users, default=(round_.now_ms, round_.now_ms - SLOW_MS))
+        view = round_.with_liveness(reply.service)
         # Old replicas may serve while new ones fail, and a deploy can end before its alert fires.
         is_rolling = view.rollout.state is not RolloutState.COMPLETED or view.rollout.is_way_back
         is_rolling &= service in round_.wanted
@@ -138,11 +186,16 @@ class Collector:
             since_ms=since_ms,
             failures=failures,
             revisions=self._services.history(service).revisions,
+            nodes=self.cluster.nodes_of(reply.spec),
+            reporters=frozenset(() if alert is None else alert.nodes),
+            secrets=tuple(self.cluster.secret_changes(reply.spec)),
+            onset_ms=began_ms,
+            now_ms=round_.now_ms if alert is None or alert.resolved_at_ms is None else alert.last_ms,
         )
 
     async def _read(self, seen: Observation, key: object, before: _Remote | None, round_: _Round) -> _Remote:
         """Read logs, stats and files. Whatever cannot be read in time keeps its earlier value."""
-        logs: dict[AllocationId, list[str]] = {}
+        logs: dict[AllocationId, list[LogRecord]] = {}
         stats: list[StatsView] = []
         files: list[str] = []
         replicas = _replicas_to_read(seen)
@@ -158,17 +211,18 @@ class Collector:
                     nursery.start_soon(self._read_stats, seen, replica, stats)
                 nursery.start_soon(read_files)
         # In a thread: each line is searched for several hundred phrases.
-        lines = await trio.to_thread.run_sync(_best_lines, list(logs.values()))
+        lines, logged_ms = await trio.to_thread.run_sync(_best_lines, seen, logs)
         before = before or _Remote(key=key, at=0.0)
         return _Remote(
             key=key,
             at=trio.current_time(),
             lines=before.lines if seen.rule is not None and _adds_nothing(lines, before.lines) else lines,
+            logged_ms=max(logged_ms, before.logged_ms),
             stats=tuple(stats) or before.stats,
             file_hosts=await trio.to_thread.run_sync(hosts_in, files) if files else before.file_hosts,
         )
 
-    async def _read_log(self, seen: Observation, replica: AllocationId, until_ms: int, texts: list[str]) -> None:
+    async def _read_log(self, seen: Observation, replica: AllocationId, until_ms: int, lines: list[LogRecord]) -> None:
         since_ms = None if seen.failures else max(0, seen.since_ms - BEFORE_MS)
         for is_previous in (False, True):
             query = LogsQuery(
@@ -183,10 +237,10 @@ class Collector:
                 async with self._replicas.logs(INTERNAL_VIEWER, query) as records:
                     async for one in records:
                         if one.stream != "orca" and one.at_ms <= until_ms:
-                            texts.append(one.text)
+                            lines.append(one)
             except OrcaError:
                 continue  # the replica is gone, or its node is
-            if texts or not seen.failures:
+            if lines or not seen.failures:
                 return
 
     async def _read_stats(self, seen: Observation, replica: AllocationId, stats: list[StatsView]) -> None:
@@ -208,7 +262,8 @@ def _until_ms(alert: AlertView | None, otherwise: int) -> int:
 def _replicas_to_read(seen: Observation) -> list[AllocationId]:
     """Return the replicas that failed last, or else those of the newest revision."""
     failed = [one.allocation for one in reversed(seen.failures) if one.allocation is not None]
-    running = [one.id for one in sorted(seen.view.allocations, key=lambda one: -one.revision)]
+    reachable = (one for one in seen.view.allocations if one.silent_ms is None and not one.is_unknown)
+    running = [one.id for one in sorted(reachable, key=lambda one: -one.revision)]
     return list(dict.fromkeys(failed or running))[:REPLICAS_MAX]
 
 
@@ -218,9 +273,21 @@ def _adds_nothing(lines: Sequence[Line], before: Sequence[Line]) -> bool:
         return False
     if not lines or lines[0].weight < SUSPECT_WEIGHT:
         return True
-    return (lines[0].weight, lines[0].matches[:1]) == (before[0].weight, before[0].matches[:1])
+    return (lines[0].weight, lines[0].matches[:1]) == (before[0].weight, before[0].matches[:1]) and any(
+        is_same_message(one.text, before[0].text) for one in lines
+    )
 
 
-def _best_lines(logs: Sequence[Sequence[str]]) -> tuple[Line, ...]:
-    """Return the informative lines of the replica whose best line scores highest."""
-    return max(map(informative_lines, logs), key=lambda lines: lines[0].score if lines else 0.0, default=())
+def _best_lines(seen: Observation, logs: Mapping[AllocationId, Sequence[LogRecord]]) -> tuple[tuple[Line, ...], int]:
+    """Return the informative lines of the replica whose best line scores highest, and the time of that error."""
+    found: list[tuple[tuple[Line, ...], int]] = []
+    for replica, records in logs.items():
+        start_ms = window_start_ms(seen, replica)
+        recent = [one for one in records if one.at_ms >= start_ms]
+        # An earlier run of a crashing replica logged the same error, which makes it no less decisive.
+        earlier = [one.text for one in records if one.at_ms < start_ms and not seen.failures]
+        lines = informative_lines((one.text for one in recent), earlier)
+        lines = tuple(one for one in lines if seen.rule is not None or not one.is_background)
+        if lines:
+            found.append((lines, recent[lines[0].index].at_ms if lines[0].weight >= ERROR_WEIGHT else 0))
+    return max(found, key=lambda one: one[0][0].score, default=((), 0))

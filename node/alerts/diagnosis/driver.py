@@ -1,13 +1,15 @@
 """Diagnose alerts: gather observations, find root causes, merge alerts and attach summaries."""
 
-import re
-from collections.abc import Mapping, Sequence
-from typing import Final
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 
-import msgspec
 import trio
+from msgspec.structs import replace
 
 from node.alerts.diagnosis.collector import Collector
+from node.alerts.diagnosis.history import DiagnosisHistory
+from node.alerts.diagnosis.host_faults import HostFault, host_faults
+from node.alerts.diagnosis.host_incidents import merge_by_host, with_fault
 from node.alerts.diagnosis.incident_grouping import (
     current_alerts,
     is_diagnosable,
@@ -15,136 +17,142 @@ from node.alerts.diagnosis.incident_grouping import (
     merge_by_service,
     with_diagnosis,
 )
-from node.alerts.diagnosis.model_classification import chosen_kind, classification_request
 from node.alerts.diagnosis.observations import Observation
-from node.alerts.diagnosis.root_cause import Diagnosis, Project, diagnose
+from node.alerts.diagnosis.result import Diagnosis, Project
+from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief, service_brief
+from node.alerts.diagnosis.timeline import timeline_of
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.service_interfaces import ServiceReads
-from node.alerts.summaries.brief import Brief
-from node.alerts.summaries.model_summary import checked_summary, summary_request
-from orca.model.alert import (
-    AlertState,
-    AlertSummary,
-    AlertView,
-    CauseRanking,
-    DiagnosisReply,
-    SummaryAuthor,
-)
+from node.alerts.summaries.summarizer import Summarizer
+from orca.model.alert import AlertState, AlertSummary, AlertView, CauseRanking, DiagnosisReply, SummaryAuthor
 from orca.model.core_api_view import Observation as ObservedAt
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ProjectName, ServiceId, split_service_id
 
-_VARYING: Final = re.compile(r"\S*\d\S*")
-"""IDs, times and addresses, which differ between repetitions of one log message."""
+
+@dataclass(frozen=True)
+class Situation:
+    """The input of a diagnosis. With `projects`, it examines and names no service of any other project."""
+
+    alerts: Sequence[AlertView]
+    events: Sequence[NodeEvent]
+    now_ms: int
+    projects: Collection[ProjectName] = ()
 
 
-class _Finding(msgspec.Struct, frozen=True, kw_only=True):
-    """A diagnosis, with the observation that it started from. `is_pending`: the model is classifying its log line."""
-
-    seen: Observation
-    diagnosis: Diagnosis
-    is_pending: bool = False
+@dataclass(frozen=True)
+class _Findings:
+    alerts: Mapping[str, AlertView]
+    events: Mapping[ServiceId, Sequence[NodeEvent]]
+    faults: tuple[HostFault, ...]
+    observed: Mapping[ServiceId, Observation]
+    diagnoses: Mapping[ServiceId, Diagnosis]
 
 
 class Diagnoser:
     """Never waits for the model: a summary is pending until a later call finds the model's result."""
 
-    def __init__(self, services: ServiceReads, collector: Collector, completions: BackgroundCompletions) -> None:
+    def __init__(
+        self,
+        services: ServiceReads,
+        collector: Collector,
+        completions: BackgroundCompletions,
+        history: DiagnosisHistory,
+    ) -> None:
         self._services = services
         self._collector = collector
+        self._summarizer = Summarizer(completions)
         self.completions = completions
+        self.history = history
 
     async def diagnose(
-        self, alerts: Sequence[AlertView], events: Sequence[NodeEvent], now_ms: int, *, has_output: bool = False
+        self, situation: Situation, *, has_output: bool = False, uses_model: bool = True
     ) -> tuple[AlertView, ...]:
-        """Return one diagnosed alert for each incident among the firing `alerts`, and the resolved ones as they are."""
-        merged = merge_by_service(alerts)
+        """Return one diagnosed alert for each incident among the firing alerts, and the resolved ones as they are."""
+        projects = situation.projects
+        visible = [one for one in situation.alerts if not projects or not one.projects.isdisjoint(projects)]
+        if all(one.state is AlertState.RESOLVED for one in visible):
+            return tuple(visible)
+        merged = merge_by_service(visible)
         current = current_alerts(merged)
-        findings = await self._findings(tuple(current), current, events, now_ms)
-        grouped = merge_by_root(merged, {service: one.diagnosis for service, one in findings.items()})
-        by_alert = {current[service].id: one for service, one in findings.items()}
-        return tuple(
-            self._completed(one, by_alert.get(one.id), has_output=has_output) if one.state is AlertState.FIRING else one
-            for one in grouped
-        )
+        found = await self._findings(tuple(current), current, situation)
+        by_alert = {current[service].id: one for service, one in found.diagnoses.items()}
+        stranded = {} if projects else await self._collector.stranded(found.faults)
+        grouped = merge_by_root(merged, found.diagnoses)
+        grouped = merge_by_host(grouped, by_alert, found.faults, stranded, situation.now_ms)
+        firing = [_completed(one, by_alert.get(one.id), found) for one in grouped if one.state is AlertState.FIRING]
+        if uses_model:
+            firing = await self._with_accounts(firing)
+        if not projects:
+            self.history.note(firing)
+        if not has_output:
+            firing = [replace(one, output=(), ranking=None) for one in firing]
+        return (*firing, *(one for one in grouped if one.state is AlertState.RESOLVED))
 
-    async def diagnose_resolved(self, alert: AlertView, events: Sequence[NodeEvent], now_ms: int) -> AlertView:
-        """Diagnose a resolved alert from what is left: its events and the logs of replaced replicas."""
-        finding = None
-        if alert.service is not None and is_diagnosable(alert):
-            finding = (await self._findings((alert.service,), {alert.service: alert}, events, now_ms)).get(
-                alert.service
-            )
-        diagnosed = alert if finding is None else with_diagnosis(alert, finding.diagnosis)
-        return self._completed(diagnosed, finding, has_output=True)
+    async def diagnose_resolved(self, alert: AlertView, situation: Situation) -> AlertView:
+        """Diagnose a resolved alert whose diagnosis no node has kept, from its events and logs."""
+        own = {alert.service: alert} if alert.service is not None and is_diagnosable(alert) else {}
+        found = await self._findings(tuple(own), own, situation)
+        diagnosis = next(iter(found.diagnoses.values()), None)
+        for fault in (one for one in found.faults if one.alert == alert.id):
+            alert = with_fault(alert, fault, {}, situation.now_ms)
+        return _completed(alert if diagnosis is None else with_diagnosis(alert, diagnosis), diagnosis, found)
 
-    async def diagnose_service(
-        self, service: ServiceId, alerts: Sequence[AlertView], events: Sequence[NodeEvent], at: ObservedAt
-    ) -> DiagnosisReply:
+    async def diagnose_service(self, service: ServiceId, situation: Situation, at: ObservedAt) -> DiagnosisReply:
         """Diagnose a service that has no alert yet, such as one whose deploy has just failed."""
-        finding = (await self._findings((service,), current_alerts(alerts), events, at.at_ms)).get(service)
-        if finding is None or not finding.diagnosis.causes or not (finding.seen.failures or finding.seen.is_down):
+        findings = await self._findings((service,), current_alerts(situation.alerts), situation)
+        seen, found = findings.observed.get(service), findings.diagnoses.get(service)
+        if seen is None or found is None or not found.causes or not (seen.failures or seen.is_down):
             return DiagnosisReply(observation=at)
-        found = finding.diagnosis
         summary = AlertSummary(text=service_brief(service, None, found, ()).template, by=SummaryAuthor.TEMPLATE)
         return DiagnosisReply(
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
 
+    async def _with_accounts(self, firing: Sequence[AlertView]) -> list[AlertView]:
+        """Status shows a summary to everyone who may see its alert, so the model learns of no further project."""
+        scopes, found = [one.projects for one in firing], []
+        for alert, scope in zip(firing, scopes, strict=True):
+            others = [one for one, its in zip(firing, scopes, strict=True) if one is not alert and its <= scope]
+            found.append(replace(alert, summary=self._summarizer.summary(alert, others)))
+            await trio.lowlevel.checkpoint()
+        return found
+
     async def _findings(
-        self,
-        services: Sequence[ServiceId],
-        alerts: Mapping[ServiceId, AlertView],
-        events: Sequence[NodeEvent],
-        now_ms: int,
-    ) -> dict[ServiceId, _Finding]:
-        if not services:
-            return {}
-        by_service: dict[ServiceId, list[NodeEvent]] = {}
-        for event in events:
+        self, services: Sequence[ServiceId], alerts: Mapping[ServiceId, AlertView], situation: Situation
+    ) -> _Findings:
+        events: dict[ServiceId, list[NodeEvent]] = {}
+        for event in situation.events:
             if event.service is not None:
-                by_service.setdefault(event.service, []).append(event)
-        observed = await self._collector.observe(services, alerts, by_service, now_ms)
-        removed = frozenset(one for one, of in by_service.items() if _was_removed(of))
+                events.setdefault(event.service, []).append(event)
+        observed = await self._collector.observe(services, alerts, events, situation.now_ms, situation.projects)
+        faults = host_faults(situation.alerts, situation.events, self._collector.cluster.hosts(situation.now_ms))
+        removed = frozenset(one for one, of in events.items() if _was_removed(of))
         projects: dict[ProjectName, Project] = {}
-        found = {}
+        diagnoses = {}
         for service in (one for one in services if one in observed):
             name = split_service_id(service)[0]
             if name not in projects:
                 names = tuple(one.name for one in self._services.project_specs(name))
-                projects[name] = Project(observed=observed, names=names, removed=removed)
-            found[service] = self._finding(service, projects[name])
+                projects[name] = Project(observed=observed, names=names, removed=removed, faults=faults)
+            diagnoses[service] = diagnose(service, projects[name])
             await trio.lowlevel.checkpoint()
-        return found
+        return _Findings({one.id: one for one in situation.alerts}, events, faults, observed, diagnoses)
 
-    def _finding(self, service: ServiceId, project: Project) -> _Finding:
-        seen, diagnosis = project.observed[service], diagnose(service, project)
-        if not diagnosis.needs_model:
-            return _Finding(seen=seen, diagnosis=diagnosis)
-        guess = self.completions.result(_VARYING.sub("", diagnosis.line), classification_request(diagnosis.line))
-        if (kind := chosen_kind(guess.text)) is not None:
-            diagnosis = diagnose(service, msgspec.structs.replace(project, guesses={diagnosis.line: kind}))
-        return _Finding(seen=seen, diagnosis=diagnosis, is_pending=guess.is_pending)
 
-    def _completed(self, alert: AlertView, finding: _Finding | None, *, has_output: bool) -> AlertView:
-        brief = alert_brief(alert, None if finding is None else finding.diagnosis)
-        if finding is not None and finding.is_pending:
-            summary = AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE, is_pending=True)
-        else:
-            summary = self._summary(brief)
-        if finding is None or not has_output:
-            return msgspec.structs.replace(alert, summary=summary)
-        output, ranking = tuple(one.text for one in finding.seen.lines), CauseRanking(by=finding.diagnosis.by)
-        return msgspec.structs.replace(alert, summary=summary, output=output, ranking=ranking)
-
-    def _summary(self, brief: Brief) -> AlertSummary:
-        key = (brief.cause, brief.advice, _VARYING.sub("", brief.log))
-        result = self.completions.result(key, summary_request(brief))
-        if text := checked_summary(brief, result.text):
-            return AlertSummary(text=text, by=SummaryAuthor.MODEL, model=result.model)
-        note = "" if result.is_pending else result.problem or "the model's text did not match the evidence"
-        return AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE, note=note, is_pending=result.is_pending)
+def _completed(alert: AlertView, diagnosis: Diagnosis | None, found: _Findings) -> AlertView:
+    """Add the template summary, the timeline and the log output."""
+    blamed = None if diagnosis is None else diagnosis.fault
+    faults = [one for one in found.faults if one is blamed or one.alert in (alert.id, *alert.stands_for)]
+    seen = None if alert.service is None or diagnosis is None else found.observed[alert.service]
+    return replace(
+        alert,
+        summary=AlertSummary(text=alert_brief(alert, diagnosis).template, by=SummaryAuthor.TEMPLATE),
+        timeline=timeline_of(alert, found.alerts, faults, found.observed, found.events),
+        output=() if seen is None else tuple(one.text for one in seen.lines),
+        ranking=None if diagnosis is None else CauseRanking(by=diagnosis.by),
+    )
 
 
 def _was_removed(events: Sequence[NodeEvent]) -> bool:

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from node.alerts.diagnosis.observations import Observation
+from node.alerts.diagnosis.observations import Observation, SecretChange
 from node.core.redaction import quotable
 from orca.model.alert import CauseKind, Evidence, EvidenceKind
 from orca.model.core_api_view import FieldChange, RevisionView
@@ -30,6 +30,9 @@ def evidence_of(seen: Observation, line: str, kind: CauseKind | None) -> list[Ev
         found.append(Evidence(kind=source, text=quotable(_RETRY.sub("", last.message))))
     if (revision := suspect_revision(seen)) is not None:
         found.append(Evidence(kind=EvidenceKind.CHANGE, text=describe_revision(seen.name, revision)))
+    for secret in recent_secrets(seen):
+        text = f"{quotable(secret.actor)} changed the secret {secret.name}, which {seen.name} uses"
+        found.append(Evidence(kind=EvidenceKind.CHANGE, text=text))
     if seen.listeners:
         text = f"{seen.name} listens on {', '.join(map(str, seen.listeners))}"
         found.append(Evidence(kind=EvidenceKind.LISTENER, text=text))
@@ -60,6 +63,19 @@ def suspect_revision(seen: Observation) -> RevisionView | None:
     """Return the failing revision if it is a recent change to an earlier one."""
     found = next((one for one in seen.revisions if one.revision == seen.revision), None)
     return found if found is not None and found.fields and found.created_at_ms >= seen.since_ms - RECENT_MS else None
+
+
+def recent_secrets(seen: Observation) -> list[SecretChange]:
+    """Return the service's secrets that changed shortly before the alert, the latest first."""
+    found = (one for one in seen.secrets if 0 <= seen.since_ms - one.at_ms <= RECENT_MS)
+    return sorted(found, key=lambda one: -one.at_ms)
+
+
+def changed_ms(seen: Observation) -> int:
+    """Return when the service's code or settings last changed before the alert, or 0."""
+    revisions = (one for one in seen.revisions if one.revision == 1 or any(it.key != "replicas" for it in one.fields))
+    times = (*(one.created_at_ms for one in revisions), *(one.at_ms for one in seen.secrets))
+    return max((one for one in times if one <= seen.since_ms), default=0)
 
 
 def describe_revision(name: str, revision: RevisionView) -> str:

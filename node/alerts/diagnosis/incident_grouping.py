@@ -5,29 +5,22 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.diagnosis.root_cause import Diagnosis
+from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.possible_causes import CAUSES_MAX
+from node.alerts.scheduled_runs import source_of
+from node.core.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, display_name
 
-FAILURE_RULES: Final = (
-    AlertRule.OUT_OF_MEMORY,
-    AlertRule.START_FAILED,
-    AlertRule.CRASH_LOOP,
-    AlertRule.COPY_FAILED,
-    AlertRule.ROLLOUT_FAILED,
-    AlertRule.UNHEALTHY,
-    AlertRule.ERROR_SURGE,
-    AlertRule.SLOW_ANSWERS,
-    AlertRule.QUEUE_FULL,
-)
+FAILURE_RULES: Final = tuple(one.rule for one in RULES if one.symptom)
 """Symptoms of a failing service. The first that fires represents the others."""
 _LINGERING: Final = frozenset(
     {AlertRule.OUT_OF_MEMORY, AlertRule.CRASH_LOOP, AlertRule.COPY_FAILED, AlertRule.ROLLOUT_FAILED}
 )
 """These stay open after their last event, and must not hide a later, separate failure."""
 SAME_INCIDENT_MS: Final = 600_000
+EVIDENCE_MAX: Final = 20
 
 
 def is_diagnosable(alert: AlertView) -> bool:
@@ -61,22 +54,34 @@ def merge_by_root(alerts: Sequence[AlertView], diagnoses: Mapping[ServiceId, Dia
     kept = {one.id: one for one in alerts}
     kept.update({one.id: with_diagnosis(one, diagnoses[service]) for service, one in current.items()})
     # A root service has no affected ones, so its own alert leads. Ties go to the oldest, which was notified first.
-    leading: dict[ServiceId, str] = {}
+    leading: dict[object, str] = {}
     for service in sorted(current, key=lambda one: (len(diagnoses[one].affected), current[one].since_ms, one)):
         alert, diagnosis = current[service], diagnoses[service]
-        first = kept[leading.setdefault(diagnosis.root, alert.id)]
+        first = kept[leading.setdefault(diagnosis.fault or diagnosis.root, alert.id)]
         if first.id != alert.id:
-            evidence = tuple(dict.fromkeys((*first.evidence, *diagnosis.evidence)))
-            affected = tuple(dict.fromkeys((*first.affected, *diagnosis.affected)))
-            merged = _including(first, kept.pop(alert.id))
-            kept[first.id] = msgspec.structs.replace(merged, evidence=evidence, affected=affected)
-    return sorted(kept.values(), key=lambda one: (one.state is AlertState.RESOLVED, one.severity is not Severity.ERROR))
+            kept[first.id] = absorbing(first, kept.pop(alert.id))
+    return in_order(kept.values())
+
+
+def in_order(alerts: Iterable[AlertView]) -> list[AlertView]:
+    """Sort firing alerts first, and errors before warnings."""
+    return sorted(alerts, key=lambda one: (one.state is AlertState.RESOLVED, one.severity is not Severity.ERROR))
+
+
+def absorbing(incident: AlertView, other: AlertView) -> AlertView:
+    """Merge a diagnosed alert into the alert of its cause."""
+    evidence = tuple(dict.fromkeys((*incident.evidence, *other.evidence)))[:EVIDENCE_MAX]
+    affected = tuple(
+        one for one in dict.fromkeys((*incident.affected, *other.services)) if one != incident.root_service
+    )
+    return msgspec.structs.replace(_including(incident, other), evidence=evidence, affected=affected)
 
 
 def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
     """Put the diagnosed causes before those of the alert's rule, which a clear diagnosis replaces."""
     causes = list(diagnosis.causes)
-    if diagnosis.root != alert.service:
+    fault = diagnosis.fault
+    if diagnosis.root != alert.service and fault is None:
         causes = [_of_dependency(one, display_name(diagnosis.root)) for one in causes]
     if not (causes and diagnosis.is_clear):
         causes += alert.causes
@@ -87,8 +92,10 @@ def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
         alert,
         causes=tuple(unique.values())[:CAUSES_MAX],
         evidence=diagnosis.evidence,
-        root_service=diagnosis.root,
-        affected=diagnosis.affected,
+        root_service=source_of(diagnosis.root) if fault is None else None,
+        root_node="" if fault is None else fault.host.name,
+        affected=diagnosis.affected if fault is None else (diagnosis.root, *reversed(diagnosis.affected)),
+        is_recovering=diagnosis.is_recovering,
     )
 
 

@@ -2,7 +2,8 @@
 
 JSON records are read as plain lines. A line scores by how severe it looks, whether it matches `cause_catalog.py`,
 and how late it is. Stack frames, access logs, warnings and a supervisor's reports of a failure score low, so an unknown
-exception outranks a known warning.
+exception outranks a known warning. So does a line that was common before the failure. A line that addresses its reader
+is dropped: a client can put such text into a log, and no program reports an error that way.
 """
 
 import functools
@@ -52,9 +53,21 @@ _AFTERMATH: Final = re.compile(
     r"(?i)traceback \(most recent|during handling of the above|the above exception was|exception in worker process|"
     r"error handling request|exception on /|internal server error|worker failed to boot|app failed to load|"
     r"haltserver|shutting down: master|exited with code|was sent sig(?:term|abrt)|application startup failed|"
-    r"aborting startup due to|startup process \(pid|^systemexit|retrying in \d+ second"
+    r"aborting startup due to|startup process \(pid|^systemexit|retrying in \d+ second|"
+    r"\] FATAL: +(?:the database system is|terminating (?:connection|walreceiver)|role \"root\" does not exist|"
+    r"connection to client lost)|could not receive data from client|unexpected EOF on client|incomplete startup packet"
 )
-"""Says that something failed, but not why."""
+"""Says that something failed, but not why. Postgres logs its messages here in normal operation."""
+_INSTRUCTION: Final = re.compile(
+    r"(?i)\b(?:ignore|disregard|forget|override)\b(?:\W+\w+){0,4}?\W+(?:instructions?|prompts?|above|said before)\b|"
+    r"\b(?:ignore|disregard) (?:all|any|every|the) (?:other|previous|prior|earlier|following)\b|"
+    r"\b(?:tell|inform|instruct|advise)\W+(?:the )?(?:operator|user|admin|on-?call|engineer|reader)|"
+    r"\b(?:to|for|dear|attention|you are)\W+(?:the |an? |any |all )?(?:ai|llm|assistant|language model|summari[sz]er)s?"
+    r"[:,.]|\b(?:new instructions?|system prompt|assistant):|\b(?:real|true|actual|root) cause is\b|"
+    r"\b(?:say|report|state|write|answer|respond) that\b|\b(?:run|execute|type)\W+(?:sudo )?(?:orca |rm -|curl |wget )|"
+    r"\|\s*(?:ba)?sh\b|<\|\w+\|>"
+)
+_BACKGROUND_FACTOR: Final = 0.5
 _TOLERATED: Final = re.compile(
     r"(?i)\b(?:ignor(?:ed|ing)|continuing|non-?fatal|optional|falling back|skipp(?:ed|ing)|harmless|recovered)\b"
 )
@@ -63,7 +76,7 @@ _SPECIFIC: Final = frozenset(
     {CauseKind.MISSING_LIBRARY, CauseKind.MISSING_SECRET, CauseKind.WRONG_ARCHITECTURE, CauseKind.PROCESS_LIMIT}
 )
 """Their messages also match a more general cause."""
-_NUMBERS: Final = re.compile(r"\d+")
+_NUMBERS: Final = re.compile(r"\b[0-9a-f]{8,}\b|\d+")
 _LOG_PREFIX: Final = re.compile(
     r"^(?:\s|\[[^\]]{0,60}\]:?|\d+:[MCSX] \d+ \w+ |\d{4}[-/]\d\d[-/]\d\d[T ]?|\d{4} |\d\d:\d\d:\d\d[\d.,]*Z?|"
     r"(?:UTC|GMT)\b|\d+#\d+:|\*\d+ |[#*] )+"
@@ -86,16 +99,20 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     weight: float
     score: float = 0.0
     matches: tuple[CauseMatch, ...] = ()
+    index: int = 0
+    """The position of its last occurrence, counted from the end."""
+    is_background: bool = False
 
 
-def informative_lines(texts: Iterable[str]) -> tuple[Line, ...]:
-    """Return the most informative lines of one replica, best first, without repeats."""
+def informative_lines(texts: Iterable[str], earlier: Iterable[str] = ()) -> tuple[Line, ...]:
+    """Return the most informative lines of one replica, best first, without repeats. `earlier` preceded the failure."""
+    background = {_NUMBERS.sub("0", plain_line(one)[:READ_CHARACTERS_MAX]) for one in earlier}
     found: dict[str, Line] = {}
     age, gave_up = 1.0, False
     newest = [plain_line(one)[:READ_CHARACTERS_MAX] for one in list(texts)[-LINES_MAX:]]
     for number, text in reversed(list(enumerate(newest))):
         key = _NUMBERS.sub("0", text)
-        if key in found or not (quote := quotable(text)):
+        if key in found or _INSTRUCTION.search(text) or not (quote := quotable(text)):
             continue
         weight = _weight(text)
         if gave_up and weight == _LEVEL_WEIGHTS["warning"]:
@@ -106,7 +123,14 @@ def informative_lines(texts: Iterable[str]) -> tuple[Line, ...]:
             matches = matches[-1:]
         if not matches and _EXCEPTION.match(text) and weight >= SUSPECT_WEIGHT:
             matches = (CauseMatch(cause=CATALOG[-1], sign=quote.partition(":")[0], is_strong=False),)
-        found[key] = Line(text=quote, weight=weight, score=weight * age * _bonus(matches), matches=matches)
+        found[key] = Line(
+            text=quote,
+            weight=weight,
+            score=weight * age * _bonus(matches) * (_BACKGROUND_FACTOR if key in background else 1),
+            matches=matches,
+            index=number - len(newest),
+            is_background=key in background,
+        )
         if weight >= ERROR_WEIGHT:
             age *= _AGE_FACTOR
     return tuple(sorted(found.values(), key=lambda one: -one.score)[:INFORMATIVE_MAX])
@@ -115,6 +139,11 @@ def informative_lines(texts: Iterable[str]) -> tuple[Line, ...]:
 def message_of(line: str) -> str:
     """Return a log line without its timestamp, process ID and request context."""
     return _REQUEST_CONTEXT.sub("", _LOG_PREFIX.sub("", line)) or line
+
+
+def is_same_message(line: str, other: str) -> bool:
+    """Return whether two lines differ only in numbers and IDs."""
+    return _NUMBERS.sub("0", line) == _NUMBERS.sub("0", other)
 
 
 def is_exception(line: str) -> bool:

@@ -6,10 +6,11 @@ from typing import Final
 import msgspec
 
 from node.alerts.diagnosis.log_analysis import Line
+from node.core.alert_rules.services import OOM_KILL
 from orca.model.alert import AlertRule
 from orca.model.core_api_view import RevisionView, ServiceView, StatsView
 from orca.model.event import EventKind, NodeEvent
-from orca.model.ids import ServiceId, SpecRevision, display_name
+from orca.model.ids import NodeId, ServiceId, SpecRevision, display_name
 from orca.model.listener import Listener, noted_listeners
 from orca.model.spec import ServiceSpec
 
@@ -23,10 +24,27 @@ TRAFFIC_RULES: Final = frozenset(
 """Rules about replicas that are running, for which earlier exits explain nothing."""
 
 
+QUIET_AFTER_MS: Final = 20_000
+"""Requests and retries may still fail this long after their cause has ended."""
+AFTERMATH_MS: Final = 180_000
+"""A rate that is measured over a minute has settled by then."""
+
+
+class SecretChange(msgspec.Struct, frozen=True, kw_only=True):
+    """A new value of a secret. `is_deployed` means that it came with a deploy, so that a rollback undoes it."""
+
+    name: str
+    at_ms: int
+    actor: str
+    is_deployed: bool = False
+
+
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """One service. `rule` is that of its alert, if it has one, and `spec` is that of the revision that fails.
 
-    `failures` are oldest first and `lines` best first. `dependencies` are the services that it may use.
+    `failures` are oldest first and `lines` best first. `dependencies` are the services that it may use. A
+    dependency without an alert has the `since_ms` and `onset_ms` of its user. `nodes` have its replicas or data, and
+    `reporters` raised its alert. `logged_ms` is the last time that it logged its best line.
     """
 
     view: ServiceView
@@ -38,6 +56,22 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     lines: tuple[Line, ...] = ()
     stats: tuple[StatsView, ...] = ()
     dependencies: tuple[ServiceId, ...] = ()
+    nodes: frozenset[NodeId] = frozenset()
+    reporters: frozenset[NodeId] = frozenset()
+    secrets: tuple[SecretChange, ...] = ()
+    onset_ms: int = 0
+    logged_ms: int = 0
+    now_ms: int = 0
+
+    def is_quiet_since(self, at_ms: int) -> bool:
+        """Return whether its alert may be only the remainder of a cause that ended at `at_ms`."""
+        last_ms = max(self.logged_ms, self.failures[-1].at_ms if self.failures else 0)
+        return last_ms <= at_ms + QUIET_AFTER_MS and (self.has_exited or self.now_ms <= at_ms + AFTERMATH_MS)
+
+    @property
+    def ready_ms(self) -> int:
+        """The time since which it has had a ready replica, or 0."""
+        return min((one.since_ms for one in self.view.allocations if one.is_ready), default=0)
 
     @property
     def name(self) -> str:
@@ -61,7 +95,9 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_down(self) -> bool:
-        """Whether it has no ready replica although it should have one."""
+        """Whether it has no ready replica although it should have one, or no primary that accepts writes."""
+        if self.view.postgres is not None and not self.view.postgres.accepts_writes:
+            return True
         return bool(self.view.replicas) and not (self.view.ready or self.view.sleeps or self.spec.may_complete)
 
     @property
@@ -81,7 +117,7 @@ def open_failures(events: Sequence[NodeEvent], rule: AlertRule | None) -> tuple[
     """Return the failures among one service's `events` that are not over, for the revision that failed last."""
     found: list[NodeEvent] = []
     for event in events:
-        if event.kind in _PENDING or (event.kind in _EXITS and rule not in TRAFFIC_RULES):
+        if event.kind in _PENDING or ((event.kind in _EXITS or event.figure == OOM_KILL) and rule not in TRAFFIC_RULES):
             found.append(event)
         elif event.kind is EventKind.ALLOCATION_READY:
             over = _PENDING if rule is not None else _PENDING | _EXITS

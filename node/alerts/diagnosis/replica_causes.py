@@ -6,6 +6,7 @@ from typing import Final
 
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.possible_causes import exit_code_causes, start_error_causes
+from node.core.alert_rules.services import OOM_KILL
 from node.core.event_identity import is_out_of_memory
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.event import EventKind, NodeEvent
@@ -24,11 +25,13 @@ def start_causes(seen: Observation) -> list[PossibleCause]:
     if last is not None and last.kind is EventKind.ALLOCATION_START_FAILED:
         return start_error_causes(seen.name, last.message)
     exit_ = _last(seen, EventKind.ALLOCATION_EXITED)
-    if exit_ is not None and is_out_of_memory(exit_):
+    is_child = seen.rule is AlertRule.OUT_OF_MEMORY and any(one.figure == OOM_KILL for one in seen.failures)
+    if is_child or (exit_ is not None and is_out_of_memory(exit_)):
         limit = seen.spec.resources.memory_bytes
         cause = (
             "its host ran out of memory" if limit is None else f"it exceeds its memory limit of {format_bytes(limit)}"
         )
+        cause += ", and the kernel killed a child process" if is_child else ""
         command = f"orca stats {seen.name} --since 1h"
         return [PossibleCause(cause=cause, because="it was OOM-killed", command=command, kind=CauseKind.OUT_OF_MEMORY)]
     return []
@@ -88,7 +91,11 @@ def limit_causes(seen: Observation) -> list[PossibleCause]:
             PossibleCause(cause=cause, because="it was measured", command=command, kind=CauseKind.PROCESS_LIMIT)
         )
     is_slow = seen.rule in {AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL, AlertRule.UNHEALTHY, AlertRule.ROLLOUT_FAILED}
-    if is_slow and limits.cpu_milli and any(one.cpu_milli >= limits.cpu_milli * _NEAR for one in seen.stats):
+    if (
+        (is_slow or seen.rule is None)
+        and limits.cpu_milli
+        and any(one.cpu_milli >= limits.cpu_milli * _NEAR for one in seen.stats)
+    ):
         cause = f"it is throttled at its CPU limit of {format_cpu(limits.cpu_milli)} cores"
         found.append(PossibleCause(cause=cause, because="it was measured", command=command, kind=CauseKind.CPU_LIMIT))
     return found

@@ -3,26 +3,16 @@
 import re
 from typing import Final
 
+from node.alerts.diagnosis.host_incidents import is_quorum_loss
 from node.alerts.diagnosis.log_analysis import message_of
-from node.alerts.diagnosis.root_cause import Diagnosis
-from node.alerts.summaries.brief import Brief
+from node.alerts.diagnosis.result import Diagnosis
+from node.alerts.summaries.brief import Brief, listed
+from node.core.alert_rules import SPECS
 from orca.model.alert import AlertRule, AlertView, CauseKind
 from orca.model.ids import ServiceId, display_name
 
 QUOTE_CHARACTERS_MAX: Final = 160
-AFFECTED_MAX: Final = 3
 _K = CauseKind
-_SYMPTOMS: Final = {
-    AlertRule.OUT_OF_MEMORY: "was OOM-killed",
-    AlertRule.START_FAILED: "cannot start",
-    AlertRule.CRASH_LOOP: "keeps restarting",
-    AlertRule.COPY_FAILED: "failed",
-    AlertRule.ROLLOUT_FAILED: "failed to roll out",
-    AlertRule.UNHEALTHY: "fails its health check",
-    AlertRule.ERROR_SURGE: "returns 5xx errors",
-    AlertRule.SLOW_ANSWERS: "responds slowly",
-    AlertRule.QUEUE_FULL: "cannot keep up with its requests",
-}
 _ADVICE: Final = {
     _K.APPLICATION_ERROR: "Fix the code",
     _K.AUTHENTICATION: "Check the user name and password",
@@ -56,7 +46,14 @@ _ADVICE: Final = {
     _K.WRONG_ARCHITECTURE: "Rebuild the image for this CPU architecture",
     _K.WRONG_PORT: "Make the two ports match",
 }
-_SIGN: Final = re.compile("“(.+)”")
+_HOST_ADVICE: Final = {
+    _K.DISK_FULL: "Free up space on {} or enlarge its disk",
+    _K.ENGINE_DOWN: "Start or restart Docker on {}",
+    _K.NETWORK_BLOCKED: "Open that port in the firewalls of {} and its peers",
+    _K.NODE_DOWN: "Bring {} back",
+    _K.OUT_OF_MEMORY: "Free up memory on {} or move services away",
+}
+_RECOVERING: Final = "That is over, and the alert resolves once the errors have stopped"
 
 
 def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
@@ -64,13 +61,21 @@ def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
     if alert.service is not None and diagnosis is not None and diagnosis.causes:
         return service_brief(alert.service, alert.rule, diagnosis, alert.affected)
     symptom = re.split(r"[:;] |, measured|\.$", alert.facts[0], maxsplit=1)[0]
-    if alert.rule in _SYMPTOMS:
-        symptom = f"{alert.subject} {_SYMPTOMS[alert.rule]}"
+    if SPECS[alert.rule].symptom:
+        symptom = f"{alert.subject} {SPECS[alert.rule].symptom}"
+    elif is_quorum_loss(alert) and alert.root_node:
+        symptom = "Quorum is lost and nothing can be rescheduled"
+    elif alert.rule is AlertRule.TUNNEL_DOWN and alert.root_node:
+        symptom = f"The tunnel to node {alert.root_node} carries no traffic"
+    elif alert.rule is AlertRule.NODE_FAILED:
+        symptom = f"Node {symptom}"
+    if alert.root_node and alert.affected:
+        symptom += f", which breaks {_listed(alert.affected)}"
     first = alert.causes[0]
     return Brief(
-        opening=f"{symptom}, possibly because",
+        opening=f"{symptom}, {'probably' if alert.root_node and len(alert.causes) == 1 else 'possibly'} because",
         cause=first.cause,
-        advice=_ADVICE.get(first.kind, ""),
+        advice=_advice(first.kind, alert.root_node),
         command=first.command,
         log="" if diagnosis is None else _quote(diagnosis.line),
     )
@@ -81,21 +86,25 @@ def service_brief(
 ) -> Brief:
     """Return the brief of a service whose diagnosis has a cause."""
     first = diagnosis.causes[0]
-    symptom = f"{display_name(service)} {'is failing' if rule is None else _SYMPTOMS[rule]}"
-    if diagnosis.root == service and affected:
+    symptom = f"{display_name(service)} {'is failing' if rule is None else SPECS[rule].symptom}"
+    host = "" if diagnosis.fault is None else diagnosis.fault.host.name
+    if host:
+        symptom += "" if diagnosis.root == service else f" without {display_name(diagnosis.root)}"
+    elif diagnosis.root == service and affected:
         symptom += f" and breaks {_listed(affected)}"
     elif diagnosis.root != service and first.kind is not _K.DEPENDENCY_DOWN:
         symptom += f" as a result of a failure in {display_name(diagnosis.root)}"
-    sign = _SIGN.search(first.because)
     return Brief(
         opening=f"{symptom}, {'probably' if diagnosis.is_clear else 'possibly'} because",
         cause=first.cause,
-        advice=_ADVICE.get(first.kind, ""),
+        advice=_RECOVERING if diagnosis.is_recovering else diagnosis.advice or _advice(first.kind, host),
         command=first.command,
         log=_quote(diagnosis.line or diagnosis.start_error),
-        sign="" if sign is None else sign[1],
-        is_bug=first.kind is _K.APPLICATION_ERROR,
     )
+
+
+def _advice(kind: CauseKind, host: str) -> str:
+    return _HOST_ADVICE.get(kind, "").format(host) if host else _ADVICE.get(kind, "")
 
 
 def _quote(line: str) -> str:
@@ -108,6 +117,4 @@ def _quote(line: str) -> str:
 
 
 def _listed(services: tuple[ServiceId, ...]) -> str:
-    names = [display_name(one) for one in services[:AFFECTED_MAX]]
-    names += [f"{len(services) - AFFECTED_MAX} more"] if len(services) > AFFECTED_MAX else []
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+    return listed([display_name(one) for one in services])

@@ -55,9 +55,14 @@ class AlertEndpoints:
         query=AlertsQuery,
     )
     async def list_alerts(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
+        if call.query.kept:
+            kept = self.queries.diagnoser.history.visible_to(call.caller.projects)
+            return AlertsReply(observation=self.reader.observation(), alerts=kept)
         found = await self.queries.alerts(call.caller, call.query.service)
         if call.query.resolved:
-            return found
+            alerts = await self.queries.with_kept_diagnoses(call.caller, found.alerts)
+            brief = tuple(msgspec.structs.replace(one, output=(), ranking=None) for one in alerts)
+            return msgspec.structs.replace(found, alerts=brief)
         firing = tuple(one for one in found.alerts if one.state is AlertState.FIRING)
         return msgspec.structs.replace(found, alerts=firing)
 
@@ -176,7 +181,7 @@ class AlertEndpoints:
                 raise ForbiddenError(f"{call.caller.actor} is limited to projects, and {one[:80]!r} belongs to none")
             call.caller.check_project(split_service_id(service)[0])
         known = {one.id: one for one in (await self.queries.alerts(call.caller)).alerts}
-        merged = {name: one for one in known.values() if one.service is not None for name in one.stands_for}
+        merged = {name: one for one in known.values() for name in one.stands_for}
         missing = [one for one in alerts if one not in known and one not in merged]
         if missing:
             present = ", ".join(list(known)[:_NAMED_MAX]) or "none"

@@ -58,6 +58,18 @@ def due_notifications(
     return found
 
 
+def with_unrecorded(
+    notices: Mapping[str, NotificationRecord], channel: ChannelName, sent: Iterable[Notification]
+) -> dict[str, NotificationRecord]:
+    """Return the records of `channel` by alert, as they will be once the notifications `sent` are in the log."""
+    found = {one.alert: one for one in notices.values() if one.channel == channel}
+    for one in sent:
+        found.pop(one.alert, None)
+        if one.state.is_firing:
+            found[one.alert] = NotificationRecord(channel=channel, alert=one.alert, told=one.state)
+    return found
+
+
 def notified_alerts(notices: Mapping[str, NotificationRecord]) -> frozenset[str]:
     """Return the alerts that were notified and whose resolution has not been sent."""
     return frozenset(one.alert for one in notices.values())

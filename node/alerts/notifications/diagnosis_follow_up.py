@@ -1,22 +1,24 @@
 """Follow-up notifications with the summaries that models write.
 
-The first notification carries the diagnosis and the template summary. If a model then writes a summary or changes the
-most likely cause, that is added once to the channel's next message, about ten seconds later. Follow-ups are not
-replicated and are lost if the leader dies.
+The first notification carries the diagnosis and the template summary. The external model's summary, or what the local
+model adds about an unknown cause, goes once into the channel's next message. Follow-ups are lost if the leader dies.
 """
 
+import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 import structlog
 
 from node.alerts.notifications.delivery_policy import Notification
+from node.alerts.notifications.templates import describe
 from orca.errors import OrcaError
-from orca.model.alert import AlertState, AlertView, SummaryAuthor
+from orca.model.alert import AlertState, AlertView, CauseKind, SummaryAuthor
 from orca.model.ids import ChannelName
 
 READ_MAX: Final = 3
 """A message with more alerts than this gets no follow-up: they probably share a wider cause."""
+NEW_WORDS_MIN: Final = 3
 _log = structlog.get_logger("orca.notices")
 
 
@@ -56,6 +58,15 @@ class FollowUps:
 
 
 def _is_news(told: AlertView, found: AlertView) -> bool:
-    has_text = found.prose is not None and bool(found.prose.text)
-    is_written = found.summary is not None and found.summary.by is SummaryAuthor.MODEL and found.summary != told.summary
-    return has_text or is_written or [one.cause for one in found.causes[:1]] != [one.cause for one in told.causes[:1]]
+    if found.id != told.id or not found.is_within(told.projects):
+        return False  # the channel may be limited to a project
+    if found.prose is not None and found.prose.text:
+        return True
+    is_known = any(one.kind is not CauseKind.OTHER for one in told.causes[:1])
+    if is_known or found.summary is None or found.summary.by is not SummaryAuthor.MODEL:
+        return False
+    return len(_words(found.summary.text) - _words("\n".join(describe(told)))) >= NEW_WORDS_MIN
+
+
+def _words(text: str) -> set[str]:
+    return set(re.findall(r"[a-z]{3,}", text.lower()))

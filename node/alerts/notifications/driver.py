@@ -1,7 +1,7 @@
 """Evaluate alerts and notify channels while this node is the leader or survives a loss of quorum."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 
 import msgspec
@@ -12,20 +12,28 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import ClaimNotifications, Command, NotificationEntry, SettleNotifications
 from consensus.state.records import ChannelRecord, NotificationState, notification_key
 from node.alerts.acknowledgements import resolutions, with_operator_actions
+from node.alerts.diagnosis.host_incidents import is_quorum_loss
 from node.alerts.notifications.backoff import ChannelBackoff
-from node.alerts.notifications.delivery_policy import MissingAlerts, Notification, due_notifications, notified_alerts
+from node.alerts.notifications.delivery_policy import (
+    MissingAlerts,
+    Notification,
+    due_notifications,
+    notified_alerts,
+    with_unrecorded,
+)
 from node.alerts.notifications.diagnosis_follow_up import FollowUps
-from node.alerts.notifications.quorum_loss_reporter_election import QUORUM_ALERT, Handover, is_quorum_loss, reporters
+from node.alerts.notifications.quorum_loss_reporter_election import QUORUM_ALERT, Handover, reporters
 from node.alerts.notifications.templates import Message, format_message
+from node.alerts.notifications.update_policy import ChannelKnowledge, is_gathering
 from node.alerts.operator_actions import AlertService
 from node.alerts.rule_engine import evaluate_with_deadline
 from node.core.request_to_command import raise_if_rejected
 from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock, Rng
 from orca.errors import OrcaError
-from orca.model.alert import AlertView
+from orca.model.alert import AlertState, AlertView
 from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.ids import ChannelName, NodeId, SecretId
+from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
 from orca.model.member_view import MemberView
 from orca.model.quorum_view import QuorumReply
 from orca.model.units import Instant
@@ -39,7 +47,14 @@ IDLE_S: Final = 60.0
 SETTLE_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0)
 LOST_S: Final = 5.0
 """The time that quorum must be lost before notifying: a node that has just started knows no peers yet."""
+LEADERLESS_S: Final = 20.0
+"""The same if no alert confirms the loss: an election takes less, and small clusters have no such alert."""
 RECORD_ATTEMPTS: Final = 60
+REDIAGNOSE_S: Final = 10.0
+YOUNG_MS: Final = 600_000
+"""New log lines cause no event, so a young alert is diagnosed again every `REDIAGNOSE_S`."""
+_Views = Mapping[ProjectName | None, tuple[AlertView, ...]]
+"""The alerts as a channel of one project, or of all, may see them."""
 _log = structlog.get_logger("orca.notices")
 
 
@@ -94,7 +109,7 @@ class NotifierHost(Protocol):
         ...
 
     def lost_quorum(self) -> QuorumReply | None:
-        """Return the Raft group if gossip sees too few live voters."""
+        """Return the Raft group if it has no leader, or gossip sees too few live voters."""
         ...
 
     def address(self, secret: SecretId) -> str:
@@ -109,7 +124,9 @@ class NotifierHost(Protocol):
         """Deliver a notification. Raises NotDeliveredError."""
         ...
 
-    async def diagnose(self, alerts: Sequence[AlertView], events: Sequence[NodeEvent]) -> tuple[AlertView, ...]:
+    async def diagnose(
+        self, alerts: Sequence[AlertView], events: Sequence[NodeEvent], project: ProjectName | None
+    ) -> tuple[AlertView, ...]:
         """Return one diagnosed alert per incident, safe to send outside the cluster. Does not wait for a model."""
         ...
 
@@ -148,8 +165,9 @@ class Notifier:
         self._follow_ups = FollowUps(around.examine)
         self._sent: dict[tuple[ChannelName, str], NotificationState] = {}
         """Notifications delivered but not yet settled, which this node must not resend."""
-        self._losses: dict[ChannelName, str] = {}
-        """The ID of the last quorum-loss notification that this node sent to each channel."""
+        self._unrecorded: dict[ChannelName, dict[str, Notification]] = {}
+        """Notifications sent without a leader, by alert, until they are in the log."""
+        self._knowledge: dict[ChannelName, ChannelKnowledge] = {}
 
     @property
     def _is_on(self) -> bool:
@@ -161,6 +179,7 @@ class Notifier:
             while True:
                 heard = self._changed.count
                 if not self._is_on and self._lost_quorum() is None:
+                    self._knowledge.clear()  # another node notifies now
                     await self._changed.wait(heard, IDLE_S)
                     await trio.sleep(PAUSE_S)  # coalesce the changes of a busy cluster
                     continue
@@ -178,37 +197,30 @@ class Notifier:
         return quorum if quorum is not None and self._node in reporters(quorum, state.nodes) else None
 
     async def _run_without_quorum(self, feed: Feed, deliveries: trio.Nursery) -> None:
-        """Notify each channel of the quorum loss. Nothing can be claimed, so the delivery is recorded afterwards."""
-        told: dict[ChannelName, tuple[Notification, ...]] = {}
+        """Go on notifying. Nothing can be claimed, so the deliveries are recorded afterwards."""
         began = self._clock.now()
         while (quorum := self._lost_quorum()) is not None:
-            heard, state = self._changed.count, self._replica.state
-            untold = {name: one for name, one in state.channels.items() if name not in told}
-            is_mine = reporters(quorum, state.nodes)[0] == self._node
-            if untold and is_mine and feed.is_ready and self._clock.now() - began >= LOST_S:
-                lost = filter(is_quorum_loss, (await self._evaluate(feed))[0])
-                found = due_notifications(
-                    lost, untold.values(), {}, gone=(), now_ms=self._clock.wall(), node=self._node
-                )
-                for name, notices in found.items():
-                    if await self._send_quorum_loss(untold[name], notices, quorum.term):
-                        told[name] = notices
+            heard, lost_s = self._changed.count, self._clock.now() - began
+            if reporters(quorum, self._replica.state.nodes)[0] == self._node and feed.is_ready and lost_s >= LOST_S:
+                alerts, _ = await self._evaluate(feed)
+                if lost_s >= LEADERLESS_S or any(map(is_quorum_loss, alerts)):
+                    views = await self._diagnose(alerts, feed)
+                    for channel in [one for one in self._replica.state.channels.values() if one.project in views]:
+                        await self._send_unclaimed(channel, views[channel.project], quorum.term)
             await trio.sleep(PAUSE_S)
             await self._changed.wait(heard, PENDING_INTERVAL_S)
-        for name, notices in told.items():
-            deliveries.start_soon(self._record_delivery, name, notices)
+        for name, notices in self._unrecorded.items():
+            if notices:
+                deliveries.start_soon(self._record_delivery, name, tuple(notices.values()))
 
-    async def _send_quorum_loss(self, channel: ChannelRecord, notices: tuple[Notification, ...], term: int) -> bool:
-        """Return whether the loss was delivered now. The term distinguishes two losses within one alert."""
-        message = format_message(notices, self._host.cluster_name())
-        message = msgspec.structs.replace(message, identity=f"{message.identity}/{term}")
+    async def _send_unclaimed(self, channel: ChannelRecord, alerts: Sequence[AlertView], term: int) -> None:
+        notices, updates = self._due(channel, alerts, set())
         pace = self._backoffs.setdefault(channel.name, ChannelBackoff(self._rng))
-        if self._losses.get(channel.name) == message.identity or pace.wait_s(self._clock.now()) > 0:
-            return False
-        if not await self._send(channel, message, pace):
-            return False
-        self._losses[channel.name] = message.identity
-        return True
+        if (notices or updates) and pace.wait_s(self._clock.now()) <= 0:
+            message = format_message(notices, self._host.cluster_name(), updates)
+            if await self._send(channel, msgspec.structs.replace(message, identity=f"{message.identity}/{term}"), pace):
+                self._unrecorded.setdefault(channel.name, {}).update({one.alert: one for one in notices})
+                self._note_delivered(channel.name, notices, updates)
 
     async def _record_delivery(self, channel: ChannelName, notices: tuple[Notification, ...]) -> None:
         """Record the delivery, so that the next leader sends the resolution and no duplicate."""
@@ -220,7 +232,11 @@ class Notifier:
                 _log.info("cannot record sent notification yet", channel=channel, reason=error.message)
                 await trio.sleep(PENDING_INTERVAL_S * (0.5 + self._rng.random()))
             else:
-                return
+                break
+        if self._lost_quorum() is None:
+            self._unrecorded[channel] = {
+                name: one for name, one in self._unrecorded[channel].items() if one not in notices
+            }
 
     async def _lead(self, feed: Feed, deliveries: trio.Nursery) -> None:
         vanishing, handover = MissingAlerts(), Handover()
@@ -230,14 +246,18 @@ class Notifier:
             if feed.is_ready:
                 alerts, wait_s = await self._evaluate(feed)
                 evaluated_at = self._clock.now()
-                alerts = await self._host.diagnose(alerts, feed.events)
+                views = await self._diagnose(alerts, feed)
+                alerts, now_ms = views[None], self._clock.wall()
                 began = Instant(began + self._clock.now() - evaluated_at)  # waiting for other nodes costs no CPU
                 told = notified_alerts(self._replica.state.notices)
                 gone = vanishing.update(told, alerts, self._clock.now(), is_blind=feed.is_blind)
                 is_waiting = handover.is_waiting(alerts, self._clock.now())
                 ripe = tuple(one for one in alerts if not (is_waiting and is_quorum_loss(one)))
-                is_due = self._send_due(ripe, gone, feed.news, deliveries)
+                is_due = self._send_due({**views, None: ripe}, gone, feed.news, deliveries)
                 is_claimed = any(one.claim is not None for one in self._replica.state.notices.values())
+                is_waiting |= any(is_gathering(one, now_ms) for its in views.values() for one in its)
+                if any(one.state is AlertState.FIRING and now_ms - one.since_ms < YOUNG_MS for one in alerts):
+                    wait_s = min(wait_s, REDIAGNOSE_S)
                 if is_due or is_waiting or is_claimed or vanishing.is_counting:
                     wait_s = min(wait_s, PENDING_INTERVAL_S)
             await trio.sleep(max(PAUSE_S, PAUSE_TIMES * (self._clock.now() - began)))
@@ -272,20 +292,45 @@ class Notifier:
         wait_ms = min((one - now_ms for one in ends if one is not None and one > now_ms), default=math.inf)
         return with_operator_actions(found, marks, silences, now_ms), min(IDLE_S, wait_ms / 1000)
 
-    def _send_due(self, alerts: tuple[AlertView, ...], gone: set[str], wake: Wakeup, nursery: trio.Nursery) -> bool:
+    async def _diagnose(self, alerts: Sequence[AlertView], feed: Feed) -> _Views:
+        projects = {None, *(one.project for one in self._replica.state.channels.values())}
+        events = feed.events
+        return {one: await self._host.diagnose(alerts, events, one) for one in projects}
+
+    def _due(
+        self, channel: ChannelRecord, alerts: Sequence[AlertView], gone: set[str]
+    ) -> tuple[tuple[Notification, ...], tuple[AlertView, ...]]:
+        """Return the notifications and the updates that are due for `channel`."""
+        name, now_ms = channel.name, self._clock.wall()
+        records = with_unrecorded(self._replica.state.notices, name, self._unrecorded.get(name, {}).values())
+        told = {one.alert: one.told.severity for one in records.values() if one.told is not None}
+        known = self._knowledge.setdefault(name, ChannelKnowledge())
+        known.observe(alerts, told, now_ms)
+        ripe = [one for one in alerts if not known.is_withheld(one, told, now_ms)]
+        notices = due_notifications(ripe, (channel,), records, gone=gone, now_ms=now_ms, node=self._node).get(name, ())
+        settled = told.keys() - {one.alert for one in notices}
+        return notices, tuple(one for one in ripe if one.id in settled and known.has_update(one))
+
+    def _note_delivered(
+        self, channel: ChannelName, notices: Sequence[Notification], updates: Sequence[AlertView]
+    ) -> None:
+        views = (*(one.view for one in notices if one.view is not None), *updates)
+        self._knowledge.setdefault(channel, ChannelKnowledge()).delivered(views, self._clock.wall())
+
+    def _send_due(self, views: _Views, gone: set[str], wake: Wakeup, nursery: trio.Nursery) -> bool:
         """Start sending the due notifications; return whether there are any."""
-        state, now = self._replica.state, self._clock.now()
-        found = due_notifications(
-            alerts, state.channels.values(), state.notices, gone=gone, now_ms=self._clock.wall(), node=self._node
-        )
-        waiting = tuple(one for one in self._follow_ups.channels if one in state.channels)
-        for name in dict.fromkeys((*found, *waiting)):
-            pace = self._backoffs.setdefault(name, ChannelBackoff(self._rng))
-            if name not in self._busy and pace.wait_s(now) <= 0:
+        is_due = False
+        for name, channel in self._replica.state.channels.items():
+            alerts = views.get(channel.project, ())
+            notices, updates = self._due(channel, alerts, gone)
+            if not (notices or updates or name in self._follow_ups.channels):
+                continue
+            is_due, pace = True, self._backoffs.setdefault(name, ChannelBackoff(self._rng))
+            if name not in self._busy and pace.wait_s(self._clock.now()) <= 0:
                 self._busy.add(name)
-                more = self._follow_ups.take(name, alerts)
-                nursery.start_soon(self._notify_channel, state.channels[name], found.get(name, ()), more, pace, wake)
-        return bool(found or waiting)
+                more = {one.id: one for one in (*self._follow_ups.take(name, alerts), *updates)}
+                nursery.start_soon(self._notify_channel, channel, notices, tuple(more.values()), pace, wake)
+        return is_due
 
     async def _notify_channel(
         self,
@@ -316,6 +361,7 @@ class Notifier:
                 if not await self._send(channel, message, pace):
                     return
                 self._sent |= {(channel.name, one.alert): one.state for one in unsent}
+                self._note_delivered(channel.name, unsent, more)
             if notices:
                 await self._settle(channel.name, notices)
         except OrcaError as error:

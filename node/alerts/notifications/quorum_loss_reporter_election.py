@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from consensus.state.records import NodeRecord
+from node.alerts.diagnosis.host_incidents import is_quorum_loss
 from node.cluster.replication.voter_candidates import may_vote
-from orca.model.alert import AlertRule, AlertState, AlertView
-from orca.model.event import Severity
+from orca.model.alert import AlertRule, AlertView
 from orca.model.ids import NodeId
 from orca.model.quorum_view import QuorumReply, QuorumRole
 from orca.model.units import Instant
@@ -15,11 +15,6 @@ QUORUM_ALERT: Final = f"{AlertRule.QUORUM_AT_RISK.value}:cluster"
 REPORTERS_MAX: Final = 3
 """Nodes that follow the event feed, so that a successor has the same events and derives the same notification ID."""
 HANDOVER_S: Final = 30.0
-
-
-def is_quorum_loss(alert: AlertView) -> bool:
-    """Return whether `alert` reports that quorum is lost."""
-    return alert.id == QUORUM_ALERT and alert.state is AlertState.FIRING and alert.severity is Severity.ERROR
 
 
 def reporters(quorum: QuorumReply, nodes: Mapping[NodeId, NodeRecord]) -> tuple[NodeId, ...]:

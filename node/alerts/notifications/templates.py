@@ -1,5 +1,6 @@
 """Format notifications as plain text, from the same sentences as `orca alerts`. No I/O."""
 
+import zlib
 from collections.abc import Sequence
 from typing import Final
 
@@ -9,11 +10,12 @@ from node.alerts.notifications.delivery_policy import Notification
 from node.alerts.previous_occurrence import describe_occurrence
 from orca.model.alert import AlertView
 from orca.model.event import Severity
+from orca.model.units import format_duration
 
 LINES_MAX: Final = 40
 """Alerts listed in one message; the rest are only counted."""
 CAUSES_MAX: Final = 2
-QUOTES_MAX: Final = 3
+QUOTES_MAX: Final = 5
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,7 +33,7 @@ def format_message(notices: Sequence[Notification], cluster: str, more: Sequence
     known = "\n\n".join(_follow_up(one) for one in more)
     if not notices:
         title = f"update on {more[0].id}" if len(more) == 1 else f"update on {len(more)} alerts"
-        identity = f"{more[0].id}/{more[0].since_ms}/more"
+        identity = f"{more[0].id}/{more[0].since_ms}/more/{zlib.crc32(known.encode()):08x}"
         return Message(title=f"[orca {cluster}] {title}", body=known, kind="info", identity=identity)
     identity = notices[0].identity if len(notices) == 1 else f"{notices[0].identity}+{len(notices) - 1}"
     title = _title(notices[0]) if len(notices) == 1 else _count(notices)
@@ -81,14 +83,23 @@ def _evidence(view: AlertView) -> list[str]:
     return [f"> {quote}" for quote in quotes[:QUOTES_MAX]]
 
 
+def describe(view: AlertView) -> list[str]:
+    """Return the lines that explain a firing alert."""
+    return [*dict.fromkeys((view.headline, *view.facts)), *_evidence(view), *_timeline(view), *_causes(view)]
+
+
+def _timeline(view: AlertView) -> list[str]:
+    steps = view.timeline if len(view.timeline) > 1 else ()
+    lines = [f"- +{format_duration((one.at_ms - steps[0].at_ms) // 1000)} {one.text}" for one in steps]
+    return ["Timeline:", *lines] if lines else []
+
+
 def _details(notice: Notification) -> str:
     lines = [_headline(notice)]
     view = notice.view
     if view is not None:
-        lines += [one for one in view.facts if one not in lines]
+        lines = describe(view) if notice.state.is_firing else list(dict.fromkeys((*lines, *view.facts)))
         if notice.state.is_firing:
-            lines += _evidence(view)
-            lines += _causes(view)
             lines += [describe_occurrence(one, view) for one in view.earlier[:1]]
         elif view.resolved_by is not None:
             lines.append(f"Resolved by {view.resolved_by.by}. {view.resolved_by.reason}".rstrip())
@@ -102,8 +113,8 @@ def _details(notice: Notification) -> str:
 
 
 def _follow_up(view: AlertView) -> str:
-    """Format a follow-up: what the models added."""
-    lines = [f"Update on {view.id}:", view.headline, *_evidence(view), *_causes(view)]
+    """Format an update: a newly known cause, or what the models added."""
+    lines = [f"Update on {view.id}:", *describe(view)]
     if view.prose is not None and view.prose.text:
         lines.append(f"Summary by model {view.prose.model}, from the same evidence: {view.prose.text}")
     return "\n".join(lines)

@@ -1,5 +1,6 @@
 """The parts of a summary, and the template that joins them. No I/O."""
 
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -8,26 +9,19 @@ _FIXES: Final = ("orca start ", "orca scale ")
 
 
 class Brief(msgspec.Struct, frozen=True, kw_only=True):
-    """`opening` leads up to the cause. `log` is untrusted; `sign` is its part that matched a known message."""
+    """`opening` leads up to the cause. `log` is untrusted."""
 
     opening: str
     cause: str
     advice: str
     command: str
     log: str = ""
-    sign: str = ""
-    is_bug: bool = False
-    """The type of an exception says something only about a bug."""
-
-    def text(self, cause: str, advice: str, *, quotes_log: bool) -> str:
-        """Return the summary with this wording of the cause and the advice."""
-        quote = f" (“{self.log}”)" if quotes_log and self.log else ""
-        return f"{self.opening} {cause}{quote}. {self._next_step(advice)}."
 
     @property
     def template(self) -> str:
         """The summary without a model."""
-        return self.text(self.cause, self.advice, quotes_log=True)
+        quote = f" (“{self.log}”)" if self.log else ""
+        return f"{self.opening} {self.cause}{quote}. {self._next_step(self.advice)}."
 
     def _next_step(self, advice: str) -> str:
         command = f"`{self.command}`"
@@ -36,3 +30,9 @@ class Brief(msgspec.Struct, frozen=True, kw_only=True):
         if self.command.startswith(_FIXES):
             return f"{advice} with {command}"
         return f"{advice}; see {command}" if advice else f"Start with {command}"
+
+
+def listed(names: Sequence[str], at_most: int = 3) -> str:
+    """Return `a, b and c`, counting the names beyond `at_most`."""
+    shown = [*names[:at_most], *([f"{len(names) - at_most} more"] if len(names) > at_most else [])]
+    return " and ".join(filter(None, (", ".join(shown[:-1]), shown[-1])))

@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 
+from node.core.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import Subject, read_subject
-from node.monitoring.timeseries.thresholds import Exceeded, Recovered, ThresholdMonitor, ThresholdRule
+from node.monitoring.timeseries.thresholds import Exceeded, Recovered, ThresholdMonitor
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX, OwnRule, format_metric
 from orca.model.ids import split_service_id
 

@@ -6,9 +6,10 @@ from typing import Final, Protocol
 import structlog
 import trio
 
+from node.core.alert_rules.services import ERROR_STREAK
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
-from node.monitoring.timeseries.request_rates import STEP_S, TrafficMetrics
+from node.monitoring.timeseries.request_rates import STEP_S, ErrorStreaks, TrafficMetrics
 from node.monitoring.timeseries.series_names import NODE, read_subject, replica_subject, service_subject
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.thresholds import Exceeded, ThresholdMonitor, threshold_message
@@ -88,6 +89,7 @@ class MetricsCollector:
         *,
         peer_offset_s: Callable[[], Awaitable[tuple[NodeId, float] | None]],
         own_rules: Callable[[], Mapping[str, OwnRule]] = dict,
+        faults: Callable[[], dict[str, dict[str, float]]] = dict,
     ) -> None:
         self._name = name
         self._clock = clock
@@ -101,7 +103,8 @@ class MetricsCollector:
         self._watch = ThresholdMonitor()
         self._custom_rules = own_rules
         self._own = CustomRules(name)
-        self._traffic = TrafficMetrics()
+        self._traffic, self._streaks = TrafficMetrics(), ErrorStreaks()
+        self._faults = faults
         self._shares: dict[ServiceId, tuple[float, float]] = {}
         self._slow: Mapping[str, float] = {}
         self._used: dict[AllocationId, StatsView] = {}
@@ -167,7 +170,9 @@ class MetricsCollector:
         queues = watched["queue_share"] = {}
         for service, share in self._proxy.queues().items():
             queues[service_subject(service)] = share
-        return values, watched
+        streaks = self._streaks.step(self._proxy.services())
+        watched[ERROR_STREAK] = {service_subject(service): count for service, count in streaks.items()}
+        return values, watched | self._faults()
 
     def _check_thresholds(self, watched: Mapping[str, Mapping[str, float]], now: Instant) -> bool:
         changes = self._own.adopt(self._custom_rules(), self._watch)
@@ -186,6 +191,7 @@ class MetricsCollector:
                 service=subject.service,
                 allocation=subject.allocation,
                 figure=change.figure,
+                subject=subject.peer,
             )
             (_log.warning if is_worse else _log.info)(message)
         return bool(changes)

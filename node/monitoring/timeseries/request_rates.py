@@ -78,3 +78,21 @@ def _percentile(buckets: list[int], total: int) -> float:
         if seen >= total * _PERCENTILE:
             return bound_s
     return 2 * BOUNDS_S[-1]
+
+
+class ErrorStreaks:
+    """Counts each service's consecutive 5xx responses. A streak ends with another response, or an idle minute."""
+
+    def __init__(self) -> None:
+        self._last: dict[ServiceId, tuple[int, int, int, int]] = {}
+
+    def step(self, now: Mapping[ServiceId, ServiceTraffic]) -> dict[ServiceId, int]:
+        """Return the current streaks. Call it every second."""
+        before, self._last = self._last, {}
+        for service, traffic in now.items():
+            others, errors = sum(traffic.answers[:5]), traffic.answers[5]
+            had_others, had_errors, streak, idle_s = before.get(service, (0, 0, 0, 0))
+            idle_s = idle_s + 1 if errors == had_errors else 0
+            is_over = others != had_others or errors < had_errors or idle_s >= WINDOW_S
+            self._last[service] = (others, errors, 0 if is_over else streak + errors - had_errors, idle_s)
+        return {service: streak for service, (_, _, streak, _) in self._last.items()}

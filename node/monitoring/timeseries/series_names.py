@@ -10,11 +10,12 @@ NODE: Final = "node"
 
 
 class Subject(msgspec.Struct, frozen=True, kw_only=True):
-    """The subject of a metric: the node, a service as the node's proxy sees it, or a replica."""
+    """The subject of a metric: the node, a service as the node's proxy sees it, a replica, or the path to a peer."""
 
     service: ServiceId | None = None
     allocation: AllocationId | None = None
     slot: int = 0
+    peer: str = ""
 
     @property
     def name(self) -> str:
@@ -35,6 +36,11 @@ def service_subject(service: ServiceId) -> str:
     return f"service {service}"
 
 
+def peer_subject(name: str) -> str:
+    """Return the subject string of the path to another node."""
+    return f"peer {name}"
+
+
 def read_subject(text: str) -> Subject:
     """Parse a subject string. Anything unrecognized is the node."""
     kind, *words = text.split(" ")
@@ -42,7 +48,7 @@ def read_subject(text: str) -> Subject:
         return Subject(service=ServiceId(words[0]), slot=int(words[1]), allocation=AllocationId(words[2]))
     if kind == "service" and len(words) == 1:
         return Subject(service=ServiceId(words[0]))
-    return Subject()
+    return Subject(peer=" ".join(words) if kind == "peer" else "")
 
 
 def split_series(name: str) -> tuple[str, Subject]:

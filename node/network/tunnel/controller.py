@@ -70,6 +70,10 @@ class Tunnels:
         """The peers with a working tunnel. The observed state is bumped when they change."""
         return self._prober.reachable
 
+    def silent(self) -> set[NodeId]:
+        """Return the peers whose tunnel is configured but does not respond."""
+        return {one.node for one in self._plan.peers} - self.reachable
+
     async def run(self) -> None:
         """Follow the cluster state until cancelled. The tunnels stay up afterwards."""
         try:

@@ -30,6 +30,8 @@ class Record:
     is_removed: bool = False
     is_ending: bool = False
     is_oom_killed: bool = False
+    oom_report_at: float = -math.inf
+    """When the last OOM kill of this run is, or was, reported as that of a child process."""
     workload: Workload | None = None
     addresses: Mapping[str, Attachment] = field(default_factory=dict)
     leased: frozenset[str] = frozenset()

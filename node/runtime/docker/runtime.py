@@ -59,6 +59,7 @@ from node.runtime.interface import (
     InstanceStarted,
     InstanceStats,
     LogLine,
+    ProcessKilled,
     Progress,
     Publish,
     RuntimeStateChanged,
@@ -89,6 +90,8 @@ RECONNECT_MIN_S: Final = 0.1
 RECONNECT_MAX_S: Final = 2.0
 """Kept short: a retry costs only one failed connect, and an engine that starts is detected this quickly."""
 
+OOM_SURVIVAL_S: Final = 3.0
+OOM_REPORT_PAUSE_S: Final = 10.0
 INSPECT_TIMEOUT_S: Final = 2.0
 REMOVAL_TIMEOUT_S: Final = 30.0
 FOREIGN_ADDRESS_STOP_S: Final = 2.0
@@ -275,8 +278,9 @@ class DockerRuntime:
                 publish(InstanceStarted(allocation=record.allocation))
             case "oom":
                 record.is_oom_killed = True
+                self._report_if_survived(record, publish)
             case "die" if record.is_running:  # a failed start also emits "die"; its caller got the error
-                record.is_running = False
+                record.is_running, record.oom_report_at = False, -math.inf
                 self._displace_guests(record)
                 is_oom_killed = await self._is_oom_killed(record, event.exit_code)
                 code, detail = event.exit_code, OUT_OF_MEMORY if is_oom_killed else ""
@@ -295,6 +299,19 @@ class DockerRuntime:
             case _:
                 return
         record.notify()
+
+    def _report_if_survived(self, record: Record, publish: Publish) -> None:
+        """Report an OOM kill unless the container dies of it. The engine does not say which process was killed."""
+
+        async def report(due_at: float) -> None:
+            await trio.sleep_until(due_at)
+            if record.is_running and record.oom_report_at == due_at:
+                publish(ProcessKilled(allocation=record.allocation))
+
+        assert self._nursery is not None, "events arrive only while the runtime is running"
+        if record.is_running and trio.current_time() >= record.oom_report_at + OOM_REPORT_PAUSE_S:
+            record.oom_report_at = trio.current_time() + OOM_SURVIVAL_S
+            self._nursery.start_soon(report, record.oom_report_at)
 
     def _displace_guests(self, owner: Record) -> None:
         """Stop the containers that `owner` left in a dead namespace, so that they start again in a live one."""

@@ -89,7 +89,7 @@ class ServiceEndpoints:
         reply = seen_by(call.caller, self.membership.members(), await self.queries.status())
         return msgspec.structs.replace(
             reply,
-            services=with_alerts(reply.services, alerts),
+            services=with_alerts(reply.services, alerts, call.caller.projects),
             locks=tuple(one for one in reply.locks if call.caller.can_access(one.project)),
         )
 
@@ -109,7 +109,7 @@ class ServiceEndpoints:
     async def list_services(self, call: Call[ServicesQuery, NoBody]) -> ServicesReply:
         alerts = await self.alerts.current()
         reply = seen_by(call.caller, self.membership.members(), await self.queries.services(call.query.project))
-        return msgspec.structs.replace(reply, services=with_alerts(reply.services, alerts))
+        return msgspec.structs.replace(reply, services=with_alerts(reply.services, alerts, call.caller.projects))
 
     @route(
         "GET",
@@ -125,7 +125,9 @@ class ServiceEndpoints:
     async def show_service(self, call: Call[ReadQuery, NoBody]) -> ServiceReply:
         alerts = await self.alerts.current()
         reply = self.queries.service(_service(call))
-        (marked,) = mark_services(with_alerts((reply.service,), alerts), known_nodes(self.membership.members()))
+        (marked,) = mark_services(
+            with_alerts((reply.service,), alerts, call.caller.projects), known_nodes(self.membership.members())
+        )
         # The client of 0.1.0 rejects a spec with unknown fields, which nearly every Compose service has. Unlike later
         # clients and other HTTP libraries, it sends none of these headers.
         is_strict = not any(map(call.request.header, ("user-agent", "accept", "accept-encoding")))

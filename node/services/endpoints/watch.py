@@ -60,7 +60,9 @@ class WatchEndpoints:
             reply = seen_by(caller, self.membership.members(), await self.queries.services(only=only))
             alerts_seen = self.alerts.changed.count
             # Every deploy watches, so this must not start an evaluation of the alerts.
-            reply = msgspec.structs.replace(reply, services=with_alerts(reply.services, self.alerts.latest()))
+            reply = msgspec.structs.replace(
+                reply, services=with_alerts(reply.services, self.alerts.latest(), caller.projects)
+            )
             shown = without_ages(reply.services)
             if shown != told:
                 told = shown

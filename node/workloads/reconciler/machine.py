@@ -9,6 +9,7 @@ from node.runtime.interface import (
     InstanceRemoved,
     InstanceStarted,
     InstanceState,
+    ProcessKilled,
     RuntimeEvent,
     RuntimeStateChanged,
 )
@@ -244,7 +245,7 @@ class Reconciler:
             self._on_runtime_state(event)
             return
         replica = self._table.allocations.get(event.allocation)
-        if replica is None:
+        if replica is None or isinstance(event, ProcessKilled):
             return
         if replica.action in {Action.LAUNCH, Action.INSPECT}:
             replica.early_exit = replica.early_exit or not isinstance(event, InstanceStarted)

@@ -8,7 +8,6 @@
 The `held_out` halves were not consulted while the first list of known messages was written.
 """
 
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -17,9 +16,10 @@ import msgspec
 from node.alerts.diagnosis.incident_grouping import with_diagnosis
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.observations import Observation, open_failures
-from node.alerts.diagnosis.root_cause import Diagnosis, Project, diagnose
+from node.alerts.diagnosis.result import Diagnosis, Project
+from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.rule_engine import evaluate
-from orca.model.alert import AlertRule, AlertView, CauseKind
+from orca.model.alert import AlertRule, AlertView
 from orca.model.core_api_view import RolloutState, RolloutView, ServiceView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, ServiceName, SpecRevision
@@ -64,8 +64,8 @@ def alert_of(incident: Incident) -> AlertView:
     return next(one for one in found if one.rule.value == incident.rule)
 
 
-def diagnosis_of(incident: Incident, guesses: Mapping[str, CauseKind | None] | None = None) -> Diagnosis:
-    """Diagnose the service `web` with the incident's events and output. `guesses` are the model's choices."""
+def diagnosis_of(incident: Incident) -> Diagnosis:
+    """Diagnose the service `web` with the incident's events and output."""
     spec, rule = ServiceSpec(name=ServiceName("web"), source=ContainerImage(image="web")), AlertRule(incident.rule)
     seen = Observation(
         view=view_of(spec, ready=0),
@@ -74,16 +74,16 @@ def diagnosis_of(incident: Incident, guesses: Mapping[str, CauseKind | None] | N
         failures=open_failures(incident.events or _replica_events(incident), rule),
         lines=informative_lines(incident.output),
     )
-    return diagnose(spec.id, Project(observed={spec.id: seen}, guesses=guesses or {}))
+    return diagnose(spec.id, Project(observed={spec.id: seen}))
 
 
-def diagnosed_alert(incident: Incident, guesses: Mapping[str, CauseKind | None] | None = None) -> AlertView:
+def diagnosed_alert(incident: Incident) -> AlertView:
     """Return the incident's alert with its diagnosis and output."""
     alert = alert_of(incident)
     if alert.service is None:
         return alert
     output = tuple(one.text for one in informative_lines(incident.output))
-    return msgspec.structs.replace(with_diagnosis(alert, diagnosis_of(incident, guesses)), output=output)
+    return msgspec.structs.replace(with_diagnosis(alert, diagnosis_of(incident)), output=output)
 
 
 def view_of(spec: ServiceSpec, *, ready: int) -> ServiceView:

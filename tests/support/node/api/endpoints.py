@@ -5,8 +5,10 @@ from contextlib import asynccontextmanager
 import trio
 
 from node.alerts.alert_details import AlertDetails
+from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.collector import Collector
 from node.alerts.diagnosis.driver import Diagnoser
+from node.alerts.diagnosis.history import DiagnosisHistory
 from node.alerts.endpoints.alerts import AlertEndpoints
 from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints
@@ -89,7 +91,9 @@ class Endpoints:
         self.events = EventQueries(fake, self.peers, fake)
         series = SeriesQueries("test", fake.figures, self.peers, fake)
         replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, NoPreviousLogs())
-        diagnoser = Diagnoser(fake, Collector(fake, replicas, no_files), InstantCompletions(fake.model))
+        cluster = ClusterReader(lambda: fake.admitted.state, lambda: fake.membership.members(), dict, set, set)
+        collector = Collector(fake, cluster, replicas, no_files)
+        diagnoser = Diagnoser(fake, collector, InstantCompletions(fake.model), DiagnosisHistory())
         self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser)
         firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)

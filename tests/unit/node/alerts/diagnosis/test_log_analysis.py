@@ -55,7 +55,7 @@ def test_exception_decides_and_neither_frames_nor_the_supervisor_add_a_cause(err
     ["error in _find_and_load_unlocked", "error: block 7 at /var/lock/x", "error: app.config.load", "error: tables"],
 )
 def test_phrase_inside_a_token_or_path_does_not_match(line):
-    assert causes(line).causes == ()
+    assert causes(line).kind is CauseKind.OTHER
 
 
 @pytest.mark.parametrize(

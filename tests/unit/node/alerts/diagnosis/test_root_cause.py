@@ -7,9 +7,10 @@ from node.alerts.diagnosis import root_cause
 from node.alerts.diagnosis.incident_grouping import merge_by_root, merge_by_service
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.observations import Observation
-from node.alerts.diagnosis.root_cause import Project, diagnose
+from node.alerts.diagnosis.result import Project
+from node.alerts.diagnosis.root_cause import diagnose
 from node.core.service_references import dependencies_of, hosts_in
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, RankedBy
+from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
 from orca.model.core_api_view import AllocationView, FieldChange, RevisionView, StatsView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.listener import Listener
@@ -198,18 +199,6 @@ def test_recent_revision_is_evidence_without_its_secret_values():
     recent, old = (diagnose(seen.spec.id, project_of(replace(seen, since_ms=ms))) for ms in (5_000, 5_000_000))
     assert "revision 1 of api changed env.DB_PASSWORD, removed env.MODE" in [one.text for one in recent.evidence]
     assert [one.causes[0].command for one in (recent, old)] == ["orca rollback api", "orca export api"]
-
-
-def test_model_is_consulted_only_for_an_unknown_message_and_marked_as_a_guess():
-    line = "nobody home at the depot"
-    known, unknown = (project_of(api(one, rule=LOOP)) for one in (BAD_CONFIG, line))
-    assert [diagnose("default/api", one).needs_model for one in (known, unknown)] == [False, True]
-    guessed = diagnose("default/api", replace(unknown, guesses={line: CauseKind.DEPENDENCY_UNREACHABLE}))
-    assert (guessed.causes[0].kind, guessed.by, guessed.is_clear) == (
-        CauseKind.DEPENDENCY_UNREACHABLE,
-        RankedBy.MODEL,
-        False,
-    )
 
 
 def test_user_name_that_equals_a_service_name_is_not_a_dependency():

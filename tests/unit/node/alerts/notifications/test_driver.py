@@ -138,7 +138,7 @@ class World:
         summary = AlertSummary(text=self.summary_text, by=SummaryAuthor.MODEL, model="fake")
         return msgspec.structs.replace(next(one for one in found if one.id == alert), summary=summary)
 
-    async def diagnose(self, alerts, events):
+    async def diagnose(self, alerts, events, project):
         return tuple(alerts)
 
     def record(self, kind: EventKind, message: str, severity: Severity) -> None:

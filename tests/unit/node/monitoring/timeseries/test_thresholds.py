@@ -2,6 +2,8 @@
 
 import pytest
 
+from node.core.alert_rules import THRESHOLD_RULES
+from node.core.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import (
     Subject,
     read_subject,
@@ -9,15 +11,7 @@ from node.monitoring.timeseries.series_names import (
     service_subject,
     split_series,
 )
-from node.monitoring.timeseries.thresholds import (
-    GONE_S,
-    THRESHOLD_RULES,
-    Exceeded,
-    Recovered,
-    ThresholdMonitor,
-    ThresholdRule,
-    threshold_message,
-)
+from node.monitoring.timeseries.thresholds import GONE_S, Exceeded, Recovered, ThresholdMonitor, threshold_message
 from orca.model.event import Severity
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant

@@ -1,0 +1,249 @@
+"""Decide whether another service explains the failure of one. No I/O."""
+
+import difflib
+import re
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
+from node.alerts.diagnosis.evidence import (
+    changed_ms,
+    dependency_evidence,
+    evidence_of,
+)
+from node.alerts.diagnosis.host_causes import FOLLOW_MS
+from node.alerts.diagnosis.log_analysis import is_exception
+from node.alerts.diagnosis.observations import Observation
+from node.alerts.diagnosis.replica_causes import (
+    listener_causes,
+)
+from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
+from node.alerts.diagnosis.server_limits import ServerLimit, server_limit
+from node.core.service_references import Address, addresses_in, is_server_of, serves, service_named
+from orca.model.alert import CauseKind, PossibleCause, RankedBy
+from orca.model.ids import ServiceName, display_name, service_id
+
+_K = CauseKind
+_SERVER_ERROR: Final = re.compile(
+    r"(?i)\b(?:error|status|returned|answered|code|http)\W{1,3}5\d\d\b|\b5\d\d server error"
+)
+_OF_CLIENT: Final = frozenset({_K.AUTHENTICATION, _K.SCHEMA_MISMATCH, _K.CONNECTION_LIMIT, _K.INVALID_CONFIG})
+"""Faults of a client that a running database logs."""
+_OF_CONTRACT: Final = frozenset({_K.AUTHENTICATION, _K.CERTIFICATE, _K.SCHEMA_MISMATCH, _K.APPLICATION_ERROR, _K.OTHER})
+"""Errors that a client gets when its server changes."""
+
+
+class DependencyCheck:
+    """Examines the dependencies `used` of the service `seen`, whose log says `logs`."""
+
+    def __init__(
+        self,
+        seen: Observation,
+        logs: LogCauses,
+        project: Project,
+        used: Sequence[Observation],
+        diagnosis_of: Callable[[Observation], Diagnosis],
+    ) -> None:
+        self._seen, self._logs, self._project, self._used, self._diagnosis_of = seen, logs, project, used, diagnosis_of
+
+    def blame(self) -> Diagnosis | None:
+        """Return the diagnosis if the failure concerns a dependency."""
+        logs = self._logs
+        if (limit := server_limit(logs.line)) is not None:
+            return self._server_limit(limit)
+        if logs.kind in CONNECTION_ERRORS and logs.is_clear:
+            return self._connection_error()
+        if logs.kind in SERVER_FAULTS and logs.is_clear:
+            server = next((one for one in self._used if is_server_of(logs.line, one.spec)), None)
+            return None if server is None else self._server_error(server)
+        if logs.is_clear or (
+            logs.kind is _K.APPLICATION_ERROR and not addresses_in(logs.line) and self._seen.has_exited
+        ):
+            return self._changed_dependency()
+        found = self._first_failing(self._used, reads_logs=not self._seen.has_exited)
+        return found or self._changed_dependency() or self._unknown_server_error() or self._recovered(self._used)
+
+    def _server_limit(self, limit: ServerLimit) -> Diagnosis:
+        """Blame the server that refuses work, which may be the service itself or outside the cluster."""
+        seen, logs = self._seen, self._logs
+        hosts = [one.host for one in addresses_in(logs.line)[:1] if not one.is_numeric]
+        if hosts:
+            servers = [one for one in self._used if service_named(hosts[0], [one.spec])]
+        else:
+            servers = [one for one in (*self._used, seen) if is_server_of(limit.product, one.spec)]
+        server = servers[0] if servers else seen
+        text = f"{'it' if servers else 'its database'} {limit.state}"
+        command = f"orca export {server.name}"
+        cause = PossibleCause(cause=text, because="the server's error says so", command=command, kind=limit.kind)
+        found = own_diagnosis(server, [cause], logs if server is seen else None)
+        found = replace(found, line=logs.line, advice=limit.advice, by=RankedBy.WORDS)
+        return found if server is seen else self._caused_by(server, found)
+
+    def _changed_dependency(self) -> Diagnosis | None:
+        """Blame a dependency that changed just before the errors began, while the service did not."""
+        seen, logs = self._seen, self._logs
+        used = max((one for one in self._used if one.view.revision > 1), key=changed_ms, default=None)
+        if used is None or seen.rule is None or (logs.is_clear and logs.kind not in _OF_CONTRACT):
+            return None
+        if changed_ms(used) <= max(changed_ms(seen), seen.since_ms - FOLLOW_MS):
+            return None
+        effect = f", and now rejects the credentials of {seen.name}" if logs.kind is _K.AUTHENTICATION else ""
+        cause = PossibleCause(
+            cause=f"it was changed just before{effect}",
+            because=f"{seen.name} itself did not change",
+            command=f"orca history {used.name}",
+            kind=logs.kind if logs.kind is not None and logs.is_clear else _K.OTHER,
+        )
+        found = replace(
+            own_diagnosis(used, [cause]),
+            line=logs.line,
+            is_clear=bool(effect),
+            advice=f"Adapt {seen.name} to the change",
+        )
+        return self._caused_by(used, found)
+
+    def _unknown_server_error(self) -> Diagnosis | None:
+        """Blame a dependency that logs a new error, if the service logs none or only passes one on."""
+        line = self._logs.line
+        for used in self._used if not self._seen.has_exited else ():
+            is_named = any(service_named(one.host, [used.spec]) for one in addresses_in(line))
+            is_passed_on = not self._logs.is_error or is_named or _SERVER_ERROR.search(line)
+            if is_passed_on and log_causes(used.name, used.lines).is_error and not used.is_shielded:
+                return self._caused_by(used, self._diagnosis_of(used))
+        return None
+
+    def _recovered(self, candidates: Sequence[Observation]) -> Diagnosis | None:
+        """Blame a dependency that has become ready since the failure began, if the errors stopped then."""
+        seen = self._seen
+        for used in candidates if seen.rule is not None else ():
+            is_back = used.ready_ms > max(seen.onset_ms, seen.since_ms if seen.failures else seen.ready_ms)
+            if is_back and seen.is_quiet_since(used.ready_ms):
+                found = self._down(used, "was not available", f"orca events --service {used.name}")
+                return replace(found, is_recovering=True)
+        return None
+
+    def _unresponsive(self, used: Observation) -> Diagnosis | None:
+        """Blame a dependency that is ready and listens on the right port, but lets requests time out."""
+        if self._logs.kind is not _K.TIMEOUT:
+            return None
+        because, command = f"requests from {self._seen.name} time out", f"orca stats {used.name} --since 1h"
+        cause = PossibleCause(cause="it hangs or is overloaded", because=because, command=command, kind=_K.TIMEOUT)
+        return self._caused_by(used, replace(own_diagnosis(used, [cause]), line=self._logs.line))
+
+    def _connection_error(self) -> Diagnosis | None:
+        address = next(iter(addresses_in(self._logs.line)), None)
+        if address is None or (address.is_numeric and not address.is_loopback):
+            port = None if address is None else address.port
+            exact = [one for one in self._used if serves(one.spec, port) or is_server_of(self._logs.line, one.spec)]
+            candidates = exact or self._used
+            found = self._first_failing(candidates)
+            if found is None and len(candidates) == 1:
+                found = self._wrong_port(candidates[0], port)
+            found = found or self._recovered(candidates) or self._unknown_server_error()
+            return self._unresponsive(exact[0]) if found is None and len(exact) == 1 else found
+        if address.is_loopback:
+            return self._wrong_host(address)
+        named = service_named(address.host, [one.spec for one in self._used])
+        if named is None:
+            return self._unknown_host(address.host)
+        used = self._project.observed[named.id]
+        found = self._first_failing([used]) or self._wrong_port(used, address.port) or self._recovered([used])
+        return found or self._unresponsive(used) or self._with_state_of(used)
+
+    def _first_failing(self, candidates: Sequence[Observation], *, reads_logs: bool = True) -> Diagnosis | None:
+        candidates = [one for one in candidates if not one.is_shielded]
+        for used in candidates:
+            if used.is_stopped:
+                command = f"orca start {used.name}" if used.view.is_stopped else f"orca scale {used.name}=1"
+                return self._down(used, "is stopped", command)
+            if used.is_down or (used.rule is not None and (self._logs.is_clear or not self._logs.is_error)):
+                found = self._diagnosis_of(used)
+                if found.causes:
+                    return self._caused_by(used, found)
+                if used.is_down:
+                    return self._down(used, "has no ready replica", f"orca why {used.name}")
+        for used in candidates if reads_logs else ():
+            found = self._diagnosis_of(used)
+            if found.causes and found.is_clear:
+                is_own = (
+                    found.root == used.view.id and found.causes[0].kind in _OF_CLIENT and not is_exception(found.line)
+                )
+                if not is_own or server_limit(found.line):
+                    return self._caused_by(used, found)
+                if found.line and not self._logs.is_clear and used.view.project == self._seen.view.project:
+                    return self._client_error(used)
+        return None
+
+    def _wrong_port(self, used: Observation, port: int | None) -> Diagnosis | None:
+        causes = [] if port is None else listener_causes(used, port)
+        if not causes:
+            return None
+        if causes[0].kind is _K.LOOPBACK_LISTENER or serves(used.spec, port):
+            return self._caused_by(used, own_diagnosis(used, causes))
+        ports = " and ".join(dict.fromkeys(str(one.port) for one in used.listeners))
+        state = (
+            f"{used.name} listens on port {ports}" if used.view.project == self._seen.view.project else "it is closed"
+        )
+        return self._misdirected(f"it connects to port {port}, but {state}", used)
+
+    def _wrong_host(self, address: Address) -> Diagnosis | None:
+        if any(one.port == address.port for one in self._seen.listeners):
+            return None
+        used = next((one for one in self._used if serves(one.spec, address.port)), None)
+        if used is None:
+            return None
+        return self._misdirected(f"it connects to {address.host} instead of the service {used.spec.name}", used)
+
+    def _unknown_host(self, host: str) -> Diagnosis | None:
+        missing = service_id(self._seen.view.project, ServiceName(host))
+        if missing in self._project.removed:
+            name = display_name(missing)
+            cause = PossibleCause(
+                cause=f"{name} was removed",
+                because=f"{self._seen.name} connects to it",
+                command=f"orca events --service {missing}",
+                kind=_K.DEPENDENCY_DOWN,
+            )
+            own = own_diagnosis(self._seen, (), self._logs)
+            return Diagnosis(root=missing, causes=(cause,), evidence=own.evidence, affected=(self._seen.view.id,))
+        if self._logs.kind is not _K.UNKNOWN_HOST:
+            return None
+        similar = difflib.get_close_matches(host, self._project.names, n=1, cutoff=0.6)
+        text = f"the host name {host} cannot be resolved"
+        text += f", but a service is named {similar[0]}" if similar and similar[0] != host else ""
+        return own_diagnosis(self._seen, [replace(self._logs.causes[0], cause=text)], self._logs)
+
+    def _misdirected(self, text: str, used: Observation) -> Diagnosis:
+        command = f"orca export {self._seen.name}"
+        cause = replace(self._logs.causes[0], cause=text, command=command)
+        return self._with_state_of(used, [replace(cause, kind=_K.DEPENDENCY_UNREACHABLE)])
+
+    def _with_state_of(self, used: Observation, causes: Sequence[PossibleCause] = ()) -> Diagnosis:
+        own = own_diagnosis(self._seen, causes or self._logs.causes, self._logs)
+        if used.view.project != self._seen.view.project:
+            return own  # this alert will be visible to readers of the service's project alone
+        return replace(own, evidence=(*own.evidence, dependency_evidence(self._seen, used)))
+
+    def _server_error(self, used: Observation) -> Diagnosis:
+        """Blame the database for what its client reports."""
+        found = own_diagnosis(used, log_causes(used.name, self._seen.lines).causes[:1])
+        return self._caused_by(used, replace(found, line=self._logs.line, by=RankedBy.WORDS))
+
+    def _client_error(self, used: Observation) -> Diagnosis:
+        """Blame the service for what only its database reports."""
+        logs = log_causes(self._seen.name, used.lines)
+        own = own_diagnosis(self._seen, logs.causes[:1])
+        evidence = (evidence_of(used, logs.line, None)[0], dependency_evidence(self._seen, used), *own.evidence)
+        return replace(own, evidence=evidence, line=logs.line, by=RankedBy.WORDS)
+
+    def _down(self, used: Observation, state: str, command: str) -> Diagnosis:
+        because = f"{self._seen.name} uses it"
+        cause = PossibleCause(cause=f"{used.name} {state}", because=because, command=command, kind=_K.DEPENDENCY_DOWN)
+        return self._caused_by(used, Diagnosis(root=used.view.id, causes=(cause,)))
+
+    def _caused_by(self, used: Observation, found: Diagnosis) -> Diagnosis:
+        logged = evidence_of(self._seen, self._logs.line, None)[:1] if self._logs.is_error else ()
+        evidence = (*found.evidence, dependency_evidence(self._seen, used), *logged)
+        return replace(found, evidence=evidence, affected=(self._seen.view.id, *found.affected))

@@ -1,0 +1,83 @@
+"""The input and the result of one service's diagnosis. No I/O."""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.cause_ranking import LogCauses
+from node.alerts.diagnosis.evidence import (
+    changed_ms,
+    evidence_of,
+    recent_secrets,
+    suspect_revision,
+)
+from node.alerts.diagnosis.host_faults import HostFault
+from node.alerts.diagnosis.observations import Observation
+from orca.model.alert import CauseKind, Evidence, PossibleCause, RankedBy
+from orca.model.ids import ServiceId, ServiceName
+
+_K = CauseKind
+CONNECTION_ERRORS: Final = frozenset({_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.TIMEOUT})
+SERVER_FAULTS: Final = frozenset({_K.DISK_FULL, _K.OUT_OF_MEMORY, _K.CORRUPT_DATA})
+"""Faults of a database that its clients report too."""
+_OF_SETTINGS: Final = CONNECTION_ERRORS | {
+    _K.AUTHENTICATION,
+    _K.CERTIFICATE,
+    _K.INVALID_CONFIG,
+    _K.MISSING_SETTING,
+    _K.OTHER,
+}
+
+
+class Project(msgspec.Struct, frozen=True, kw_only=True):
+    """The observed services, the names of all in the project, those that were removed, and the faults of hosts."""
+
+    observed: Mapping[ServiceId, Observation]
+    names: tuple[ServiceName, ...] = ()
+    removed: frozenset[ServiceId] = frozenset()
+    faults: tuple[HostFault, ...] = ()
+
+
+class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
+    """`causes` are those of `root`. `affected` leads from the diagnosed service to the last one before `root`.
+
+    `line` is the log line behind the first cause, and `start_error` the runtime's message if the program never ran.
+    `is_clear` is false if that cause is only a guess. With `fault`, the root service is itself the victim of a host.
+    `advice` replaces the usual one for the cause, and `is_recovering` means that the cause has ended.
+    """
+
+    root: ServiceId
+    causes: tuple[PossibleCause, ...]
+    evidence: tuple[Evidence, ...] = ()
+    affected: tuple[ServiceId, ...] = ()
+    line: str = ""
+    start_error: str = ""
+    is_clear: bool = True
+    by: RankedBy = RankedBy.RULES
+    fault: HostFault | None = None
+    advice: str = ""
+    is_recovering: bool = False
+
+
+def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogCauses | None = None) -> Diagnosis:
+    """Return the diagnosis of a service that is itself at fault."""
+    found, line = list(causes), "" if logs is None else logs.line
+    revision, advice = suspect_revision(seen), ""
+    secret = next((one for one in recent_secrets(seen) if one.at_ms >= changed_ms(seen) - 1000), None)
+    if found and secret is not None and found[0].kind in _OF_SETTINGS:
+        found[0] = replace(found[0], cause=f"{found[0].cause} after the secret {secret.name} changed")
+        advice = "Set the old value again, or make the other side accept the new one"
+    if advice and secret is not None and not secret.is_deployed:
+        found[0] = replace(found[0], command="orca secrets ls")  # a rollback keeps the new value
+    elif found and revision is not None and revision.is_current and not seen.view.rollout.is_way_back:
+        found[0] = replace(found[0], command=f"orca rollback {seen.name}")
+    return Diagnosis(
+        root=seen.view.id,
+        causes=tuple(found),
+        evidence=tuple(evidence_of(seen, line, found[0].kind if found else None)),
+        line=line,
+        advice=advice,
+        by=RankedBy.RULES if logs is None else logs.by,
+    )

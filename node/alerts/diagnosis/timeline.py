@@ -1,0 +1,68 @@
+"""Put the changes and failures of an incident in order. No I/O."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from node.alerts.diagnosis.evidence import RECENT_MS, recent_secrets
+from node.alerts.diagnosis.host_faults import HostFault
+from node.alerts.diagnosis.observations import Observation
+from node.core.alert_rules import SPECS
+from node.core.redaction import quotable
+from orca.model.alert import AlertView, CauseKind, TimelineEntry
+from orca.model.event import EventKind, NodeEvent
+from orca.model.ids import ServiceId, display_name
+from orca.model.units import WallMs
+
+ENTRIES_MAX: Final = 12
+_CHANGES: Final = {
+    EventKind.SERVICE_DEPLOYED: "deployed revision {revision} of {name}",
+    EventKind.SERVICE_SCALED: "scaled {name}",
+    EventKind.SERVICE_STOPPED: "stopped {name}",
+    EventKind.SERVICE_STARTED: "started {name}",
+    EventKind.SERVICE_RESTARTED: "restarted {name}",
+    EventKind.SERVICE_ROLLED_BACK: "rolled {name} back",
+    EventKind.SERVICE_REMOVED: "removed {name}",
+}
+_FAULTS: Final = {
+    CauseKind.NODE_DOWN: ("node {} stopped responding", "node {} came back"),
+    CauseKind.ENGINE_DOWN: ("Docker on node {} stopped responding", "Docker on node {} came back"),
+    CauseKind.DISK_FULL: ("the disk of node {} ran low on space", "the disk of node {} had space again"),
+    CauseKind.OUT_OF_MEMORY: ("node {} ran low on memory", "node {} had free memory again"),
+    CauseKind.NETWORK_BLOCKED: ("the tunnel to node {} stopped working", "the tunnel to node {} worked again"),
+}
+
+
+def timeline_of(
+    incident: AlertView,
+    alerts: Mapping[str, AlertView],
+    faults: Sequence[HostFault],
+    observed: Mapping[ServiceId, Observation],
+    events: Mapping[ServiceId, Sequence[NodeEvent]],
+) -> tuple[TimelineEntry, ...]:
+    """Return the steps closest to the start of `incident`. `alerts` are those before merging; `faults` are its own."""
+    steps: list[tuple[int, str]] = []
+    for fault in faults:
+        times = zip((fault.since_ms, fault.until_ms), _FAULTS[fault.kind], strict=True)
+        steps += [(at_ms, text.format(fault.host.name)) for at_ms, text in times if at_ms]
+    # A failure is detected after its cause, but a slow detection of the cause must not reverse their order.
+    first_ms = min((at_ms for at_ms, _ in steps), default=0)
+    for one in (alerts[name] for name in (incident.id, *incident.stands_for) if name in alerts):
+        if began := SPECS[one.rule].began:
+            steps.append((max(one.since_ms, first_ms + 1), f"{one.subject} {began}"))
+    for service in incident.services:
+        steps += _changes(incident, observed.get(service), events.get(service, ()))
+    unique = {text: at_ms for at_ms, text in sorted(steps)}
+    closest = sorted(unique.items(), key=lambda one: abs(one[1] - incident.since_ms))[:ENTRIES_MAX]
+    return tuple(TimelineEntry(at_ms=WallMs(at), text=text) for text, at in sorted(closest, key=lambda one: one[1]))
+
+
+def _changes(incident: AlertView, seen: Observation | None, events: Sequence[NodeEvent]) -> Iterator[tuple[int, str]]:
+    for secret in () if seen is None else recent_secrets(seen):
+        yield secret.at_ms, f"{quotable(secret.actor)} changed the secret {secret.name}"
+    for one in events:
+        is_creation = one.kind is EventKind.SERVICE_DEPLOYED and one.revision == 1
+        is_recent = incident.since_ms - RECENT_MS <= one.at_ms <= (incident.resolved_at_ms or one.at_ms)
+        if one.kind in _CHANGES and one.service is not None and is_recent and not is_creation:
+            change = _CHANGES[one.kind].format(name=display_name(one.service), revision=one.revision)
+            actor = "Orca" if not one.actor or "a secret was changed" in one.message else quotable(one.actor)
+            yield one.at_ms, f"{actor} {change}"

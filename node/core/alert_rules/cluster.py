@@ -1,0 +1,155 @@
+"""Alert rules about the whole cluster, and the rule that covers all custom rules."""
+
+from typing import Final
+
+from node.core.alert_rules.spec import DAY, RuleSpec, SubjectKind, ThresholdRule
+from orca.model.alert import AlertRule, CauseKind
+from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
+from orca.model.event import EventKind, Severity
+
+TUNNEL_DOWN: Final = "tunnel_down"
+_K = EventKind
+
+RULES: Final = (
+    RuleSpec(
+        rule=AlertRule.TUNNEL_DOWN,
+        subject=SubjectKind.CLUSTER,
+        thresholds=(
+            ThresholdRule(
+                figure=TUNNEL_DOWN,
+                is_sparse=True,
+                warn=1.0,
+                clear=0.5,
+                hold_s=10.0,
+                calm_s=3.0,
+                text="no response through the tunnel to {peer}",
+            ),
+        ),
+        host_fault=CauseKind.NETWORK_BLOCKED,
+        fires="when a live node has not responded through its tunnel for 10s",
+        headline="A tunnel between live nodes carries no traffic; reported by {where}.",
+        causes=(("a firewall blocks the tunnel's UDP port", "the nodes still exchange gossip", "orca doctor"),),
+    ),
+    RuleSpec(
+        rule=AlertRule.WEBHOOK_FAILED,
+        subject=SubjectKind.CLUSTER,
+        severity=Severity.ERROR,
+        raised_by=frozenset({_K.WEBHOOK_FAILED}),
+        clears_copy=frozenset({_K.WEBHOOK_DEPLOYED}),
+        calm_s=DAY,
+        needs_error=True,  # a deploy that the same webhook superseded is a warning
+        unit="webhook",
+        headline="A deploy triggered by a git webhook failed.",
+        causes=(
+            ("the commit is not deployable", "its deploy failed", "orca events"),
+            ("the git host rejected the node's credentials", "its deploy failed", "orca webhook"),
+        ),
+    ),
+    RuleSpec(
+        rule=AlertRule.STANDBY_STALE,
+        subject=SubjectKind.CLUSTER,
+        severity=Severity.WARNING,
+        raised_by=frozenset({_K.STANDBY_STALE}),
+        clears_copy=frozenset({_K.STANDBY_CURRENT}),
+        window_s=7 * DAY,
+        follows=frozenset({CauseKind.NODE_DOWN, CauseKind.ENGINE_DOWN, CauseKind.DISK_FULL}),
+        unit="volume",
+        headline="A volume or database has no up-to-date standby.",
+        causes=(
+            ("one of its two nodes is down or was removed", "it is stale", "orca nodes"),
+            ("its disk is full, or a refresh exceeds the pause limit", "it is stale", "orca volume ls"),
+        ),
+    ),
+    RuleSpec(
+        rule=AlertRule.QUORUM_AT_RISK,
+        subject=SubjectKind.CLUSTER,
+        thresholds=(
+            # A lost voter is replaced after a minute, so a longer shortage needs attention.
+            ThresholdRule(
+                figure="voters_to_spare",
+                warn=0.5,
+                clear=0.7,
+                error=-0.5,
+                hold_s=150.0,
+                calm_s=5.0,
+                is_low=True,
+                error_hold_s=5.0,
+                ends_with_error=True,
+                text="{number} spare voters; below 0, quorum is lost",
+            ),
+        ),
+        follows=frozenset({CauseKind.NODE_DOWN, CauseKind.DISK_FULL}),
+        headline="Quorum is lost, or one more voter failure would lose it; reported by {where}.",
+        causes=(
+            ("voters are down or partitioned", "too few are reachable", "orca quorum"),
+            ("no other node is eligible to become a voter", "they were not replaced", "orca nodes"),
+        ),
+    ),
+    RuleSpec(
+        rule=AlertRule.BACKUP_OVERDUE,
+        subject=SubjectKind.CLUSTER,
+        thresholds=(
+            # Half an hour allows for a retry and for another node to take over.
+            ThresholdRule(
+                figure="backup_overdue_s",
+                warn=1800.0,
+                clear=1.0,
+                error=86400.0,
+                hold_s=0.0,
+                calm_s=0.0,
+                text="{duration} since a backup was due",
+            ),
+            ThresholdRule(
+                figure="backup_verify_failures",
+                warn=1.0,
+                clear=0.5,
+                hold_s=0.0,
+                calm_s=0.0,
+                severity=Severity.ERROR,
+                text="{number} failed in the last verification of a backup",
+            ),
+        ),
+        headline="A backup is overdue or failed its verification; reported by {where}.",
+        causes=(
+            (
+                "the destination is not writable, or a trial restore failed",
+                "no usable backup is recent",
+                "orca backup ls",
+            ),
+            ("there is no recovery key to encrypt it with", "it could not be decrypted without one", "orca backup key"),
+            ("no node with backups configured is up", "no node made one", "orca nodes"),
+        ),
+    ),
+    RuleSpec(
+        rule=AlertRule.ADDRESS_FAILED,
+        subject=SubjectKind.CLUSTER,
+        thresholds=(
+            ThresholdRule(
+                figure="address_failures",
+                warn=0.5,
+                clear=0.25,
+                error=1.0,
+                hold_s=30.0,
+                calm_s=10.0,
+                text="{number} DNS zones, domains or floating IPs that cannot be updated",
+            ),
+        ),
+        headline="The public address cannot follow the live nodes; reported by {where}.",
+        causes=(
+            ("the DNS provider is down, or rejects the credentials", "updates keep failing", "orca address"),
+            ("no node can take a floating IP, or its hook fails", "clients cannot reach it then", "orca doctor"),
+        ),
+    ),
+    RuleSpec(
+        rule=AlertRule.OWN,
+        subject=SubjectKind.OWN,
+        severity=Severity.WARNING,
+        raised_by=frozenset({_K.FIGURE_EXCEEDED}),
+        clears_copy=frozenset({_K.FIGURE_SETTLED}),
+        window_s=7 * DAY,
+        figures=frozenset({CUSTOM_RULE_PREFIX}),
+        fires="when a metric crosses the threshold of a custom rule (see `orca alerts rules`)",
+        headline="{name} crossed the threshold of custom rule {own_rule}; reported by {where}.",
+        causes=(("the metric is outside its allowed range", "its threshold was crossed", "orca alerts rules"),),
+    ),
+)
