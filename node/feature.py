@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.api.routing import Route
+from node.core.log_export_queue import LogExportQueue
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.open_alerts import OpenAlerts
 from node.core.supervisor import Tasks
@@ -38,6 +39,7 @@ class NodeContext:
     record: EventRecorder
     observed: WatchedObservedTable
     alerts: OpenAlerts = field(default_factory=OpenAlerts)
+    log_export: LogExportQueue = field(default_factory=LogExportQueue)
 
     def rng(self) -> random.Random:
         """Return a new random generator, so that no two components share one."""

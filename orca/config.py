@@ -22,7 +22,7 @@ from orca.model.remedy import RemedyAction
 
 
 class TelemetrySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Export of metrics and traces to an OpenTelemetry collector. `/metrics` works without it."""
+    """Export of metrics, traces and logs to an OpenTelemetry collector. `/metrics` works without it."""
 
     otlp: str = ""
     """OTLP/HTTP endpoint, such as http://127.0.0.1:4318. Empty disables the export."""
@@ -35,9 +35,14 @@ class TelemetrySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
 
     metrics_every_s: float = 15.0
 
+    logs: bool = False
+    """Also export the output of this node's replicas, with their secrets redacted."""
+
     def __post_init__(self) -> None:
         if self.otlp and not self.otlp.startswith(("http://", "https://")):
             raise ValueError(f"telemetry.otlp is {self.otlp!r}; must be a URL such as http://127.0.0.1:4318")
+        if self.logs and not self.otlp:
+            raise ValueError("telemetry.logs needs telemetry.otlp, the URL of a collector")
         if not 0 <= self.sample <= 1:
             raise ValueError(f"telemetry.sample is {self.sample:g}; must be between 0 and 1")
         if not self.metrics_every_s >= 1:
@@ -155,6 +160,24 @@ class StoreConfig(_Section, frozen=True):
     unused_images_kept_s: float = 3600.0
     """Retention of an image that Orca built or pulled once no revision needs it. It must cover the time from a
     build to its deploy. `inf` keeps every image."""
+
+
+class _LogsSection(_Section, frozen=True):
+    """The archive of the output of this node's replicas."""
+
+    kept_s: float = 7 * 86400.0
+    """Retention. With `inf`, only the disk budget applies."""
+
+    disk_bytes_max: int = 1 << 30
+    """Disk budget for the compressed logs of all services."""
+
+    lines_per_s_max: int = 10_000
+    """Sustained rate above which a service's lines are dropped from the archive, and counted."""
+
+    def __post_init__(self) -> None:
+        for key, least in (("kept_s", 1), ("disk_bytes_max", 1 << 20), ("lines_per_s_max", 1)):
+            if not getattr(self, key) >= least:
+                raise ValueError(f"logs.{key} is {getattr(self, key)}; must be at least {least}")
 
 
 class AutoRemediateSection(_Section, frozen=True):
@@ -597,6 +620,7 @@ class NodeConfig(_Section, frozen=True):
     reconciler: ReconcilerConfig = ReconcilerConfig()
     scheduler: SchedulerConfig = SchedulerConfig()
     store: StoreConfig = StoreConfig()
+    logs: _LogsSection = _LogsSection()
     telemetry: TelemetrySection = TelemetrySection()
 
     @property

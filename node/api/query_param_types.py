@@ -217,6 +217,34 @@ class LogsQuery(_Params, frozen=True):
     previous: Annotated[
         bool, Meta(description="Read the last lines of replaced replicas instead; `follow` has no effect")
     ] = False
+    history: Annotated[
+        bool,
+        Meta(
+            description="Search the log archives, which include replaced replicas, runs and removed services; "
+            "implied by `until_ms`, `grep`, `limit`, `project` and `name`"
+        ),
+    ] = False
+    until_ms: Annotated[int, Meta(ge=0, description="Only lines up to this Unix time in milliseconds")] | None = None
+    grep: Annotated[str, Meta(max_length=1000, description="Only lines that match this RE2 expression")] | None = None
+    ignore_case: Annotated[bool, Meta(description="Ignore case in `grep`")] = False
+    limit: Annotated[int, Meta(ge=1, le=10_000, description="Only the newest lines of the whole result")] | None = None
+    project: _Project | None = None
+    name: (
+        Annotated[str, Meta(min_length=1, max_length=128, description="A service or project name, or an ID prefix")]
+        | None
+    ) = None
+
+    @property
+    def is_search(self) -> bool:
+        """Whether the log archives are searched."""
+        filters = (self.until_ms, self.grep, self.limit, self.project, self.name)
+        return self.history or any(one is not None for one in filters)
+
+    @property
+    def search_parameters(self) -> tuple[tuple[str, str | int | None], ...]:
+        """The parameters that nodes without a log archive reject."""
+        names = ("history", "until_ms", "grep", "ignore_case", "limit", "project", "name")
+        return tuple((name, getattr(self, name)) for name in names if getattr(self, name) is not False)
 
 
 class FilesQuery(_Params, frozen=True):

@@ -116,9 +116,13 @@ class Monitoring:
                 DiagnosticsEndpoints(self._scrape, self._examine, self._context.alerts),
             ),
             mesh_handlers={Purpose.DOCTOR: self._doctor.serve},
-            tasks={"time series": self._recorder.run, "telemetry": self.telemetry.run},
+            tasks={
+                "time series": self._recorder.run,
+                "telemetry": lambda: self.telemetry.run(self._context.log_export),
+            },
             counters={
                 "events": self._context.events.counts,
+                "log_export_lines": self._context.log_export.counts,
                 "cluster_commands": self._commands.commands,
                 "cluster_scheduled_copies": self._commands.copies,
                 "cluster_lease_changes": self._commands.leases,

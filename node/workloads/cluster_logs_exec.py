@@ -7,6 +7,7 @@ returned.
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -21,9 +22,9 @@ from node.core.replica_selector import PlacedReplica, ReplicaSelector
 from node.core.state_freshness import StateReader
 from node.runtime.interface import ExecRequest, ExecSession
 from node.workloads.local_logs_exec import LocalAllocations
+from node.workloads.log_archive.cluster_search import ClusterSearch
+from node.workloads.log_archive.local_search import LocalSearch
 from node.workloads.log_merge import merge_logs
-from node.workloads.previous_logs.cluster_reader import PreviousLogsRequest
-from node.workloads.previous_logs.keeper import PreviousLogs
 from node.workloads.remote_exec import remote_exec
 from orca.errors import NotFoundError, OrcaError
 from orca.model.core_api_view import LogRecord, NodeSilence, StatsView
@@ -44,7 +45,7 @@ class ClusterReplicas:
     observed: WatchedObservedTable
     reader: StateReader
     redactor: Callable[[AllocationId], Awaitable[Redact]]
-    previous: PreviousLogs
+    archive: LocalSearch
 
     def placed(self, selection: ReplicaSelector) -> tuple[PlacedReplica, ...]:
         """Return the selected replicas. Raises NotFoundError for an unknown name."""
@@ -62,15 +63,18 @@ class ClusterReplicas:
     def logs(self, caller: Caller, query: LogsQuery) -> AbstractAsyncContextManager[AsyncIterator[LogRecord]]:
         """Stream the logs of the selected replicas by time; with `follow`, live and including future replicas.
 
-        With `previous`, stream the stored logs of replaced replicas instead.
+        A search, and `previous`, read the log archives instead of the runtimes.
         """
-        if query.previous:
-            return PreviousLogsRequest(self.previous, self.peers, self.reader, caller, query).open()
+        if query.previous or query.is_search:
+            live, now_ms = partial(self._current_logs, caller), self.reader.observation().at_ms
+            return ClusterSearch(self.archive, self.peers, caller, live, now_ms).open(query)
         return self._current_logs(caller, query)
 
     @asynccontextmanager
     async def _current_logs(self, caller: Caller, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
         selection = _selection(caller, query)
+        if query.project is not None and caller.can_access(query.project):
+            selection = msgspec.structs.replace(selection, projects=(query.project,))
         since_ms = None if query.since_ms is None else WallMs(query.since_ms)
         others = self.by_other_node(self.local.placed(selection))
         own = self.local.logs(selection, follow=query.follow, tail=query.tail, since_ms=since_ms)

@@ -23,11 +23,10 @@ from node.workloads.health.machine import HealthTransition
 from node.workloads.health.probation import Probation
 from node.workloads.health.probe_runner import HealthDriver, exec_through
 from node.workloads.health.probe_selection import ProbeSet, probes_of
+from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.postgres.driver import MemberDriver
 from node.workloads.postgres.member import Decision
 from node.workloads.postgres.readiness import ReadinessGate
-from node.workloads.previous_logs.keeper import PreviousLogs
-from node.workloads.previous_logs.store import LogFiles
 from node.workloads.reconciler.driver import ReconcilerDriver
 from node.workloads.reconciler.events_and_effects import (
     Assignment,
@@ -79,6 +78,7 @@ class ReplicaRunner:
         runtimes: Mapping[RuntimeKind, Runtime],
         builder: WorkloadBuilder,
         traffic: Traffic,
+        logs: LogRecorder,
         docker: DockerRuntime | None = None,
     ) -> None:
         config, node, clock = context.config, context.identity.node, context.clock
@@ -89,14 +89,7 @@ class ReplicaRunner:
         self._docker = docker
         self._builder = builder
         self._traffic = traffic
-        self.previous_logs = PreviousLogs(
-            node,
-            clock,
-            LogFiles(context.data_path / "previous-logs"),
-            runtimes,
-            state=lambda: cluster.replica.state,
-            redactor=cluster.secrets.values.redactor,
-        )
+        self._logs = logs
         self._assignments = AssignmentTracker(node)
         jobs = FinishedJobs(context.environment)
         finished = jobs.load()
@@ -161,7 +154,7 @@ class ReplicaRunner:
 
     async def keep_log(self, kind: RuntimeKind, allocation: AllocationId) -> None:
         """Prepare a removal."""
-        await self.previous_logs.keep(kind, allocation)
+        await self._logs.keep(kind, allocation)
 
     async def forget_files(self, allocation: AllocationId) -> None:
         """Clean up after a removal."""
@@ -169,8 +162,9 @@ class ReplicaRunner:
             self.early.forget(allocation)
         await self._builder.clean_up(allocation)
 
-    def on_runtime_event(self, event: RuntimeEvent) -> None:
-        """Pass an event of a runtime on to the reconciler."""
+    def on_runtime_event(self, kind: RuntimeKind, event: RuntimeEvent) -> None:
+        """Pass an event of a runtime on to the log archive and the reconciler."""
+        self._logs.on_event(kind, event)
         if isinstance(event, RuntimeStateChanged):
             self._cluster.local_node.set_runtime(event.state)
         elif isinstance(event, ProcessKilled) and (
@@ -183,8 +177,6 @@ class ReplicaRunner:
         if not self._cluster.changes.is_live:
             return
         state = self._cluster.replica.state
-        if state.revision > 0:
-            self.previous_logs.on_state()
         if self.early is not None:
             self.early.on_state()
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))

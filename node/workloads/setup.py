@@ -24,6 +24,9 @@ from node.workloads.endpoints.port_forward import ConnectPort, PortForwardEndpoi
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.images.setup import ImageService
 from node.workloads.local_logs_exec import LocalAllocations
+from node.workloads.log_archive.local_search import LocalSearch
+from node.workloads.log_archive.recorder import LogRecorder
+from node.workloads.log_archive.store import LogStore
 from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.start_preparation import WorkloadBuilder
@@ -56,6 +59,20 @@ def _workload_builder(
     )
 
 
+def _log_recorder(context: NodeContext, cluster: ClusterServices, runtimes: Runtimes) -> LogRecorder:
+    return LogRecorder(
+        store=LogStore(context.data_path / "log-archive", context.config.logs, context.clock.wall),
+        clock=context.clock,
+        runtimes=runtimes.by_kind,
+        state=lambda: cluster.replica.state,
+        redactor=cluster.secrets.values.redactor,
+        wasm_logs=runtimes.wasm.logs_dir,
+        previous_logs=context.data_path / "previous-logs",
+        is_new_node=context.events.last_sequence == 0,
+        export=context.log_export if context.config.telemetry.logs else None,
+    )
+
+
 class Workloads:
     """`restores` holds back replicas whose volume is being restored; `connect` reaches a port of any replica."""
 
@@ -79,10 +96,12 @@ class Workloads:
         secrets = cluster.secrets
         engine = None if runtimes.docker is None else runtimes.docker.volume_data
         builder = _workload_builder(context, cluster, runtimes, restores)
-        self._runner = ReplicaRunner(context, cluster, runtimes.by_kind, builder, traffic, runtimes.docker)
+        self._logs = _log_recorder(context, cluster, runtimes)
+        archive = LocalSearch(node, context.identity.name, self._logs)
+        self._runner = ReplicaRunner(context, cluster, runtimes.by_kind, builder, traffic, self._logs, runtimes.docker)
         cluster.local_node.expect_runtimes(runtimes.by_kind)
         self.replicas = ClusterReplicas(
-            local, cluster.peers, observed, cluster.reader, secrets.values.redactor, self._runner.previous_logs
+            local, cluster.peers, observed, cluster.reader, secrets.values.redactor, archive
         )
         self.gpus = GpuWatch(
             context.identity.name,
@@ -146,12 +165,16 @@ class Workloads:
                 "volume monitor": self._volume_monitor.run,
                 "volume ownership": runner.ownership.confirm,
                 "database members": runner.members.run,
-                "previous logs": runner.previous_logs.run,
+                "log archive": self._logs.run,
                 **({} if runner.early is None else {"early creation": runner.early.run}),
                 "GPU monitor": self.gpus.run,
                 **self.images.tasks(cluster.changes.decided, self._context.config.store.unused_images_kept_s),
             },
-            counters={"probes": runner.health.counts, "runtime_actions": runner.reconciler.counts},
+            counters={
+                "probes": runner.health.counts,
+                "runtime_actions": runner.reconciler.counts,
+                "log_lines": self._logs.counts,
+            },
         )
 
     async def start(self, nursery: trio.Nursery) -> None:
@@ -164,5 +187,6 @@ class Workloads:
     def runtime_tasks(self) -> Tasks:
         """Return the tasks that watch the runtimes; start them once the reconciler has its assignments."""
         return {
-            kind.value: partial(one.run, self._runner.on_runtime_event) for kind, one in self._runtimes.by_kind.items()
+            kind.value: partial(one.run, partial(self._runner.on_runtime_event, kind))
+            for kind, one in self._runtimes.by_kind.items()
         }

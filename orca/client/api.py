@@ -416,7 +416,7 @@ class NodeClient(NodeReads):
             yield self._guarded(items)
 
     @contextlib.asynccontextmanager
-    async def logs(
+    async def logs(  # noqa: PLR0913 - one parameter per query parameter
         self,
         *,
         service: ServiceId | None = None,
@@ -426,8 +426,12 @@ class NodeClient(NodeReads):
         since_ms: WallMs | None = None,
         is_redacted: bool = False,
         is_previous: bool = False,
+        search: Query = (),
     ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
-        """Stream log lines merged by time. `follow` includes future lines; `is_previous` reads replaced replicas."""
+        """Stream log lines merged by time. `follow` includes future lines; `is_previous` reads replaced replicas.
+
+        `search` has the parameters of an archive search, such as `(("grep", "error"),)`.
+        """
         query: Query = (
             ("service", service),
             ("allocation", allocation),
@@ -436,6 +440,7 @@ class NodeClient(NodeReads):
             ("since_ms", since_ms),
             ("redacted", is_redacted or None),
             ("previous", is_previous or None),
+            *search,
         )
         async with (
             self._open(target_of("/v1/logs", query), "application/x-ndjson") as stream,

@@ -1,4 +1,4 @@
-"""Periodically export spans and metrics to a collector."""
+"""Periodically export spans, metrics and logs to a collector."""
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable
@@ -9,7 +9,9 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
+from node.core.log_export_queue import LogExportQueue
 from node.core.trace_spans import Attributes, Tracer
+from node.monitoring.otlp.log_exporter import export_logs
 from node.monitoring.prometheus.snapshot import Snapshot
 from node.proxy.server import ProxyServer
 from node.store.node_identity import Identity
@@ -56,7 +58,7 @@ class Telemetry:
         self._ended: dict[ServiceId, WallMs | None] = {}
         self._complained_at = float("-inf")
 
-    async def run(self, *, every_s: float = SEND_S) -> None:
+    async def run(self, logs: LogExportQueue, *, every_s: float = SEND_S) -> None:
         """Export until cancelled. Returns immediately if there is no collector or the SDK is not installed."""
         if self.tracer is None:
             return
@@ -68,15 +70,21 @@ class Telemetry:
                 reason=str(error),
             )
             return
+        async with trio.open_nursery() as nursery:
+            if self._config.logs:
+                nursery.start_soon(export_logs, logs, collector)
+            await self._export(collector, self.tracer, every_s)
+
+    async def _export(self, collector: "Collector", tracer: Tracer, every_s: float) -> None:
         next_metrics = trio.current_time()
         while True:
             await trio.sleep(every_s)
-            self._trace_rollouts(self.tracer)
+            self._trace_rollouts(tracer)
             snapshot = None
             if trio.current_time() >= next_metrics:
                 next_metrics = trio.current_time() + self._config.metrics_every_s
                 snapshot = await self._measure()
-            await trio.to_thread.run_sync(self._send, collector, self.tracer, snapshot, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(self._send, collector, tracer, snapshot, abandon_on_cancel=True)
 
     def _open(self) -> "Collector":
         """Create the collector client. Call it in a thread: the import takes a third of a second."""

@@ -1,9 +1,13 @@
-"""Convert spans and metrics to OpenTelemetry's types. Importing this module loads its SDK."""
+"""Convert spans, metrics and logs to OpenTelemetry's types. Importing this module loads its SDK."""
 
 from collections.abc import Iterable, Sequence
 
+from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.logs import LogRecord
+from opentelemetry.sdk.logs import ReadableLogRecord
+from opentelemetry.sdk.logs.export import LogRecordExportResult
 from opentelemetry.sdk.metrics.export import (
     AggregationTemporality,
     Gauge,
@@ -24,11 +28,15 @@ from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 from opentelemetry.trace import SpanContext, SpanKind, Status, StatusCode, TraceFlags
 from prometheus_client.core import Metric
 
+from node.core.log_export_queue import ExportBatch
 from node.core.trace_spans import Span
+from orca.model._run_names import owner_of
+from orca.model.ids import split_service_id
 from orca.version import VERSION
 
 _SCOPE = InstrumentationScope("orca", VERSION)
 _FLAGS = TraceFlags(TraceFlags.SAMPLED)
+_STREAMS = ({"log.iostream": "stdout"}, {"log.iostream": "stderr"})
 
 
 class Collector:
@@ -40,6 +48,8 @@ class Collector:
         base = url.rstrip("/")
         self._spans = OTLPSpanExporter(endpoint=f"{base}/v1/traces", headers=headers, timeout=timeout_s)
         self._metrics = OTLPMetricExporter(endpoint=f"{base}/v1/metrics", headers=headers, timeout=timeout_s)
+        self._logs = OTLPLogExporter(endpoint=f"{base}/v1/logs", headers=headers, timeout=timeout_s)
+        self._node = node
 
     def send_spans(self, spans: Sequence[Span]) -> bool:
         """Export spans; return whether the collector accepted them."""
@@ -51,6 +61,19 @@ class Collector:
         scope = ScopeMetrics(scope=_SCOPE, metrics=metrics, schema_url="")
         resource = ResourceMetrics(resource=self._resource, scope_metrics=[scope], schema_url="")
         return self._metrics.export(MetricsData(resource_metrics=[resource])) is MetricExportResult.SUCCESS
+
+    def send_logs(self, batches: Sequence[ExportBatch]) -> bool:
+        """Export log lines; return whether the collector accepted them."""
+        records = [record for one in batches for record in self._log_records(one)]
+        return self._logs.export(records) is LogRecordExportResult.SUCCESS
+
+    def _log_records(self, batch: ExportBatch) -> Iterable[ReadableLogRecord]:
+        project, name = split_service_id(owner_of(batch.service))
+        names = {"service.namespace": project, "service.name": name, "service.instance.id": batch.allocation}
+        resource = Resource({**names, "host.name": self._node, "orca.revision": batch.revision})
+        for at_ms, stream, text in zip(batch.times_ms, batch.stderr, batch.texts, strict=True):
+            record = LogRecord(timestamp=at_ms * 1_000_000, body=text, attributes=_STREAMS[stream])
+            yield ReadableLogRecord(record, resource, _SCOPE)
 
     def _span(self, one: Span) -> ReadableSpan:
         parent = SpanContext(one.trace, one.parent, is_remote=True, trace_flags=_FLAGS) if one.parent else None

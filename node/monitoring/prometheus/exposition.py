@@ -19,6 +19,8 @@ _COUNTED: Final[Mapping[str, tuple[str, Sequence[str]]]] = {
     "events": ("Events recorded by this node.", ("kind", "severity")),
     "probes": ("Health checks run on this node's replicas.", ("kind", "result")),
     "runtime_actions": ("Runtime operations on this node's replicas.", ("runtime", "action", "end")),
+    "log_lines": ("Lines of this node's replicas stored in its log archive, or dropped in a flood.", ("end",)),
+    "log_export_lines": ("Log lines sent to the OpenTelemetry collector, or dropped.", ("end",)),
     "api_requests": ("API requests handled, including those forwarded by other nodes.", ("route", "code")),
     "model_questions": ("Requests to this node's local language model.", ("end",)),
     "cluster_commands": ("Raft commands applied or rejected; plans are commit_plan.", ("kind", "end")),

@@ -27,6 +27,7 @@ from node.runtime.docker.image_inventory import ImageInventory
 from node.runtime.docker.image_transfer import ImageTransfer
 from node.runtime.docker.kernel_oom_log import KernelOomLog
 from node.runtime.docker.listening_sockets import read_listeners
+from node.runtime.docker.log_files import DockerLogFiles, readable_log_files
 from node.runtime.docker.logs import read_lines
 from node.runtime.docker.network_request import resolver_body
 from node.runtime.docker.networks import Networks
@@ -643,6 +644,10 @@ class DockerRuntime:
         if foreign := await self._cluster_network.addresses.adopt(record.allocation, addresses):
             await self.stop(record.allocation, FOREIGN_ADDRESS_STOP_S)
             raise RuntimeFailedError(f"replica {record.allocation} was stopped: {foreign} belongs to another service")
+
+    async def log_files(self, allocation: AllocationId) -> DockerLogFiles | None:
+        """Return the files of the container's log, if it has been started and this process can read them."""
+        return await trio.to_thread.run_sync(readable_log_files, await self._inspect_record(allocation))
 
     @asynccontextmanager
     async def logs(

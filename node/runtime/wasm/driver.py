@@ -131,7 +131,7 @@ class WasmRuntime:
         self._node = node
         self._clock = clock
         self._read_blob = read_blob
-        self._logs_dir = cache_dir / "logs"
+        self.logs_dir = cache_dir / "logs"
         self._scratch_dir = cache_dir / "scratch"
         self._volumes_dir = volumes_dir or cache_dir.parent / "volumes"
         self._binds = binds or BindSources(self._volumes_dir.parent)
@@ -156,7 +156,7 @@ class WasmRuntime:
     async def run(self, publish: Publish, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, then stop all instances."""
         self._publish = publish
-        await trio.to_thread.run_sync(_tidy, self._logs_dir, self._scratch_dir)
+        await trio.to_thread.run_sync(_tidy, self.logs_dir, self._scratch_dir)
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
@@ -181,7 +181,7 @@ class WasmRuntime:
         if workload.allocation in self._records:
             return
         program, world = await self._load(workload)
-        directory = self._logs_dir / workload.allocation
+        directory = self.logs_dir / workload.allocation
         log = await trio.to_thread.run_sync(AllocationLog, directory, workload.spec.log, self._clock.wall)
         if workload.allocation not in self._records:
             self._records[workload.allocation] = _Record(workload, program, world, log)
@@ -328,7 +328,7 @@ class WasmRuntime:
             path = await trio.to_thread.run_sync(self._read_blob, source.module, abandon_on_cancel=True)
             program = await self._engine.load(source.module, path)
             # Earlier releases started such components, and a replica that has a log here ran before the upgrade.
-            if program.linker and program.linker.unsupported and not (self._logs_dir / workload.allocation).exists():
+            if program.linker and program.linker.unsupported and not (self.logs_dir / workload.allocation).exists():
                 raise ModuleInvalidError(
                     f"the component imports {', '.join(program.linker.unsupported)[:500]}, which Orca does not "
                     "provide; remove the import, or compose the component with one that exports it"

@@ -9,13 +9,15 @@ import shutil
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import ClassVar, Final
 
 import msgspec
 import trio
 
 from node.runtime.interface import LogLine, LogStream
+from node.runtime.log_files import Lines
 from orca.errors import UNREADABLE
 from orca.model.spec import LogSpec
 from orca.model.units import WallMs
@@ -204,6 +206,32 @@ class AllocationLog:
                 await changed.wait()
         finally:
             changed.close()
+
+
+@dataclass(frozen=True)
+class WasmLogFiles:
+    """The files that `AllocationLog` writes: `0.jsonl`, and the newer `1.jsonl` and so on."""
+
+    entry_start: ClassVar[bytes] = b'{"ts":'
+    directory: Path
+
+    def paths(self) -> list[Path]:
+        """See `LogFiles`."""
+        found = [path for path in self.directory.glob("*.jsonl") if path.stem.isdecimal()]
+        return sorted(found, key=lambda path: -int(path.stem))
+
+    def may_have_lost_start(self) -> bool:
+        """See `LogFiles`."""
+        return any(path.stem != "0" for path in self.paths()[-1:])
+
+    def parse(self, entries: bytes) -> Lines:
+        """See `LogFiles`."""
+        found = _decoder.decode_lines(entries)
+        return Lines(
+            [one.ts for one in found],
+            bytes([one.stream is LogStream.STDERR for one in found]),
+            [one.text for one in found],
+        )
 
 
 class _Changed:

@@ -77,7 +77,7 @@ async def _log_lines(records: AsyncIterator[LogRecord], batch_bytes: int) -> Asy
         async for record in records:
             batch += encoder.encode(record)
             batch += b"\n"
-            if len(batch) >= batch_bytes:
+            if len(batch) >= batch_bytes or not record.allocation:  # a notice may be a heartbeat
                 yield bytes(batch)
                 batch.clear()
     except OrcaError as error:

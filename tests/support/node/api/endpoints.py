@@ -1,9 +1,5 @@
 """Every endpoint and query class of a node, on top of the in-memory fake."""
 
-from contextlib import asynccontextmanager
-
-import trio
-
 from node.alerts.alert_details import AlertDetails
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.collector import Collector
@@ -66,17 +62,22 @@ from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.no_repository import no_repository
 
 
-class NoPreviousLogs:
-    """A node on which no replica has been replaced."""
+class EmptyArchive:
+    """A node that has archived no logs."""
 
-    def check_service(self, selection):
+    thread = None
+
+    def check_service(self, service):
         pass
 
-    @asynccontextmanager
-    async def logs(self, selection, **options):
-        send, receive = trio.open_memory_channel(0)
-        send.close()
-        yield receive
+    def removed_nodes(self, since_ms):
+        return {}
+
+    def other_nodes(self):
+        return []
+
+    async def batches(self, selection, pattern):
+        yield []
 
 
 async def no_files(spec):
@@ -90,7 +91,7 @@ class Endpoints:
         self.peers = PeerClients(fake, lambda: fake.membership.members(), connect)
         self.events = EventQueries(fake, self.peers, fake)
         series = SeriesQueries("test", fake.figures, self.peers, fake)
-        replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, NoPreviousLogs())
+        replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, EmptyArchive())
         cluster = ClusterReader(lambda: fake.admitted.state, lambda: fake.membership.members(), dict, set, set)
         collector = Collector(fake, cluster, replicas, no_files)
         diagnoser = Diagnoser(fake, collector, InstantCompletions(fake.model), DiagnosisHistory())

@@ -94,7 +94,9 @@ class Parts:
             images=None,
         )
         traffic = SimpleNamespace(publish_routes=lambda: None, address_of=lambda _: "", addresses_changed=Hook())
-        self.runner = ReplicaRunner(self.context, self.cluster, {RuntimeKind.DOCKER: FakeRuntime()}, builder, traffic)
+        self.runner = ReplicaRunner(
+            self.context, self.cluster, {RuntimeKind.DOCKER: FakeRuntime()}, builder, traffic, None
+        )
         self.runner.reconciler = self.inbox
         self.ended = self.runner.journal._jobs
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
@@ -17,12 +18,20 @@ class FakeCollector:
         self.spans: dict[str, Any] = {}
         self.metrics: dict[str, Any] = {}
         self.resource: dict[str, str] = {}
+        self.logs: list[dict[str, Any]] = []
         self.url = ""
 
     def take(self, path: str, body: bytes) -> None:
         if path == "/v1/traces":
             for resource in ExportTraceServiceRequest.FromString(body).resource_spans:
                 self.spans.update({span.name: span for scope in resource.scope_spans for span in scope.spans})
+        elif path == "/v1/logs":
+            self.logs += [
+                {**attributes(one.resource), **attributes(record), "text": record.body.string_value}
+                for one in ExportLogsServiceRequest.FromString(body).resource_logs
+                for scope in one.scope_logs
+                for record in scope.log_records
+            ]
         else:
             assert path == "/v1/metrics"
             for one in ExportMetricsServiceRequest.FromString(body).resource_metrics:

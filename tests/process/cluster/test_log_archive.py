@@ -1,4 +1,4 @@
-"""The logs of replaced Wasm replicas are readable from any node."""
+"""The logs of replaced Wasm replicas are searchable from any node."""
 
 import json
 
@@ -17,19 +17,32 @@ JOB = (
 )
 
 
-def test_another_node_returns_the_previous_logs_and_warns_when_their_node_is_down():
+def test_another_node_finds_a_line_from_before_two_deploys_and_a_crash_and_warns_when_its_node_is_gone():
     with running_cluster(2) as cluster:
         first, second = cluster.nodes
         until(lambda: len(first.get("/v1/status").json()["nodes"]) == 2, "both nodes are known")
-        for word in ("one", "two"):
+        for word in ("one", "two", "six"):
             first.file("job.wat", PRINTER.replace("WORD", word))
             first.cli("deploy", first.file("job.toml", JOB)).good()
-        until(lambda: any((second.data / "previous-logs").glob("*.jsonl")), "the first replica is removed")
+        second.kill()
+        second.start()
 
-        (line,) = map(json.loads, first.cli("logs", "job", "--previous", "--json").good().out.splitlines())
+        def found(*arguments):
+            return [json.loads(one) for one in first.cli("logs", *arguments, "--json").good().out.splitlines()]
+
+        def texts(query):
+            return [json.loads(one)["text"] for one in first.get(f"/v1/logs?{query}").text.splitlines()]
+
+        until(lambda: texts("history=true") == ["one", "two", "six"], "n2 is reachable again")
+        (line,) = found("job", "--since", "yesterday", "--grep", "^ON", "-i")
         assert (line["text"], line["revision"], line["slot"]) == ("one", 1, 0)
+        assert [one["text"] for one in found("job", "--previous")] == ["one", "two"]
+        assert texts(f"until_ms={line['at_ms']}") == ["one"]
+        assert texts("limit=2&project=default") == ["two", "six"]
+        assert first.get("/v1/logs?grep=(").status == 400
 
         second.kill()
         done = first.cli("logs", "job", "--previous").good()
         assert done.out == ""
         assert f"previous logs may be incomplete: n2 ({second.id}) is unreachable" in done.err
+        assert f"n2 ({second.id}) is unreachable" in first.cli("logs", "job", "--since", "1h").good().err

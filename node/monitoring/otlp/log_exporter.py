@@ -1,0 +1,34 @@
+"""Send the lines that the log archive stores to a collector."""
+
+from typing import TYPE_CHECKING, Final
+
+import structlog
+import trio
+
+from node.core.log_export_queue import LogExportQueue
+
+if TYPE_CHECKING:
+    from node.monitoring.otlp.sdk_adapter import Collector
+
+SEND_S: Final = 1.0
+SEND_BYTES: Final = 2**20
+"""The most that is sent every `SEND_S`, which bounds the time spent on encoding."""
+ATTEMPTS_MAX: Final = 6
+"""Lines that a collector never accepts, for example for their age, must not hold up the rest."""
+_log = structlog.get_logger("orca.telemetry")
+
+
+async def export_logs(queue: LogExportQueue, collector: "Collector") -> None:
+    """Export until cancelled."""
+    while True:
+        await trio.sleep(SEND_S)
+        if not (batches := queue.take(SEND_BYTES)):
+            continue
+        for attempt in range(ATTEMPTS_MAX):
+            await trio.sleep(SEND_S * (2**attempt - 1))
+            if await trio.to_thread.run_sync(collector.send_logs, batches, abandon_on_cancel=True):
+                queue.count("sent", batches)
+                break
+        else:
+            queue.count("dropped", batches)
+            _log.warning("failed to export logs", lines_dropped=queue.counts["dropped",])

@@ -1,0 +1,316 @@
+"""Copy the output of this node's instances from their runtimes into the archive."""
+
+import contextlib
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+import trio
+
+from consensus.state.cluster import ClusterState
+from node.core.log_export_queue import ExportBatch, LogExportQueue
+from node.core.redaction import Redact
+from node.core.wakeup import Wakeup
+from node.runtime.docker.runtime import DockerRuntime
+from node.runtime.interface import Instance, InstanceRemoved, Runtime, RuntimeEvent, RuntimeStateChanged
+from node.runtime.log_files import LogFiles
+from node.runtime.wasm.logs import WasmLogFiles
+from node.workloads.log_archive.api_tail import LINE_COST, ApiTail
+from node.workloads.log_archive.blocks import Batch, Cursor, Gap, Loss, pack
+from node.workloads.log_archive.file_tail import FileTail
+from node.workloads.log_archive.flood_limit import FloodLimit
+from node.workloads.log_archive.legacy_previous_logs import import_previous_logs
+from node.workloads.log_archive.segments import Origin
+from node.workloads.log_archive.store import SWEEP_MS, LogStore
+from orca.clock_rng_ids import Clock
+from orca.errors import InstanceNotFoundError, OrcaError
+from orca.model.allocation import Allocation
+from orca.model.ids import AllocationId
+from orca.model.secrets import secrets_of
+from orca.model.spec import RuntimeKind
+
+T = TypeVar("T")
+POLL_S: Final = 1.0
+COPY_S: Final = 5.0
+COPY_BYTES: Final = 32 * 1024
+"""New output is copied after `COPY_S`, or sooner if there is this much."""
+WAIT_S_MAX: Final = 5.0
+"""The longest that copying may delay a search or the removal of an instance."""
+
+
+@dataclass(eq=False)
+class _Instance:
+    """An instance whose log is being copied.
+
+    `is_uncertain`: it may have been removed or recreated. `is_drained`: its log was read just before a removal.
+    """
+
+    allocation: AllocationId
+    runtime: Runtime
+    origin: Origin | None = None
+    cursor: Cursor | None = None
+    tail: FileTail | ApiTail | None = None
+    redact: Redact | None = None
+    is_uncertain: bool = True
+    is_drained: bool = False
+    is_due: bool = True
+    copied_at: float = -math.inf
+    lock: trio.Lock = field(default_factory=trio.Lock)
+
+
+@dataclass(kw_only=True, eq=False)
+class LogRecorder:
+    """Fills `store`. `counts` has the numbers of lines that were `stored` and `dropped`."""
+
+    store: LogStore
+    clock: Clock
+    runtimes: Mapping[RuntimeKind, Runtime]
+    state: Callable[[], ClusterState]
+    redactor: Callable[[AllocationId], Awaitable[Redact]]
+    wasm_logs: Path
+    previous_logs: Path
+    is_new_node: bool
+    export: LogExportQueue | None = None
+
+    def __post_init__(self) -> None:
+        self.counts = Counter[tuple[str, ...]]({("stored",): 0, ("dropped",): 0})
+        self._instances: dict[AllocationId, _Instance] = {}
+        self._unlisted = dict(self.runtimes)
+        self._flood = FloodLimit(self.store.config.lines_per_s_max)
+        self._thread = trio.CapacityLimiter(1)
+        self._loaded = trio.Event()
+        self._wakeup = Wakeup()
+
+    def on_event(self, kind: RuntimeKind, event: RuntimeEvent) -> None:
+        """Note an event of a runtime."""
+        if isinstance(event, RuntimeStateChanged):
+            self._unlisted[kind] = self.runtimes[kind]
+        elif not isinstance(event, InstanceRemoved) or event.allocation in self._instances:
+            one = self._track(kind, event.allocation)
+            one.is_due = True
+            # A container has no log file before its first start.
+            one.is_uncertain |= isinstance(event, InstanceRemoved) or not isinstance(one.tail, FileTail)
+        self._wakeup.notify()
+
+    async def keep(self, kind: RuntimeKind, allocation: AllocationId) -> None:
+        """Copy the rest of the log of an instance that is about to be removed. A failure does not prevent that."""
+        one = self._track(kind, allocation)
+        with trio.move_on_after(WAIT_S_MAX):
+            await self._loaded.wait()
+            one.is_drained = await self._update(one)
+
+    async def catch_up(self, is_wanted: Callable[[Origin], bool]) -> list[tuple[Origin, int]]:
+        """Copy the wanted logs up to now. Return those for which that failed, with the time of their last line."""
+        await self._loaded.wait()
+        behind = {one: None for one in self._instances.values() if one.origin is None or is_wanted(one.origin)}
+
+        async def update(one: _Instance) -> None:
+            if await self._update(one):
+                del behind[one]
+
+        with trio.move_on_after(WAIT_S_MAX):
+            async with trio.open_nursery() as nursery:
+                for one in behind:
+                    nursery.start_soon(update, one)
+        return [(one.origin, (one.cursor or Cursor()).at_ms) for one in behind if one.origin and is_wanted(one.origin)]
+
+    async def run(self) -> None:
+        """Copy logs and apply the limits until cancelled."""
+        if not self._loaded.is_set():
+            await self._in_thread(partial(self.store.load, is_new_node=self.is_new_node))
+            await self._in_thread(partial(import_previous_logs, self.previous_logs, self.store))
+            for *_, last in await self._in_thread(self.store.logs):
+                if not last.is_closed and last.origin.runtime in self.runtimes:
+                    self._track(last.origin.runtime, last.origin.allocation).origin = last.origin
+            self._loaded.set()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._sweep)
+            nursery.start_soon(self._discover)
+            polled_at = -math.inf
+            while True:
+                heard, now = self._wakeup.count, trio.current_time()
+                idle = [one for one in self._instances.values() if not one.lock.locked()]
+                if idle and now >= polled_at + POLL_S:
+                    polled_at = now
+                    for one in await trio.to_thread.run_sync(_due, idle, now):
+                        one.is_due = True
+                for one in idle:
+                    if one.is_due:
+                        one.is_due = False
+                        nursery.start_soon(self._update, one)
+                await self._wakeup.wait(heard, POLL_S if self._instances else math.inf)
+
+    async def _sweep(self) -> None:
+        while True:
+            await trio.to_thread.run_sync(self.store.sweep)
+            await trio.sleep(SWEEP_MS / 1000)
+
+    async def _discover(self) -> None:
+        """Find the instances whose events were missed: after a start of the daemon, or of the engine."""
+        while True:
+            heard, retry_s = self._wakeup.count, math.inf
+            for kind, runtime in [entry for entry in self._unlisted.items() if entry[1].state().is_available]:
+                del self._unlisted[kind]
+                try:
+                    for found in await runtime.list_instances():
+                        self._track(kind, found.allocation)
+                except* OrcaError:
+                    self._unlisted[kind], retry_s = runtime, COPY_S
+                else:
+                    for one in self._instances.values():
+                        if one.runtime is runtime:
+                            one.is_uncertain = one.is_due = True
+                    self._wakeup.notify()
+            await self._wakeup.wait(heard, retry_s)
+
+    def _track(self, kind: RuntimeKind, allocation: AllocationId) -> _Instance:
+        if allocation not in self._instances:
+            placed = self.state().allocations.get(allocation)
+            origin = None if placed is None else _origin(allocation, placed, kind)
+            self._instances[allocation] = _Instance(allocation, self.runtimes[kind], origin)
+        return self._instances[allocation]
+
+    async def _update(self, one: _Instance) -> bool:
+        """Copy a log to its end, and close it if its instance is gone. Return False if that has to be retried."""
+        async with one.lock:
+            if self._instances.get(one.allocation) is not one:
+                return True
+            one.copied_at, one.is_due = trio.current_time(), False
+            try:
+                if one.tail is None and one.origin is not None and one.runtime.kind is RuntimeKind.WASM:
+                    one.tail = FileTail(WasmLogFiles(self.wasm_logs / one.allocation))  # it outlives the process
+                try:
+                    await self._copy(one)
+                    if one.is_uncertain:
+                        await self._locate(one)
+                        await self._copy(one)
+                except InstanceNotFoundError:
+                    await self._close(one)
+                    one.is_uncertain = True
+                    if not one.is_due:  # otherwise it may have been created again meanwhile
+                        del self._instances[one.allocation]
+            except (OrcaError, OSError):
+                return False
+            return True
+
+    async def _locate(self, one: _Instance) -> None:
+        """Choose how to read the instance's log. Raises InstanceNotFoundError if there is no instance."""
+        runtime = one.runtime
+        if one.origin is None or not isinstance(runtime, DockerRuntime):
+            found = await runtime.status(one.allocation)
+            one.origin = one.origin or _origin(one.allocation, found, runtime.kind)
+        files: LogFiles | None = None
+        if isinstance(runtime, DockerRuntime):
+            files = await runtime.log_files(one.allocation)
+        elif runtime.kind is RuntimeKind.WASM:
+            files = WasmLogFiles(self.wasm_logs / one.allocation)
+        if isinstance(one.tail, FileTail) and one.tail.files != files:
+            await self._close(one)  # the container was created again
+        if not isinstance(one.tail, FileTail):
+            one.tail = ApiTail(runtime, one.allocation) if files is None else FileTail(files)
+        one.is_uncertain = one.is_due  # an event may have come meanwhile
+
+    async def _copy(self, one: _Instance) -> None:
+        if one.origin is None:
+            return
+        if one.cursor is None:
+            one.cursor = await self._in_thread(partial(self.store.cursor, one.allocation))
+        if one.tail is None:
+            return
+        await self._refresh_redactor(one, one.origin)
+        service, began_ms = one.origin.owner, self.clock.wall()
+        while True:
+            allowance, cursor = self._flood.allowance(service, trio.current_time()), one.cursor or Cursor()
+            if isinstance(one.tail, ApiTail):
+                batches, cost = await one.tail.read(cursor, allowance) or [Batch(cursor)], LINE_COST
+            else:
+                read = partial(one.tail.read, cursor, began_ms, is_flood=allowance == 0)
+                batches, cost = [await self._in_thread(read)], int(allowance > 0)
+            with trio.CancelScope(shield=True):  # the file that these lines came from may already be released
+                for batch in batches:
+                    self._flood.charge(service, cost * len(batch.lines), cost * sum(map(len, batch.lines.texts)))
+                    # No runtime lists a Wasm instance after a crash, so only an open log leads to its last lines.
+                    opened = msgspec.structs.replace(batch.cursor, is_closed=False)
+                    if opened != one.cursor and (batch.lines or not cursor.is_closed or _is_wasm(one)):
+                        await self._store(one, msgspec.structs.replace(batch, cursor=opened))
+            if not batches[-1].has_more or batches[-1].cursor.at_ms in range(began_ms + 1, self.clock.wall() + 1):
+                return
+
+    async def _close(self, one: _Instance) -> None:
+        is_complete = one.is_drained
+        if isinstance(one.tail, FileTail):
+            await self._copy(one)
+            one.tail.close()
+            is_complete = True
+        if one.cursor is not None and not one.cursor.is_closed:
+            gaps = () if is_complete else (Gap(Loss.REMOVED, one.cursor.at_ms, self.clock.wall()),)
+            with trio.CancelScope(shield=True):
+                await self._store(one, Batch(msgspec.structs.replace(one.cursor, is_closed=True), gaps=gaps))
+        one.tail, one.is_drained = None, False
+
+    async def _store(self, one: _Instance, batch: Batch) -> None:
+        origin, lines, redact = one.origin, batch.lines, one.redact or str
+        assert origin is not None, "only an identified instance has a cursor"
+
+        def write() -> dict[int, str]:
+            redacted = _redacted(lines.texts, redact)
+            self.store.append(origin, pack(batch, redacted, self.clock.wall()))
+            return redacted
+
+        redacted = await self._in_thread(write)
+        one.cursor = batch.cursor
+        self.counts["stored",] += len(lines)
+        self.counts["dropped",] += sum(gap.lines for gap in batch.gaps)
+        if self.export is not None and lines:
+            texts = [redacted.get(index, text) for index, text in enumerate(lines.texts)]
+            self.export.put(
+                ExportBatch(origin.service, origin.allocation, origin.revision, lines.times_ms, lines.stderr, texts)
+            )
+
+    async def _refresh_redactor(self, one: _Instance, origin: Origin) -> None:
+        """A restart may bring new values. Once the replica is being removed, its secrets are forgotten."""
+        state = self.state()
+        placed, service = state.allocations.get(one.allocation), state.services.get(origin.service)
+        revision = None if service is None else service.find(origin.revision)
+        spec = state.spec_of(placed) if placed is not None else None if revision is None else revision.spec
+        if spec is not None and not secrets_of(spec):
+            one.redact = str
+        elif one.redact is None or (placed is not None and not one.is_drained):
+            one.redact = await self.redactor(one.allocation)
+
+    async def _in_thread(self, function: Callable[[], T]) -> T:
+        """One thread does all the work, a batch at a time, so instances take turns."""
+        return await trio.to_thread.run_sync(function, limiter=self._thread)
+
+
+def _origin(allocation: AllocationId, replica: Allocation | Instance, kind: RuntimeKind) -> Origin:
+    return Origin(replica.service, allocation, replica.slot, replica.revision, kind)
+
+
+def _is_wasm(one: _Instance) -> bool:
+    return one.runtime.kind is RuntimeKind.WASM
+
+
+def _due(instances: list[_Instance], now: float) -> list[_Instance]:
+    """Return the instances whose logs should be copied now. Blocks."""
+    found = []
+    for one in instances:
+        backlog, tail = 1, one.tail
+        if isinstance(tail, FileTail) and not one.is_uncertain:
+            with contextlib.suppress(OSError):
+                backlog = tail.backlog_bytes(one.cursor or Cursor())
+        if backlog >= COPY_BYTES or (backlog and now >= one.copied_at + COPY_S):
+            found.append(one)
+    return found
+
+
+def _redacted(texts: list[str], redact: Redact) -> dict[int, str]:
+    whole = "\n".join(texts)
+    if redact(whole) == whole and "…" not in whole:  # a truncated secret is recognized only at the end of a text
+        return {}
+    return {index: clean for index, text in enumerate(texts) if (clean := redact(text)) != text}
