@@ -1,12 +1,12 @@
 """Alerts, evaluated on demand from the event logs of all nodes.
 
-An alert is a function of events, operator actions and the current time; no other alert state is stored. Nodes that see
+An alert is a function of events, operator actions and the current time; only past diagnoses are stored. Nodes that see
 the same events therefore report the same alerts, a restart loses none, a healed partition leaves no duplicates, and a
-node does no work until asked. Evaluation reads the newest 1,000 events plus the older ones that alerts depend on, which
-each node retains separately (`event_retention.py`). An alert thus outlives any number of other events. Alerts that
-resolved before the newest 1,000 may be missing, and the response says so.
+node does no work unless asked or something fails. Evaluation reads the newest 1,000 events plus the older ones that
+alerts depend on, which each node retains separately (`event_retention.py`). An alert thus outlives any number of other
+events. Alerts that resolved before the newest 1,000 may be missing, and the response says so.
 
-A rule (`builtin_rules.py`, evaluated by `rule_engine.py`) lists the event kinds that raise and clear it, the count
+A rule (`node.core.alert_rules`, evaluated by `rule_engine.py`) lists the event kinds that raise and clear it, the count
 required within a window, a hold time, and a quiet period after which it resolves. It counts per replica and groups by
 service or member, so 40 replicas or 40 observers produce one alert. An out-of-memory kill is not also counted as a
 crash loop.

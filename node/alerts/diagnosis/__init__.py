@@ -1,18 +1,16 @@
-"""Find the cause of an alert and the service in which it started.
+"""Find the cause of an alert, and the service or host in which it started.
 
 `collector.py` gathers what an operator would look at (`observations.py`): events, logs of current and replaced
-replicas, listening sockets, limits, the last spec change, and the same for the service's dependencies. The rest is
-pure:
+replicas, listening sockets, limits, recent changes, and the same for the service's dependencies. The rest is pure:
 
-1. `replica_causes.py` reads what Orca itself saw: start errors, OOM kills, failed health checks and sockets.
-2. `log_analysis.py` picks the decisive log line and matches it against `cause_catalog.py`. If nothing matches, the
-   local model may choose a catalog entry (`model_classification.py`), which is marked as a guess.
-3. `dependencies.py` finds the service that the line or the spec refers to.
-4. `root_cause.py` combines these, and follows failing dependencies to the root service.
-5. `incident_grouping.py` merges the alerts of one incident into one.
-6. `summary_parts.py` reduces the result to what a summary needs.
+1. `host_faults.py` lists the faulty hosts, and `host_causes.py` decides which services each explains.
+2. `replica_causes.py` reads what Orca itself saw: start errors, OOM kills, failed health checks and sockets.
+3. `log_analysis.py` picks the decisive line in the `log_window.py`, and matches it against `cause_catalog.py`.
+4. `dependency_causes.py` decides whether another service is at fault, and `root_cause.py` follows such links.
+5. `incident_grouping.py` and `host_incidents.py` merge the alerts of one incident into one.
+6. `summary_parts.py` and `timeline.py` describe it.
 
-`driver.py` caches observations and is the only source of diagnoses for the API, status, `orca ask` and notifications.
-Only services of the same project are examined, so a diagnosis reveals nothing about another project. Log lines are
-untrusted: they are redacted, quoted, and can only select among fixed causes and commands.
+`driver.py` is the only source of diagnoses for the API, status, `orca ask` and notifications. It examines only the
+projects that the reader may see. Log lines are untrusted: they are redacted, quoted, and can only select among fixed
+causes and commands. No model takes part.
 """

@@ -15,13 +15,12 @@ was settled. The sender settles even if it has lost leadership. A duplicate occu
 settling (the next leader resends after a minute) or the receiver's response is lost. Webhook receivers (`json`, `xml`
 and `form` addresses) can deduplicate by the `X-Orca-Notice` header.
 
-**Without a quorum** nothing can be claimed. The surviving node with the lowest ID sends that one alert
-(`quorum_loss_reporter_election.py`) and records it once the log accepts writes; the next leader sends the resolution
-and the backlog. If the survivor dies or restarts first, the alert is sent again, with the same header if the same
-events are known. A partition cannot know whether the others continue, so each sends the alert and names its source.
+**Without a leader** nothing can be claimed. The surviving node with the lowest ID (`quorum_loss_reporter_election.py`)
+goes on notifying, and records what it sent once the log accepts writes. If it dies or restarts first, its successor
+repeats those alerts. A partition cannot know whether the others continue, so each sends.
 
-**Follow-ups.** Slow results, such as a cause found in the logs or a model's summary, are added once to the channel's
-next message if they are new (`diagnosis_follow_up.py`).
+**Updates.** `update_policy.py` holds back the symptoms of an incident, and finds newly known causes. What a model adds
+later comes from `diagnosis_follow_up.py`.
 
 **Transport.** Apprise runs in a child process per message (`sender.py`) and gets the address on stdin. It takes up to
 36 MB and a third of a second to load, which is more than the rest of the node and would block the event loop. Pending

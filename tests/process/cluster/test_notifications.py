@@ -92,3 +92,4 @@ def test_last_of_three_nodes_notifies_of_quorum_loss() -> None:
         other.kill()
         wait_notified(receiver, "error: quorum-at-risk:cluster")
         assert receiver.titles == ["error: quorum-at-risk:cluster"]
+        assert f"the voters {' and '.join(sorted((leader.name, other.name)))} are" in receiver.came[0]["message"]

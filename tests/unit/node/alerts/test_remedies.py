@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from node.alerts.remedies import LATELY_MS, remedies_of
-from orca.model.alert import AlertRule, AlertState, AlertView
+from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision
 from orca.model.remedy import Remedy, RemedyAction
@@ -19,7 +19,13 @@ LIMITED: dict[str, Any] = {"resources": {"memory_bytes": 2**27}}
 
 
 def offered(
-    rule: AlertRule, *, after_ms: int = 1000, completed: tuple[int, ...] = (1, 2), ready: bool = True, **fields: Any
+    rule: AlertRule,
+    *,
+    after_ms: int = 1000,
+    completed: tuple[int, ...] = (1, 2),
+    ready: bool = True,
+    causes=(),
+    **fields: Any,
 ) -> tuple[Remedy, ...]:
     """For an alert that began `after_ms` after revision 3 was deployed."""
     alert = AlertView(
@@ -95,3 +101,8 @@ def test_resolved_or_stopped_alert_has_no_actions() -> None:
     stopped = msgspec.structs.replace(view, is_stopped=True)
     assert remedies_of(firing, view, spec("web"), ())
     assert remedies_of(firing, stopped, spec("web"), ()) == ()
+
+
+def test_no_replicas_are_added_at_the_connection_limit_of_a_database():
+    limit = PossibleCause(cause="", because="", command="", kind=CauseKind.CONNECTION_LIMIT)
+    assert ["scale" in actions(R.SLOW_ANSWERS, causes=one) for one in ((), (limit,))] == [True, False]

@@ -6,9 +6,10 @@ import pytest
 from node.alerts.diagnosis import root_cause
 from node.alerts.diagnosis.incident_grouping import merge_by_root, merge_by_service
 from node.alerts.diagnosis.log_analysis import informative_lines
-from node.alerts.diagnosis.observations import Observation
+from node.alerts.diagnosis.observations import Observation, SecretChange
 from node.alerts.diagnosis.result import Project
 from node.alerts.diagnosis.root_cause import diagnose
+from node.alerts.rule_engine import evaluate
 from node.core.service_references import dependencies_of, hosts_in
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
 from orca.model.core_api_view import AllocationView, FieldChange, RevisionView, StatsView
@@ -242,3 +243,46 @@ def test_merged_alert_keeps_the_worst_severity_and_an_old_one_hides_no_new_failu
         len(merge_by_service([alert(AlertRule.OUT_OF_MEMORY, "api"), alert(AlertRule.ROLLOUT_FAILED, "api", 900_000)]))
         == 2
     )
+
+
+@pytest.mark.parametrize(
+    ("line", "root", "cause"),
+    [
+        ("ReplyError: OOM command not allowed when used memory > 'maxmemory'.", "kv", "it is full at its maxmemory"),
+        ("error: sorry, too many clients already", "db", "it has reached max_connections"),
+        ('connection to server at "pg.example.com" failed: too many clients already', "api", "its database has"),
+        ("MemoryError: out of memory", "api", "it ran out of memory"),
+        ("TimeoutError: QueuePool limit of size 5 overflow 10 reached", "api", "it reached a connection"),
+    ],
+)
+def test_limit_is_blamed_on_the_service_that_has_it(line, root, cause):
+    client = service("api", 80, line, rule=SURGE, env={"A": "redis://kv", "B": "postgres://db"})
+    found = first_cause(client, service("kv", 6379), service("db", 5432))
+    assert (found[0], found[2][: len(cause)]) == (root, cause)
+
+
+@pytest.mark.parametrize(("changed", "root"), [({"api"}, "api"), ({"db"}, "db"), ({"api", "db"}, "api")])
+def test_rejected_login_is_blamed_on_the_side_whose_secret_changed(changed, root):
+    secrets = (SecretChange(name="password", at_ms=1000, actor="admin"),)
+    services = [
+        replace(one, view=replace(one.view, revision=2), since_ms=9000, secrets=secrets if one.name in changed else ())
+        for one in (api("OperationalError: password authentication failed"), service("db", 5432))
+    ]
+    found = diagnose("default/api", project_of(*services))
+    assert (found.root, found.causes[0].command) == (f"default/{root}", "orca secrets ls")
+    assert f"admin changed the secret password, which {root} uses" in [one.text for one in found.evidence]
+
+
+def test_killed_child_process_outranks_the_error_that_its_parent_logs():
+    seen = api("RuntimeError: worker timed out", rule=AlertRule.OUT_OF_MEMORY, failure="killed")
+    kill = replace(seen.failures[0], kind=EventKind.FIGURE_EXCEEDED, figure="oom_kill", is_out_of_memory=True)
+    assert [one.rule for one in evaluate([replace(kill, service=seen.spec.id)], 1, {}, frozenset())] == [seen.rule]
+    assert "killed a child process" in first_cause(replace(seen, failures=(kill,)))[2]
+
+
+@pytest.mark.parametrize(
+    "message", ["the database system is starting up", 'role "root" does not exist', "terminating connection due to x"]
+)
+def test_normal_messages_of_postgres_explain_nothing(message):
+    db = service("db", 5432, f"2026-12-26 14:07:01.123 UTC [41] FATAL:  {message}")
+    assert diagnose("default/api", project_of(api(), db)).causes == ()

@@ -380,3 +380,20 @@ async def test_survivor_notifies_quorum_loss_and_the_next_leader_does_not_repeat
         world.history.events.append(msgspec.structs.replace(lost, sequence=2, kind=EventKind.FIGURE_SETTLED))
         await world.until(lambda: not world.state.notices)
         assert world.titles[1:] == [f"resolved: {QUORUM_ALERT}"]
+
+
+async def test_survivor_keeps_notifying_without_a_quorum(nursery, autojump_clock):
+    world = World()
+    world.is_leader, world.refuses = False, NotAvailableError("no quorum")
+    world.lost = without_quorum({NODE: MemberState.ALIVE})
+    with notifying(world, nursery):
+        for count, name in enumerate(("web", "api"), 1):
+            world.fail(name)
+            await world.until(lambda count=count: len(world.sent) == count)
+        world.history.tell(world.wall() / 1000, EventKind.SERVICE_REMOVED)
+        await world.until(lambda: len(world.sent) == 3)
+        await world.look()
+        world.is_leader, world.refuses, world.lost = True, None, None
+        await world.until(lambda: world.firing == ["rollout-failed:default/api"])
+        await world.look()
+        assert world.titles == [f"error: {FAILED}", "error: rollout-failed:default/api", f"resolved: {FAILED}"]

@@ -4,6 +4,7 @@ import pytest
 
 from node.core.alert_rules import THRESHOLD_RULES
 from node.core.alert_rules.spec import ThresholdRule
+from node.monitoring.timeseries.request_rates import ErrorStreaks
 from node.monitoring.timeseries.series_names import (
     Subject,
     read_subject,
@@ -12,6 +13,7 @@ from node.monitoring.timeseries.series_names import (
     split_series,
 )
 from node.monitoring.timeseries.thresholds import GONE_S, Exceeded, Recovered, ThresholdMonitor, threshold_message
+from node.proxy.request_metrics import ServiceTraffic
 from orca.model.event import Severity
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant
@@ -98,3 +100,35 @@ def test_subjects_round_trip_and_invalid_ones_fall_back_to_the_node() -> None:
     assert split_series(f"error_share {service_subject(ServiceId('shop/pay'))}")[1].name == "shop/pay"
     for text in ("node", "copy x", "copy a b c d", ""):
         assert read_subject(text) == Subject()
+
+
+def changes_of(figure, values):
+    """Return the second and severity of each change of a built-in metric; None is a missing sample or a recovery."""
+    watch = ThresholdMonitor()
+    steps = (watch.step({figure: {} if one is None else {"x": one}}, at) for at, one in enumerate(values))
+    return [(at, getattr(one, "severity", None)) for at, changes in enumerate(steps) for one in changes]
+
+
+@pytest.mark.parametrize(("statuses", "fired"), [((500,) * 5, [(3, Severity.ERROR)]), ((500,) * 9 + (200,), [])])
+def test_service_that_returns_only_errors_fires_within_seconds(statuses, fired):
+    streaks, traffic = ErrorStreaks(), ServiceTraffic()
+
+    def second():
+        for one in statuses:
+            traffic.add(one, 0.01)
+        return streaks.step({"web": traffic})["web"]
+
+    assert changes_of("error_streak", (second() for _ in range(10))) == fired
+
+
+def test_short_tunnel_outages_do_not_add_up():
+    assert changes_of("tunnel_down", [1, 1, None] * 10) == []
+    assert changes_of("tunnel_down", [1] * 11 + [None] * 5) == [(10, Severity.WARNING), (14, None)]
+
+
+def test_quorum_alert_resolves_once_a_bare_majority_is_back():
+    assert changes_of("voters_to_spare", [-1] * 10 + [0] * 200) == [
+        (5, Severity.ERROR),
+        (15, None),
+        (166, Severity.WARNING),
+    ]

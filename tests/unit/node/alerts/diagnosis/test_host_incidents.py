@@ -1,0 +1,130 @@
+"""The fault of a host explains the services that it breaks, and no others."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.host_faults import HostFault, HostState, host_faults, specific_cause
+from node.alerts.diagnosis.host_incidents import merge_by_host
+from node.alerts.diagnosis.incident_grouping import merge_by_root
+from node.alerts.diagnosis.root_cause import diagnose
+from node.alerts.diagnosis.summary_parts import alert_brief
+from node.alerts.rule_engine import evaluate
+from node.core.open_alerts import with_alerts
+from orca.model.alert import CauseKind
+from orca.model.event import EventKind, NodeEvent, Severity
+from tests.unit.node.alerts.diagnosis.test_root_cause import (
+    BAD_CONFIG,
+    LOOP,
+    REFUSED,
+    SURGE,
+    alert,
+    api,
+    project_of,
+    service,
+)
+
+K = CauseKind
+HOSTS = {name: HostState(node=name, name=name, is_voter=True, tunnel_port=6882) for name in "nmo"}
+DB_REFUSED = REFUSED.format("db", 5432)
+
+
+def on(node, seen, **changes):
+    return replace(seen, nodes=frozenset({node}), **changes)
+
+
+def fault(kind, since_ms=0, **rest):
+    return HostFault(kind=kind, host=HOSTS["n"], since_ms=since_ms, **rest)
+
+
+def blamed(found, *services):
+    return diagnose(services[0].spec.id, project_of(*services, faults=(found,))).fault == found
+
+
+def event(kind, subject="", *, node="o", at_ms=0, **rest):
+    return NodeEvent(sequence=at_ms, at_ms=at_ms, node=node, kind=kind, message="text", subject=subject, **rest)
+
+
+def incidents(events, *services, now_ms=60_000):
+    alerts = [*evaluate(events, now_ms, {one: one for one in HOSTS}, frozenset(HOSTS))]
+    alerts += [alert(one.rule, one.name) for one in services if one.rule]
+    faults = host_faults(alerts, events, tuple(HOSTS.values()))
+    project = project_of(*services, faults=faults)
+    found = {one.service: diagnose(one.service, project) for one in alerts if one.service}
+    by_alert = {one.id: found[one.service] for one in alerts if one.service}
+    return merge_by_host(merge_by_root(alerts, found), by_alert, faults, {}, now_ms)
+
+
+def test_lost_host_is_one_alert_with_its_services_and_an_unrelated_failure_stays():
+    blog = on("m", service("blog", 80, "ModuleNotFoundError: No module named 'x'", rule=SURGE))
+    risk = event(EventKind.FIGURE_EXCEEDED, figure="voters_to_spare", at_ms=150_000)
+    services = (on("m", api(DB_REFUSED)), on("n", service("db", 5432, ready=0)), blog)
+    lost, other = incidents([event(EventKind.MEMBER_FAILED, "n"), risk], *services, now_ms=200_000)
+    assert (lost.id, lost.root_node, other.root_service) == ("node-failed:n", "n", "default/blog")
+    assert lost.stands_for == ("error-surge:default/api", "quorum-at-risk:cluster")
+    assert "Node n is unreachable, which breaks api and db" in alert_brief(lost, None).template
+
+
+def test_exit_that_a_stopped_engine_caused_is_not_the_fault_of_the_program():
+    assert blamed(fault(K.ENGINE_DOWN), on("m", api(DB_REFUSED)), on("n", service("db", 5432, rule=LOOP)))
+
+
+def test_service_that_failed_before_the_host_or_fails_elsewhere_keeps_its_own_cause():
+    db = on("n", service("db", 5432, BAD_CONFIG, rule=LOOP))
+    assert not blamed(fault(K.ENGINE_DOWN, since_ms=600_000), db)
+    assert not blamed(fault(K.NODE_DOWN), replace(db, failures=(replace(db.failures[0], node="m"),)))
+
+
+@pytest.mark.parametrize(("logged_ms", "is_blamed"), [(55_000, True), (120_000, False)])
+def test_host_that_is_back_explains_only_errors_that_have_stopped(logged_ms, is_blamed):
+    client = on("m", api(DB_REFUSED), logged_ms=logged_ms, now_ms=125_000)
+    assert blamed(fault(K.NODE_DOWN, until_ms=50_000), client, on("n", service("db", 5432))) is is_blamed
+
+
+@pytest.mark.parametrize(("node", "is_blamed"), [("n", True), ("o", False)])
+def test_full_disk_explains_only_the_services_on_it(node, is_blamed):
+    client = on("m", api("psycopg2.errors.DiskFull: No space left on device"))
+    assert blamed(fault(K.DISK_FULL), client, on(node, service("db", 5432))) is is_blamed
+
+
+@pytest.mark.parametrize(
+    ("line", "node", "since_ms", "is_blamed"),
+    [
+        ("TimeoutError: timed out", "n", 5000, True),
+        ("TimeoutError: timed out", "o", 5000, False),
+        ("TimeoutError: timed out", "n", 86_400_000, False),
+        ("TypeError: not iterable", "n", 5000, False),
+    ],
+)
+def test_blocked_tunnel_explains_only_new_connection_errors_across_it(line, node, since_ms, is_blamed):
+    blocked = fault(K.NETWORK_BLOCKED, peers=(HOSTS["m"], HOSTS["o"]))
+    assert blamed(blocked, on("m", api(line), since_ms=since_ms), on(node, service("db", 5432))) is is_blamed
+
+
+def test_node_that_all_blocked_tunnels_share_is_the_root_until_the_last_recovers():
+    events = [event(EventKind.FIGURE_EXCEEDED, b, node=a, figure="tunnel_down") for a, b in ("nm", "mn", "no", "on")]
+    for recovered in list(events):
+        (found,) = incidents(events)
+        assert (found.root_node, found.causes[0].cause) == ("n", "a firewall blocks UDP port 6882 between n and m, o")
+        events.append(replace(recovered, kind=EventKind.FIGURE_SETTLED, at_ms=5))
+    assert incidents(events)[0].resolved_at_ms == 5
+
+
+def test_responding_tunnel_tells_a_dead_daemon_from_a_dead_host():
+    daemon = replace(fault(K.NODE_DOWN), host=replace(HOSTS["n"], has_tunnel=True))
+    assert "while the host is up" in specific_cause(daemon, 15_000).cause
+    assert [specific_cause(daemon, 1000), specific_cause(fault(K.NODE_DOWN), 15_000)] == [None, None]
+
+
+def test_lost_quorum_names_the_voters():
+    lost = event(EventKind.FIGURE_EXCEEDED, figure="voters_to_spare", severity=Severity.ERROR)
+    (found,) = incidents([lost, *(event(EventKind.MEMBER_FAILED, one) for one in "nm")])
+    assert "because the voters m and n are unreachable" in alert_brief(found, None).template
+
+
+def test_status_names_no_service_of_another_project_to_a_limited_reader():
+    shared = replace(alert(LOOP, "db"), facts=("db breaks other/api",), affected=("other/api",))
+    views = (service("db", 5432).view,)
+    assert with_alerts(views, (shared,))[0].diagnosis == "db breaks other/api"
+    (limited,) = with_alerts(views, (shared,), ("default",))
+    assert (limited.degraded, limited.alert) == (True, shared.id)
+    assert "other/" not in str(limited)

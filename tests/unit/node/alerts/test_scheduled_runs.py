@@ -1,0 +1,55 @@
+"""The runs of a scheduled service share one alert."""
+
+import pytest
+
+from node.alerts.event_retention import RetainedEvents
+from node.alerts.rule_engine import evaluate
+from orca.model.event import EventKind, NodeEvent
+
+K = EventKind
+
+
+def of_run(minute, kind, name="export", **rest):
+    service = f"shop/{name}-2026122812{minute:02}"
+    return {"service": service, "kind": kind, "allocation": service, "node": f"n-{minute}", **rest}
+
+
+def events_of(*steps):
+    return [NodeEvent(sequence=at, at_ms=at, message="text", **one) for at, one in enumerate(steps)]
+
+
+def states(events):
+    return [(one.id.partition(":")[2], one.state.value) for one in evaluate(events, 100, {}, frozenset())]
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [
+        of_run(5, K.ALLOCATION_FAILED),
+        of_run(5, K.ROLLOUT_FAILED),
+        of_run(5, K.ALLOCATION_EXITED, is_out_of_memory=True),
+        of_run(5, K.FIGURE_EXCEEDED, figure="run_timed_out"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("later", "state"),
+    [
+        (of_run(6, K.ALLOCATION_COMPLETED), "resolved"),
+        (of_run(5, K.SERVICE_REMOVED, actor="admin"), "resolved"),
+        (of_run(4, K.ALLOCATION_COMPLETED), "firing"),
+        (of_run(6, K.ALLOCATION_COMPLETED, "import"), "firing"),
+        (of_run(6, K.SERVICE_DEPLOYED, actor="schedule"), "firing"),
+        (of_run(5, K.SERVICE_REMOVED, actor="schedule"), "firing"),
+    ],
+)
+def test_only_a_later_success_or_an_operator_resolves_it(failure, later, state):
+    assert states(events_of(failure, later)) == [("shop/export", state)]
+
+
+def test_success_on_another_node_is_retained():
+    retained = []
+    for one in events_of(*(of_run(it, K.ALLOCATION_FAILED) for it in (1, 2)), of_run(3, K.ALLOCATION_COMPLETED)):
+        node = RetainedEvents()
+        node.take([one])
+        retained += node.events
+    assert states(retained) == [("shop/export", "resolved")]
