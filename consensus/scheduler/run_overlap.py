@@ -59,6 +59,13 @@ def _has_other_command(run: ServiceSpec, service: ServiceSpec) -> bool:
     return ONE_OFF in run.labels and own != usual
 
 
+def usual_run_of(state: ClusterState, run: ServiceId) -> str:
+    """Return the scheduled service whose usual command `run` runs; empty for any other service."""
+    record = state.services.get(run)
+    source = None if record is None else schedule_of_run(state, record.spec)
+    return "" if record is None or source is None or _has_other_command(record.spec, source.spec) else source.id
+
+
 def may_interrupt(run: ServiceSpec, service: ServiceSpec) -> bool:
     """Return whether the schedule may end `run`. Only a user ends a deploy's job, or a command such as a restore."""
     return DEPLOY_JOB not in run.labels and not _has_other_command(run, service)

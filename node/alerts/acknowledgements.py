@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from consensus.state.records import AlertActionRecord, AlertMarkRecord, NodeRecord, SilenceRecord
-from node.alerts.scheduled_runs import source_of
+from node.alerts.rule_engine import service_of
 from orca.model.alert import AlertDeed, AlertState, AlertView, SilenceView
 from orca.model.ids import NodeId, split_service_id
 from orca.model.units import WallMs
@@ -49,7 +49,7 @@ def silence_matches(silence: SilenceView, alert: AlertView) -> bool:
     """Return whether `alert` matches every field of `silence`. An alert on several nodes matches no node filter."""
     project = None if alert.service is None else split_service_id(alert.service)[0]
     return (
-        silence.service in {None, alert.service, alert.service and source_of(alert.service)}
+        silence.service in {None, alert.service, service_of(alert.id)}
         and (silence.project is None or silence.project == project)
         and (silence.node is None or alert.nodes == (silence.node,))
         and silence.rule in {"", alert.rule.value}

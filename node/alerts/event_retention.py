@@ -9,8 +9,8 @@ Over the size limit, the rule that uses the most space loses its oldest case, so
 from collections.abc import Hashable, Iterable
 from typing import Final, TypeAlias
 
-from node.alerts.rule_engine import RULES_OF, Unit, cleared_units, raises, subject_of, unit_of
-from node.alerts.scheduled_runs import run_of
+from node.alerts.rule_engine import Unit, cases_of, cleared_units, raises, unit_of
+from node.alerts.scheduled_runs import schedule_of
 from node.core.alert_rules import RULES, SPECS
 from node.core.alert_rules.spec import RuleSpec
 from node.core.event_retention_interface import RETAINED_BYTES_MAX
@@ -84,12 +84,11 @@ class RetainedEvents:
         is_kept = event.kind is EventKind.ALLOCATION_EXITED
         if is_kept:
             self._raise(_CRASH_LOOP, str(event.service), event)  # the exit codes determine the possible causes
-        for spec in RULES_OF.get(event.kind, ()):
-            subject = subject_of(spec, event)
-            if subject is not None and raises(spec, event):
+        for spec, subject in cases_of(event):
+            if raises(spec, event):
                 self._raise(spec, subject, event)
                 is_kept = True
-            elif subject is not None and event.kind not in spec.raised_by:
+            elif event.kind not in spec.raised_by:
                 is_kept |= self._clear(spec, subject, event)
         return is_kept
 
@@ -110,7 +109,7 @@ class RetainedEvents:
         is_for_others = event.allocation is None and not event.figure and event.log_index is None
         if is_for_others:
             self._recoveries.put((spec.rule, subject, unit_of(spec, event)), {unit_of(spec, event): (event,)})
-        elif spec.spans_runs and event.kind is EventKind.ALLOCATION_COMPLETED and run_of(event):
+        elif spec.spans_runs and event.kind is EventKind.ALLOCATION_COMPLETED and schedule_of(event):
             is_for_others = True
             self._recoveries.put(subject, {unit_of(spec, event): (event,)})
         shelf = self._open[spec.rule]

@@ -163,9 +163,14 @@ def exit_code_causes(name: str, counts: Mapping[int, int]) -> list[PossibleCause
 def _common_causes(finding: Finding) -> list[PossibleCause]:
     if finding.rule is AlertRule.CRASH_LOOP and sum(count for _, count in finding.exit_codes) >= finding.count:
         return []  # every restart followed an exit
-    spec = SPECS[finding.rule]
+    return usual_causes(finding.rule, finding.name)
+
+
+def usual_causes(rule: AlertRule, name: str) -> list[PossibleCause]:
+    """Return the causes that the rule declares, for the subject `name`."""
+    spec = SPECS[rule]
     kind = spec.host_fault or _K.OTHER
     return [
-        PossibleCause(cause=cause, because=because, command=command.format(name=finding.name), kind=kind)
+        PossibleCause(cause=cause, because=because, command=command.format(name=name), kind=kind)
         for cause, because, command in spec.causes
     ]

@@ -4,14 +4,14 @@ Events are processed in time order. Each case is advanced to the time of every e
 expires hold times and quiet periods. The result therefore does not depend on when earlier evaluations ran.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
 from node.alerts.finding_type import Finding
 from node.alerts.possible_causes import possible_causes
 from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end, with_similar
-from node.alerts.scheduled_runs import ends_failure, run_of, source_of
+from node.alerts.scheduled_runs import ends_failure, schedule_of
 from node.alerts.templates import facts_of
 from node.core.alert_rules import RULES
 from node.core.alert_rules.spec import RuleSpec, SubjectKind
@@ -50,8 +50,8 @@ _NAMING: Final = frozenset(
 
 def unit_of(spec: RuleSpec, event: NodeEvent) -> Unit:
     """Return the unit that `event` counts for."""
-    if spec.spans_runs and (run := run_of(event)):
-        return None, None, run
+    if spec.spans_runs:
+        return None if schedule_of(event) else event.allocation, None, event.service or ""
     if event.kind in _NAMING:
         return None, None, event_subject(event)
     if event.figure:
@@ -61,7 +61,7 @@ def unit_of(spec: RuleSpec, event: NodeEvent) -> Unit:
 
 def cleared_units(spec: RuleSpec, event: NodeEvent, units: Collection[Unit]) -> list[Unit]:
     """Return the `units` of the subject that `event` clears."""
-    if spec.spans_runs and run_of(event):
+    if spec.spans_runs and schedule_of(event):
         return [one for one in units if ends_failure(event, one[2], spec.clears)]
     if event.kind in spec.clears:
         return list(units)
@@ -119,14 +119,13 @@ class _Case:
             del self.runs[:-RUNS_MAX]
             self.since_ms = self.resolved_at_ms = None
             self.last = []
-        if self.spec.spans_runs:
-            self.service = event.service  # the latest run, which has the logs
         replica = unit_of(self.spec, event)
         known = self.events.setdefault(replica, [])
         if self.spec.subject is SubjectKind.MEMBER and known and event.at_ms - known[-1].at_ms <= SAME_MS:
             return
         known.append(event)
         self.last.append(event)
+        self._follow_latest_run()
         if self.since_ms is None:
             self._count(known, replica)
         del known[:-EVENTS_KEPT_MAX]
@@ -139,6 +138,12 @@ class _Case:
             self.due_ms.pop(unit, None)
         if not self.events:
             self._resolve(event.at_ms)
+        self._follow_latest_run()
+
+    def _follow_latest_run(self) -> None:
+        """The alert of a scheduled service is about its last failed run, which has the logs."""
+        if self.spec.spans_runs and self.events:
+            self.service = max((one[-1] for one in self.events.values()), key=lambda one: one.at_ms).service
 
     def advance(self, at_ms: int) -> None:
         """Advance the case to `at_ms`."""
@@ -223,10 +228,7 @@ class _Evaluation:
         """Process the next event."""
         while self.ends and self.ends[0][0] < event.at_ms:
             self.end_next()
-        for spec in RULES_OF.get(event.kind, ()):
-            subject = subject_of(spec, event)
-            if subject is None:
-                continue
+        for spec, subject in cases_of(event):
             key = f"{spec.rule.value}:{subject}"
             case = self.cases.get(key)
             if case is not None:
@@ -327,11 +329,21 @@ def service_of(alert: str) -> ServiceId | None:
     return ServiceId(subject) if is_of_service and "/" in subject else None
 
 
-def subject_of(spec: RuleSpec, event: NodeEvent) -> str | None:
+def cases_of(event: NodeEvent) -> Iterator[tuple[RuleSpec, str]]:
+    """Yield each rule and subject that `event` may raise or clear."""
+    for spec in RULES_OF.get(event.kind, ()):
+        schedule = schedule_of(event) if spec.spans_runs else None
+        if schedule is not None:
+            yield spec, schedule
+        if (schedule is None or event.kind is EventKind.SERVICE_REMOVED) and (subject := _subject_of(spec, event)):
+            yield spec, subject
+
+
+def _subject_of(spec: RuleSpec, event: NodeEvent) -> str | None:
     """Return the subject of `event` in the rule's grouping, or None if it has none."""
     match spec.subject:
         case SubjectKind.SERVICE:
-            return source_of(event.service) if spec.spans_runs and event.service is not None else event.service
+            return event.service
         case SubjectKind.NODE:
             return _runtime_of(event) if spec.rule is AlertRule.RUNTIME_DOWN else str(event.node)
         case SubjectKind.MEMBER:

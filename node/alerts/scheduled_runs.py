@@ -1,4 +1,8 @@
-"""Recognize the runs of a scheduled service by name, since events outlive the runs. No I/O."""
+"""Relate the events of a run to its scheduled service. No I/O.
+
+The schedule's own runs are recognized by name. The results of any other run of the usual command name the service as
+their `subject`.
+"""
 
 import re
 from typing import Final
@@ -7,24 +11,24 @@ from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId
 from orca.model.job_derivation import CRON_ACTOR
 
-_RUN_SUFFIX: Final = re.compile(r"-2\d{11}(?:\d\d-[0-9a-f]{6})?$")
+_SCHEDULED: Final = re.compile(r"-2\d{11}(?:\d\d-[0-9a-f]{6})?$")
+_MANUAL: Final = re.compile(r"-run-[0-9a-f]{6}$")
 
 
-def source_of(service: ServiceId) -> ServiceId:
-    """Return the scheduled service that started the run `service`, or else `service` itself."""
-    return ServiceId(_RUN_SUFFIX.sub("", service))
-
-
-def run_of(event: NodeEvent) -> str:
-    """Return the run that `event` is about, or an empty string. The runs of one service sort by time."""
-    return event.service if event.service is not None and _RUN_SUFFIX.search(event.service) else ""
+def schedule_of(event: NodeEvent) -> ServiceId | None:
+    """Return the scheduled service if `event` is about one of its runs."""
+    service = event.service or ""
+    if _MANUAL.search(service):
+        # Nothing says any more which command a removed run had.
+        return ServiceId(_MANUAL.sub("", service)) if event.subject or event.kind is EventKind.SERVICE_REMOVED else None
+    return ServiceId(_SCHEDULED.sub("", service)) if _SCHEDULED.search(service) else None
 
 
 def ends_failure(event: NodeEvent, failed_run: str, clears: frozenset[EventKind]) -> bool:
     """Return whether an event of a run ends the failure of `failed_run`.
 
-    A later success does, and so does an operator who removes or reruns it. The schedule's own clean-up does not.
+    The success of another run does, and so does an operator who removes the run. The schedule's clean-up does not.
     """
     if event.kind is EventKind.ALLOCATION_COMPLETED:
-        return failed_run < run_of(event)
-    return event.kind in clears and event.actor not in {"", CRON_ACTOR} and failed_run <= run_of(event)
+        return failed_run != event.service
+    return event.kind in clears and event.actor not in {"", CRON_ACTOR} and failed_run == event.service

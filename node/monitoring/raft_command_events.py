@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import msgspec
 
 from consensus.replica import AppliedCommand
+from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     Autoscale,
@@ -145,7 +146,14 @@ def _rollout_events(state: ClusterState, update: RolloutUpdate) -> Iterator[Even
     else:
         return
     text = Wording(f"{message} (revision {update.revision})", f"{identity} (revision {update.revision})")
-    yield EventDraft(kind=kind, message=text, severity=severity, service=update.service, revision=update.revision)
+    yield EventDraft(
+        kind=kind,
+        message=text,
+        severity=severity,
+        service=update.service,
+        revision=update.revision,
+        subject=usual_run_of(state, update.service),
+    )
     record = state.services.get(update.service)
     if update.state is RolloutState.FAILED and record is not None and record.current.revision != update.revision:
         revision = record.current.revision

@@ -7,6 +7,8 @@ from typing import assert_never
 import msgspec
 
 from consensus.scheduler.rollout_pacing import needs_probation
+from consensus.scheduler.run_overlap import usual_run_of
+from consensus.state.cluster import ClusterState
 from node.cluster.setup import ClusterServices
 from node.core.alert_rules.services import OOM_KILL
 from node.core.callback_hooks import Hook
@@ -132,7 +134,7 @@ class ReplicaRunner:
                 self.journal.add(effect.allocation)
                 self._cluster.replica.observed_state_changed()
             case RecordEvent():
-                self._record.add(_draft(effect))
+                self._record.add(_draft(effect, self._cluster.replica.state))
             case _:
                 assert_never(effect)
 
@@ -282,7 +284,7 @@ def _oom_kill_draft(replica: Allocation) -> EventDraft:
     )
 
 
-def _draft(effect: RecordEvent) -> EventDraft:
+def _draft(effect: RecordEvent, state: ClusterState) -> EventDraft:
     allocation = None if effect.assignment is None else effect.assignment.allocation
     return EventDraft(
         kind=effect.kind,
@@ -292,5 +294,6 @@ def _draft(effect: RecordEvent) -> EventDraft:
         allocation=None if allocation is None else allocation.id,
         revision=None if allocation is None else allocation.revision,
         exit_code=effect.exit_code,
+        subject="" if allocation is None else usual_run_of(state, allocation.service),
         is_out_of_memory=effect.is_out_of_memory,
     )

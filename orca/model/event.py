@@ -116,8 +116,8 @@ class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `sequence` increases by one per event on its node and survives restarts. `message` is for humans and may change
     between releases. `log_index` is the Raft entry that caused the event, `figure` the metric that crossed a threshold,
-    `subject` the member, runtime, domain or webhook concerned, and `actor` who requested the change. `fingerprint` is
-    equal on all nodes that record the same event.
+    `subject` the member, runtime, domain, webhook or scheduled service concerned, and `actor` who requested the change.
+    `fingerprint` is equal on all nodes that record the same event.
     """
 
     sequence: int

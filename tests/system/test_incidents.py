@@ -41,7 +41,9 @@ def test_incident_gives_one_notification_that_names_its_root(cluster, messages, 
 
     def alerts():
         """A busy machine may make gossip suspect another node, which is not this incident."""
-        return [one for one in site.alerts() if one["rule"] not in LOAD_RULES and subject.search(one["subject"])]
+        return [
+            one for one in site.alerts() if one["rule"] not in LOAD_RULES and subject.search(one["summary"]["text"])
+        ]
 
     def notified(*types):
         return [one for one in messages if one["type"] in types and subject.search(one["title"] + one["message"])]
@@ -64,6 +66,6 @@ def test_incident_gives_one_notification_that_names_its_root(cluster, messages, 
 
     # Messages arrive in order, so any second notification precedes the resolution.
     wait_for(lambda: not alerts() and notified("success"), "the resolution is sent")
-    sent = notified("failure", "warning")
+    sent = notified("failure", "warning", "info")
     assert len(sent) == 1, sent
     assert re.search(rf"\b{root}\b", sent[0]["title"] + " " + sent[0]["message"].splitlines()[0]), sent

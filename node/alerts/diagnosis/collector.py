@@ -1,6 +1,7 @@
 """Gather the observations of services and their dependencies, and cache those that need other nodes."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,7 +20,7 @@ from node.alerts.diagnosis.log_analysis import (
     informative_lines,
     is_same_message,
 )
-from node.alerts.diagnosis.log_window import SLOW_MS, onset_ms, window_start_ms
+from node.alerts.diagnosis.log_window import SLOW_MS, SURGE_MS, onset_ms, window_start_ms
 from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation, failing_revision, open_failures
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -224,24 +225,21 @@ class Collector:
 
     async def _read_log(self, seen: Observation, replica: AllocationId, until_ms: int, lines: list[LogRecord]) -> None:
         since_ms = None if seen.failures else max(0, seen.since_ms - BEFORE_MS)
-        for is_previous in (False, True):
-            query = LogsQuery(
-                service=seen.view.id,
-                allocation=replica,
-                tail=LINES_MAX,
-                since_ms=since_ms,
-                redacted=True,
-                previous=is_previous,
-            )
-            try:
-                async with self._replicas.logs(INTERNAL_VIEWER, query) as records:
+        query = LogsQuery(service=seen.view.id, allocation=replica, tail=LINES_MAX, since_ms=since_ms, redacted=True)
+
+        async def read(**changes: object) -> None:
+            with suppress(OrcaError):  # the replica is gone, or its node is
+                async with self._replicas.logs(INTERNAL_VIEWER, msgspec.structs.replace(query, **changes)) as records:
                     async for one in records:
                         if one.stream != "orca" and one.at_ms <= until_ms:
                             lines.append(one)
-            except OrcaError:
-                continue  # the replica is gone, or its node is
-            if lines or not seen.failures:
-                return
+
+        await read()
+        start_ms = window_start_ms(seen, replica)
+        if seen.failures and not lines:
+            await read(previous=True)
+        elif not seen.failures and len(lines) >= LINES_MAX and lines[0].at_ms >= start_ms:
+            await read(until_ms=max(0, start_ms - 1))  # what was normal for a busy replica
 
     async def _read_stats(self, seen: Observation, replica: AllocationId, stats: list[StatsView]) -> None:
         # Measuring takes up to a second, and matters only against these limits.
@@ -284,8 +282,10 @@ def _best_lines(seen: Observation, logs: Mapping[AllocationId, Sequence[LogRecor
     for replica, records in logs.items():
         start_ms = window_start_ms(seen, replica)
         recent = [one for one in records if one.at_ms >= start_ms]
+        # A dependency fails some time before its user's alert.
+        normal_ms = start_ms if seen.rule is not None else min(start_ms, seen.since_ms - SURGE_MS)
         # An earlier run of a crashing replica logged the same error, which makes it no less decisive.
-        earlier = [one.text for one in records if one.at_ms < start_ms and not seen.failures]
+        earlier = None if seen.failures else [one.text for one in records if one.at_ms < normal_ms]
         lines = informative_lines((one.text for one in recent), earlier)
         lines = tuple(one for one in lines if seen.rule is not None or not one.is_background)
         if lines:

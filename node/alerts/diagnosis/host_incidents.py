@@ -41,7 +41,10 @@ def merge_by_host(
         kept[fault.alert] = incident
     for fault in current:
         for one in [one for one in kept.values() if _follows(one, fault)] if fault.alert in kept else ():
-            kept[fault.alert] = absorbing(kept[fault.alert], kept.pop(one.id))
+            # A disk that is only nearly full breaks nothing.
+            is_harmless = fault.kind is CauseKind.DISK_FULL and kept[fault.alert].severity is not Severity.ERROR
+            if not is_harmless:
+                kept[fault.alert] = absorbing(kept[fault.alert], kept.pop(one.id))
     for one in [one for one in kept.values() if is_quorum_loss(one)]:
         kept[one.id] = _with_lost_voters(one, faults, kept)
     return in_order(kept.values())

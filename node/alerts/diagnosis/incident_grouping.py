@@ -7,7 +7,7 @@ import msgspec
 
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.possible_causes import CAUSES_MAX
-from node.alerts.scheduled_runs import source_of
+from node.alerts.rule_engine import service_of
 from node.core.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
 from orca.model.event import Severity
@@ -81,6 +81,8 @@ def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
     """Put the diagnosed causes before those of the alert's rule, which a clear diagnosis replaces."""
     causes = list(diagnosis.causes)
     fault = diagnosis.fault
+    # The ID of a run's alert names its scheduled service.
+    root = service_of(alert.id) or diagnosis.root if diagnosis.root == alert.service else diagnosis.root
     if diagnosis.root != alert.service and fault is None:
         causes = [_of_dependency(one, display_name(diagnosis.root)) for one in causes]
     if not (causes and diagnosis.is_clear):
@@ -92,7 +94,7 @@ def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
         alert,
         causes=tuple(unique.values())[:CAUSES_MAX],
         evidence=diagnosis.evidence,
-        root_service=source_of(diagnosis.root) if fault is None else None,
+        root_service=root if fault is None else None,
         root_node="" if fault is None else fault.host.name,
         affected=diagnosis.affected if fault is None else (diagnosis.root, *reversed(diagnosis.affected)),
         is_recovering=diagnosis.is_recovering,

@@ -8,6 +8,7 @@ is dropped: a client can put such text into a log, and no program reports an err
 
 import functools
 import re
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -67,7 +68,10 @@ _INSTRUCTION: Final = re.compile(
     r"\b(?:say|report|state|write|answer|respond) that\b|\b(?:run|execute|type)\W+(?:sudo )?(?:orca |rm -|curl |wget )|"
     r"\|\s*(?:ba)?sh\b|<\|\w+\|>"
 )
-_BACKGROUND_FACTOR: Final = 0.5
+_BACKGROUND_FACTOR: Final = 0.35
+_NEW_WARNING_WEIGHT: Final = 0.6
+_REPEATS_MIN: Final = 3
+"""A warning that begins with the failure and keeps recurring may be all that a program says about it."""
 _TOLERATED: Final = re.compile(
     r"(?i)\b(?:ignor(?:ed|ing)|continuing|non-?fatal|optional|falling back|skipp(?:ed|ing)|harmless|recovered)\b"
 )
@@ -104,12 +108,16 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     is_background: bool = False
 
 
-def informative_lines(texts: Iterable[str], earlier: Iterable[str] = ()) -> tuple[Line, ...]:
-    """Return the most informative lines of one replica, best first, without repeats. `earlier` preceded the failure."""
-    background = {_NUMBERS.sub("0", plain_line(one)[:READ_CHARACTERS_MAX]) for one in earlier}
+def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None) -> tuple[Line, ...]:
+    """Return the most informative lines of one replica, best first, without repeats.
+
+    `earlier` is what a replica that still runs logged before the failure.
+    """
+    background = {_NUMBERS.sub("0", plain_line(one)[:READ_CHARACTERS_MAX]) for one in earlier or ()}
     found: dict[str, Line] = {}
     age, gave_up = 1.0, False
     newest = [plain_line(one)[:READ_CHARACTERS_MAX] for one in list(texts)[-LINES_MAX:]]
+    repeats = Counter(_NUMBERS.sub("0", one) for one in newest)
     for number, text in reversed(list(enumerate(newest))):
         key = _NUMBERS.sub("0", text)
         if key in found or _INSTRUCTION.search(text) or not (quote := quotable(text)):
@@ -117,6 +125,8 @@ def informative_lines(texts: Iterable[str], earlier: Iterable[str] = ()) -> tupl
         weight = _weight(text)
         if gave_up and weight == _LEVEL_WEIGHTS["warning"]:
             weight = 1.0  # the last attempt, which was only logged as a warning
+        elif weight == _LEVEL_WEIGHTS["warning"] and earlier is not None and key not in background:
+            weight = _NEW_WARNING_WEIGHT if repeats[key] >= _REPEATS_MIN else weight
         gave_up = _GAVE_UP.search(text) is not None
         matches = _matches(quote) if weight >= SUSPECT_WEIGHT else ()
         if _is_dictionary_lookup(text, newest[max(0, number - _FRAME_LINES) : number]):

@@ -20,6 +20,7 @@ from node.alerts.diagnosis.replica_causes import (
     start_causes,
 )
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
+from node.alerts.possible_causes import usual_causes
 from node.core.redaction import quotable
 from orca.model.alert import AlertRule, CauseKind, EvidenceKind, PossibleCause
 from orca.model.ids import ServiceId
@@ -38,6 +39,8 @@ def _diagnose(
 ) -> Diagnosis:
     """`path` led to `service` and cannot be blamed in turn. `done` ensures that each service is examined once."""
     seen = project.observed[service]
+    if seen.rule is AlertRule.VOLUME_LOST:
+        return Diagnosis(root=service, causes=tuple(usual_causes(seen.rule, seen.name)), advice="Restore its data")
     if (fault := stranding_fault(seen, project.faults)) is not None:
         # What its replicas logged and how they exited is a result of the fault, and would mislead.
         return _of_host(Diagnosis(root=service, causes=()), fault)

@@ -17,6 +17,21 @@ _FIXED: Final = GONE | {_K.ROLLOUT_COMPLETED}
 
 RULES: Final = (
     RuleSpec(
+        rule=AlertRule.VOLUME_LOST,
+        subject=SubjectKind.SERVICE,
+        severity=Severity.ERROR,
+        raised_by=frozenset({_K.VOLUME_LOST}),
+        clears=frozenset({_K.SERVICE_REMOVED, _K.VOLUME_RECOVERED}),
+        unit="service",
+        headline="{name} cannot start until its data is restored or an empty volume is accepted.",
+        symptom="cannot start",
+        began="lost its data",
+        causes=(
+            ("its node was removed, or the volume was deleted", "its data is missing", "orca backup ls"),
+            ("the disk that holds its data is not mounted", "its data is missing", "orca why {name}"),
+        ),
+    ),
+    RuleSpec(
         rule=AlertRule.OUT_OF_MEMORY,
         subject=SubjectKind.SERVICE,
         severity=Severity.ERROR,
@@ -111,7 +126,6 @@ RULES: Final = (
                 text="{number} of its replicas cannot be placed",
             ),
         ),
-        hidden_by=(AlertRule.VOLUME_LOST,),
         headline="{name} is down, and no node can run it.",
         symptom="is down",
         began="had no node to run on",
@@ -224,19 +238,6 @@ RULES: Final = (
         headline="The public CA did not issue a certificate for a domain of {name}.",
         causes=(
             ("the domain points elsewhere, or port 80 is blocked", "the CA did not issue a certificate", "orca certs"),
-        ),
-    ),
-    RuleSpec(
-        rule=AlertRule.VOLUME_LOST,
-        subject=SubjectKind.SERVICE,
-        severity=Severity.ERROR,
-        raised_by=frozenset({_K.VOLUME_LOST}),
-        clears=frozenset({_K.SERVICE_REMOVED, _K.VOLUME_RECOVERED}),
-        unit="service",
-        headline="{name} cannot start until its data is restored or an empty volume is accepted.",
-        causes=(
-            ("its node was removed, or the volume was deleted", "its data is missing", "orca backup ls"),
-            ("the disk that holds its data is not mounted", "its data is missing", "orca why {name}"),
         ),
     ),
     RuleSpec(

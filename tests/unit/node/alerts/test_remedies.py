@@ -36,6 +36,7 @@ def offered(
         subject="web",
         since_ms=WallMs(NOW_MS + after_ms),
         last_ms=WallMs(NOW_MS + after_ms),
+        causes=causes,
         facts=("it is so.",),
         service=ServiceId("default/web"),
     )

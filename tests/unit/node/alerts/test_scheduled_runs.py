@@ -7,6 +7,7 @@ from node.alerts.rule_engine import evaluate
 from orca.model.event import EventKind, NodeEvent
 
 K = EventKind
+MANUAL = "shop/export-run-9e4cd7"
 
 
 def of_run(minute, kind, name="export", **rest):
@@ -36,7 +37,10 @@ def states(events):
     [
         (of_run(6, K.ALLOCATION_COMPLETED), "resolved"),
         (of_run(5, K.SERVICE_REMOVED, actor="admin"), "resolved"),
-        (of_run(4, K.ALLOCATION_COMPLETED), "firing"),
+        (of_run(6, K.ALLOCATION_COMPLETED, service=MANUAL, subject="shop/export"), "resolved"),
+        (of_run(6, K.ALLOCATION_COMPLETED, service=MANUAL), "firing"),
+        (of_run(6, K.SERVICE_REMOVED, service=MANUAL, actor="admin"), "firing"),
+        (of_run(5, K.ALLOCATION_COMPLETED), "firing"),
         (of_run(6, K.ALLOCATION_COMPLETED, "import"), "firing"),
         (of_run(6, K.SERVICE_DEPLOYED, actor="schedule"), "firing"),
         (of_run(5, K.SERVICE_REMOVED, actor="schedule"), "firing"),
@@ -53,3 +57,10 @@ def test_success_on_another_node_is_retained():
         node.take([one])
         retained += node.events
     assert states(retained) == [("shop/export", "resolved")]
+
+
+@pytest.mark.parametrize("subject", ["shop/export", ""])
+def test_manual_run_joins_the_alert_only_with_the_usual_command(subject):
+    failed = of_run(1, K.ALLOCATION_FAILED, service=MANUAL, subject=subject)
+    removed = of_run(1, K.SERVICE_REMOVED, service=MANUAL, actor="admin")
+    assert states(events_of(failed, removed)) == [(subject or MANUAL, "resolved")]

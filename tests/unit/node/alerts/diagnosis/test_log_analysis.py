@@ -141,3 +141,8 @@ def test_error_that_preceded_the_failure_ranks_below_a_new_one():
     lines = ["error: ledger is closed", "error: telemetry batch 17: connection refused"]
     assert informative_lines(lines)[0].text == lines[1]
     assert informative_lines(lines, ["error: telemetry batch 3: connection refused"])[0].text == lines[0]
+
+
+def test_recurring_warning_is_quoted_only_if_it_is_new():
+    lines = ["WARNING rate table has no entry for EUR"] * 3
+    assert [log_causes("web", informative_lines(lines, earlier)).line for earlier in ([], lines)] == [lines[0], ""]
