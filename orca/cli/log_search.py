@@ -8,7 +8,7 @@ from typing import TypeVar
 from orca.client import NodeClient
 from orca.commands.logs import read_logs
 from orca.commands.name_resolution import OneReplica, is_id_prefix, named_project, resolve_target, split_slot
-from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError
+from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
 from orca.model._run_names import owner_of
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import LogRecord, ServiceView
@@ -72,7 +72,16 @@ class LogRequest:
                 LogRecord(service=ServiceId(""), allocation=nothing, slot=0, at_ms=WallMs(0), stream="orca", text=text)
             )
         read = partial(read_logs, follow=self.follow, tail=self.tail, since_ms=self.since_ms)
-        await read(client, self.name, show, is_previous=self.is_previous)
+        try:
+            await read(client, self.name, show, is_previous=self.is_previous)
+        except NotFoundError as error:
+            try:
+                await _find_removed(client, self.name, error)
+            except OrcaError:
+                raise error from None
+            raise NotFoundError(
+                error.message, hint=f"for its archived logs: orca logs {self.name} --since 7d"
+            ) from None
 
     async def _search(self, client: NodeClient, show: Callable[[LogRecord], None]) -> None:
         target = await self._resolve(client, self.name, (await client.services()).services)

@@ -64,6 +64,7 @@ def test_replaced_and_crashed_replicas_stay_readable_after_the_service_is_remove
         done = node.cli("logs", name, "--grep", "^1$", "--node", socket).good()
         assert (done.out, done.err) == (f"shop/app.1 (revision 1, {first['id']}) | 1\n", "")
     assert "no such service" in node.cli("logs", "ap0", "--since", "1h", "--node", socket).err
+    assert "orca logs app --since" in node.cli("logs", "app", "--node", socket).err
     for query in ("history=true", "name=app", f"grep=1&allocation={first['id']}"):
         assert node.get(f"/v1/logs?{query}", headers=outsider).text == ""
     assert node.get("/v1/logs?project=shop", headers=outsider).status == 403
