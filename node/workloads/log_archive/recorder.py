@@ -17,7 +17,7 @@ from node.core.log_export_queue import ExportBatch, LogExportQueue
 from node.core.redaction import Redact
 from node.core.wakeup import Wakeup
 from node.runtime.docker.runtime import DockerRuntime
-from node.runtime.interface import Instance, InstanceRemoved, Runtime, RuntimeEvent, RuntimeStateChanged
+from node.runtime.interface import Instance, InstanceRemoved, InstanceState, Runtime, RuntimeEvent, RuntimeStateChanged
 from node.runtime.log_files import LogFiles
 from node.runtime.wasm.logs import WasmLogFiles
 from node.workloads.log_archive.api_tail import LINE_COST, ApiTail
@@ -102,7 +102,13 @@ class LogRecorder:
         one = self._track(kind, allocation)
         with trio.move_on_after(WAIT_S_MAX):
             await self._loaded.wait()
+            has_ended = False
+            with contextlib.suppress(OrcaError):
+                has_ended = (await one.runtime.status(allocation)).state is not InstanceState.RUNNING
             one.is_drained = await self._update(one)
+            if one.is_drained and has_ended:  # or a daemon that stops during the removal would report a gap
+                async with one.lock:
+                    await self._store_end(one, is_complete=True)
 
     async def catch_up(self, is_wanted: Callable[[Origin], bool]) -> list[tuple[Origin, int]]:
         """Copy the wanted logs up to now. Return those for which that failed, with the time of their last line."""
@@ -247,11 +253,14 @@ class LogRecorder:
             await self._copy(one)
             one.tail.close()
             is_complete = True
+        await self._store_end(one, is_complete=is_complete)
+        one.tail, one.is_drained = None, False
+
+    async def _store_end(self, one: _Instance, *, is_complete: bool) -> None:
         if one.cursor is not None and not one.cursor.is_closed:
             gaps = () if is_complete else (Gap(Loss.REMOVED, one.cursor.at_ms, self.clock.wall()),)
             with trio.CancelScope(shield=True):
                 await self._store(one, Batch(msgspec.structs.replace(one.cursor, is_closed=True), gaps=gaps))
-        one.tail, one.is_drained = None, False
 
     async def _store(self, one: _Instance, batch: Batch) -> None:
         origin, lines, redact = one.origin, batch.lines, one.redact or str
