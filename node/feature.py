@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from node.api.route_reader import RouteReader
 from node.api.routing import Route
 from node.core.log_export_queue import LogExportQueue
 from node.core.observed_state_watch import WatchedObservedTable
@@ -39,6 +40,7 @@ class NodeContext:
     record: EventRecorder
     observed: WatchedObservedTable
     alerts: OpenAlerts = field(default_factory=OpenAlerts)
+    routes: RouteReader = field(default_factory=RouteReader)
     log_export: LogExportQueue = field(default_factory=LogExportQueue)
 
     def rng(self) -> random.Random:

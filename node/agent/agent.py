@@ -133,6 +133,7 @@ class Agent:
     def _build_api(self, gate: Authenticator, monitoring: Monitoring) -> Api:
         context, cluster = self._context, self._cluster
         trail = AuditTrail(context.clock, context.ids, cluster.replica.propose)
+        context.routes.add(route for one in self._features for route in one.routes)
         dispatcher = Dispatcher(
             (*(route for one in self._features for route in one.routes), *routes_of(DashboardEndpoints(gate.sessions))),
             cluster.reader,

@@ -80,20 +80,13 @@ def alerts_feature(
         identity.node, clock, context.rng(), cluster.replica, admin, adapter, changed=cluster.changes.decided
     )
     remediation = AutoRemediator(config.auto_remediate, cluster.replica, clock, queries, changes, cluster.audit)
+    series, replicas, routes = monitoring.series, workloads.replicas, context.routes
+    ask = AskEndpoints(queries, services, series, cluster.admin, cluster.quorum, membership, replicas, model, routes)
     return Feature(
         routes=routes_of(
             AlertEndpoints(queries, admin, reader),
             CauseEndpoints(details),
-            AskEndpoints(
-                queries,
-                services,
-                monitoring.series,
-                cluster.admin,
-                cluster.quorum,
-                membership,
-                workloads.replicas,
-                model,
-            ),
+            ask,
             CustomRuleEndpoints(admin),
             ChannelEndpoints(channels, secrets.control, proposer),
         ),

@@ -1,17 +1,34 @@
 """Build the answer to a parsed question from facts. No I/O."""
 
+from collections.abc import Callable
 from typing import Final
 
-from node.alerts.ask import cluster_answers, service_answers, spec_answers, troubleshooting
-from node.alerts.ask.cited_statements import alert_statements
+from msgspec.structs import replace
+
+from node.alerts.ask import (
+    change_answers,
+    cluster_answers,
+    data_answers,
+    domain_answers,
+    host_answers,
+    job_answers,
+    service_answers,
+    spec_answers,
+    troubleshooting,
+)
+from node.alerts.ask.cited_statements import alert_statements, listed, state_statement
 from node.alerts.ask.fact_types import Facts
-from node.alerts.ask.question_parser import KnownNames, Question, not_found
-from node.alerts.ask.topics import Topic
+from node.alerts.ask.question_parser import Question, not_found
+from node.alerts.ask.sources import sources_of
+from node.alerts.ask.subjects import KnownNames
+from node.alerts.ask.topics import HISTORY, THINGS, TROUBLE, Topic
+from node.core.redaction import quotable
 from orca.model.ask_view import AnswerReply, Statement
 from orca.model.core_api_view import Observation, ServiceView
 from orca.model.ids import display_name
 
 STATEMENTS_MAX: Final = 16
+"""The limit for each topic of a question."""
 EXAMPLES: Final = (
     "why is web slow?",
     "why does web restart?",
@@ -22,16 +39,29 @@ EXAMPLES: Final = (
     "how much memory does web use?",
     "which nodes have little disk space?",
     "what does web depend on?",
+    "are the backups ok?",
     "can I lose a node?",
     "is everything ok?",
 )
-_TROUBLE: Final = frozenset({Topic.HEALTH, Topic.DOWN, Topic.SLOW, Topic.ERRORS, Topic.RESTARTS, Topic.FIX})
 _FROM_SPEC: Final = {
     Topic.SETTINGS: spec_answers.settings,
-    Topic.STORAGE: spec_answers.storage,
     Topic.DEPENDENCIES: spec_answers.dependencies,
 }
-_OF_NODES: Final = frozenset({Topic.SPACE, Topic.CERTIFICATES})
+_CHECKS: Final[dict[Topic, Callable[[Question, Facts], list[Statement]]]] = {
+    Topic.BACKUPS: data_answers.backups,
+    Topic.CLOCK: host_answers.clocks,
+    Topic.DOMAINS: domain_answers.domains,
+    Topic.GPU: cluster_answers.gpus,
+    Topic.JOBS: job_answers.jobs,
+    Topic.NETWORK: host_answers.network,
+    Topic.NOTIFICATIONS: cluster_answers.notifications,
+    Topic.REPLICATION: data_answers.replication,
+    Topic.RUNTIME: host_answers.runtimes,
+    Topic.SECRETS: data_answers.secrets,
+    Topic.SPACE: host_answers.disks,
+    Topic.STORAGE: data_answers.volumes,
+    Topic.TOLERANCE: cluster_answers.tolerance,
+}
 
 
 def unanswered(text: str, question: Question, known: KnownNames, observation: Observation) -> AnswerReply | None:
@@ -53,12 +83,24 @@ def unanswered(text: str, question: Question, known: KnownNames, observation: Ob
 def answer(text: str, question: Question, facts: Facts, observation: Observation) -> AnswerReply:
     """Answer a question that has a topic."""
     assert question.topic is not None, "only questions with a topic are answered"
-    found = _statements(question, question.topic, facts)
+    found = _preface(question, facts)
+    for topic in question.topics:
+        own = list({one.text: one for one in _statements(replace(question, topic=topic), topic, facts)}.values())
+        found += own[:STATEMENTS_MAX]
+        if len(own) > STATEMENTS_MAX:
+            more = f"Statements not listed: {len(own) - STATEMENTS_MAX}."
+            found.append(state_statement(facts, more, topic.value, own[STATEMENTS_MAX].command))
+    for source in [one for one in sources_of(question) if getattr(facts, one.field) is None]:
+        why = facts.unread.get(source, "there is no data")
+        found.append(state_statement(facts, f"Not checked: {source.what}, because {why}.", "no data", source.command))
     # Whatever was asked, a failing service must not look fine.
-    alerts = [one for service in question.services for one in facts.alerts_of(service)][: troubleshooting.ALERTS_MAX]
-    warnings = [one for alert in alerts for one in alert_statements(alert, has_cause=False)]
-    shown = list({one.text: one for one in found}.values())[: STATEMENTS_MAX - len(warnings)]
-    unlike = tuple({one.text: one for one in (*shown, *warnings)}.values())
+    alerts = {
+        one.id: one for service in (*question.services, *question.more_services) for one in facts.alerts_of(service)
+    }
+    found += [
+        one for alert in list(alerts.values())[:STATEMENTS_MAX] for one in alert_statements(alert, has_cause=False)
+    ]
+    unlike = tuple({one.text: one for one in found}.values())
     reason = "" if unlike else "no data is available on that topic"
     return AnswerReply(
         observation=observation,
@@ -71,25 +113,46 @@ def answer(text: str, question: Question, facts: Facts, observation: Observation
     )
 
 
+def _preface(question: Question, facts: Facts) -> list[Statement]:
+    """Say how the question's words were taken, wherever the answer could otherwise mislead."""
+    texts = [
+        f"“{word}” can mean {listed([display_name(one) for one in services])}."
+        for word, services in question.ambiguous.items()
+    ]
+    texts += [f"{display_name(one)} is no longer deployed." for one in question.services if facts.service(one) is None]
+    if question.left_out and question.topic in {Topic.HEALTH, Topic.DOWN, Topic.NODES, *THINGS}:
+        texts.append(f"Not checked: “{quotable(' '.join(question.left_out))}”, which Orca does not recognize.")
+    return [state_statement(facts, text, "services", "orca ls") for text in texts]
+
+
 def _statements(question: Question, topic: Topic, facts: Facts) -> list[Statement]:
     if topic is Topic.LEADER:
-        return cluster_answers.leader(facts)
-    if topic is Topic.TOLERANCE:
-        return cluster_answers.tolerance(facts)
-    if topic is Topic.GPU:
-        return cluster_answers.gpus(question, facts)
-    if topic in _OF_NODES:
-        return cluster_answers.node_usage(question, facts, topic)
-    if topic in {Topic.AUTHOR, Topic.CHANGES}:
-        return _histories(question, topic, facts)
-    if not question.services:
+        named = [one for one in facts.services if one.id in question.services]
+        primaries = [one for service in named for one in data_answers.postgres(facts, service)]
+        return primaries or cluster_answers.leader(facts)
+    if topic in _CHECKS:
+        return _CHECKS[topic](question, facts)
+    if topic is Topic.CERTIFICATES:
+        found = [] if question.nodes else domain_answers.certificates(question, facts)
+        return found if found and question.services else found + cluster_answers.node_usage(question, facts, topic)
+    views = list(filter(None, map(facts.service, question.services)))
+    if topic in HISTORY or (question.services and not views):
+        rollouts = views if topic is Topic.CHANGES and len(views) == 1 else []
+        outcomes = [one for view in rollouts for one in service_answers.last_rollout(facts, view)]
+        return change_answers.changes(question, facts) + outcomes
+    if not views:
         return _cluster_statements(question, topic, facts)
-    views = (facts.service(one) for one in question.services)
-    return [one for view in views if view is not None for one in _service_statements(question, facts, view)]
+    found = [
+        one for view in views for one in _service_statements(question, facts, view)[: STATEMENTS_MAX // len(views)]
+    ]
+    if question.more_services:
+        text = f"Checked only for alerts: {listed([display_name(one) for one in question.more_services])}."
+        found.append(state_statement(facts, text, "firing alerts", "orca ls"))
+    return found + (cluster_answers.describe_nodes(question, facts) if question.nodes and topic in TROUBLE else [])
 
 
 def _service_statements(question: Question, facts: Facts, service: ServiceView) -> list[Statement]:
-    if question.topic in _TROUBLE:
+    if question.topic in TROUBLE:
         return troubleshooting.diagnose_service(question, facts, service)
     if question.topic is Topic.LOGS:
         return troubleshooting.logs(facts, service.id)
@@ -100,18 +163,6 @@ def _service_statements(question: Question, facts: Facts, service: ServiceView) 
     return service_answers.describe_service(question, facts, service)
 
 
-def _histories(question: Question, topic: Topic, facts: Facts) -> list[Statement]:
-    found: list[Statement] = []
-    for service in question.services or (None,):
-        if topic is Topic.AUTHOR:
-            found += service_answers.authors(facts, service, question.span_s)
-        else:
-            view = None if service is None else facts.service(service)
-            found += [] if view is None else service_answers.last_rollout(facts, view)
-            found += service_answers.changes(facts, service, question.span(service_answers.CHANGED_S))
-    return found
-
-
 def _cluster_statements(question: Question, topic: Topic, facts: Facts) -> list[Statement]:
     """Answer a question that names no service."""
     if topic in {Topic.MEMORY, Topic.CPU}:
@@ -119,7 +170,7 @@ def _cluster_statements(question: Question, topic: Topic, facts: Facts) -> list[
         return cluster_answers.node_usage(question, facts, topic) + busiest
     if question.nodes or topic is Topic.NODES:
         return cluster_answers.describe_nodes(question, facts)
-    if topic in _TROUBLE or topic is Topic.LOGS:
+    if topic in TROUBLE or topic is Topic.LOGS:
         return troubleshooting.diagnose_cluster(question, facts)
     if topic in {Topic.COPIES, Topic.SERVICES}:
         return cluster_answers.counts(facts) + cluster_answers.service_list(facts)

@@ -1,12 +1,12 @@
 """Build statements that cite their evidence. No I/O."""
 
 import shlex
-from collections.abc import Iterable
-from typing import Final
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
 
 from node.alerts.ask.fact_types import Facts
 from node.core.redaction import QUOTE_CHARACTERS_MAX, quotable
-from orca.model.alert import AlertView, EvidenceKind
+from orca.model.alert import AlertRule, AlertView, EvidenceKind
 from orca.model.ask_view import Citation, CitationKind, Statement
 from orca.model.event import EventKind, NodeEvent
 from orca.model.timeseries import SeriesPoint, SeriesView
@@ -14,6 +14,8 @@ from orca.model.units import WallMs, format_duration
 
 CURRENT_MS: Final = 300_000
 EVIDENCE_MAX: Final = 3
+LISTED_MAX: Final = 12
+CHECKS_MAX: Final = 8
 _TELLING: Final = frozenset({EvidenceKind.LOG, EvidenceKind.CHANGE, EvidenceKind.DEPENDENCY})
 USER_ACTIONS: Final = frozenset(
     {
@@ -27,9 +29,44 @@ USER_ACTIONS: Final = frozenset(
         EventKind.ROLLOUT_PROMOTED,
         EventKind.ROLLOUT_PAUSED,
         EventKind.ROLLOUT_RESUMED,
+        EventKind.MAINTENANCE_BEGUN,
+        EventKind.MAINTENANCE_ENDED,
     }
 )
 """Events for user actions on a service, such as `web was deployed by token:ci, revision 3`."""
+
+
+class Check(NamedTuple):
+    """The result of checking one thing, as a sentence without its period."""
+
+    text: str
+    is_good: bool = True
+
+
+def check_statements(facts: Facts, checks: Iterable[Check], what: str, command: str) -> list[Statement]:
+    """Return statements for the first results, problems first, and count the others."""
+    ordered = sorted(checks, key=lambda one: one.is_good)
+    texts, rest = [one.text for one in ordered[:CHECKS_MAX]], ordered[CHECKS_MAX:]
+    if rest:
+        texts.append(f"Results not listed: {len(rest)}, {sum(not one.is_good for one in rest)} of them with a problem")
+    return [state_statement(facts, f"{one.removesuffix('.')}.", what, command) for one in texts]
+
+
+def rule_statements(facts: Facts, *rules: AlertRule) -> list[Statement]:
+    """Return the summaries of the firing alerts of `rules`."""
+    alerts = [one for one in facts.firing if one.rule in rules][:CHECKS_MAX]
+    return [one for alert in alerts for one in alert_statements(alert, has_cause=False)]
+
+
+def listed(items: Sequence[str]) -> str:
+    """Join the first `items`, and count the others."""
+    more = f" and {len(items) - LISTED_MAX} more" if len(items) > LISTED_MAX else ""
+    return ", ".join(items[:LISTED_MAX]) + more
+
+
+def reason_of(problem: str) -> str:
+    """Format a problem, if there is one, as the end of a sentence."""
+    return f": {quotable(problem)}" if problem else ""
 
 
 def ago(facts: Facts, at_ms: int) -> str:

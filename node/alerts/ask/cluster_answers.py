@@ -3,8 +3,11 @@
 from typing import Final
 
 from node.alerts.ask.cited_statements import (
+    Check,
     alert_statements,
+    check_statements,
     is_current,
+    listed,
     metric_statement,
     newest,
     series_of,
@@ -12,10 +15,12 @@ from node.alerts.ask.cited_statements import (
     worst,
 )
 from node.alerts.ask.fact_types import Facts, name_of
-from node.alerts.ask.question_parser import Question, span_text
+from node.alerts.ask.host_answers import asked_nodes, node_problems
+from node.alerts.ask.question_parser import Question
 from node.alerts.ask.topics import Topic
 from orca.model.alert import AlertRule
 from orca.model.ask_view import Statement
+from orca.model.event import Severity
 from orca.model.member_view import MemberState, MemberView
 from orca.model.quorum_view import QuorumRole
 from orca.model.units import format_bytes, format_cpu, format_duration
@@ -37,7 +42,13 @@ def describe_nodes(question: Question, facts: Facts) -> list[Statement]:
         members = [one for one in members if one.state is not MemberState.ALIVE]
     for one in members[:NODES_MAX]:
         found += _node(facts, one)
-    return found
+    names = asked_nodes(question, facts)
+    for alert in facts.firing:
+        hosts = [facts.node_name(one) for one in (alert.node, *alert.nodes) if one is not None]
+        is_of_node = alert.service is None or bool(alert.root_node) or bool(question.nodes)
+        if is_of_node and any(one in names for one in (*hosts, alert.root_node, alert.subject)):
+            found += alert_statements(alert, has_cause=bool(question.nodes))
+    return node_problems(facts, names) + found
 
 
 def _node(facts: Facts, member: MemberView) -> list[Statement]:
@@ -48,19 +59,17 @@ def _node(facts: Facts, member: MemberView) -> list[Statement]:
     if member.id is None:
         return found
     replicas = [
-        f"{name_of(one)}.{replica.slot + 1}"
+        f"{name_of(one)}.{replica.slot + 1}{'' if replica.is_ready else ' (not ready)'}"
         for one in facts.services
         for replica in one.allocations
-        if replica.node == member.id and replica.desired.value == "running"
+        if replica.node == member.id and replica.desired.value == "running" and not one.is_job
     ]
+    replicas.sort(key=lambda one: not one.endswith(")"))
     more = f" and {len(replicas) - NODES_MAX} more" if len(replicas) > NODES_MAX else ""
     text = (
         f"Assigned replicas: {', '.join(replicas[:NODES_MAX])}{more}." if replicas else "It has no assigned replicas."
     )
     found.append(state_statement(facts, text, f"replicas on {member.name}", "orca ps"))
-    for alert in facts.firing:
-        if alert.node == member.id or (alert.rule is AlertRule.NODE_FAILED and alert.subject == member.name):
-            found += alert_statements(alert)
     return found
 
 
@@ -81,7 +90,7 @@ def leader(facts: Facts) -> list[Statement]:
     return found
 
 
-def tolerance(facts: Facts) -> list[Statement]:
+def tolerance(question: Question, facts: Facts) -> list[Statement]:
     """Report whether the cluster survives the loss of a node, and which services would be interrupted."""
     if facts.quorum is None:
         return []
@@ -94,12 +103,33 @@ def tolerance(facts: Facts) -> list[Statement]:
     else:
         text = f"Not a voter: with {facts.quorum.voters_alive} of {voters} up, another failure blocks all changes."
     found = [state_statement(facts, text, "Raft group", "orca quorum")]
-    on_one = [name_of(one) for one in facts.services if len({r.node for r in one.allocations if r.is_ready}) == 1]
-    if on_one and len(facts.nodes) > 1:
-        more = f" and {len(on_one) - NODES_MAX} more" if len(on_one) > NODES_MAX else ""
-        text = f"These run on one node only and would be interrupted: {', '.join(on_one[:NODES_MAX])}{more}."
-        found.append(state_statement(facts, text, "replicas", "orca ps"))
-    return found
+    checks = []
+    for node in () if facts.loss is None else facts.loss.nodes:
+        if question.nodes and node.name not in question.nodes:
+            continue
+        checks.append(Check(f"If {node.name} is lost: {node.summary}", node.severity is Severity.INFO))
+        subjects = [name_of(one) for one in question.services]
+        impacts = [one for one in node.impacts if one.subject in subjects or (question.nodes and not subjects)]
+        checks += [
+            Check(f"Without {node.name}, {one.subject}: {one.message}", one.severity is Severity.INFO)
+            for one in impacts
+        ]
+    return found + check_statements(facts, checks, "prediction", "orca doctor --if-lost")
+
+
+def notifications(_: Question, facts: Facts) -> list[Statement]:
+    """Report the notification channels, and whether deliveries are pending or failing."""
+    if facts.channels is None:
+        return []
+    checks = [
+        Check(
+            f"Pending or failed notifications of the channel {one.name}: {one.waiting}; no test was sent",
+            not one.waiting,
+        )
+        for one in facts.channels.channels
+    ]
+    none = Check("No channel is set up, so nobody is notified of alerts")
+    return check_statements(facts, checks or [none], "channels", "orca alerts")
 
 
 def service_list(facts: Facts) -> list[Statement]:
@@ -116,18 +146,17 @@ def service_list(facts: Facts) -> list[Statement]:
 def node_usage(question: Question, facts: Facts, topic: Topic) -> list[Statement]:
     """Report each node's use of a resource, starting with the node that has the least left."""
     figure, text, is_low = {
-        Topic.SPACE: ("disk_free_share", "{node} has {share} of its disk space free", True),
         Topic.CERTIFICATES: (
             "certificate_left_share",
-            "The certificate of {node} has {share} of its lifetime left",
+            "The node certificate of {node} has {share} of its lifetime left",
             True,
         ),
         Topic.MEMORY: ("node_memory_share", "Memory usage on {node} is {share}", False),
     }.get(topic, ("node_cpu_share", "CPU usage on {node} is {share}", False))
-    series = [one for one in series_of(facts, figure) if not question.nodes or one.node_name in question.nodes]
+    names = asked_nodes(question, facts)
+    series = [one for one in series_of(facts, figure) if one.node_name in names and is_current(facts, one)]
     series.sort(key=lambda one: newest(one).mean, reverse=not is_low)
     rules = {
-        Topic.SPACE: (AlertRule.DISK_PRESSURE, AlertRule.STORE_PRESSURE, AlertRule.STORE_FULL),
         Topic.CERTIFICATES: (AlertRule.CERTIFICATE_ENDS, AlertRule.CERTIFICATE_REFUSED),
         Topic.MEMORY: (AlertRule.NODE_MEMORY,),
     }.get(topic, ())
@@ -136,8 +165,8 @@ def node_usage(question: Question, facts: Facts, topic: Topic) -> list[Statement
         last = newest(one)
         sentence = text.format(share=f"{last.mean * 100:.0f}%", node=one.node_name or one.node)
         found.append(metric_statement(f"{sentence}.", one, last, _NODE_STATS))
-    if not series:
-        text = f"No node metrics were recorded {span_text(question.span(USED_S))}, or you have no access to them."
+    if missing := [name for name in names if all(one.node_name != name for one in series)]:
+        text = f"Not checked on {listed(missing)}: there are no recent node metrics, or you have no access to them."
         found.append(state_statement(facts, text, f"no data for {figure}", "orca doctor"))
     return found
 

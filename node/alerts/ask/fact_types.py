@@ -1,22 +1,35 @@
 """The data that answers are built from, which the endpoint gathers as the topic requires. No I/O."""
 
 import enum
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 import msgspec
 
+from node.alerts.ask.sources import Source
 from node.alerts.ask.topics import Topic
+from node.core.service_references import dependencies_of
+from orca.model._run_names import owner_of
 from orca.model.alert import AlertState, AlertView
+from orca.model.backup import BackupsReply
+from orca.model.certificate_view import CertificatesReply
 from orca.model.core_api_view import NodeView, RevisionView, ServiceView
+from orca.model.doctor import DoctorReply
 from orca.model.event import NodeEvent
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.member_view import MemberView
+from orca.model.member_view import MemberState, MemberView
+from orca.model.node_loss_view import NodeLossReply
+from orca.model.notification_channel_view import ChannelsReply
 from orca.model.placement_and_drain_view import WhyReply
+from orca.model.public_address import PublicAddressReply
 from orca.model.quorum_view import QuorumReply
+from orca.model.route_view import RoutesReply
+from orca.model.secret_view import SecretView
 from orca.model.spec import ServiceSpec
 from orca.model.timeseries import SeriesView
+from orca.model.token_audit_view import AuditReply
 from orca.model.units import WallMs
+from orca.model.volume_view import VolumesReply
 
 
 class SeriesNeed(enum.Enum):
@@ -33,16 +46,18 @@ NEEDS: Final[Mapping[Topic, frozenset[SeriesNeed]]] = {
     Topic.TRAFFIC: frozenset({SeriesNeed.TRAFFIC}),
     Topic.MEMORY: frozenset({SeriesNeed.USE, SeriesNeed.COMPUTERS}),
     Topic.CPU: frozenset({SeriesNeed.USE, SeriesNeed.COMPUTERS}),
-    Topic.SPACE: frozenset({SeriesNeed.COMPUTERS}),
+    Topic.HEALTH: frozenset({SeriesNeed.TRAFFIC}),
+    Topic.DOWN: frozenset({SeriesNeed.TRAFFIC}),
     Topic.GPU: frozenset({SeriesNeed.COMPUTERS}),
     Topic.CERTIFICATES: frozenset({SeriesNeed.COMPUTERS}),
 }
 
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """The cluster as of `now_ms`. `whys`, current `revisions` and `logs` cover only the services in question.
+    """The cluster as of `now_ms`. `whys`, `revisions` and `logs` cover only the services in question.
 
-    `series` cover the question's time range; `events` and `alerts` go back as far as the event logs do.
+    `series` cover the question's time range; `events` are complete from `events_from_ms` on. A reply is None if
+    the question does not need it, or if its source is `unread` for the given reason.
     """
 
     now_ms: WallMs
@@ -54,9 +69,37 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     series: tuple[SeriesView, ...] = ()
     whys: Mapping[ServiceId, WhyReply] = {}
     specs: Mapping[ServiceId, ServiceSpec] = {}
-    revisions: Mapping[ServiceId, RevisionView] = {}
+    revisions: Mapping[ServiceId, tuple[RevisionView, ...]] = {}
     logs: Mapping[ServiceId, tuple[str, ...]] = {}
     quorum: QuorumReply | None = None
+    events_from_ms: int = 0
+    secrets: tuple[SecretView, ...] = ()
+    address: PublicAddressReply | None = None
+    audit: AuditReply | None = None
+    backups: BackupsReply | None = None
+    certificates: CertificatesReply | None = None
+    channels: ChannelsReply | None = None
+    doctor: DoctorReply | None = None
+    loss: NodeLossReply | None = None
+    routes: RoutesReply | None = None
+    volumes: VolumesReply | None = None
+    unread: Mapping[Source, str] = {}
+
+    @property
+    def unreachable(self) -> list[str]:
+        """The names of the nodes that do not respond."""
+        return [one.name for one in self.members if one.state in {MemberState.FAILED, MemberState.SUSPECT}]
+
+    def nodes_of(self, services: Collection[ServiceId]) -> list[str]:
+        """Return the names of the nodes that have a replica of `services`."""
+        replicas = [replica for one in self.services if one.id in services for replica in one.allocations]
+        return list(dict.fromkeys(self.node_name(one.node) for one in replicas if one.desired.value == "running"))
+
+    def dependencies(self, service: ServiceId) -> tuple[ServiceId, ...]:
+        """Return the services that the spec of `service` refers to."""
+        if (spec := self.specs.get(service)) is None:
+            return ()
+        return dependencies_of(spec, [one for one in self.specs.values() if one.project == spec.project], (), ())
 
     def node_name(self, node: NodeId) -> str:
         """Return the display name of `node`."""
@@ -68,8 +111,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         return next((one for one in self.services if one.id == service), None)
 
     def alerts_of(self, service: ServiceId) -> tuple[AlertView, ...]:
-        """Return the firing alerts of `service`, and those of incidents that it causes or suffers from."""
-        return tuple(one for one in self.firing if service in (one.service, one.root_service, *one.affected))
+        """Return the firing alerts of `service` and its runs, and of incidents that it causes or suffers from."""
+        return tuple(one for one in self.firing if service in (*one.services, *map(owner_of, one.services)))
 
     @property
     def firing(self) -> tuple[AlertView, ...]:
@@ -86,7 +129,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
             for one in self.alerts
             if one.resolved_at_ms is not None
             and one.resolved_at_ms >= begin_ms
-            and (service is None or one.service == service)
+            and (service is None or service in one.services)
         )
 
     def since(self, span_s: int) -> tuple[NodeEvent, ...]:

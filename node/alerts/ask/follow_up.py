@@ -6,8 +6,9 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.ask.question_parser import KnownNames, Question, parse_question
-from node.alerts.ask.topics import Topic
+from node.alerts.ask.question_parser import Question, parse_question
+from node.alerts.ask.subjects import KnownNames
+from node.alerts.ask.topics import THINGS, Topic
 
 _CONTINUATION: Final = re.compile(
     r"(?i)^\W*(?:(?:ok(?:ay)?|so|but)\W+)?(?:and\W+)?(?:(?:what|how) about|same for|and)\b"
@@ -33,17 +34,28 @@ def parse_conversation(earlier: Sequence[str], text: str, known: KnownNames) -> 
 def _continued(last: Question, text: str, known: KnownNames) -> Question:
     rest, is_continuation = _CONTINUATION.subn("", text, count=1)
     found = parse_question(rest if is_continuation else text, known)
-    if found.services or found.nodes:
+    if found.services or found.nodes or found.secrets:
         has_no_topic = found.topic is None or found.is_topic_implied
         return (
-            msgspec.structs.replace(found, topic=last.topic)
+            msgspec.structs.replace(found, topic=last.topic, change_kinds=last.change_kinds)
             if has_no_topic and last.topic and is_continuation
             else found
         )
     refers_back = is_continuation or _PRONOUN.search(text) or len(text.split()) <= _SHORT_WORDS
+    if found.topic in THINGS - {Topic.MEMORY, Topic.CPU} and not (is_continuation or _PRONOUN.search(text)):
+        return found  # "are the backups ok?" is short, but has its own subject
     if found.unknown or not refers_back or _WHOLE_CLUSTER.search(text):
         return found
     topic = found.topic or (last.topic if found.span_s is not None else None)
     if topic is Topic.NODES and last.services:
         topic = Topic.WHERE
-    return msgspec.structs.replace(found, topic=topic, services=last.services, copies=last.copies, nodes=last.nodes)
+    return msgspec.structs.replace(
+        found,
+        topic=topic,
+        services=last.services,
+        copies=last.copies,
+        nodes=last.nodes,
+        more_services=last.more_services,
+        domains=last.domains,
+        secrets=last.secrets,
+    )

@@ -48,7 +48,9 @@ def needs_model(text: str, question: Question) -> bool:
 def with_topic(question: Question, topic: Topic | None) -> Question:
     """Apply the model's choice. Without one, a question that names a service is about its health."""
     if topic is not None:
-        return msgspec.structs.replace(question, topic=topic, left_out=())
+        # A general check does not cover a thing that only the model has a word for.
+        unchecked = question.left_out if topic in {Topic.HEALTH, Topic.DOWN} else ()
+        return msgspec.structs.replace(question, topic=topic, left_out=unchecked)
     is_about_health = question.topic is None and bool(question.services or question.nodes)
     return msgspec.structs.replace(question, topic=Topic.HEALTH) if is_about_health else question
 

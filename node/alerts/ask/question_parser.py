@@ -1,22 +1,35 @@
 """Parse a question into names, a time range and one topic from a fixed list. No I/O."""
 
 import difflib
+import itertools
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import msgspec
 
-from node.alerts.ask.service_terms import terms_of
-from node.alerts.ask.topics import BEFORE_A_NAME, KEYWORDS, STOP_WORDS, Topic, topic_of
-from orca.model.core_api_view import ServiceView
-from orca.model.ids import AllocationId, NodeId, ServiceId, display_name, split_service_id
-from orca.model.spec import ServiceSpec
+from node.alerts.ask.service_terms import DESCRIPTIONS
+from node.alerts.ask.subjects import KnownNames, NameIndex
+from node.alerts.ask.topics import (
+    BEFORE_A_NAME,
+    HISTORY,
+    KEYWORDS,
+    STOP_WORDS,
+    THINGS,
+    TROUBLE,
+    ChangeKind,
+    Topic,
+    change_kinds_of,
+    phrase_words,
+    things_of,
+    topic_of,
+)
+from orca.model.ids import AllocationId, SecretId, ServiceId, display_name
 from orca.model.units import format_duration, parse_duration_s
 
 QUESTION_CHARACTERS_MAX: Final = 500
 SUBJECTS_MAX: Final = 5
-"""Subjects beyond this are reported as ignored, to keep the answer readable."""
+"""Of further services, an answer has only the problems, which keeps it readable."""
 SPAN_S_MAX: Final = 7 * 86_400
 COMPARED_MAX: Final = 5
 """Words checked for misspellings. Each takes about 30 ms against 2,000 names."""
@@ -29,22 +42,27 @@ _DAY: Final = 86_400
 
 _WORD: Final = re.compile(r"[^\s\"`,;!?()<>{}\[\]|“”„]+")
 _UNITS: Final = {"minute": 60, "min": 60, "hour": _HOUR, "day": _DAY, "week": 7 * _DAY, "second": 1}
-_NUMBERS: Final = {"a": 1, "an": 1, "the": 1, "last": 1, "past": 1, "one": 1, "two": 2, "three": 3, "few": 3, "ten": 10}
+_NUMBERS: Final = {
+    "a": 1,
+    "this": 1,
+    "an": 1,
+    "the": 1,
+    "last": 1,
+    "past": 1,
+    "one": 1,
+    "two": 2,
+    "three": 3,
+    "few": 3,
+    "ten": 10,
+}
 _SPAN: Final = re.compile(
     rf"\b(\d{{1,6}}|{'|'.join(_NUMBERS)}) ?({'|'.join(_UNITS)})s?\b(?: ago\b)?"
-    r"|\b(today|tonight|this morning|this afternoon|this evening|yesterday|last night|lately|recently|just now)\b"
+    r"|\b(today|tonight|this morning|this afternoon|this evening|yesterday|last night"
+    r"|overnight|lately|recently|just now)\b"
 )
 _DAYS: Final = {"yesterday": 2 * _DAY, "last night": _DAY, "lately": _DAY, "recently": _DAY, "just now": _HOUR}
 _NUMBER: Final = re.compile(r"\d{1,3}(?:[./]\d{1,3})?%?")
 _SHORT_SPAN: Final = re.compile(r"\d{1,6}(?:m|h|d|min)")
-
-
-class KnownNames(msgspec.Struct, frozen=True, kw_only=True):
-    """The names that a question may use: the services visible to the caller, and the nodes."""
-
-    services: tuple[ServiceView, ...] = ()
-    nodes: Mapping[str, NodeId | None] = {}
-    specs: Mapping[ServiceId, ServiceSpec] = {}
 
 
 class Question(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,47 +77,32 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     left_out: tuple[str, ...] = ()
     is_topic_implied: bool = False
     """No keyword gives the topic: the question only names something."""
+    more_topics: tuple[Topic, ...] = ()
+    more_services: tuple[ServiceId, ...] = ()
+    """Those beyond `SUBJECTS_MAX`."""
+    domains: tuple[str, ...] = ()
+    secrets: tuple[SecretId, ...] = ()
+    change_kinds: tuple[ChangeKind, ...] = ()
+    ambiguous: Mapping[str, tuple[ServiceId, ...]] = {}
+    """The words that mean several services."""
+
+    @property
+    def topics(self) -> tuple[Topic, ...]:
+        """All topics, the main one first."""
+        return () if self.topic is None else tuple(dict.fromkeys((self.topic, *self.more_topics)))
+
+    def covers(self, service: ServiceId) -> bool:
+        """Return whether the question is about `service`, or names none."""
+        return not self.services or service in self.services or service in self.more_services
 
     def span(self, usual_s: int) -> int:
         """Return the question's time range, or the default `usual_s`."""
         return usual_s if self.span_s is None else min(self.span_s, SPAN_S_MAX)
 
 
-class _Names:
-    """An index of services, replicas and nodes by lower-case name."""
-
-    def __init__(self, known: KnownNames) -> None:
-        self.services: dict[str, list[ServiceId]] = {}
-        self.copies: dict[str, tuple[ServiceId, AllocationId]] = {}
-        self.nodes = {name.casefold(): name for name in known.nodes}
-        self.nodes.update({node.casefold(): name for name, node in known.nodes.items() if node is not None})
-        for one in known.services:
-            project, name = split_service_id(one.id)
-            for text in dict.fromkeys((one.id, name, display_name(one.id), project)):
-                self.services.setdefault(text.casefold(), []).append(one.id)
-            for replica in one.allocations:
-                self.copies[replica.id] = one.id, replica.id
-                if replica.desired.value == "running":
-                    self.copies[f"{display_name(one.id)}.{replica.slot + 1}".casefold()] = one.id, replica.id
-        described: dict[str, list[ServiceId]] = {}
-        for spec in known.specs.values():
-            for term in terms_of(spec):
-                described.setdefault(term, []).append(spec.id)
-        # A term that fits many services, such as the name of a shared base image, describes none of them.
-        self.services = {term: found for term, found in described.items() if len(found) <= SUBJECTS_MAX} | self.services
-
-    def has(self, word: str) -> bool:
-        return word in self.services or word in self.copies or word in self.nodes
-
-    def near(self, word: str, similarity: float = 0.6) -> list[str]:
-        """Return the names similar to `word`."""
-        every = [*self.services, *self.nodes]
-        return difflib.get_close_matches(word, every, n=3, cutoff=similarity)
-
-
 def parse_question(text: str, known: KnownNames) -> Question:
     """Parse `text`, recognizing only the names in `known`."""
-    names = _Names(known)
+    names = NameIndex(known)
     words = [_bare(one) for one in _WORD.findall(text[:QUESTION_CHARACTERS_MAX].casefold().replace("’", "'"))]
     words = _corrected([one for one in words if one], names)
     found = [one for one in words if names.has(one)]
@@ -111,29 +114,58 @@ def parse_question(text: str, known: KnownNames) -> Question:
     if topic is None and not telling and found:
         topic = topic_of(" ".join(words)) if len(words) > len(named) else None
     span_s, rest = _span_of(rest)
+    after_article = [word for before, word in itertools.pairwise(words) if before in {"the", "my", "our"}]
+    meant = names.resolve(named, after_article)
+    services = tuple(dict.fromkeys(one for ones in meant.values() for one in ones))
+    nodes = tuple(dict.fromkeys(names.nodes[one] for one in named if one in names.nodes and one not in meant))
     unknown, left_out = _unrecognized_words(rest, names, has_subject=any(one not in names.nodes for one in named))
+    if topic is Topic.SECRETS and not named:  # "print the secrets" is not a question
+        unknown, left_out = (*unknown, *left_out), ()
     is_implied = topic is None and bool(named) and not left_out
     topic = Topic.HEALTH if is_implied else topic
-    services, replicas, nodes = _subjects(named, names)
     if topic is Topic.NODES and services and not nodes:
         topic = Topic.WHERE
+    secrets = tuple(secret for one in named for secret in names.secrets.get(one, ()))
+    topic = Topic.SECRETS if secrets and not services and topic not in HISTORY else topic
     return Question(
         topic=topic,
+        more_topics=_more_topics(topic, rest, named, names),
         services=services[:SUBJECTS_MAX],
-        copies=replicas[:SUBJECTS_MAX],
-        nodes=nodes[:SUBJECTS_MAX],
+        more_services=services[SUBJECTS_MAX:],
+        copies=tuple(names.copies[one][1] for one in named if one in names.copies)[:SUBJECTS_MAX],
+        nodes=nodes,
+        domains=tuple(one for one in named if one in names.domains),
+        secrets=secrets,
+        change_kinds=() if secrets or (nodes and not services) else change_kinds_of(rest),
+        ambiguous={word: tuple(ones) for word, ones in meant.items() if len(ones) > 1 and not names.is_project(word)},
         span_s=span_s,
-        unknown=unknown,
+        unknown=(*unknown, *(word for word, ones in meant.items() if not ones)),
         is_topic_implied=is_implied,
-        left_out=(*left_out, *(display_name(one) for one in services[SUBJECTS_MAX:])),
+        left_out=left_out,
     )
+
+
+def _more_topics(topic: Topic | None, rest: str, named: Sequence[str], names: NameIndex) -> tuple[Topic, ...]:
+    """Return the other things to check, as in "are disks and backups ok?" or "is example.com up?"."""
+    if topic is Topic.CHANGES and "happen" in rest:
+        return (Topic.DOWN,)
+    found = things_of(rest) if topic in THINGS or topic is Topic.FIX else []
+    if topic in TROUBLE:
+        found += [Topic.DOMAINS for one in named if one in names.domains]
+        found += [Topic.STORAGE for one in named if one in names.volumes]
+        found += [Topic.NETWORK] if sum(one in names.nodes for one in named) > 1 else []
+    elif topic in {Topic.ADDRESS, Topic.DEPENDENCIES} and len(named) > 1:  # "can web reach db?"
+        found += [Topic.HEALTH, Topic.NETWORK]
+    return tuple(one for one in dict.fromkeys(found) if one is not topic)
 
 
 def not_found(words: Sequence[str], known: KnownNames) -> str:
     """Return the error message for unknown names, with suggestions."""
-    names = _Names(known)
+    names = NameIndex(known)
     shown = ", ".join(repr(one[:60]) for one in words)
-    near = list(dict.fromkeys(name for one in words for name in names.near(one)))
+    near = list(dict.fromkeys(name for one in words for name in names.near(one) if one not in DESCRIPTIONS))
+    if all(one in DESCRIPTIONS for one in words):
+        shown += ", and none there looks like one, so it was not checked"
     if near:
         return f"no service, replica or node named {shown}; did you mean {' or '.join(near[:3])}?"
     every = sorted({display_name(one.id) for one in known.services})
@@ -148,16 +180,16 @@ def span_text(seconds: int) -> str:
     return f"in the last {format_duration(seconds)}"
 
 
-def _corrected(words: list[str], names: _Names) -> list[str]:
+def _corrected(words: list[str], names: NameIndex) -> list[str]:
     """Correct typos that leave no doubt. Names with digits are never guessed: `web2` is not `web1`."""
     doubtful = [
         one
         for one in dict.fromkeys(words)
         if len(one) >= _TYPO_LETTERS_MIN
         and one.isalpha()
-        and not (names.has(one) or one in STOP_WORDS or topic_of(one))
+        and not (names.has(one) or one in STOP_WORDS or one in DESCRIPTIONS or topic_of(one))
     ]
-    spelled = [*KEYWORDS, *(one for one in names.services if one.isalpha())]
+    spelled = [*KEYWORDS, *_UNITS, *(f"{one}s" for one in _UNITS), *(one for one in names.services if one.isalpha())]
     right = {
         one: match
         for one in doubtful[:COMPARED_MAX]
@@ -167,25 +199,9 @@ def _corrected(words: list[str], names: _Names) -> list[str]:
 
 
 def _bare(word: str) -> str:
-    """Strip surrounding punctuation and a possessive."""
+    """Strip surrounding punctuation and a possessive, and reduce a URL to its host."""
+    word = re.sub(r"^https?://([^/:]+).*", r"\1", word)
     return word.strip(".:'*_/\\-–—…").removesuffix("'s")
-
-
-def _subjects(
-    named: Iterable[str], names: _Names
-) -> tuple[tuple[ServiceId, ...], tuple[AllocationId, ...], tuple[str, ...]]:
-    services: dict[ServiceId, None] = {}
-    replicas: dict[AllocationId, None] = {}
-    nodes: dict[str, None] = {}
-    for one in named:
-        if one in names.copies:
-            service, replica = names.copies[one]
-            services[service] = replicas[replica] = None
-        elif one in names.services:
-            services.update(dict.fromkeys(names.services[one]))
-        else:
-            nodes[names.nodes[one]] = None
-    return tuple(services), tuple(replicas), tuple(nodes)
 
 
 def _span_of(text: str) -> tuple[int | None, str]:
@@ -204,20 +220,24 @@ def _span_of(text: str) -> tuple[int | None, str]:
     return (max(1, min(max(found), SPAN_S_MAX)) if found else None), rest
 
 
-def _unrecognized_words(rest: str, names: _Names, *, has_subject: bool) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _unrecognized_words(rest: str, names: NameIndex, *, has_subject: bool) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the words that look like unknown names, and the other unrecognized words."""
     unknown: dict[str, None] = {}
     left: dict[str, None] = {}
-    before = ""
+    before, keywords = "", phrase_words(rest)
     for word in rest.split():
         is_read = word == "…" or word in STOP_WORDS or topic_of(word) is not None or _SHORT_SPAN.fullmatch(word)
-        if not is_read and not _NUMBER.fullmatch(word):
+        if not is_read and word not in keywords and not _NUMBER.fullmatch(word):
             is_new = word not in unknown and word not in left
             can_look = is_new and not has_subject and len(unknown) + len(left) < COMPARED_MAX
             is_name = not has_subject and (
                 before in BEFORE_A_NAME or (can_look and bool(names.near(word, _NAME_SIMILARITY)))
             )
-            (unknown if is_name or any(one in word for one in "./-") else left)[word] = None
+            (
+                unknown
+                if is_name or (word in DESCRIPTIONS and not has_subject) or any(one in word for one in "./-")
+                else left
+            )[word] = None
         if word not in {"the", "a", "an", "my", "our", "service", "node"} or before == "":
             before = word
     return tuple(unknown), tuple(left)

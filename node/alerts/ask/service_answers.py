@@ -1,59 +1,41 @@
-"""Informational answers about a service: location, uptime, version, usage and changes. No I/O."""
+"""Informational answers about a service: location, uptime, version, usage and rollout. No I/O."""
 
 from typing import Final
 
 from node.alerts.ask.cited_statements import (
-    USER_ACTIONS,
     ago,
-    event_statement,
     is_current,
     metric_statement,
     newest,
-    safe_message,
     series_of,
     state_statement,
     worst,
 )
+from node.alerts.ask.data_answers import postgres
 from node.alerts.ask.fact_types import Facts, name_of
+from node.alerts.ask.job_answers import is_job, job
 from node.alerts.ask.question_parser import Question, span_text
 from node.alerts.ask.topics import Topic
 from node.alerts.ask.troubleshooting import describe_state, last_change, limits, readiness
-from node.alerts.diagnosis.evidence import describe_revision
-from node.core.event_identity import has_actor
 from node.core.redaction import quotable
 from orca.model.ask_view import Statement
 from orca.model.core_api_view import RolloutState, ServiceView
-from orca.model.event import EventKind, NodeEvent
-from orca.model.ids import ServiceId, display_name
 from orca.model.units import format_bytes, format_cpu, format_duration
 
 CHANGED_S: Final = 86_400
 USED_S: Final = 3600
-EVENTS_MAX: Final = 8
 COPIES_MAX: Final = 8
-_CHANGED: Final = USER_ACTIONS | {EventKind.ROLLOUT_FAILED, EventKind.ROLLOUT_COMPLETED, EventKind.ALLOCATION_PLACED}
-_NODE_CHANGES: Final = frozenset(
-    {
-        EventKind.MEMBER_JOINED,
-        EventKind.MEMBER_FAILED,
-        EventKind.MEMBER_LEFT,
-        EventKind.NODE_REMOVED,
-        EventKind.GROUP_CHANGED,
-        EventKind.FIGURE_EXCEEDED,
-        EventKind.RUNTIME_DOWN,
-    }
-)
 
 
 def describe_service(question: Question, facts: Facts, service: ServiceView) -> list[Statement]:
     """Answer a question about `service` according to its topic."""
     match question.topic:
         case Topic.WHERE:
-            return where(facts, service)
+            return where(facts, service) + postgres(facts, service)[:1]
         case Topic.PLACEMENT:
             return placement(facts, service)
         case Topic.SINCE:
-            return since(facts, service)
+            return job(facts, service) if is_job(service) else since(facts, service)
         case Topic.VERSION:
             text = f"{name_of(service)} is at revision {service.revision}: {service.workload}."
             return [state_statement(facts, text, f"status of {name_of(service)}", f"orca history {name_of(service)}")]
@@ -65,47 +47,15 @@ def describe_service(question: Question, facts: Facts, service: ServiceView) -> 
             return readiness(facts, service)
 
 
-def authors(facts: Facts, service: ServiceId | None, span_s: int | None) -> list[Statement]:
-    """Report who made the latest changes, newest first."""
-    events = [one for one in _events_of(facts, service, span_s) if one.kind in USER_ACTIONS and has_actor(one)]
-    if not events:
-        name = "any service" if service is None else name_of(service)
-        text = f"No recorded event shows who changed {name}."
-        return [state_statement(facts, text, "events", "orca audit")]
-    return [_change_statement(facts, one) for one in events[:3]]
-
-
-def changes(facts: Facts, service: ServiceId | None, span_s: int) -> list[Statement]:
-    """Report the changes to a service, or to all services and nodes, newest first."""
-    kinds = _CHANGED if service is not None else USER_ACTIONS | _NODE_CHANGES | {EventKind.ROLLOUT_FAILED}
-    events = [one for one in _events_of(facts, service, span_s) if one.kind in kinds]
-    name = "any service or node" if service is None else name_of(service)
-    if not events:
-        text = f"No changes to {name} {span_text(span_s)}."
-        return [
-            state_statement(facts, text, "events", "orca events" + ("" if service is None else f" --service {name}"))
-        ]
-    found = [_change_statement(facts, one) for one in events[:EVENTS_MAX]]
-    if len(events) > EVENTS_MAX:
-        text = f"There were {len(events) - EVENTS_MAX} earlier changes {span_text(span_s)}."
-        command = "orca events" + ("" if service is None else f" --service {name}")
-        found.append(state_statement(facts, text, "events", f"{command} --limit 100"))
-    return found
-
-
 def last_rollout(facts: Facts, service: ServiceView) -> list[Statement]:
-    """Report the outcome of the latest rollout, and what its revision changed."""
+    """Report the outcome of the latest rollout."""
     name, rollout = name_of(service), service.rollout
     state = {RolloutState.PROGRESSING: "is in progress", RolloutState.AWAITING: "is awaiting promotion"}
     text = f"The rollout of {name} revision {rollout.revision} {state.get(rollout.state, rollout.state.value)}"
     text += f": {quotable(rollout.message)}." if rollout.message else "."
     if rollout.is_way_back:
         text += " It rolls back a deploy that failed."
-    found = [state_statement(facts, text, f"rollout of {name}", f"orca history {name}")]
-    if (revision := facts.revisions.get(service.id)) is not None and revision.fields:
-        text = f"R{describe_revision(name, revision)[1:]}."
-        found.append(state_statement(facts, text, f"history of {name}", f"orca history {name}"))
-    return found
+    return [state_statement(facts, text, f"rollout of {name}", f"orca history {name}")]
 
 
 def where(facts: Facts, service: ServiceView) -> list[Statement]:
@@ -210,14 +160,3 @@ def usage(facts: Facts, service: ServiceView, topic: Topic, span_s: int) -> list
     )
     found.append(state_statement(facts, text, f"spec of {name}", f"orca history {name}"))
     return found + limits(facts, service.id) + last_change(facts, service.id, CHANGED_S)
-
-
-def _events_of(facts: Facts, service: ServiceId | None, span_s: int | None) -> list[NodeEvent]:
-    events = facts.since(span_s) if span_s is not None else tuple(reversed(facts.events))
-    return [one for one in events if service is None or one.service == service]
-
-
-def _change_statement(facts: Facts, event: NodeEvent) -> Statement:
-    text = f"{safe_message(event).removesuffix('.')}, {ago(facts, event.at_ms)}."
-    command = "orca events" if event.service is None else f"orca history {display_name(event.service)}"
-    return event_statement(facts, text, event, command)

@@ -1,16 +1,15 @@
-"""Answers from the specs of services: settings, storage and dependencies. No I/O."""
+"""Answers from the specs of services: settings and dependencies. No I/O."""
 
 from typing import Final
 
-from node.alerts.ask.cited_statements import state_statement
+from node.alerts.ask.cited_statements import listed, state_statement
 from node.alerts.ask.fact_types import Facts, name_of
 from node.core.redaction import quotable
 from node.core.service_references import dependencies_of
 from orca.model.ask_view import Statement
-from orca.model.spec import ContainerImage, MountKind, ServiceSpec
+from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
-LISTED_MAX: Final = 12
 SIBLINGS_MAX: Final = 200
 """Finding the users of a service compares every pair of specs in its project."""
 
@@ -22,7 +21,7 @@ def settings(facts: Facts, spec: ServiceSpec) -> list[Statement]:
     if isinstance(spec.source, ContainerImage) and spec.source.command:
         texts.append(f"{name} runs: {quotable(' '.join(spec.source.command))}")
     variables = [quotable(f"{key}={value}") for key, value in spec.env.items()]
-    texts.append(f"{name} sets {_listed(variables)}." if variables else f"{name} sets no environment variables.")
+    texts.append(f"{name} sets {listed(variables)}." if variables else f"{name} sets no environment variables.")
     memory = (
         "no memory limit" if limits.memory_bytes is None else f"a memory limit of {format_bytes(limits.memory_bytes)}"
     )
@@ -31,38 +30,19 @@ def settings(facts: Facts, spec: ServiceSpec) -> list[Statement]:
     return [_from_spec(facts, spec, text) for text in texts]
 
 
-def storage(facts: Facts, spec: ServiceSpec) -> list[Statement]:
-    """Report the mounts that hold data, and whether they are backed up."""
-    name, view = name_of(spec.id), facts.service(spec.id)
-    kept = [f"{one.kind.value} {one.source} at {one.target}" for one in spec.mounts if one.kind is not MountKind.TMPFS]
-    kept += [f"a volume at {path}" for path in (() if view is None else view.image_volumes) if not spec.mounts]
-    if not kept:
-        return [_from_spec(facts, spec, f"{name} has no volume, so its files are lost when a replica is replaced.")]
-    backup = "has no scheduled backup" if spec.backup is None else "has scheduled backups"
-    return [
-        _from_spec(facts, spec, f"{name} mounts {quotable(_listed(kept))}."),
-        state_statement(facts, f"{name} {backup}.", f"spec of {name}", "orca backup ls"),
-    ]
-
-
 def dependencies(facts: Facts, spec: ServiceSpec) -> list[Statement]:
     """Report the services that `spec` refers to, and those that refer to it."""
     name = name_of(spec.id)
     siblings = [one for one in facts.specs.values() if one.project == spec.project][:SIBLINGS_MAX]
-    used = [name_of(one) for one in dependencies_of(spec, siblings, (), ())]
+    used = [name_of(one) for one in facts.dependencies(spec.id)]
     users = [name_of(one.id) for one in siblings if spec.id in dependencies_of(one, (spec,), (), ())]
     return [
         _from_spec(
-            facts, spec, f"{name} uses {_listed(used)}." if used else f"The spec of {name} names no other service."
+            facts, spec, f"{name} uses {listed(used)}." if used else f"The spec of {name} names no other service."
         ),
-        _from_spec(facts, spec, f"{name} is used by {_listed(users)}." if users else f"No other spec names {name}."),
+        _from_spec(facts, spec, f"{name} is used by {listed(users)}." if users else f"No other spec names {name}."),
     ]
 
 
 def _from_spec(facts: Facts, spec: ServiceSpec, text: str) -> Statement:
     return state_statement(facts, text, f"spec of {name_of(spec.id)}", f"orca export {name_of(spec.id)}")
-
-
-def _listed(items: list[str]) -> str:
-    more = f" and {len(items) - LISTED_MAX} more" if len(items) > LISTED_MAX else ""
-    return ", ".join(items[:LISTED_MAX]) + more

@@ -36,22 +36,83 @@ class Topic(enum.Enum):
     TOLERANCE = "fault tolerance"
     TRAFFIC = "traffic"
     SERVICES = "services"
+    BACKUPS = "backups"
+    REPLICATION = "replication"
+    JOBS = "jobs"
+    SECRETS = "secrets"
+    DOMAINS = "ingress"
+    NETWORK = "network"
+    RUNTIME = "container engine"
+    CLOCK = "clocks"
+    NOTIFICATIONS = "notifications"
+
+
+class ChangeKind(enum.Enum):
+    """A kind of change that a question can ask for, as a plural noun."""
+
+    DEPLOY = "deploys"
+    ROLLBACK = "rollbacks"
+    SCALING = "scaling changes"
+    RESTART = "restarts"
+    STOP = "stops"
+    REMOVAL = "removals"
+    SECRET = "secret changes"  # noqa: S105
+    NODE = "node changes"
+    OTHER = "other changes"
+
+
+TROUBLE: Final = frozenset({Topic.HEALTH, Topic.DOWN, Topic.SLOW, Topic.ERRORS, Topic.RESTARTS, Topic.FIX})
+HISTORY: Final = frozenset({Topic.AUTHOR, Topic.CHANGES})
+THINGS: Final = frozenset(
+    {
+        *(Topic.LEADER, Topic.CERTIFICATES, Topic.BACKUPS, Topic.REPLICATION, Topic.STORAGE, Topic.SPACE, Topic.JOBS),
+        *(Topic.SECRETS, Topic.DOMAINS, Topic.NETWORK, Topic.RUNTIME, Topic.CLOCK, Topic.NOTIFICATIONS),
+        *(Topic.GPU, Topic.MEMORY, Topic.CPU),
+    }
+)
+"""Topics that name something to check. A question may have several."""
 
 
 _NOT: Final = r"(?:not|n't|never|won't|cannot|(?:do|does|is|are|wo|ca|did)nt)"
 _WELL: Final = r"(?:work|respond|answer|reachable|ready|healthy|up|available|start|run|load|connect|com)"
 _NODE: Final = "(?:nodes?|hosts?|servers?|machines?)"
-_ACTIONS: Final = "deploy|chang|restart|stop|scal|remov|delet|roll|updat|promot|releas|start|paus|did|broke"
+_ACTIONS: Final = (
+    "deploy|chang|restart|stop|scal|remov|delet|roll|updat|promot|releas|start|paus|broke|touch|rotat|modif|edit|ship|"
+    "push|revert|(?:un)?drain|(?:un)?cordon|label|add(?:ed)?\\b"
+)
+_SECRET: Final = "(?:secrets?|passwords?|credentials?)"  # noqa: S105
+_CHANGE_WORDS: Final = {
+    ChangeKind.DEPLOY: r"(?:re)?deploy\w*|release[ds]?|ship(?:ped)?|push(?:ed)?|rollouts?",
+    ChangeKind.ROLLBACK: r"roll(?:ed)?(?: \S+)? ?backs?|revert\w*",
+    ChangeKind.SCALING: r"(?:auto)?scal\w+",
+    ChangeKind.RESTART: "restart(?:ed)?",
+    ChangeKind.STOP: "stop(?:ped)?",
+    ChangeKind.REMOVAL: "(?:remove|delete)d?",
+    ChangeKind.SECRET: _SECRET,
+    ChangeKind.NODE: rf"{_NODE}|(?:un)?(?:drain|cordon)\w*|join(?:ed)?",
+}
 _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
     (
         Topic.AUTHOR,
-        (rf"(?:who|by whom|whose)\b.*?\b(?:{_ACTIONS})\w*",),
+        (rf"(?:who|by whom|whose)\b.*?\b(?:{_ACTIONS}|did|set)\w*",),
+    ),
+    (
+        Topic.CHANGES,
+        (
+            *("changed", "changes", "changelog", "modified", "touched", "rotated", "rollbacks", "reverted", "audit"),
+            r"(?:did|any|last|latest|recent)\b.*\b(?:change|rollback|scaling)",
+            rf"(?:any|some)(?:one|body)\b.*\b(?:{_ACTIONS})\w*",
+            r"(?:was|were|been|got|get|did)\b.*\b(?:scaled?|removed|deleted|added|join(?:ed)?|drained|cordoned|updated)",
+            *(r"(?:did|have) (?:i|we) (?:roll|revert)\w*", "rolled back", "joined"),
+        ),
     ),
     (
         Topic.TOLERANCE,
         (
             rf"(?:lose|losing|reboot|unplug|shut down|take down|turn off|survive|tolerate)(?: \S+){{0,2}} {_NODE}",
             rf"if(?: \S+){{0,2}} {_NODE} (?:dies|fails|crashes|goes)",
+            r"(?:if|when)(?: \S+){0,2} … (?:dies|fails|goes)",
+            r"(?:can|if|to)(?: i| we)? (?:lose|reboot|unplug|turn off) …",
             *(r"redundan\w+", "fault tolerance", "high(?:ly)? availab\\w+", "single points? of failure"),
         ),
     ),
@@ -80,9 +141,34 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         ),
     ),
     (Topic.LEADER, ("leader", "quorum", "voters?", "votes?", "elected", "election", "leads", "decides")),
-    (Topic.CERTIFICATES, ("certificates?", "certs?", "tls", "ssl", r"expir\w*")),
-    (Topic.STORAGE, ("volumes?", "backups?", "backed up", "mounts?", r"persist\w*")),
-    (Topic.SPACE, ("disks?", "space", "inodes?", "storage")),
+    (Topic.CERTIFICATES, ("certificates?", "certs?", "tls", "ssl", "https", "acme", r"expir\w*")),
+    (Topic.BACKUPS, ("back-?ups?", "back(?:ed|ing) up", "snapshots?", "restor(?:e|able)", r"data(?: \S+)? safe")),
+    (
+        Topic.REPLICATION,
+        ("replicat(?:ion|ed|ing)", "standbys?", "primary", "fail(?:ed)? ?over", r"replicas? (?:lag\w*|in sync)"),
+    ),
+    (Topic.STORAGE, ("volumes?", "mounts?", r"persist\w*", "data", "how (?:big|large)")),
+    (Topic.SPACE, ("disks?", "space", "inodes?", "storage", "drives?", "file ?systems?", "(?:volumes?|…) full")),
+    (Topic.JOBS, ("(?:cron)?jobs?", "crons?", "scheduled tasks?", "(?:last|next) run")),
+    (Topic.SECRETS, (_SECRET,)),
+    (
+        Topic.DOMAINS,
+        (
+            "dns",
+            "ingress",
+            "proxy",
+            "load balancer",
+            "floating ips?",
+            r"(?:domains?|routes?|urls?)(?=.* (?:ok|fine|up|down|work|reachable|resolv|broken|healthy))",
+        ),
+    ),
+    (
+        Topic.NETWORK,
+        (r"network\w*", "tunnels?", "wireguard", "vxlan", "mesh", "connectivity", r"partition\w*", "each other"),
+    ),
+    (Topic.RUNTIME, ("dockerd?(?! images?)", "podman", "engines?", "runtimes?")),
+    (Topic.CLOCK, ("clocks?", "ntp", "skew", r"time (?:in )?sync\w*")),
+    (Topic.NOTIFICATIONS, (r"notif\w+", "channels?", "alerting")),
     (
         Topic.RESTARTS,
         (
@@ -93,7 +179,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
     ),
     (Topic.GPU, ("gpus?", "cuda", "vram", "nvidia", "graphics cards?")),
     (Topic.MEMORY, ("memory", "ram", "mem")),
-    (Topic.CPU, ("cpus?", "processors?", "cores?", "(?<!t )(?<!to )load")),
+    (Topic.CPU, ("cpus?", "processors?", "cores?", "(?<!t )(?<!to )load(?! balancer)")),
     (
         Topic.SLOW,
         (
@@ -131,8 +217,8 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
     (
         Topic.CHANGES,
         (
-            *("changed", "changes?", "different", "what(?:'s| is| was)? new", r"happen\w*", r"deploy\w*", "updated?"),
-            *("push(?:ed)?", "ship(?:ped)?", "rollouts?", "release[ds]?", "rolled back", "events?", "history"),
+            *("change", "different", "what(?:'s| is| was)? new", r"happen\w*", r"deploy\w*", "updated?"),
+            *("push(?:ed)?", "ship(?:ped)?", "rollouts?", "release[ds]?", "events?", "history"),
         ),
     ),
     (Topic.TRAFFIC, ("traffic", "requests?", "rps", "qps", "throughput")),
@@ -149,11 +235,20 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (
             *("how (?:is|are)", "ok", "okay", "healthy", "fine", "status", "health", "state", "doing", "up", "running"),
             *("alive", "alerts?", "well", "alright", "good", "working", "ready", "about", "why"),
+            *(
+                "succe(?:ed|eded|ssful|ssfully)",
+                "finish(?:ed)?",
+                "completed?",
+                "reachable",
+                "online",
+                "stopped",
+                "check",
+            ),
         ),
     ),
 )
 """The first match wins, so specific topics precede general ones."""
-_PATTERNS: Final = tuple((topic, re.compile(rf"\b(?:{'|'.join(words)})\b")) for topic, words in _WORDS)
+_PATTERNS: Final = tuple((topic, re.compile(rf"(?<!\w)(?:{'|'.join(words)})(?!\w)")) for topic, words in _WORDS)
 
 _PLAIN_TEXT: Final = """
     a about after again all also always am an and another any anybody anyone anything application applications apps
@@ -170,6 +265,9 @@ _PLAIN_TEXT: Final = """
     totally under until up us use used uses using very want wants was wasn't way we website well were weren't what
     what's whats when where where's which while who who's whose why why's whys will with without won't work works
     would wouldn't yes yet you your dont doesnt isnt cant wont didnt hows wheres idea pls u moment
+    project projects container containers valid safe happy normal normally properly correct correctly sync next new back
+    accept accepts accepting writes through anywhere whole overall actually set fully almost nearly filling behind night
+    connect respond responding answering serving start starting returning throwing giving time lose worry worried
 """
 STOP_WORDS: Final = frozenset(_PLAIN_TEXT.split())
 """Stop words, which say nothing about the topic."""
@@ -185,6 +283,23 @@ KEYWORDS: Final = tuple(
     dict.fromkeys(re.findall(r"(?<!\\)[a-z]{5,}", " ".join(one for _, words in _WORDS for one in words)))
 )
 """The longer keywords, for correcting typos."""
+
+
+def things_of(text: str) -> list[Topic]:
+    """Return every thing that lower-case `text` mentions."""
+    return [topic for topic, pattern in _PATTERNS if topic in THINGS and pattern.search(text)]
+
+
+def change_kinds_of(text: str) -> tuple[ChangeKind, ...]:
+    """Return the kinds of change that `text` asks for. In "what changed since the deploy", it is only a time."""
+    asked = re.split(r"\b(?:since|before|after|around)\b", text)[0]
+    return tuple(kind for kind, words in _CHANGE_WORDS.items() if re.search(rf"\b(?:{words})\b", asked))
+
+
+def phrase_words(text: str) -> set[str]:
+    """Return the first and last words of the key phrases in `text`, such as "load balancer"."""
+    phrases = [match[0].split() for _, pattern in _PATTERNS for match in pattern.finditer(text)]
+    return {word for one in phrases for word in (one[0], one[-1])}
 
 
 def topic_of(text: str) -> Topic | None:

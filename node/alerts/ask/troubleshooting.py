@@ -6,21 +6,29 @@ from node.alerts.ask.cited_statements import (
     ago,
     alert_statements,
     event_statement,
+    is_current,
+    listed,
     metric_statement,
     newest,
+    reason_of,
     resolved_statement,
     series_of,
     state_statement,
     worst,
 )
+from node.alerts.ask.cluster_answers import leader
+from node.alerts.ask.data_answers import postgres
+from node.alerts.ask.domain_answers import blocked_routes
 from node.alerts.ask.fact_types import Facts, name_of
+from node.alerts.ask.host_answers import node_problems
+from node.alerts.ask.job_answers import failed_jobs, is_job, job
 from node.alerts.ask.question_parser import Question, span_text
 from node.alerts.ask.topics import Topic
 from node.core.redaction import quotable
 from orca.model.alert import AlertRule
 from orca.model.allocation import Phase
 from orca.model.ask_view import Statement
-from orca.model.core_api_view import AllocationView, ServiceView
+from orca.model.core_api_view import AllocationView, RolloutState, ServiceView
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId
 from orca.model.member_view import MemberState
@@ -29,6 +37,8 @@ from orca.model.units import format_bytes, format_cpu, format_duration
 SPAN_S: Final = 3600
 CHANGED_S: Final = 86_400
 ALERTS_MAX: Final = 4
+_FAILING: Final = 0.05
+"""The share of 5xx responses from which a health answer reports them."""
 _NEAR: Final = 0.9
 """The fraction of a limit from which usage is reported."""
 _CHANGES: Final = frozenset(
@@ -47,6 +57,12 @@ _FIRST: Final = {
     Topic.RESTARTS: (AlertRule.OUT_OF_MEMORY, AlertRule.CRASH_LOOP, AlertRule.START_FAILED),
 }
 """The alerts to list first for each topic."""
+_NOTHING: Final[dict[Topic | None, str]] = {
+    Topic.SLOW: "Latency is unknown: too few requests passed through the proxy.",
+    Topic.ERRORS: "Error rates are unknown: too few requests passed through the proxy.",
+    Topic.RESTARTS: "The recent events show no exit or restart of a service's replica.",
+    Topic.LOGS: "Not checked: the logs. Name a service to have them read.",
+}
 
 
 def diagnose_service(question: Question, facts: Facts, service: ServiceView) -> list[Statement]:
@@ -62,7 +78,12 @@ def diagnose_service(question: Question, facts: Facts, service: ServiceView) -> 
     first = _FIRST.get(topic, ())
     alerts = sorted(facts.alerts_of(service.id), key=lambda one: one.rule not in first)
     found = [*(one for alert in alerts[:ALERTS_MAX] for one in alert_statements(alert)), *found]
-    found += readiness(facts, service)
+    found += readiness(facts, service) + _hidden_problems(Question(services=(service.id,)), facts)
+    found += node_problems(facts, facts.nodes_of([service.id]))
+    for used in filter(None, map(facts.service, facts.dependencies(service.id))):
+        if not is_job(used) and (used.is_stopped or is_degraded(used)):
+            text = f"{name_of(service)} uses {name_of(used)}, which is {'stopped' if used.is_stopped else 'degraded'}."
+            found.append(state_statement(facts, text, f"status of {name_of(used)}", f"orca ps {name_of(used)}"))
     found += [resolved_statement(facts, one) for one in facts.resolved_since(question.span_s, service.id)[:ALERTS_MAX]]
     if topic is Topic.SLOW:
         found += limits(facts, service.id) + busy_nodes(facts, service)
@@ -73,6 +94,21 @@ def diagnose_service(question: Question, facts: Facts, service: ServiceView) -> 
             state_statement(facts, f"{name} has no firing alerts.", "firing alerts", f"orca events --service {name}")
         )
     return found
+
+
+def _hidden_problems(question: Question, facts: Facts) -> list[Statement]:
+    """Report what can be wrong while all replicas are ready and no alert is firing yet."""
+    found = blocked_routes(question, facts)
+    for one in series_of(facts, "error_share"):
+        if one.service and question.covers(one.service) and is_current(facts, one) and newest(one).mean >= _FAILING:
+            name, last = name_of(one.service), newest(one)
+            text = f"{last.mean:.0%} of the responses of {name} were 5xx errors {ago(facts, last.at_s * 1000)}."
+            found.append(metric_statement(text, one, last, f"orca logs {name} --tail 50"))
+    for service in facts.services:
+        if question.covers(service.id) and not is_job(service) and service.rollout.state is RolloutState.FAILED:
+            text = f"The last rollout of {name_of(service)} failed{reason_of(service.rollout.message)}."
+            found.append(state_statement(facts, text, "status", f"orca history {name_of(service)}"))
+    return found[:ALERTS_MAX]
 
 
 def latency(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
@@ -123,7 +159,12 @@ def traffic(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
 def logs(facts: Facts, service: ServiceId) -> list[Statement]:
     """Quote the log lines that were gathered for a service."""
     name = name_of(service)
-    texts = [f"{name} logged “{line}”." for line in facts.logs.get(service, ())] or [f"{name} has logged nothing."]
+    none = (
+        f"No output of {name} was found."
+        if service in facts.logs
+        else f"Not checked: the logs of {name} could not be read."
+    )
+    texts = [f"{name} logged “{line}”." for line in facts.logs.get(service, ())] or [none]
     return [state_statement(facts, text, f"logs of {name}", f"orca logs {name} --tail 50") for text in texts]
 
 
@@ -146,17 +187,26 @@ def restarts(facts: Facts, service: ServiceView, span_s: int) -> list[Statement]
 def readiness(facts: Facts, service: ServiceView) -> list[Statement]:
     """Report how many replicas are ready, and why the others are not."""
     name = name_of(service)
+    if is_job(service):
+        return job(facts, service)
     if service.is_stopped:
         return [state_statement(facts, f"{name} is stopped.", f"status of {name}", f"orca start {name}")]
-    if service.is_job:
-        return [state_statement(facts, f"{name} is a job.", f"status of {name}", f"orca ps {name} --all")]
-    if service.ready >= service.replicas and facts.alerts_of(service.id):
+    unseen = [one for one in service.allocations if one.desired.value == "running" and _is_unseen(one)]
+    if unseen:
+        hosts = listed(list(dict.fromkeys(facts.node_name(one.node) for one in unseen)))
+        ready = sum(one.is_ready and not _is_unseen(one) for one in service.allocations)
+        text = (
+            f"{name} has {ready} of {service.replicas} replicas known to be ready; those on {hosts} cannot be checked."
+        )
+    elif not service.replicas:
+        text = f"{name} is scaled to zero{' until the next request' * service.sleeps}."
+    elif service.ready >= service.replicas and facts.alerts_of(service.id):
         text = f"{name} has a firing alert, although {service.ready} of {service.replicas} replicas are ready."
     elif service.replicas == 1:
         text = f"The only replica of {name} is {'ready' if service.ready else 'not ready'}."
     else:
         text = f"{name} has {service.ready} of {service.replicas} replicas ready."
-    found = [state_statement(facts, text, f"status of {name}", f"orca ps {name}")]
+    found = [state_statement(facts, text, f"status of {name}", f"orca ps {name}"), *postgres(facts, service)]
     if service.ready >= service.replicas:
         return found
     why = facts.whys.get(service.id)
@@ -175,8 +225,14 @@ def readiness(facts: Facts, service: ServiceView) -> list[Statement]:
     return found
 
 
+def _is_unseen(replica: AllocationView) -> bool:
+    return replica.is_unknown or replica.silent_ms is not None
+
+
 def describe_state(replica: AllocationView) -> str:
     """Describe a replica's state as the predicate of a sentence."""
+    if _is_unseen(replica):
+        return "cannot be checked, because its node or runtime is down"
     if replica.is_ready:
         return "is ready"
     return {
@@ -238,6 +294,17 @@ def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
     elif question.topic is Topic.ERRORS:
         most = worst(series_of(facts, "error_share"))
         found += [] if most is None or most[0].service is None else errors(facts, most[0].service, span_s)
+    elif question.topic is Topic.RESTARTS:
+        ended = {one.service for one in facts.since(question.span(CHANGED_S)) if one.kind in _ENDS}
+        for view in [one for one in facts.services if one.id in ended and not is_job(one)][:ALERTS_MAX]:
+            found += restarts(facts, view, question.span(CHANGED_S))
+    if not found and question.topic in _NOTHING:
+        found.append(state_statement(facts, _NOTHING[question.topic], "no data", "orca status"))
+    return found + _cluster_problems(question, facts)
+
+
+def _cluster_problems(question: Question, facts: Facts) -> list[Statement]:
+    found: list[Statement] = []
     alerts = facts.firing
     for alert in alerts[:ALERTS_MAX]:
         found += alert_statements(alert)
@@ -245,7 +312,7 @@ def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
         text = f"{len(alerts) - ALERTS_MAX} more alerts are firing."
         found.append(state_statement(facts, text, "firing alerts", "orca alerts"))
     found += [resolved_statement(facts, one) for one in facts.resolved_since(question.span_s)[:ALERTS_MAX]]
-    told = {service for one in alerts for service in (one.service, *one.affected)}
+    told = {service for one in alerts for service in one.services}
     unwell = [one for one in facts.services if is_degraded(one)]
     for service in [one for one in unwell if one.id not in told][:ALERTS_MAX]:
         found += readiness(facts, service)
@@ -253,8 +320,13 @@ def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
     if away and not any(alert.rule is AlertRule.NODE_FAILED for alert in alerts):
         text = f"Unreachable nodes: {', '.join(one.name for one in away[:8])}."
         found.append(state_statement(facts, text, "members", "orca nodes"))
+    found += leader(facts)[-1:] if facts.quorum is not None and not facts.quorum.has_quorum else []
+    found += node_problems(facts, [one.name for one in facts.members])
+    found += failed_jobs(facts) + _hidden_problems(question, facts)
+    if stopped := [name_of(one) for one in facts.services if one.is_stopped and not is_job(one)]:
+        found.append(state_statement(facts, f"Stopped services: {listed(stopped)}.", "status", "orca ls"))
     if not found:
-        count = len(facts.services)
+        count = sum(not is_job(one) for one in facts.services)
         services = "No services are deployed" if not count else f"All {count} services have their desired replicas"
         text = f"{services if count != 1 else 'The only service has its desired replicas'}, and no alerts are firing."
         found.append(state_statement(facts, text, "status and alerts", "orca status"))
@@ -262,8 +334,9 @@ def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
 
 
 def is_degraded(service: ServiceView) -> bool:
-    """Return whether `service` has fewer ready replicas than desired."""
-    return service.ready < service.replicas and not (service.is_job or service.is_stopped)
+    """Return whether `service` has fewer ready replicas than desired, or is a database with a replication problem."""
+    has_problem = service.postgres is not None and bool(service.postgres.problem)
+    return (service.ready < service.replicas or has_problem) and not (is_job(service) or service.is_stopped)
 
 
 def _seconds(value: float) -> str:

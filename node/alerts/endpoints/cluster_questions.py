@@ -11,9 +11,11 @@ from node.alerts.ask.answer_builder import answer, unanswered
 from node.alerts.ask.fact_types import NEEDS, Facts, SeriesNeed
 from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.model_topic import chosen_topic, needs_model, topic_request, with_topic
-from node.alerts.ask.question_parser import KnownNames, Question
+from node.alerts.ask.question_parser import Question
 from node.alerts.ask.service_answers import USED_S
-from node.alerts.ask.topics import Topic
+from node.alerts.ask.sources import Source, parameters_of, sources_of
+from node.alerts.ask.subjects import KnownNames
+from node.alerts.ask.topics import HISTORY, Topic
 from node.alerts.diagnosis.collector import READ_S
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, LINES_MAX, informative_lines
 from node.alerts.local_model.background import Model
@@ -22,6 +24,7 @@ from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import AskQuery, LogsQuery, SeriesOf, SeriesQuery
+from node.api.route_reader import RouteReader
 from node.api.routing import Call, NoBody, route
 from node.cluster.membership import Membership
 from node.cluster.node_admin_and_placement import NodeAdmin
@@ -31,18 +34,23 @@ from node.monitoring.timeseries.queries import SeriesQueries
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.stale_status import seen_by
 from orca.errors import (
+    ForbiddenError,
     NotAvailableError,
     NotFoundError,
     OrcaError,
 )
+from orca.model._run_names import owner_of
 from orca.model.ask_view import AnswerReply
-from orca.model.core_api_view import NodeSilence, RevisionView
+from orca.model.core_api_view import NodeSilence, RevisionView, ServiceView
+from orca.model.event import EventKind
 from orca.model.ids import ServiceId
 from orca.model.placement_and_drain_view import WhyReply
 from orca.model.timeseries import SeriesView
 
 POINTS: Final = 60
 MODEL_TIMEOUT_S: Final = 20.0
+SOURCE_TIMEOUT_S: Final = 15.0
+HISTORIES_MAX: Final = 30
 LOG_TAIL: Final = 100
 LOG_LINES_SHOWN: Final = 4
 _OF: Final = {
@@ -50,7 +58,7 @@ _OF: Final = {
     SeriesNeed.USE: (SeriesOf.COPIES, ("memory_bytes", "cpu_milli")),
     SeriesNeed.COMPUTERS: (
         SeriesOf.NODES,
-        ("node_cpu_share", "node_memory_share", "disk_free_share", "certificate_left_share", "gpu_busy_share"),
+        ("node_cpu_share", "node_memory_share", "certificate_left_share", "gpu_busy_share"),
     ),
 }
 
@@ -67,6 +75,7 @@ class AskEndpoints:
     membership: Membership
     replicas: ClusterReplicas
     model: Model
+    routes: RouteReader
 
     @route(
         "GET",
@@ -81,7 +90,15 @@ class AskEndpoints:
         text, members = call.query.question, self.membership.members()
         status = seen_by(call.caller, members, await self.services.status())
         specs = {one.id: spec for one in status.services if (spec := self.services.spec_at(one.id, one.revision))}
-        known = KnownNames(services=status.services, nodes={one.name: one.id for one in members}, specs=specs)
+        page, secrets = await self.queries.history(call.caller), (await self.routes.get(call, "/v1/secrets")).secrets
+        removed = (one.service for one in page.events if one.service and one.kind is EventKind.SERVICE_REMOVED)
+        known = KnownNames(
+            services=status.services,
+            nodes={one.name: one.id for one in members},
+            specs=specs,
+            secrets=tuple(one.id for one in secrets),
+            removed=tuple(dict.fromkeys(removed)),
+        )
         observation = status.observation
         # In a thread: suggestions compare a word with the names of thousands of services.
         parsed = await trio.to_thread.run_sync(parse_conversation, call.query.earlier, text, known)
@@ -90,10 +107,9 @@ class AskEndpoints:
         without = await trio.to_thread.run_sync(unanswered, text, question, known, observation)
         if without is not None:
             return without
-        page = await self.queries.history(call.caller)
         alerts = await self.queries.evaluate(call.caller, page)
         series, silent = await self._series(call, question)
-        whys, revisions = self._service_details(question)
+        whys, revisions = self._service_details(question, status.services)
         facts = Facts(
             now_ms=observation.at_ms,
             services=status.services,
@@ -105,8 +121,11 @@ class AskEndpoints:
             whys=whys,
             specs=specs,
             revisions=revisions,
-            logs={one: await self._logs(call.caller, one) for one in question.services if question.topic is Topic.LOGS},
+            logs=await self._logs(call.caller, question, observation.at_ms) if question.topic is Topic.LOGS else {},
+            secrets=secrets,
+            events_from_ms=page.events[0].at_ms if page.earlier and page.events else 0,
             quorum=self.quorum.describe(observation),
+            **await self._read_sources(call, question),
         )
         missing = {one.node: one for one in (*page.silent, *silent)}
         found = await trio.to_thread.run_sync(answer, text, question, facts, observation)
@@ -118,25 +137,69 @@ class AskEndpoints:
         except NotAvailableError:
             return None
 
-    async def _logs(self, caller: Caller, service: ServiceId) -> tuple[str, ...]:
-        """Return the lines that report errors or, if there are none, the last ones."""
-        texts: list[str] = []
+    async def _read_sources(self, call: Call[Any, Any], question: Question) -> dict[str, Any]:
+        """Return the fields of the facts that come from other routes."""
+        fields: dict[str, Any] = {}
+        unread: dict[Source, str] = {}
+
+        async def read(source: Source) -> None:
+            try:
+                with trio.fail_after(SOURCE_TIMEOUT_S):
+                    fields[source.field] = await self.routes.get(call, source.path, **parameters_of(source, question))
+            except ForbiddenError:
+                unread[source] = "your token may not read them"
+            except trio.TooSlowError:
+                unread[source] = f"there was no response within {SOURCE_TIMEOUT_S:g}s"
+            except OrcaError as error:
+                unread[source] = f"of an error: {quotable(error.message)}"
+
+        async with trio.open_nursery() as nursery:
+            for source in sources_of(question):
+                nursery.start_soon(read, source)
+        return {**fields, "unread": unread}
+
+    async def _logs(self, caller: Caller, question: Question, now_ms: int) -> dict[ServiceId, tuple[str, ...]]:
+        """Return each service's lines that report errors, or else its last ones. Omit those that cannot be read."""
+        found = {}
+        since_ms = None if question.span_s is None else max(0, now_ms - question.span_s * 1000)
+        for service in question.services:
+            texts, is_complete = list[str](), False
+            # The archive also has the runs of a job and replaced replicas, but waits for every node.
+            for query in (
+                LogsQuery(service=service, since_ms=since_ms, redacted=True, tail=LOG_TAIL),
+                LogsQuery(service=service, since_ms=since_ms, redacted=True, limit=LINES_MAX),
+            )[since_ms is not None :]:
+                texts, is_complete = await self._read_log(caller, query)
+                if texts:
+                    break
+            lines = await trio.to_thread.run_sync(informative_lines, texts)
+            errors = [one.text for one in lines if one.weight >= ERROR_WEIGHT][:LOG_LINES_SHOWN]
+            if texts or is_complete:
+                found[service] = tuple(errors or map(quotable, texts[-LOG_LINES_SHOWN:]))
+        return found
+
+    async def _read_log(self, caller: Caller, query: LogsQuery) -> tuple[list[str], bool]:
+        """Return the last lines, and whether none are missing."""
+        texts, is_complete = list[str](), True
         with trio.move_on_after(READ_S), suppress(OrcaError):
-            async with self.replicas.logs(caller, LogsQuery(service=service, tail=LOG_TAIL, redacted=True)) as records:
+            async with self.replicas.logs(caller, query) as records:
                 async for one in records:
-                    texts = [*texts[1 - LINES_MAX :], one.text[:READ_CHARACTERS_MAX]]
-        lines = await trio.to_thread.run_sync(informative_lines, texts)
-        errors = [one.text for one in lines if one.weight >= ERROR_WEIGHT][:LOG_LINES_SHOWN]
-        return tuple(errors or map(quotable, texts[-LOG_LINES_SHOWN:]))
+                    if one.stream == "orca":
+                        is_complete = False
+                    else:
+                        texts = [*texts[1 - LINES_MAX :], one.text[:READ_CHARACTERS_MAX]]
+            return texts, is_complete
+        return texts, False
 
     async def _series(
         self, call: Call[Any, Any], question: Question
     ) -> tuple[tuple[SeriesView, ...], tuple[NodeSilence, ...]]:
-        assert question.topic is not None, "only questions with a topic need facts"
         service = question.services[0] if len(question.services) == 1 else None
         found: list[SeriesView] = []
         silent: tuple[NodeSilence, ...] = ()
-        for need in sorted(NEEDS.get(question.topic, ()), key=lambda one: one.name):
+        for need in sorted(
+            {one for topic in question.topics for one in NEEDS.get(topic, ())}, key=lambda one: one.name
+        ):
             of, figures = _OF[need]
             if of is SeriesOf.NODES and call.caller.projects:
                 continue  # node metrics span all projects
@@ -152,13 +215,16 @@ class AskEndpoints:
             silent = reply.silent
         return tuple(found), silent
 
-    def _service_details(self, question: Question) -> tuple[dict[ServiceId, WhyReply], dict[ServiceId, RevisionView]]:
-        """Return the placement explanations and current revisions of the named services."""
+    def _service_details(
+        self, question: Question, services: tuple[ServiceView, ...]
+    ) -> tuple[dict[ServiceId, WhyReply], dict[ServiceId, tuple[RevisionView, ...]]]:
+        """Return the placement explanations of the named services, and the revisions of those that may have changed."""
         whys, revisions = {}, {}
         for service in question.services:
-            try:
+            with suppress(NotFoundError):
                 whys[service] = self.admin.explain_placement(service)
-                revisions[service] = self.services.history(service).revisions[0]
-            except NotFoundError:
-                continue  # removed since it was looked up
+        latest = [one.id for one in sorted(services, key=lambda one: -one.updated_at_ms) if owner_of(one.id) == one.id]
+        for service in (*question.services, *latest[:HISTORIES_MAX]) if question.topic in HISTORY else ():
+            with suppress(NotFoundError):
+                revisions[service] = self.services.history(service).revisions
         return whys, revisions

@@ -15,6 +15,7 @@ from node.api.dashboard.endpoints import DashboardEndpoints
 from node.api.dashboard.sessions import Sessions
 from node.api.meta_endpoints import MetaEndpoints
 from node.api.peer_client import PeerClients
+from node.api.route_reader import RouteReader
 from node.api.routing import routes_of
 from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints
 from node.cluster.endpoints.backup_repository import RepositoryEndpoints
@@ -98,6 +99,7 @@ class Endpoints:
         self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser)
         firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
+        reader = RouteReader()
         self.routes = routes_of(
             FileEndpoints(replicas, None),
             ServiceBlobEndpoints(fake, None),
@@ -136,10 +138,13 @@ class Endpoints:
             WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
             AlertEndpoints(self.alerts, fake.alerts, fake),
             CauseEndpoints(AlertDetails(self.alerts, fake.writer)),
-            AskEndpoints(self.alerts, fake, series, fake.node_admin, fake, fake.membership, replicas, fake.model),
+            AskEndpoints(
+                self.alerts, fake, series, fake.node_admin, fake, fake.membership, replicas, fake.model, reader
+            ),
             CustomRuleEndpoints(fake.alerts),
             ChannelEndpoints(fake.channels, fake.secrets, fake),
         )
+        reader.add(self.routes)
 
 
 ROUTES = MetaEndpoints(Endpoints(FakeControl()).routes).routes

@@ -19,7 +19,9 @@ from orca.model.core_api_view import ServiceView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
 from orca.model.member_view import MemberState, MemberView
+from orca.model.route_view import RoutesReply
 from orca.model.timeseries import SeriesPoint, SeriesView
+from orca.model.token_audit_view import AuditReply
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import FakeControl, spec
 from tests.support.orca.commands.views import NODE, NOW_MS, OBSERVATION, allocation_view, service, status
@@ -61,6 +63,8 @@ def asked(
         alerts=evaluate(events, NOW_MS, {NODE: "alpha"}, frozenset({"alpha", "beta"})),
         events=events,
         series=figures,
+        routes=RoutesReply(observation=OBSERVATION, routes=()),
+        audit=AuditReply(observation=OBSERVATION, records=()),
         specs={WEB: spec("web", resources={"cpu_milli": 500, "memory_bytes": 2**27})},
     )
     return answer(text, question, facts, OBSERVATION)
@@ -128,7 +132,7 @@ def test_question_without_a_subject_covers_the_cluster() -> None:
 
 def test_healthy_is_reported_only_when_true() -> None:
     text = sentences(asked("is everything ok?", well()))
-    assert text == "Unreachable nodes: beta."
+    assert text == "Unreachable nodes: beta.\nDocker on alpha is unavailable: no engine answers."
 
 
 def test_unrecognized_question_returns_examples_with_a_real_name() -> None:
